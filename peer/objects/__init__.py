@@ -3,6 +3,7 @@
     store        puts, gets, deletes: `Objects`
     upload       stores a request body as chunks
     layout       which chunk holds which bytes of an object
+    compression  compresses and unpacks single chunks
     heads        the records of objects and buckets
     tags         how many tags an object may have, and how long they are
     metadata     headers and user entries that a head holds

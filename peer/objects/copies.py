@@ -128,8 +128,9 @@ class Copies:
                 side, salt = await writes.rekeying.inline(side or b"", new)
                 head = writes.allowed(head._replace(key_number=new.number, salt=salt))
             elif not old.is_as(new):
+                compress = writes.rekeying.compresses(known, needs_key=head.needs_key)
                 head, side = await self._reading(
-                    source, writes.rekeying.head(head, None, old, new, attempt, back)
+                    source, writes.rekeying.head(head, None, old, new, attempt, back, compress=compress)
                 )
                 writes.allowed(head)
             accepted: Head | None = None

@@ -16,6 +16,8 @@ the last map that this version does not know are kept; they must not use msgpack
     MANIFEST         in the chunks that manifests list; `names` lists the manifests
     PIECES           in chunks of any size: entries of name, length u32, salt 16
     PIECE_MANIFESTS  in the pieces that manifests list: entries of the manifest's name and the bytes that it covers, u64
+    PACKED           as PIECES, but some are compressed: entries of name, length u32, stored length u32, salt 16
+    PACKED_MANIFESTS as PIECE_MANIFESTS, for such pieces; each entry ends with their stored length, u64
 
 While the removal of the current version is being finished, an **unsettled** head takes its place
 (`peer.objects.versions.history`).
@@ -38,7 +40,7 @@ from peer.replication.garbage.attempts import place_of
 from peer.replication.keys import HISTORY, OBJECT, PART, SYSTEM, UPLOAD, Space
 from peer.replication.value import REMOVING
 
-INLINE, CHUNKS, MANIFEST, PIECES, PIECE_MANIFESTS = 0, 1, 2, 3, 4
+INLINE, CHUNKS, MANIFEST, PIECES, PIECE_MANIFESTS, PACKED, PACKED_MANIFESTS = 0, 1, 2, 3, 4, 5, 6
 NULL_VERSION, DELETE_MARKER, KEPT = 1, 2, 4
 """Flags of a head. KEPT: history has a row with the same version."""
 SUMS = "sums"
@@ -71,6 +73,8 @@ CUSTOMER = "customer"
 """The optional field of a head, upload or part that is encrypted with a key of the client: its envelope (`customer`)."""
 LIMITS = "limits"
 """The optional field of a bucket that says what it may hold: bytes and objects, 0 for no limit."""
+COMPRESS = "compress"
+"""The optional field of a bucket whose new chunks are compressed: true."""
 NULL = "null"
 """The version id of every null version."""
 NEVER, ENABLED, SUSPENDED = 0, 1, 2
@@ -357,6 +361,11 @@ class Bucket:
     def decode(payload: bytes) -> Bucket:
         """Decode a bucket's record. Raises Corrupt for anything but a bucket of a known format."""
         return Bucket(*fields_in(payload, (8, 13), "a bucket's record"))
+
+    @property
+    def compresses(self) -> bool:
+        """Whether its owner wants new chunks compressed."""
+        return COMPRESS in (self.more or ())
 
     def objects(self, partition_power: int) -> Space:
         """The key space of its objects."""

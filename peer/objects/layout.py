@@ -5,6 +5,8 @@ The form of a list depends on the `kind` of the head (`heads`):
 
     CHUNKS, MANIFEST           names; every chunk has the full size except the object's last one
     PIECES, PIECE_MANIFESTS    entries of name, length u32, salt 16; for chunks of any size, and for encrypted ones
+    PACKED, PACKED_MANIFESTS   entries of name, length u32, stored length u32, salt 16; a chunk whose stored length is the
+                               smaller one is compressed (`compression`)
 
 LAYOUT-1  Every manifest of an object is full except the last one. So the number of a chunk tells which manifest lists it.
 
@@ -17,7 +19,7 @@ from __future__ import annotations
 import struct
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Iterator
-from typing import NamedTuple, Protocol
+from typing import Any, NamedTuple, Protocol
 
 from peer.errors import Corrupt, Invalid
 from peer.objects.heads import (
@@ -26,6 +28,8 @@ from peer.objects.heads import (
     INLINE,
     MANIFEST,
     NAME_BYTES,
+    PACKED,
+    PACKED_MANIFESTS,
     PIECE_MANIFESTS,
     PIECES,
     Head,
@@ -38,6 +42,10 @@ PIECE = struct.Struct(">32sI16s")
 """Name, length and salt of a chunk."""
 COVERED = struct.Struct(">32sQ")
 """Name of a manifest, and the number of the object's bytes that are in its chunks."""
+PACKED_PIECE = struct.Struct(">32sII16s")
+"""Name, length, stored length and salt of a chunk."""
+PACKED_COVERED = struct.Struct(">32sQQ")
+"""As COVERED, and the stored length of those bytes."""
 NO_SALT = bytes(16)
 RECENT_BYTES = 8 << 20
 
@@ -45,6 +53,42 @@ RECENT_BYTES = 8 << 20
 PART_LISTS = "part_lists"
 """The optional field of a head that names the chunks which hold the list of its upload's parts
 (`peer.objects.multipart.parts`)."""
+
+
+class Form(NamedTuple):
+    """How a pair of kinds lists chunks. Every entry begins with a name."""
+
+    in_head: int
+    in_manifests: int
+    entry_bytes: int
+    manifest_entry_bytes: int
+    most_in_head: int
+    most_manifests: int
+
+
+_EQUAL = Form(CHUNKS, MANIFEST, NAME_BYTES, NAME_BYTES, CHUNKS_IN_HEAD, MANIFESTS_IN_HEAD)
+_SIZED = Form(PIECES, PIECE_MANIFESTS, PIECE.size, COVERED.size, PIECES_IN_HEAD, MANIFESTS_IN_HEAD)
+# With twice the manifests, compression does not lower the size of the largest object.
+_PACKED = Form(
+    PACKED, PACKED_MANIFESTS, PACKED_PIECE.size, PACKED_COVERED.size, PIECES_IN_HEAD, 2 * MANIFESTS_IN_HEAD
+)
+_FORMS = {kind: form for form in (_EQUAL, _SIZED, _PACKED) for kind in (form.in_head, form.in_manifests)}
+
+
+def _form_of(kind: int) -> Form:
+    if kind not in _FORMS:
+        raise Corrupt("an object's head has a kind that this version does not know; upgrade this peer")
+    return _FORMS[kind]
+
+
+def is_sized(kind: int) -> bool:
+    """Whether this is PIECES or PIECE_MANIFESTS."""
+    return _FORMS.get(kind) is _SIZED
+
+
+def is_packed(kind: int) -> bool:
+    """Whether the chunks of this kind may be compressed. They may also have any size."""
+    return _FORMS.get(kind) is _PACKED
 
 
 class StoredContent(Protocol):
@@ -71,6 +115,13 @@ class Piece(NamedTuple):
     start: int
     length: int
     salt: bytes = NO_SALT
+    saved: int = 0
+    """How much shorter than `length` it is stored; 0 unless it is compressed."""
+
+    @property
+    def stored(self) -> int:
+        """The length of the chunk that `name` names."""
+        return self.length - self.saved
 
     @property
     def stop(self) -> int:
@@ -91,6 +142,8 @@ class Run(NamedTuple):
     listed: bytes
     chunk_bytes: int
     """The size of every chunk except the object's last one; 0 if the list has the sizes."""
+    packed: bool = False
+    """Whether the list has stored lengths, too."""
 
     @property
     def stop(self) -> int:
@@ -118,15 +171,23 @@ class Run(NamedTuple):
         """Yield chunks from a list of entries with sizes. Skip those that end before the object's byte `start` or have
         a number below `first`. Raises Corrupt if the list ends within an entry, or, after the last chunk, if the sizes
         do not add up to the run's."""
-        if len(listed) % PIECE.size:
-            raise Corrupt("a list of an object's chunks ends within an entry")
-        offset = self.start
-        for number, (name, length, salt) in enumerate(PIECE.iter_unpack(listed), self.first):
+        layout, offset = PACKED_PIECE if self.packed else PIECE, self.start
+        for number, entry in enumerate(_entries(layout, listed), self.first):
+            length = entry[1]
             if offset + length > start and number >= first:
-                yield Piece(number, name, offset, length, salt)
+                stored = entry[-2]  # an entry without a stored length has its length there
+                if stored > length:
+                    raise Corrupt("a chunk of an object is listed as longer than its content")
+                yield Piece(number, entry[0], offset, length, entry[-1], length - stored)
             offset += length
         if offset != self.stop:
             raise Corrupt("the chunks of an object do not add up to the size in its head")
+
+
+def _entries(layout: struct.Struct, listed: bytes) -> Iterator[tuple[Any, ...]]:
+    if len(listed) % layout.size:
+        raise Corrupt("a list of an object's chunks ends within an entry")
+    return layout.iter_unpack(listed)
 
 
 def runs_of(head: StoredContent, chunk_bytes: int) -> list[Run]:
@@ -134,25 +195,23 @@ def runs_of(head: StoredContent, chunk_bytes: int) -> list[Run]:
     `chunk_bytes`: the cluster's chunk size. Raises Corrupt for a head that contradicts itself."""
     if head.kind == INLINE or not head.size:
         return []
-    equal = 0 if head.kind in (PIECES, PIECE_MANIFESTS) else chunk_bytes
-    manifests = _manifests(head, chunk_bytes)
-    if manifests is None:
-        return [Run(0, head.size, 0, b"", head.names, equal)]
+    form = _form_of(head.kind)
+    equal, packed = chunk_bytes if form is _EQUAL else 0, form is _PACKED
+    if head.kind == form.in_head:
+        return [Run(0, head.size, 0, b"", head.names, equal, packed)]
     capacity = in_manifest(head.kind, chunk_bytes)
     runs, start = [], 0
-    for at, (name, size) in enumerate(manifests):
-        runs.append(Run(start, size, at * capacity, name, b"", equal))
+    for at, (name, size) in enumerate(_manifests(head, chunk_bytes)):
+        runs.append(Run(start, size, at * capacity, name, b"", equal, packed))
         start += size
     if start != head.size:
         raise Corrupt("the manifests of an object do not add up to the size in its head")
     return runs
 
 
-def _manifests(head: StoredContent, chunk_bytes: int) -> list[tuple[bytes, int]] | None:
-    """Return the name of each manifest, and how many bytes it covers; None if the head lists chunks. Raises Corrupt."""
-    if head.kind not in (MANIFEST, PIECE_MANIFESTS):
-        return None
-    if len(head.names) % (NAME_BYTES if head.kind == MANIFEST else COVERED.size):
+def _manifests(head: StoredContent, chunk_bytes: int) -> list[tuple[bytes, int]]:
+    """Return the name of each manifest, and how many bytes it covers. Raises Corrupt."""
+    if len(head.names) % _form_of(head.kind).manifest_entry_bytes:
         raise Corrupt("an object's head ends within the name of a manifest")
     if head.kind == MANIFEST:
         covers = in_manifest(MANIFEST, chunk_bytes) * chunk_bytes
@@ -161,12 +220,22 @@ def _manifests(head: StoredContent, chunk_bytes: int) -> list[tuple[bytes, int]]
             (name, min(covers, head.size - start))
             for name, start in zip(split_names(head.names), starts, strict=False)
         ]
-    return list(COVERED.iter_unpack(head.names))
+    layout = COVERED if head.kind == PIECE_MANIFESTS else PACKED_COVERED
+    return [entry[:2] for entry in layout.iter_unpack(head.names)]
+
+
+def saved_in(kind: int, names: bytes) -> int:
+    """Return by how many bytes compression has shortened an object or part. Reads no manifest. Raises Corrupt."""
+    if not is_packed(kind):
+        return 0
+    return sum(
+        entry[1] - entry[2] for entry in _entries(PACKED_PIECE if kind == PACKED else PACKED_COVERED, names)
+    )
 
 
 def in_manifest(kind: int, chunk_bytes: int) -> int:
     """Return how many chunks a full manifest lists, in an object of this kind (LAYOUT-1)."""
-    return chunk_bytes // (NAME_BYTES if kind == MANIFEST else PIECE.size)
+    return chunk_bytes // _form_of(kind).entry_bytes
 
 
 class Pieces:
@@ -219,64 +288,81 @@ class Lists:
     """Collects the chunks of an object, in order, into the lists of its head. Full lists become manifests."""
 
     def __init__(
-        self, store: Callable[[bytes], Awaitable[bytes]], chunk_bytes: int, *, sized: bool = False
-    ) -> None:
+        self, store: Callable[[bytes], Awaitable[bytes]], chunk_bytes: int, *, sized: bool = False, packed: bool = False
+    ) -> None:  # fmt: skip
         """`store(data)` stores a manifest as a chunk and returns its name. `sized`: the chunks may have any size, and may be
-        encrypted."""
+        encrypted. `packed`: they may also be compressed."""
         self._store = store
-        self._sized = sized
         self._chunk_bytes = chunk_bytes
-        self._most = (PIECES_IN_HEAD * PIECE.size) if sized else (CHUNKS_IN_HEAD * NAME_BYTES)
-        self._manifest = PIECE_MANIFESTS if sized else MANIFEST
-        self._full = in_manifest(self._manifest, chunk_bytes) * (PIECE.size if sized else NAME_BYTES)
+        self._form = _PACKED if packed else _SIZED if sized else _EQUAL
         self._listed = bytearray()
-        self._covered = 0
+        self._covered = self._saved = 0
         self._manifests = bytearray()
-        self._count = 0
 
-    async def add(self, name: bytes, length: int, salt: bytes = NO_SALT) -> None:
-        """Add the next chunk, with its salt if it is encrypted. Without `sized`, only the name is listed, so all chunks
+    async def add(self, name: bytes, length: int, salt: bytes = NO_SALT, saved: int = 0) -> None:
+        """Add the next chunk, as `Piece` describes it. Without `sized` or `packed`, only the name is listed, so all chunks
         but the last must have the full size. A list that becomes full is stored as a manifest. Raises as `store`, and
         Invalid (EntityTooLarge)."""
-        self._listed += PIECE.pack(name, length, salt) if self._sized else name
+        assert not saved or self._form is _PACKED
+        self._listed += self._entry(name, length, length - saved, salt)
         self._covered += length
-        if len(self._listed) >= self._full:
+        self._saved += saved
+        if len(self._listed) + self._form.entry_bytes > self._chunk_bytes:
             await self._end_manifest()
+
+    def _entry(self, name: bytes, length: int, stored: int, salt: bytes) -> bytes:
+        if self._form is _PACKED:
+            return PACKED_PIECE.pack(name, length, stored, salt)
+        return PIECE.pack(name, length, salt) if self._form is _SIZED else name
 
     async def end(self) -> tuple[int, bytes]:
         """Store the last list as a manifest, unless the head can list all chunks itself. Return `kind` and `names` for
         the head. Raises as `add`."""
-        if not self._manifests and len(self._listed) <= self._most:
-            return PIECES if self._sized else CHUNKS, bytes(self._listed)
+        if self._form is _PACKED and not self._saved and not self._manifests:
+            self._unpack_list()
+        form = self._form
+        if not self._manifests and len(self._listed) <= form.most_in_head * form.entry_bytes:
+            return form.in_head, bytes(self._listed)
         if self._listed:
             await self._end_manifest()
-        return self._manifest, bytes(self._manifests)
+        return form.in_manifests, bytes(self._manifests)
+
+    def _unpack_list(self) -> None:
+        """No chunk was compressed, so use the shortest form that holds the list."""
+        entries = list(PACKED_PIECE.iter_unpack(self._listed))
+        is_full = all(entry[1] == self._chunk_bytes for entry in entries[:-1])
+        self._form = _EQUAL if is_full and all(entry[3] == NO_SALT for entry in entries) else _SIZED
+        self._listed = bytearray().join(self._entry(*entry) for entry in entries)
 
     async def _end_manifest(self) -> None:
         """Store the present list as a manifest, and begin a new one. Raises as `add`."""
-        if self._count >= MANIFESTS_IN_HEAD:
-            raise too_large(largest(self._chunk_bytes, self._manifest))
+        form = self._form
+        if len(self._manifests) >= form.most_manifests * form.manifest_entry_bytes:
+            raise too_large(largest(self._chunk_bytes, form.in_manifests))
         name = await self._store(bytes(self._listed))
-        self._manifests += COVERED.pack(name, self._covered) if self._sized else name
-        self._count += 1
+        if form is _PACKED:
+            self._manifests += PACKED_COVERED.pack(name, self._covered, self._covered - self._saved)
+        else:
+            self._manifests += COVERED.pack(name, self._covered) if form is _SIZED else name
         self._listed.clear()  # only now: if the manifest cannot be stored, `names` must return what it lists
-        self._covered = 0
+        self._covered = self._saved = 0
 
     def names(self) -> list[tuple[bytes, int]]:
         """Return what garbage collection must look at if no head is accepted, as two groups (concatenated names, kind).
         The first has the manifests stored so far. The second, of kind 0, has the chunks added since the last manifest,
         but only as many as a head can list."""
-        manifests = Head(0, "", 0, "", None, b"", self._manifest, bytes(self._manifests))
-        loose = Head(
-            0, "", 0, "", None, b"", PIECES if self._sized else CHUNKS, bytes(self._listed[: self._most])
-        )
-        return [names_in_head(manifests), names_in_head(loose)]
+        form = self._form
+        loose = bytes(self._listed[: form.most_in_head * form.entry_bytes])
+        return [
+            (_names(bytes(self._manifests), form.manifest_entry_bytes), form.in_manifests),
+            (_names(loose, form.entry_bytes), 0),
+        ]
 
 
 def largest(chunk_bytes: int, kind: int = MANIFEST) -> int:
     """Return the size of the largest object of this kind: the bytes that are listed by as many manifests as a head can
     name."""
-    return MANIFESTS_IN_HEAD * in_manifest(kind, chunk_bytes) * chunk_bytes
+    return _form_of(kind).most_manifests * in_manifest(kind, chunk_bytes) * chunk_bytes
 
 
 def too_large(most: int) -> Invalid:
@@ -301,17 +387,22 @@ def named_in(head: Head) -> list[tuple[bytes, int]]:
 def names_in_head(head: StoredContent) -> tuple[bytes, int]:
     """Return the names of the chunks that hold an object's bytes, or of their manifests; and the head's kind if they are
     manifests, else 0."""
-    if head.kind == PIECES:
-        return b"".join(name for name, _, _ in PIECE.iter_unpack(head.names)), 0
-    if head.kind == PIECE_MANIFESTS:
-        return b"".join(name for name, _ in COVERED.iter_unpack(head.names)), PIECE_MANIFESTS
-    return head.names, MANIFEST if head.kind == MANIFEST else 0
+    if head.kind == INLINE:
+        return head.names, 0
+    form = _form_of(head.kind)
+    if head.kind == form.in_head:
+        return _names(head.names, form.entry_bytes), 0
+    return _names(head.names, form.manifest_entry_bytes), head.kind
 
 
 def names_in_manifest(kind: int, manifest: bytes) -> bytes:
     """Return the names of the chunks that a manifest lists, 32 bytes each. `kind`: that of the head. Raises Corrupt."""
-    if kind == MANIFEST:
-        return manifest
-    if len(manifest) % PIECE.size:
-        raise Corrupt("a manifest ends within an entry")
-    return b"".join(name for name, _, _ in PIECE.iter_unpack(manifest))
+    return _names(manifest, _form_of(kind).entry_bytes)
+
+
+def _names(listed: bytes, entry_bytes: int) -> bytes:
+    if entry_bytes == NAME_BYTES:
+        return listed
+    if len(listed) % entry_bytes:
+        raise Corrupt("a list of an object's chunks ends within an entry")
+    return b"".join(listed[at : at + NAME_BYTES] for at in range(0, len(listed), entry_bytes))

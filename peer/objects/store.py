@@ -175,7 +175,10 @@ class Objects:
             upload = None
             if size is None or size > self.uploads.inline_max:
                 back = known.objects(self._writes.power).row_key(key)
-                upload = Upload(self.uploads, body, attempt, back, cipher=cipher, hash_chunk=hash_chunk)
+                compress = self.uploads.compresses(known, needs_key=customer is not None)
+                upload = Upload(
+                    self.uploads, body, attempt, back, cipher=cipher, hash_chunk=hash_chunk, compress=compress
+                )
             accepted: Head | None = None
             try:
                 stored = (
@@ -473,15 +476,14 @@ class Objects:
         return Keystream(found.customer, parts or [(found.head.size, found.head.envelope)])
 
     async def _fetch(self, pieces: Pieces, cipher: BucketCipher | None, at: int, stop: int) -> Lease:
-        """Return a lease on those of the object's bytes [at, stop) that lie in the next chunk, decrypted."""
+        """Return a lease on those of the object's bytes [at, stop) that lie in the next chunk, decrypted and unpacked."""
         piece = await pieces.next()
         if piece is None:
             raise Corrupt("an object's head names fewer chunks than its size needs")
         wanted = range(at - piece.start, min(stop, piece.stop) - piece.start)
-        if cipher is None:
+        if cipher is None and not piece.saved:
             return await self.chunks.get(piece.name, piece.length, wanted)
-        with await self.chunks.get(piece.name, piece.length) as lease:  # CRYPT-3 needs all of it
-            await self.uploads.work(lease.length, partial(cipher.open, lease.data, piece.salt))
+        with await self.uploads.get(piece, cipher) as lease:  # CRYPT-3 and zstd need all of it
             lease.select(wanted.stop, start=wanted.start)
             return lease.hand_on()
 

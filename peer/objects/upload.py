@@ -4,7 +4,7 @@ A small body is collected in memory, to be stored beside the object's head. A la
 fills a buffer from the body and passes it to `Chunks.put`, then fills the next one. At most three puts run at once. If
 there are more chunks than a head can list, their names go into manifest chunks.
 
-In an encrypted bucket the bytes are encrypted in their buffer, before they become a chunk (`ciphers`).
+If the bucket says so, the bytes are compressed (`compression`), then encrypted (`ciphers`), in their buffer.
 
 Nothing of this is visible until the head that names it is accepted (`store`). What a failed upload has stored is garbage.
 """
@@ -24,10 +24,12 @@ from blake3 import blake3
 from peer.base.buffers import BufferPool, Lease
 from peer.base.etag import etag_of, etag_of_digests
 from peer.errors import Corrupt, Invalid, Unavailable
+from peer.objects.compression import looks_compressible, pack, unpack
 from peer.objects.encryption.ciphers import BucketCipher
 from peer.objects.encryption.customer import CustomerKey
-from peer.objects.heads import INLINE
-from peer.objects.layout import NO_SALT, Lists, largest
+from peer.objects.heads import INLINE, Bucket
+from peer.objects.layout import NO_SALT, Lists, Piece, largest
+from peer.replication.agreement.levels import CONTENT_LEVEL
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.env import Env, Ring, Work, here
 
@@ -37,6 +39,8 @@ BUFFER_WAIT_S = 30.0
 REFERRED_AT_ONCE = 1024
 """How many references to stored chunks, of other objects or of parts, are added together."""
 VERIFY_TRIES = 4
+PACKING_COST = 8
+"""Compressing a byte takes as long as hashing or encrypting about this many."""
 EMPTY_ETAG = etag_of_digests(())
 
 
@@ -111,6 +115,8 @@ class StoredChunk(NamedTuple):
     name: bytes
     digest: bytes
     salt: bytes
+    saved: int = 0
+    """As in `Piece`."""
 
 
 class Uploads:
@@ -119,7 +125,7 @@ class Uploads:
     def __init__(
         self, env: Env, ring: Ring, chunks: Chunks, pool: BufferPool, inline_max: int, work: Work = here
     ) -> None:
-        """`inline_max`: the size of the largest body that is not cut into chunks. `work` encrypts."""
+        """`inline_max`: the size of the largest body that is not cut into chunks. `work` compresses and encrypts."""
         self.env = env
         self.chunks = chunks
         self.pool = pool
@@ -147,15 +153,49 @@ class Uploads:
             lease.fill(data)
             return await self.chunks.put(lease, attempt, back)
 
+    def compresses(self, bucket: Bucket, *, needs_key: bool) -> bool:
+        """Whether bytes are to be compressed in this bucket. `needs_key`: they are ciphertext. A restored bucket may have
+        the setting in a ring of a lower level."""
+        return bucket.compresses and not needs_key and self._ring.epoch.format_level >= CONTENT_LEVEL
+
     async def put(
-        self, lease: Lease, cipher: BucketCipher | None, attempt: bytes, back: bytes
-    ) -> StoredChunk:
-        """Take over `lease`, and store its data as a chunk. A `cipher` encrypts it in place first."""
-        if cipher is None:
-            name = await self.chunks.put(lease, attempt, back)
-            return StoredChunk(name, name, NO_SALT)
-        digest, salt = await self.work(lease.length, partial(cipher.seal, lease.data))
-        return StoredChunk(await self.chunks.put(lease, attempt, back), digest, salt)
+        self, lease: Lease, cipher: BucketCipher | None, attempt: bytes, back: bytes, *, compress: bool = False,
+        reading: asyncio.Future[None] | None = None,
+    ) -> StoredChunk:  # fmt: skip
+        """Take over `lease`, and store its data as a chunk: compressed if that is wanted and pays, then encrypted by
+        `cipher`. Both overwrite the buffer, and so wait until `reading` is done."""
+        length, digest, salt, packed = lease.length, b"", NO_SALT, None
+        if compress and looks_compressible(lease.data):
+            packed = await self.work(PACKING_COST * length, partial(_packed, lease.data))
+        if reading is not None and (packed or cipher):
+            await asyncio.shield(reading)
+        if packed is not None:
+            lease.fill(packed[0])
+            digest, packed = packed[1], None  # frees the frame
+        if cipher is not None:
+            hashed, salt = await self.work(lease.length, partial(cipher.seal, lease.data))
+            digest = digest or hashed
+        saved = length - lease.length
+        name = await self._put(lease, attempt, back)
+        return StoredChunk(name, digest or name, salt, saved)
+
+    async def _put(self, lease: Lease, attempt: bytes, back: bytes) -> bytes:
+        return await self.chunks.put(lease, attempt, back)
+
+    async def get(self, piece: Piece, cipher: BucketCipher | None) -> Lease:
+        """The reverse of `put`: return a lease on all plain bytes of a chunk. It takes one buffer, so readers never wait for
+        each other's second one. Raises as `Chunks.get`, and Corrupt if the chunk cannot be decrypted or unpacked."""
+        with await self.chunks.get(piece.name, piece.stored) as lease:
+
+            def decode() -> None:
+                if cipher is not None:
+                    cipher.open(lease.data, piece.salt)
+                if piece.saved:
+                    lease.fill(unpack(lease.data, piece.length, lease.buffer.capacity))
+
+            if cipher is not None or piece.saved:
+                await self.work(piece.length, decode)
+            return lease.hand_on()
 
     @contextlib.asynccontextmanager
     async def turn(self) -> AsyncIterator[None]:
@@ -202,16 +242,10 @@ class VerifiedUploads(Uploads):
                 return name
         raise Unavailable("a chunk cannot be read back after it was stored; check the disks, and try again")
 
-    async def put(
-        self, lease: Lease, cipher: BucketCipher | None, attempt: bytes, back: bytes
-    ) -> StoredChunk:
+    async def _put(self, lease: Lease, attempt: bytes, back: bytes) -> bytes:
         with lease:  # given back first, because reading needs a buffer of the same pool
-            sealed = (
-                None if cipher is None else await self.work(lease.length, partial(cipher.seal, lease.data))
-            )
             data = bytes(lease.data)
-        name = await self.store(data, attempt, back)
-        return StoredChunk(name, *(sealed or (name, NO_SALT)))
+        return await self.store(data, attempt, back)
 
 
 class Upload:
@@ -219,7 +253,7 @@ class Upload:
 
     def __init__(
         self, uploads: Uploads, body: Body, attempt: bytes, back: bytes, *, inline: bool = True,
-        cipher: BucketCipher | None = None, hash_chunk: HashChunk | None = None,
+        cipher: BucketCipher | None = None, hash_chunk: HashChunk | None = None, compress: bool = False,
     ) -> None:  # fmt: skip
         """The references of the chunks get `attempt` and the back pointer `back`. `inline`: whether a small body may be
         stored beside the head. `cipher` encrypts the bytes; None leaves them plain. `hash_chunk` is called with the
@@ -232,11 +266,15 @@ class Upload:
         self._chunk_bytes = uploads.chunk_bytes
         self._inline_max = uploads.inline_max if inline else -1
         self._cipher = cipher
+        self._compress = compress
         self._hash_chunk = hash_chunk
         self._size = 0
         self._tasks: list[asyncio.Task[tuple[StoredChunk, int]]] = []
         self._lists = Lists(
-            lambda data: uploads.store(data, attempt, back), self._chunk_bytes, sized=cipher is not None
+            lambda data: uploads.store(data, attempt, back),
+            self._chunk_bytes,
+            sized=cipher is not None,
+            packed=compress,
         )
         self._etag = EtagOfDigests()
 
@@ -333,9 +371,9 @@ class Upload:
         """Return the stored chunk and its length. `hashing` is shielded: cancelling it would end its lease, but not
         stop the thread that reads the buffer."""
         length = lease.length
-        if hashing is not None and self._cipher is not None:
-            await asyncio.shield(hashing)  # encryption overwrites the plain bytes
-        chunk = await self._uploads.put(lease, self._cipher, self._attempt, self.back)
+        chunk = await self._uploads.put(
+            lease, self._cipher, self._attempt, self.back, compress=self._compress, reading=hashing
+        )
         if hashing is not None:
             await asyncio.shield(hashing)
         return chunk, length
@@ -343,15 +381,21 @@ class Upload:
     async def _collect(self) -> None:
         """Wait for the oldest put, and add its chunk to the ETag and the lists. So the chunks are listed in the order
         of the body."""
-        (name, digest, salt), length = await self._tasks[0]
+        (name, digest, salt, saved), length = await self._tasks[0]
         self._tasks.pop(0)
         self._etag.add(digest)
-        await self._lists.add(name, length, salt)
+        await self._lists.add(name, length, salt, saved)
 
     def names(self) -> list[tuple[bytes, int]]:
         """Return what was stored so far, as `Lists.names`, for garbage collection in case no head will name it. Chunks
         whose puts `_collect` has not seen are missing."""
         return self._lists.names()
+
+
+def _packed(plain: memoryview) -> tuple[bytes, bytes] | None:
+    """The frame of a chunk and the hash of its plain bytes; None if it gains too little."""
+    frame = pack(plain)
+    return None if frame is None else (frame, blake3(plain).digest())
 
 
 async def read_all(body: Body, size: int) -> bytes:

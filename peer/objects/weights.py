@@ -5,6 +5,8 @@ bucket and of the user who stored them. A version counts as an object, a part do
 nor does a version in the head that history holds as well.
 
 Rows other than plain heads also count under one of `detail_labels`, so that current and old versions can be told apart.
+
+All these are plain bytes. What compression saves of them is summed apart, under `saved_label`.
 """
 
 from __future__ import annotations
@@ -14,7 +16,9 @@ from typing import Any, Final
 
 import msgpack
 
+from peer.errors import Corrupt
 from peer.objects.heads import DELETE_MARKER, KEPT, PLAIN_HEAD, USER
+from peer.objects.layout import saved_in
 from peer.replication.keys import HISTORY, OBJECT, PART
 from peer.replication.registers.sums import Weight
 from peer.replication.value import REMOVING, payload_of
@@ -22,6 +26,7 @@ from peer.replication.value import REMOVING, payload_of
 _WIDTHS: Final = {0xCC: ">B", 0xCD: ">H", 0xCE: ">I", 0xCF: ">Q"}
 """How msgpack encodes an integer after its first byte. An integer below 128 is that byte itself."""
 _SIZE, _FLAGS, _MORE_OF_HEAD, _MORE_OF_PART = 1, 9, 14, 7
+_LAYOUT_OF_HEAD, _LAYOUT_OF_PART = slice(7, 9), slice(5, 7)
 
 
 def bucket_label(bucket: bytes) -> bytes:
@@ -32,6 +37,11 @@ def bucket_label(bucket: bytes) -> bytes:
 def detail_labels(bucket: bytes) -> tuple[bytes, bytes, bytes]:
     """Return the labels of a bucket's versions in history, of those among them that are current, and of its parts."""
     return b"h" + bucket, b"k" + bucket, b"p" + bucket
+
+
+def saved_label(bucket: bytes) -> bytes:
+    """Return the label of the bytes that compression saves in a bucket's versions and parts."""
+    return b"z" + bucket
 
 
 def user_label(user: bytes) -> bytes:
@@ -57,23 +67,25 @@ def weigh(row: bytes, value: bytes) -> Weight | None:
         fields = msgpack.unpackb(payload)
         history, kept, parts = detail_labels(bucket)
         if table == PART:
-            return _weight((bucket, parts), fields[_SIZE], 0, fields[_MORE_OF_PART])
+            return _weight((bucket, parts), fields[_SIZE], 0, fields[_MORE_OF_PART], fields[_LAYOUT_OF_PART])
         if fields[_FLAGS] & DELETE_MARKER:
             return None
         if table == OBJECT and fields[_FLAGS] & KEPT:
             return Weight((kept,), fields[_SIZE], 1)
-        return _weight(
-            (bucket,) if table == OBJECT else (bucket, history), fields[_SIZE], 1, fields[_MORE_OF_HEAD]
-        )
-    except (ValueError, TypeError, LookupError):
+        labels = (bucket,) if table == OBJECT else (bucket, history)
+        return _weight(labels, fields[_SIZE], 1, fields[_MORE_OF_HEAD], fields[_LAYOUT_OF_HEAD])
+    except (ValueError, TypeError, LookupError, Corrupt):
         return None
 
 
-def _weight(labels: tuple[bytes, ...], size: int, count: int, more: dict[str, Any] | None) -> Weight:
+def _weight(
+    labels: tuple[bytes, ...], size: int, count: int, more: dict[str, Any] | None, layout: list[Any]
+) -> Weight:
     """The weight of `size` bytes and `count` objects. It is charged to `labels`, and to the user if `more`, the
-    record's optional fields, names one."""
-    user = (more or {}).get(USER)
-    return Weight(labels if user is None else (*labels, user_label(user)), size, count)
+    record's optional fields, names one. `labels` begin with the bucket's. `layout`: the record's kind and names."""
+    user, saved = (more or {}).get(USER), saved_in(*layout)
+    also = Weight((saved_label(labels[0]),), saved, 0) if saved else None
+    return Weight(labels if user is None else (*labels, user_label(user)), size, count, also)
 
 
 def _integer(packed: bytes, at: int) -> int:

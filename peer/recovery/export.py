@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Self, assert_never
 
 from peer.errors import Corrupt, Invalid, NotFound
+from peer.objects.compression import unpack
 from peer.objects.encryption.bucketkeys import KeyId, KeyRecord, column_of, key_row
 from peer.objects.encryption.ciphers import BucketCipher
 from peer.objects.encryption.masters import Masters, MissingMaster, masters_in, sealed_by
@@ -132,8 +133,8 @@ class Export:
                 yield Found(bucket, found.key, found.head, found.row, tuple(held.newest.items()))
 
     def data(self, found: Found) -> Iterator[bytes]:
-        """The object's bytes, chunk by chunk, verified and decrypted. Raises Corrupt, perhaps after some chunks, if
-        bytes are intact on no disk or cannot be decrypted, as without their master key."""
+        """The object's bytes, chunk by chunk, verified, decrypted and unpacked. Raises Corrupt, perhaps after some
+        chunks, if bytes are intact on no disk or cannot be decrypted, as without their master key."""
         head = found.head
         cipher = self._cipher(KeyId(found.row_key[3:11], head.key_number)) if head.key_number else None
         if head.kind == INLINE:
@@ -144,7 +145,8 @@ class Export:
         for run in runs_of(head, self._chunk_bytes):
             for piece in run.pieces(self._chunk(run.manifest) if run.manifest else run.listed):
                 data = self._chunk(piece.name)
-                yield data if cipher is None else cipher.opened(data, piece.salt)
+                data = data if cipher is None else cipher.opened(data, piece.salt)
+                yield unpack(data, piece.length, self._chunk_bytes) if piece.saved else data
 
     def _cipher(self, key: KeyId) -> BucketCipher:
         """The cipher of an encrypted bucket. Raises Corrupt if no disk holds the bucket's key, or none of the master

@@ -130,7 +130,7 @@ class Lookup:
                 "index": piece.number,
                 "name": name.hex(),
                 "partition": partition,
-                "size": piece.length,
+                "size": piece.stored,
                 "copies": [_copy(snapshot, member, held.get((member, name))) for member in copies],
             }
             chunks.append(with_fragments(chunk, snapshot, located.get(name, {})))

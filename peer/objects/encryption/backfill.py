@@ -42,7 +42,14 @@ class Rewriting:
         with writes.replica.attempts.one() as attempt:
             back = history.row if found.head.is_null else history.row_of(Row.of(found.head))
             head, side = await writes.rekeying.head(
-                found.head, found.side, old, new, attempt, back, writes.replica.throttle.spend
+                found.head,
+                found.side,
+                old,
+                new,
+                attempt,
+                back,
+                writes.replica.throttle.spend,
+                compress=writes.rekeying.compresses(known, needs_key=found.head.needs_key),
             )
             if head.kind != INLINE:
                 more = {**(head.more or {}), HOLDER: attempt}

@@ -1,19 +1,17 @@
 """Encrypts stored bytes with another key: those of plain objects when a bucket is encrypted, and those of copies.
 
-The bytes pass through this peer one chunk at a time. Each chunk is read, decrypted, encrypted and stored again with the same
-length. Size and ETag of the object stay the same.
+The bytes pass through this peer one chunk at a time. Each chunk is read, and stored again as a put into the target bucket
+would store it: compressed only if that bucket says so. Size and ETag of the object stay the same.
 """
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from functools import partial
 
 from peer.objects.encryption.bucketkeys import BucketKeys, KeyId
-from peer.objects.encryption.ciphers import BucketCipher
-from peer.objects.heads import INLINE, PIECE_MANIFESTS, PIECES, Head
-from peer.objects.layout import PART_LISTS, Lists, Piece, Pieces, StoredContent
-from peer.objects.upload import StoredChunk, Uploads
+from peer.objects.heads import INLINE, Head
+from peer.objects.layout import PART_LISTS, Lists, Pieces, StoredContent, is_packed, is_sized
+from peer.objects.upload import Uploads
 from peer.objects.versions.history import GarbageCan
 from peer.replication.chunks.rows import split_names
 
@@ -28,6 +26,7 @@ class Rekeying:
         self._uploads = uploads
         self._chunks = uploads.chunks
         self.keys = keys
+        self.compresses = uploads.compresses
         self._garbage = garbage
 
     async def inline(self, text: bytes, key: KeyId) -> tuple[bytes, bytes]:
@@ -38,7 +37,7 @@ class Rekeying:
 
     async def head(
         self, head: Head, side: bytes | None, old: KeyId, new: KeyId, attempt: bytes, back: bytes,
-        moved: Moved | None = None,
+        moved: Moved | None = None, *, compress: bool = False,
     ) -> tuple[Head, bytes | None]:  # fmt: skip
         """Encrypt an object's bytes with the key `new` instead of `old`. `side`: its inline bytes as they are stored.
         Return the new head, which is not committed, and its inline bytes, None if it has chunks.
@@ -51,14 +50,14 @@ class Rekeying:
             text = side or b"" if cipher is None else cipher.opened(side or b"", head.salt)
             side, salt = await self.inline(text, new)
             return head._replace(key_number=new.number, salt=salt), side
-        sized = new.number != 0 or head.kind in (PIECES, PIECE_MANIFESTS)
         uploads = self._uploads
+        sized = new.number != 0 or is_sized(head.kind) or is_packed(head.kind)
         lists = Lists(
-            lambda data: uploads.store(data, attempt, back), uploads.chunk_bytes, sized=sized
+            lambda data: uploads.store(data, attempt, back), uploads.chunk_bytes, sized=sized, packed=compress
         )  # fmt: skip
         stored = False
         try:
-            await self.add(lists, head, old, new, attempt, back, moved)
+            await self.add(lists, head, old, new, attempt, back, moved, compress=compress)
             await self._chunks.refer_all(split_names((head.more or {}).get(PART_LISTS, b"")), attempt, back)
             kind, names = await lists.end()
             stored = True
@@ -72,25 +71,16 @@ class Rekeying:
 
     async def add(
         self, lists: Lists, source: StoredContent, old: KeyId, new: KeyId, attempt: bytes, back: bytes,
-        moved: Moved | None = None,
+        moved: Moved | None = None, *, compress: bool,
     ) -> None:  # fmt: skip
         """Store the chunks of an object or part again, with the key `new` instead of `old`, and add them to `lists`.
         Their references get `attempt` and the back pointer `back`. `moved` is awaited after each chunk. Raises as
-        `BucketKeys.cipher`, `chunk` and `Lists.add`."""
+        `BucketKeys.cipher`, `Uploads.get`, `Uploads.put` and `Lists.add`."""
         opens, seals = await self.keys.cipher(old), await self.keys.cipher(new)
         pieces = Pieces(self._chunks.load, source, self._uploads.chunk_bytes)
         while piece := await pieces.next():
-            name, _, salt = await self.chunk(piece, opens, seals, attempt, back)
-            await lists.add(name, piece.length, salt)
+            with await self._uploads.get(piece, opens) as lease:
+                chunk = await self._uploads.put(lease, seals, attempt, back, compress=compress)
+            await lists.add(chunk.name, piece.length, chunk.salt, chunk.saved)
             if moved is not None:
                 await moved(piece.length)
-
-    async def chunk(
-        self, piece: Piece, opens: BucketCipher | None, seals: BucketCipher | None, attempt: bytes, back: bytes
-    ) -> StoredChunk:  # fmt: skip
-        """Store a chunk again, decrypted by `opens` and encrypted by `seals`; None: plain. Raises as `Chunks.get` and
-        `Chunks.put`, and Corrupt if it has the wrong length or cannot be decrypted."""
-        with await self._chunks.get(piece.name, piece.length) as lease:
-            if opens is not None:
-                await self._uploads.work(lease.length, partial(opens.open, lease.data, piece.salt))
-            return await self._uploads.put(lease, seals, attempt, back)

@@ -37,14 +37,22 @@ from peer.objects.heads import (
     CUSTOMER,
     NEVER,
     PIECE_MANIFESTS,
-    PIECES,
     SUMS,
     Bucket,
     Head,
     envelope_in,
     stored_by,
 )
-from peer.objects.layout import MANIFESTS_IN_HEAD, PART_LISTS, Lists, Pieces, in_manifest, too_large
+from peer.objects.layout import (
+    MANIFESTS_IN_HEAD,
+    PART_LISTS,
+    Lists,
+    Pieces,
+    in_manifest,
+    is_packed,
+    is_sized,
+    too_large,
+)
 from peer.objects.metadata import with_own
 from peer.objects.multipart.parts import (
     COMPLETING,
@@ -305,19 +313,22 @@ class Completion:
         writes, chunk_bytes = self._writes, self._uploads.chunk_bytes
         parts = [Part.of(number, record).opened(self._customer) for number, record in chosen]
         sealed = Sealed() if self._seal is None else self._seal(self._record, parts)
-        sized = any(record.kind in (PIECES, PIECE_MANIFESTS) for _, record in chosen)
+        sized = any(is_sized(record.kind) for _, record in chosen)
         sized = sized or any(record.size % chunk_bytes for _, record in chosen[:-1]) or known.key_number != 0
         size = sum(part.size for part in parts)
         if size > self._uploads.largest:
             raise too_large(self._uploads.largest)
-        if sized:
+        packed = self._compresses(known) or any(is_packed(record.kind) for _, record in chosen)
+        if sized and not packed:
             _check_count(sum(-(-part.size // chunk_bytes) for part in parts), chunk_bytes)
         back = self._rows(known).head_row
         allowance = await writes.allowance(known, self._record.payer)
         with allowance, contextlib.ExitStack() as attempts:
             await allowance.need(0, 1)  # the bytes of the parts are counted already
             attempt = attempts.enter_context(self._replica.attempts.one())
-            lists = Lists(lambda data: self._uploads.store(data, attempt, back), chunk_bytes, sized=sized)
+            lists = Lists(
+                lambda data: self._uploads.store(data, attempt, back), chunk_bytes, sized=sized, packed=packed
+            )
             accepted: Head | None = None
             listed: dict[str, bytes] = {}
             try:
@@ -352,6 +363,9 @@ class Completion:
         )
         return made or done.head or head
 
+    def _compresses(self, known: Bucket) -> bool:
+        return self._uploads.compresses(known, needs_key=bool(envelope_in(self._record.more)))
+
     async def _refer(
         self, known: Bucket, parts: Sequence[PartRecord], lists: Lists, attempt: bytes, back: bytes
     ) -> None:
@@ -362,12 +376,19 @@ class Completion:
             if part.key_number != known.key_number:
                 old = KeyId(known.id, part.key_number)
                 await self._writes.rekeying.add(
-                    lists, part, old, KeyId.of(known), attempt, back, lambda _: self._renew()
+                    lists,
+                    part,
+                    old,
+                    KeyId.of(known),
+                    attempt,
+                    back,
+                    lambda _: self._renew(),
+                    compress=self._compresses(known),
                 )
                 continue
             pieces = Pieces(self._writes.chunks.load, part, self._uploads.chunk_bytes)
             while piece := await pieces.next():
-                await lists.add(piece.name, piece.length, piece.salt)
+                await lists.add(piece.name, piece.length, piece.salt, piece.saved)
                 names.append(piece.name)
                 if len(names) >= REFERRED_AT_ONCE:
                     await self._add(names, attempt, back)

@@ -1,5 +1,6 @@
 """Stores a range of an object as a part of an upload. Chunks that lie completely in the range get new references. Of chunks
-that the range cuts, the bytes are stored again, and so are all bytes if the part has another key than the object."""
+that the range cuts, the bytes are stored again, and so are all bytes if the part has another key than the object.
+Compressed chunks are read for the part's ETag, which their names do not tell."""
 
 from __future__ import annotations
 
@@ -11,17 +12,18 @@ from blake3 import blake3
 from peer.errors import Corrupt
 from peer.objects.encryption.bucketkeys import KeyId
 from peer.objects.encryption.ciphers import BucketCipher
-from peer.objects.heads import INLINE, PIECE_MANIFESTS, PIECES, Found
-from peer.objects.layout import Lists, Piece, Pieces
+from peer.objects.heads import INLINE, Found
+from peer.objects.layout import Lists, Piece, Pieces, is_packed, is_sized
 from peer.objects.upload import BUFFER_WAIT_S, REFERRED_AT_ONCE, EtagOfDigests, Stored, StoredChunk, Uploads
 from peer.replication.chunks.coordinator import Chunks
 
 
 class PartKey(NamedTuple):
-    """The key that a part gets, and its cipher; None if the part is not encrypted."""
+    """The key that a part gets, and its cipher; None if the part is not encrypted. `compress` applies to new chunks."""
 
     key: KeyId
     cipher: BucketCipher | None
+    compress: bool
 
 
 class Excerpt:
@@ -40,11 +42,12 @@ class Excerpt:
         self._attempt, self._back = attempt, back
         chunk_bytes = uploads.chunk_bytes
         kind = source.head.kind
-        self._opens, self._seals = opens, seals.cipher
+        self._opens, self._seals, self._compress = opens, seals.cipher, seals.compress
         self._same_key = KeyId(source.bucket_id, source.head.key_number).is_as(seals.key)
-        self._sized = kind in (PIECES, PIECE_MANIFESTS) or (kind != INLINE and start % chunk_bytes != 0)
+        self._sized = is_sized(kind) or (kind != INLINE and start % chunk_bytes != 0)
         self._sized = self._sized or self._seals is not None
-        self._lists = Lists(self._store, chunk_bytes, sized=self._sized)
+        packed = seals.compress or is_packed(kind)
+        self._lists = Lists(self._store, chunk_bytes, sized=self._sized, packed=packed)
         self._names: list[bytes] = []  # of chunks that still need references
 
     async def _store(self, data: bytes) -> bytes:
@@ -55,7 +58,9 @@ class Excerpt:
         """Store some of the object's bytes as a chunk, encrypted if the part is."""
         with await self._uploads.pool.take(BUFFER_WAIT_S) as lease:
             lease.fill(data)
-            return await self._uploads.put(lease, self._seals, self._attempt, self._back)
+            return await self._uploads.put(
+                lease, self._seals, self._attempt, self._back, compress=self._compress
+            )
 
     async def run(self) -> Stored:
         """Store the range. All chunks have their references when this returns. Raises as `Chunks.get`,
@@ -75,6 +80,7 @@ class Excerpt:
             if piece is None:
                 raise Corrupt("an object's head names fewer chunks than its size needs")
             stop = min(piece.stop, self._stop)
+            self._sized |= piece.start % self._uploads.chunk_bytes != 0  # a packed kind does not tell
             await self._add(await self._part_of(piece, at, stop), stop - at, etag)
             at = stop
         await self._refer()
@@ -87,8 +93,8 @@ class Excerpt:
 
     async def _add(self, chunk: StoredChunk, length: int, etag: EtagOfDigests) -> None:
         """Append a stored chunk to the part's lists and to `etag`."""
-        etag.add(chunk.name)
-        await self._lists.add(chunk.name, length, chunk.salt)
+        etag.add(chunk.digest if self._seals is None else chunk.name)
+        await self._lists.add(chunk.name, length, chunk.salt, chunk.saved)
 
     async def _part_of(self, piece: Piece, start: int, stop: int) -> StoredChunk:
         """Return a chunk with the object's bytes [start, stop), which lie in `piece`. That is the piece itself if the
@@ -98,11 +104,15 @@ class Excerpt:
             self._names.append(piece.name)
             if len(self._names) >= REFERRED_AT_ONCE:
                 await self._refer()
-            return StoredChunk(piece.name, piece.name, piece.salt)
-        data = await self._chunks.load(piece.name, piece.length)
-        if self._opens is not None:
-            data = await self._uploads.work(len(data), partial(self._opens.opened, data, piece.salt))
-        return await self._store_text(data[start - piece.start : stop - piece.start])
+            digest = await self._digest(piece) if piece.saved and self._seals is None else piece.name
+            return StoredChunk(piece.name, digest, piece.salt, piece.saved)
+        with await self._uploads.get(piece, self._opens) as lease:
+            data = bytes(lease.data[start - piece.start : stop - piece.start])
+        return await self._store_text(data)
+
+    async def _digest(self, piece: Piece) -> bytes:
+        with await self._uploads.get(piece, None) as lease:
+            return (await self._uploads.work(lease.length, partial(blake3, lease.data))).digest()
 
     async def _refer(self) -> None:
         """Add references to the reused chunks that `_part_of` has queued, and empty the queue."""

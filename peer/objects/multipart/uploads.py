@@ -100,13 +100,15 @@ class Storing(Protocol):
 
 
 class PartPlace(NamedTuple):
-    """Where the bytes of a part go: attempt and back pointer for its references, its key and cipher, and the allowance."""
+    """Where the bytes of a part go: attempt and back pointer for its references, its key and cipher, the allowance,
+    and whether they are compressed."""
 
     attempt: bytes
     back: bytes
     key: KeyId
     cipher: BucketCipher | None
     allowance: Allowance
+    compress: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -213,6 +215,7 @@ class Multipart:
                 inline=False,
                 cipher=place.cipher,
                 hash_chunk=hash_chunk,
+                compress=place.compress,
             )
 
         def finish(stored: Stored) -> Sealed:
@@ -254,7 +257,7 @@ class Multipart:
 
         def begin(place: PartPlace) -> Excerpt:
             """Return the Excerpt that will store the range, encrypted as the target bucket demands."""
-            seals = PartKey(place.key, place.cipher)
+            seals = PartKey(place.key, place.cipher, place.compress)
             return Excerpt(self._uploads, source, start, stop, place.attempt, place.back, opens, seals)
 
         return await self._take(
@@ -282,7 +285,8 @@ class Multipart:
         with allowance, self._replica.attempts.one() as attempt:
             await allowance.need(size)
             back = self._rows(known, key, place).part_row(number)
-            one = begin(PartPlace(attempt, back, encrypted, cipher, allowance))
+            compress = self._uploads.compresses(known, needs_key=customer is not None)
+            one = begin(PartPlace(attempt, back, encrypted, cipher, allowance, compress))
             kept = False
             try:
                 stored = await one.run()

@@ -27,6 +27,8 @@ class Weight(NamedTuple):
     labels: tuple[bytes, ...]
     size: int
     items: int
+    also: Weight | None = None
+    """Other amounts that the row adds, to other labels."""
 
 
 UNKNOWN: Final = Weight((), 0, 0)
@@ -175,6 +177,8 @@ class Sums:
         for label in weight.labels:
             _add(known.held, label, size, count)
             _add(known.group, label, size, count)
+        if weight.also is not None:
+            Sums._count(known, weight.also, sign)
 
 
 def _add(totals: Totals, label: bytes, size: int, count: int) -> None:

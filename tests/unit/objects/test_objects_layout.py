@@ -12,18 +12,34 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from peer.errors import Corrupt
-from peer.objects.heads import CHUNKS, CHUNKS_IN_HEAD, INLINE, MANIFEST, PIECE_MANIFESTS, PIECES, Head
+from peer.objects.heads import (
+    CHUNKS,
+    CHUNKS_IN_HEAD,
+    INLINE,
+    MANIFEST,
+    PACKED,
+    PACKED_MANIFESTS,
+    PIECE_MANIFESTS,
+    PIECES,
+    Head,
+)
 from peer.objects.layout import (
     COVERED,
+    NO_SALT,
+    PACKED_PIECE,
     PIECE,
     PIECES_IN_HEAD,
     RECENT_BYTES,
+    Lists,
     Piece,
     Pieces,
     RecentManifests,
     in_manifest,
+    is_packed,
+    largest,
     names_in_head,
     names_in_manifest,
+    saved_in,
 )
 from peer.replication.chunks.rows import split_names
 from tests.support.effort import examples
@@ -144,6 +160,83 @@ def test_a_head_whose_chunk_list_is_truncated_raises_corrupt(sized: bool, count:
     for names in (one.head.names[:-entry], one.head.names[:-1]):
         with pytest.raises(Corrupt):
             Object(one.head._replace(names=names), one.kept, []).pieces()
+
+
+def listed(entries: list[tuple[int, bytes, int]], **form: bool) -> tuple[Object, list[bytes]]:
+    """Let `Lists` list chunks of these (length, salt, saved). Return the object, and the names of the chunks."""
+    kept: dict[bytes, bytes] = {}
+    names = [blake3(b"%d" % at).digest() for at in range(len(entries))]
+
+    async def store(data: bytes) -> bytes:
+        assert len(data) <= CHUNK
+        kept[blake3(data).digest()] = data
+        return blake3(data).digest()
+
+    async def write() -> tuple[int, bytes]:
+        lists = Lists(store, CHUNK, **form)
+        for name, entry in zip(names, entries, strict=True):
+            await lists.add(name, *entry)
+        return await lists.end()
+
+    lengths = [length for length, _, _ in entries]
+    return Object(
+        Head(sum(lengths), "etag", 0, "x/y", None, b"", *asyncio.run(write())), kept, lengths
+    ), names
+
+
+_ENTRIES = st.tuples(
+    st.sampled_from([CHUNK, 9]), st.sampled_from([NO_SALT, b"s" * 16]), st.sampled_from([0, 0, 1, 8])
+)
+
+
+@settings(max_examples=examples(150), deadline=None)
+@given(st.lists(_ENTRIES, min_size=1, max_size=30))
+def test_lists_with_compressed_chunks_keep_every_entry_and_name(
+    entries: list[tuple[int, bytes, int]],
+) -> None:
+    one, names = listed(entries, packed=True)
+    assert [(piece.length, piece.salt, piece.saved) for piece in one.pieces()] == entries
+    assert [piece.name for piece in one.pieces()] == names
+    assert saved_in(one.head.kind, one.head.names) == sum(saved for _, _, saved in entries)
+    named, kind = names_in_head(one.head)
+    if kind:
+        assert split_names(named) == list(one.kept)
+        named = b"".join(names_in_manifest(kind, manifest) for manifest in one.kept.values())
+    assert split_names(named) == names
+
+
+@pytest.mark.parametrize(
+    ("first", "kind"),
+    [
+        ((CHUNK, NO_SALT, 0), CHUNKS),
+        ((9, NO_SALT, 0), PIECES),
+        ((CHUNK, b"s" * 16, 0), PIECES),
+        ((CHUNK, NO_SALT, 99), PACKED),
+    ],
+)
+def test_only_a_compressed_chunk_needs_the_new_kind(first: tuple[int, bytes, int], kind: int) -> None:
+    assert listed([first, (5, NO_SALT, 0)], packed=True)[0].head.kind == kind
+    assert is_packed(kind) == (kind == PACKED)
+
+
+@pytest.mark.parametrize("chunk_bytes", [64 << 10, 4 << 20])
+def test_compression_does_not_lower_the_largest_size(chunk_bytes: int) -> None:
+    assert largest(chunk_bytes, PACKED_MANIFESTS) >= largest(chunk_bytes)
+
+
+@pytest.mark.parametrize(
+    ("kind", "names"),
+    [
+        (PACKED, PACKED_PIECE.pack(bytes(32), 9, 10, NO_SALT)),
+        (PACKED, bytes(55)),
+        (PACKED_MANIFESTS, bytes(47)),
+        (7, bytes(32)),
+    ],
+    ids=["longer than its content", "cut entry", "cut manifest", "unknown kind"],
+)
+def test_a_malformed_list_raises_corrupt(kind: int, names: bytes) -> None:
+    with pytest.raises(Corrupt):
+        Object(Head(9, "etag", 0, "x/y", None, b"", kind, names), {}, []).pieces()
 
 
 def test_inline_bytes_have_no_chunks() -> None:

@@ -301,11 +301,12 @@ def weighed(rows: Mapping[bytes, bytes]) -> dict[int, Totals]:
     found: dict[int, Totals] = {}
     for key, row in rows.items():
         weight = weigh(key, decode_row(key, row).value)
-        if weight is not None and (weight.size or weight.items):
+        while weight is not None and (weight.size or weight.items):
             for label in weight.labels:
                 total = found.setdefault(partition_in(key), {}).setdefault(label, [0, 0])
                 total[0] += weight.size
                 total[1] += weight.items
+            weight = weight.also
     return found
 
 
