@@ -13,6 +13,7 @@ caches, durations    dicts with a limit; histograms
 etag, times, textfile    formats: ETags, times, the files that people write
 sigv4                the arithmetic of AWS's signatures
 filetimes            a file's own time, in the metadata of its object
+labels               the storage classes that are kept as labels
 shapes               types that the API's requests and answers share
 pace, backoff        how long work still takes; pauses that grow
 words                names, counts, sizes and durations in sentences

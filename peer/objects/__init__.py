@@ -6,6 +6,7 @@
     compression  compresses and unpacks single chunks
     heads        the records of objects and buckets
     tags         how many tags an object may have, and how long they are
+    classes      storage classes, which are labels
     metadata     headers and user entries that a head holds
     writes       what all writes share: the bucket, the commit of a head, references
     commit       has a new head of a key accepted

@@ -5,16 +5,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final
 
+from peer.base.labels import LABELS
+
 CLASS: Final = "class"
 """The optional field of a head, or of an upload in parts, that holds one of LABELS."""
 STANDARD: Final = "STANDARD"
-LABELS: Final = (
-    "STANDARD_IA", "ONEZONE_IA", "REDUCED_REDUNDANCY", "INTELLIGENT_TIERING", "GLACIER_IR", "EXPRESS_ONEZONE",
-    "OUTPOSTS", "SNOW", "FSX_OPENZFS", "FSX_ONTAP",
-)  # fmt: skip
-"""S3's other classes whose objects can be read at once."""
-ARCHIVES: Final = ("GLACIER", "DEEP_ARCHIVE")
-"""Classes whose objects clients do not read before a RestoreObject."""
 
 
 def class_of(more: Mapping[str, Any] | None) -> str:

@@ -14,6 +14,7 @@ from typing import NamedTuple, TypeVar
 
 from peer.errors import AtollError, Conflict, Invalid, Lost, NotFound
 from peer.objects import callers
+from peer.objects.classes import CLASS, class_of, labelled
 from peer.objects.commit import Done, Gains, HeadChange
 from peer.objects.conditions import Conditions
 from peer.objects.encryption.bucketkeys import KeyId
@@ -56,6 +57,7 @@ class Changes(NamedTuple):
     """How the copy is locked. The source's lock is not copied."""
     sums: dict[str, str] | None = None
     """The checksums of the source's bytes, by algorithm."""
+    storage_class: str | None = None
     envelope: bytes = b""
     """In place of `sums`, if the source is encrypted with a key of the client."""
 
@@ -197,8 +199,9 @@ class Copies:
         more = {
             name: value
             for name, value in (head.more or {}).items()
-            if name not in (ACL, HOLDER, LOCK, ORIGIN, PAIRED)
+            if name not in (ACL, CLASS, HOLDER, LOCK, ORIGIN, PAIRED)
         }
+        more |= labelled(changes.storage_class or class_of(head.more))
         if changes.sums:
             more[SUMS] = changes.sums
         if changes.envelope:

@@ -35,6 +35,7 @@ import msgpack
 import msgspec
 
 from peer.errors import Corrupt
+from peer.objects.classes import class_of
 from peer.objects.encryption.customer import Access
 from peer.replication.garbage.attempts import place_of
 from peer.replication.keys import HISTORY, OBJECT, PART, SYSTEM, UPLOAD, Space
@@ -236,9 +237,9 @@ class Head(NamedTuple):
 
     @property
     def described(self) -> tuple[object, ...]:
-        """What a copy takes from its source: ETag, size, envelope, content type, metadata and tags."""
+        """What a copy takes from its source: ETag, size, envelope, content type, metadata, tags and storage class."""
         content = self.etag, self.size, self.envelope
-        return *content, self.content_type, self.metadata or None, self.tags or None
+        return *content, self.content_type, self.metadata or None, self.tags or None, class_of(self.more)
 
     @property
     def stored_us(self) -> int:

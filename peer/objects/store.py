@@ -20,6 +20,7 @@ from peer.errors import Abstained, AtollError, Corrupt, Lost, NotFound, Unavaila
 from peer.objects import callers
 from peer.objects.allowance import Quotas, metered
 from peer.objects.buckets import Buckets
+from peer.objects.classes import STANDARD, labelled
 from peer.objects.commit import HeadChange
 from peer.objects.conditions import Conditions
 from peer.objects.copies import Copies
@@ -141,7 +142,7 @@ class Objects:
         metadata: dict[str, str] | None = None, conditions: Conditions | None = None, operation: bytes = b"",
         tags: dict[str, str] | None = None, seal: Seal | None = None, acl: str = "", lock: Lock = UNLOCKED,
         how: str = PUT, hash_chunk: HashChunk | None = None, keys: Callable[[], Awaitable[Sequence[bytes]]] | None = None,
-        customer: CustomerKey | None = None,
+        storage_class: str = STANDARD, customer: CustomerKey | None = None,
     ) -> Head:  # fmt: skip
         """Store an object, and return its head. It is durable on a majority when this returns. `size`: the body's
         length, None if it is unknown.
@@ -193,7 +194,7 @@ class Objects:
                 head = Head(
                     stored.size, sealed.etag or stored.etag, self._env.wall_us(), content_type, metadata or None, attempt,
                     stored.kind, stored.names, tags=tags or None, key_number=known.key_number, salt=stored.salt,
-                    more=self._more(acl, lock, sealed, user),
+                    more=self._more(acl, lock, sealed, user, storage_class),
                 )  # fmt: skip
                 change = HeadChange(
                     self._writes.allowed(head), stored.inline, conditions, operation, how=how,
@@ -209,10 +210,12 @@ class Objects:
                 if upload is not None and (accepted is None or accepted.attempt != attempt):
                     self._writes.abandon(attempt, upload.back, upload.names())
 
-    def _more(self, acl: str, lock: Lock, sealed: Sealed, user: bytes) -> dict[str, Any] | None:
-        """Return the optional fields of a new head: ACL, checksums, user and lock; None if it has none. Checksums are
-        left out at format level 1."""
-        more: dict[str, Any] = {ACL: acl} if acl else {}
+    def _more(
+        self, acl: str, lock: Lock, sealed: Sealed, user: bytes, storage_class: str
+    ) -> dict[str, Any] | None:
+        """Return the optional fields of a new head: ACL, class, checksums, user and lock; None if it has none.
+        Checksums are left out at format level 1."""
+        more = labelled(storage_class) | ({ACL: acl} if acl else {})
         if sealed.sums and self._replica.epoch.format_level >= 2:
             more[SUMS] = sealed.sums
         if sealed.envelope:

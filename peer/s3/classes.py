@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
-from peer.objects.classes import ARCHIVES, LABELS, STANDARD
+from peer.base.labels import LABELS
+from peer.objects.classes import STANDARD
 from peer.objects.levels import need
 from peer.replication.agreement.levels import CONTENT_LEVEL
 from peer.s3.context import S3Call
 from peer.s3.errors import S3Error
 
 HEADER = "x-amz-storage-class"
+ARCHIVES = ("GLACIER", "DEEP_ARCHIVE")
+"""Classes whose objects clients do not read before a RestoreObject."""
 
 
 def class_in(call: S3Call) -> str:

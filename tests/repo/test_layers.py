@@ -226,6 +226,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "peer.base.backoff",
         "peer.base.etag",
         "peer.base.filetimes",
+        "peer.base.labels",
         "peer.base.pace",
         "peer.runtime.settings",
         "peer.base.system",

@@ -90,6 +90,17 @@ def restic(world: ClusterWorld, home: Path, peer: int = 0) -> Program:
     return program
 
 
+def duplicity(world: ClusterWorld, home: Path, peer: int = 0) -> Program:
+    """Each peer's client has its own cache, so a second one must read all from the bucket."""
+    program = Program(world, home, "duplicity")
+    program.trust = (
+        f"--s3-endpoint-url={world.place(peer).s3_url}", f"--archive-dir={home}/duplicity-{peer}", "--no-encryption",
+    )  # fmt: skip
+    if world.ca_file is not None:
+        program.environment["AWS_CA_BUNDLE"] = str(world.ca_file)
+    return program
+
+
 def s3cmd(world: ClusterWorld, home: Path, peer: int = 0) -> Program:
     program = Program(world, home, "s3cmd")
     host = world.place(peer).s3_url.partition("//")[2]

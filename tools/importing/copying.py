@@ -20,6 +20,7 @@ from tools.importing.descriptions import (
     ENCRYPTION,
     PRIVATE,
     REDIRECT,
+    STORAGE_CLASS,
     Attributes,
     Description,
     Reader,
@@ -35,6 +36,8 @@ IN_MEMORY = 16 << 20
 LEAST_PART, LARGEST_PUT, PARTS_MOST = 5 << 20, 5 << 30, 10_000
 """The limits of S3, and of Atoll."""
 BLOCK = 1 << 20
+OPTIONAL = {REDIRECT: "its website redirect", STORAGE_CLASS: "its storage class"}
+"""Headers that a target below format level 10 refuses, and what the report calls them."""
 _MD5 = re.compile("[0-9a-f]{32}")
 _SUM = re.compile("Checksum([A-Z0-9]+)")
 
@@ -111,6 +114,8 @@ class Copier:
         )
         if REDIRECT in described.headers and REDIRECT not in found.headers:
             self._report.key(key, "not copied: its website redirect")
+        if described.label not in ("", found.label):
+            self._report.key(key, "not copied: its storage class")
         requests: Json = {}
         if wanted.tags is not None and has.tags not in (None, wanted.tags):
             tags = [{"Key": name, "Value": value} for name, value in wanted.tags.items()]
@@ -169,6 +174,8 @@ class Copier:
         headers = description.of_copy(version)
         if description.encrypted and self._terms.encrypts:
             headers[ENCRYPTION] = "AES256"  # a policy may ask for it
+        if description.label:
+            headers[STORAGE_CLASS] = description.label
         if wanted.tags:
             headers["x-amz-tagging"] = urlencode(wanted.tags, quote_via=quote)
         if (acl := self._acl(wanted)) != PRIVATE:
@@ -181,14 +188,16 @@ class Copier:
         return {"Headers": headers}
 
     def _begin(self, operation: str, new: Version, told: Json) -> Json:
-        """Put an object or begin its upload; without its website redirect if the target refuses that."""
+        """Put an object or begin its upload; without the OPTIONAL headers if the target refuses them."""
+        optional = [name for name in OPTIONAL if name in told["Headers"]]
         try:
             return self.target.ask(operation, new, **told)
         except Invalid as error:
-            if error.code not in UNSUPPORTED or REDIRECT not in told["Headers"]:
+            if error.code not in UNSUPPORTED or not optional:
                 raise
-        self._report.key(new.key, "not copied: its website redirect")
-        headers = {name: value for name, value in told["Headers"].items() if name != REDIRECT}
+        for name in optional:
+            self._report.key(new.key, f"not copied: {OPTIONAL[name]}")
+        headers = {name: value for name, value in told["Headers"].items() if name not in optional}
         return self.target.ask(operation, new, **told | {"Headers": headers})
 
     def _kind_of_sum(self, answer: Json) -> Json:

@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 from typing import NamedTuple
 
 from peer.base.filetimes import MTIME, with_entry
+from peer.base.labels import LABELS
 from peer.errors import AtollError, Denied
 from tools.importing.histories import Version
 from tools.importing.places import UNSUPPORTED, Json, Place
@@ -18,6 +19,7 @@ ETAG = "imported-etag"
 and the version that each was copied from."""
 REDIRECT = "x-amz-website-redirect-location"
 ENCRYPTION = "x-amz-server-side-encryption"
+STORAGE_CLASS = "x-amz-storage-class"
 DESCRIBING = (
     "cache-control", "content-disposition", "content-encoding", "content-language", "content-type", "expires", REDIRECT,
 )  # fmt: skip
@@ -43,6 +45,8 @@ class Description(NamedTuple):
     tagged: bool
     lost: list[str]
     """What no copy in Atoll can have."""
+    label: str = ""
+    """Its storage class, if that is one of LABELS. A copy that lacks it is not made again."""
 
     @staticmethod
     def of(answer: Json) -> Description:
@@ -61,12 +65,14 @@ class Description(NamedTuple):
         words = [word.strip() for word in headers.pop("content-encoding", "").split(",")]
         if encoding := ", ".join(word for word in words if word not in ("", "aws-chunked")):
             headers["content-encoding"] = encoding
-        if told.get("x-amz-storage-class", "STANDARD") != "STANDARD":
+        storage_class = told.get(STORAGE_CLASS, "STANDARD")
+        label = storage_class if storage_class in LABELS else ""
+        if storage_class != "STANDARD" and not label:
             lost.append("its storage class")
         if told.get("x-amz-missing-meta", "0") != "0":
             lost.append("metadata that the source does not send")
         tagged = told.get("x-amz-tagging-count", "0") != "0"
-        return Description(headers, headers.pop(META + ETAG, ""), ENCRYPTION in told, tagged, lost)
+        return Description(headers, headers.pop(META + ETAG, ""), ENCRYPTION in told, tagged, lost, label)
 
     def of_copy(self, version: Version) -> dict[str, str]:
         """The headers that store a copy: with the entries ETAG and MTIME if there is room. An existing MTIME is kept."""
