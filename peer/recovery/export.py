@@ -29,7 +29,9 @@ from peer.objects.keyrows import (
     read_row,
 )
 from peer.objects.layout import runs_of
+from peer.objects.multipart.parts import Part, decode_parts, list_in
 from peer.recovery.disks import ChunkIndex, Copies, Disk, chunk_by_rows
+from peer.replication.chunks.rows import split_names
 from peer.replication.keys import OBJECT, PREFIX_BYTES, SYSTEM
 from peer.replication.value import Accepted, decode_side
 
@@ -147,6 +149,12 @@ class Export:
                 data = self._chunk(piece.name)
                 data = data if cipher is None else cipher.opened(data, piece.salt)
                 yield unpack(data, piece.length, self._chunk_bytes) if piece.saved else data
+
+    def parts(self, found: Found) -> list[Part]:
+        """The parts of the object's upload; [] if it was stored whole. Raises Corrupt."""
+        listed, names = list_in(found.head)
+        listed += b"".join(map(self._chunk, split_names(names)))
+        return decode_parts(listed, found.head) if listed else []
 
     def _cipher(self, key: KeyId) -> BucketCipher:
         """The cipher of an encrypted bucket. Raises Corrupt if no disk holds the bucket's key, or none of the master

@@ -4,6 +4,7 @@ disks of stopped peers; `root` is in `root_key`."""
 from __future__ import annotations
 
 import json
+from base64 import b64encode
 from pathlib import Path
 from typing import Any, TextIO
 
@@ -12,18 +13,23 @@ import click
 from peer.base.filetimes import modified_ns
 from peer.base.system import exists
 from peer.errors import AtollError, Conflict, Corrupt
+from peer.objects.encryption.customer import NONCE_BYTES
+from peer.objects.heads import Head
+from peer.objects.multipart.parts import Part
 from peer.recovery.export import Export, Found
 from peer.recovery.override import Override, plan, write
 from tools.cli.admin.root_key import recover_root
 from tools.clikit.common_options import lists
 from tools.clikit.exits import NOT_FOUND, PARTLY, UnsafeRefusal
 from tools.clikit.localtree import LocalTree, Unmappable, parts_of
-from tools.clikit.output import clean, emit_one, size_text
+from tools.clikit.output import clean, count_text, emit_one, size_text
 from tools.clikit.session import note
 
 LIST = "objects.jsonl"
 UNNAMED = "_unnamed"
 """A directory for objects without a usable name. No bucket can have this name."""
+ENCRYPTED = "_sse-c"
+"""A directory for the ciphertext of objects under keys of clients, so that nobody takes it for their content."""
 _DATA = click.Path(path_type=Path, file_okay=False, exists=True)
 
 
@@ -57,7 +63,9 @@ def recover_export(data: tuple[Path, ...], keys: Path | None, out: Path) -> int:
 
     OUT must be new or empty. OUT/objects.jsonl lists the objects with type and metadata. Objects whose keys cannot be
     file names are written to OUT/_unnamed. A file gets the modification time that `put` stored, otherwise the time when
-    the object was stored. Nothing on the disks is changed. Exit code 7 if something was damaged or missing, otherwise 3
+    the object was stored. Objects under keys of clients (SSE-C) are written to OUT/_sse-c, still encrypted.
+
+    Nothing on the disks is changed. Exit code 7 if something was damaged or missing, otherwise 3
     if there is no object. A peer may hold only a part of the data, so give the directories of all peers that you have.
     """
     if exists(out) and any(out.iterdir()):
@@ -77,6 +85,7 @@ def recover_export(data: tuple[Path, ...], keys: Path | None, out: Path) -> int:
         note(clean(problem))
     record = {
         "objects": written.objects, "bytes": written.bytes, "lost": written.lost, "problems": len(problems),
+        "encrypted": written.encrypted,
     }  # fmt: skip
     lines = [
         ("objects", str(written.objects)),
@@ -85,6 +94,11 @@ def recover_export(data: tuple[Path, ...], keys: Path | None, out: Path) -> int:
         ("listed in", str(out / LIST)),
     ]
     emit_one(record, str(out), lines)
+    if written.encrypted:
+        note(
+            f"{out / ENCRYPTED} has {count_text(written.encrypted, 'object')} that clients encrypted with their own keys"
+            f" (SSE-C). To decrypt them you need those keys and {LIST}; see docs/troubleshoot.md"
+        )
     if not (written.objects or written.lost):
         note("no object was found on these disks")
     if len(data) < peers:
@@ -105,7 +119,7 @@ class _Written:
         """`tree`: the folder OUT. `listing`: the open file LIST, which gets a line of JSON for each object."""
         self._tree = tree
         self._listing = listing
-        self.objects = self.bytes = self.lost = self._unnamed = 0
+        self.objects = self.bytes = self.lost = self.encrypted = self._unnamed = 0
 
     def lose(self, why: str) -> None:
         """Count an object as lost, and print why."""
@@ -117,20 +131,27 @@ class _Written:
         An object whose key cannot be a path, or whose path is blocked by another object, is written to UNNAMED under a
         number."""
         key = found.key.decode(errors="surrogateescape")
+        head = found.head
+        top, more = [ENCRYPTED] if head.needs_key and head.size else [], {}
         try:
-            if key.endswith("/") and not found.head.size:  # how S3 tools mark a folder
+            if top:
+                more["sse_c"] = _streams(export.parts(found), head)
+            if key.endswith("/") and not head.size:  # how S3 tools mark a folder
                 file: str | None = self._make_folder([found.bucket, *parts_of(key[:-1])])
             else:
-                file = self._write(found, [found.bucket, *parts_of(key)], export)
+                file = self._write(found, [*top, found.bucket, *parts_of(key)], export)
         except Unmappable:
             self._unnamed += 1
-            file = self._write(found, [UNNAMED, f"{self._unnamed:08}"], export)
-        head = found.head
+            file = self._write(found, [*top, UNNAMED, f"{self._unnamed:08}"], export)
+        except Corrupt as error:
+            file = None
+            self.lose(f"{found.bucket}/{found.key.decode(errors='replace')}: the list of its parts: {error}")
+        self.encrypted += bool(top and file)
         record: dict[str, Any] = {
             "bucket": found.bucket, "key": key, "file": file, "size": head.size, "etag": head.etag,
             "modified_us": head.modified_us, "content_type": head.content_type, "metadata": head.metadata or {},
         }  # fmt: skip
-        self._listing.write(json.dumps(record, ensure_ascii=False) + "\n")
+        self._listing.write(json.dumps(record | more, ensure_ascii=False) + "\n")
 
     def _make_folder(self, parts: list[str]) -> str:
         """Create a folder, count it as an object, and return its path below OUT. Raises Unmappable."""
@@ -164,6 +185,15 @@ class _Written:
         self.objects += 1
         self.bytes += size
         return "/".join(parts)
+
+
+def _streams(parts: list[Part], head: Head) -> list[dict[str, Any]]:
+    """Offset, size and nonce of each stretch that is encrypted by itself: the parts, or else the whole object."""
+    streams, at = [], 0
+    for one in parts or [head]:
+        streams.append({"at": at, "size": one.size, "nonce": b64encode(one.envelope[:NONCE_BYTES]).decode()})
+        at += one.size
+    return streams
 
 
 @recover.command("epoch")
