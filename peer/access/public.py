@@ -52,6 +52,14 @@ def public_of(rights: Mapping[str, str], bucket: str) -> Public | None:
     )
 
 
+def opens_all(rights: Mapping[str, str], bucket: str) -> bool:
+    """Whether the policy is public for all keys alike, so that the bucket has no private ones to hide."""
+    policy, public = policy_in(rights, bucket), public_of(rights, bucket)
+    if policy is None or public is None or "*" not in public.read or policy.asks_for_tags:
+        return False
+    return not any(one.effect == DENY or one.other_resources for one in policy.statements)
+
+
 def is_public_object(rights: Mapping[str, str], bucket: str, head: Head) -> bool:
     """Whether the object's own ACL lets others read it."""
     if not CANNED[acl_of(head)] or not obeys_acls(rights):

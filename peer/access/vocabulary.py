@@ -54,7 +54,7 @@ TABLE: Final = (
     Row(ACTION, DENIABLE, "", f"{ASSUME} {ASSUME_BY_TOKEN} {MAKE_KEY}", later=True),
     Row(ACTION, DENIABLE, "", f"{LIST_KEYS} {REVOKE_KEY} {CHANGE_PASSWORD}", later=True),
     Row(ACTION, LACKING, "s3:", """
-    CreateBucketMetadataTableConfiguration DeleteBucketMetadataTableConfiguration DeleteBucketWebsite
+    CreateBucketMetadataTableConfiguration DeleteBucketMetadataTableConfiguration
     DeleteObjectAnnotation ForceDeleteBucket GetBucketAbac GetBucketMetadataTableConfiguration GetObjectAnnotation
     GetObjectTorrent GetObjectVersionForReplication GetObjectVersionTorrent HeadBucket InitiateReplication
     ListObjectAnnotations ListTagsForResource ListenBucketNotification ListenNotification

@@ -29,6 +29,7 @@ from peer.bucketsettings.table import (
     STATES,
     TITLE,
     TITLE_CHARACTERS,
+    WEBSITE,
     Retention,
     State,
     checked_title,
@@ -65,6 +66,8 @@ class Bucket(Struct):
     """The canned ACL that an S3 client has set, unless it is private. Only for those who may read the policy."""
     ownership: str | UnsetType = UNSET
     """The object ownership that an S3 client has set. Only for those who may read the policy."""
+    website: str | UnsetType = UNSET
+    """The address of its website, if it has one; empty if this peer serves none."""
     folders: list[str] | UnsetType = UNSET
     """Only in lists, if your policies refuse to list the whole bucket: the folders that they name and allow."""
 
@@ -220,6 +223,8 @@ async def _with_access(call: Call, bucket: heads.Bucket, entry: Bucket) -> Bucke
     if rights is None:
         return entry
     entry.public = public = public_of(rights, bucket.name)
+    if WEBSITE.name in rights:
+        entry.website = call.context.sites.url_of(bucket.name)
     if call.permit.shows_policy(bucket):
         entry.acl, entry.ownership = rights.get(heads.ACL) or UNSET, rights.get(OWNERSHIP, UNSET)
     elif public is not None:

@@ -38,6 +38,7 @@ class ApiServer(Server[ApiContext]):
         credentials. A signed URL stands in for credentials in a GET or HEAD, and a ticket does for /v1/dev. Requests of
         S3 clients raise WrongPort, at the console's files and wherever credentials are checked (`_sender`).
         """
+        self.context.sites.refuse_site(call.request)
         headers = call.request.headers
         raw, _, query = call.request.raw_path.partition("?")
         if is_page(raw):

@@ -5,6 +5,7 @@
     places     where settings are stored: in the bucket's record, among its rights, in a register
     policies   checks a policy, and resolves its principals
     cors       CORS rules: their check, and which requests they allow
+    website    a website's documents and redirects: their check, and which rule applies
     rules      the JSON of lifecycle and notification rules
 
 `peer.api.settings` and `peer.s3.settings` make their routes and operations from the table. The command line and the page

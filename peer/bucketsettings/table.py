@@ -20,7 +20,7 @@ from peer.access.layers import opened_by_acl
 from peer.accounts.records import UNLIMITED, Limits
 from peer.base.shapes import Count, about
 from peer.base.words import is_one_line
-from peer.bucketsettings import cors, policies, rules
+from peer.bucketsettings import cors, policies, rules, website
 from peer.bucketsettings.places import ForUpkeep, InField, InRecord, InRegister, InRights, InRightsWith
 from peer.bucketsettings.setting import Change, Missing, OwnJson, Setting
 from peer.errors import Conflict, Invalid
@@ -193,6 +193,15 @@ CORS: Final = Setting[cors.Cors](
     missing=Missing(code="NoSuchCORSConfiguration", what="CORS rules"),
 )  # fmt: skip
 
+# --- website
+
+WEBSITE: Final = Setting[website.Website](
+    name="website", type=website.Website, level=CONTENT_LEVEL, place=InRights(website.NAME),
+    check=website.check, load=website.load,
+    get=Action.GetBucketWebsite, put=Action.PutBucketWebsite, delete=Action.DeleteBucketWebsite,
+    missing=Missing(code="NoSuchWebsiteConfiguration", what="website"),
+)  # fmt: skip
+
 # --- the public access block
 
 
@@ -317,6 +326,6 @@ LIMITS: Final = Setting[Limits](
 )  # fmt: skip
 
 SETTINGS: Final[Sequence[Setting[Any]]] = (
-    VERSIONING, LOCK, ENCRYPTION, LIFECYCLE, NOTIFICATIONS, POLICY, CORS, BLOCK, TAGGING, ACL, OWNERSHIP, TITLE, LIMITS,
-    SSE_C,
+    VERSIONING, LOCK, ENCRYPTION, LIFECYCLE, NOTIFICATIONS, POLICY, CORS, WEBSITE, BLOCK, TAGGING, ACL, OWNERSHIP, TITLE,
+    LIMITS, SSE_C,
 )  # fmt: skip

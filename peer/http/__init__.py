@@ -7,6 +7,7 @@ sharing       a port that all peers of a machine accept from
 protocol      aiohttp's protocol, changed where its defaults would mislead a client
 context       what handlers get: the parts of a peer, and one request (`Call`)
 proxies       the client of a request that has passed reverse proxies
+sites         the host names of websites
 limits        seconds and bytes that clients may take
 bodies        request and response bodies, and the limits for clients that stall
 sending       sends an object to a client

@@ -20,6 +20,7 @@ from peer.http.accounting import OTHER, Requests
 from peer.http.bodies import Transfers
 from peer.http.limits import HttpLimits
 from peer.http.proxies import Proxies
+from peer.http.sites import Sites
 from peer.objects.store import Objects
 from peer.oidc.service import Oidc
 from peer.replication.replica import Replica
@@ -37,6 +38,7 @@ class Context:
     requests: Requests
     limits: HttpLimits = field(default_factory=HttpLimits)
     proxies: Proxies = field(default_factory=Proxies)
+    sites: Sites = field(default_factory=Sites)
     gate: Gate = field(init=False)
     oidc: Oidc = field(init=False)
     transfers: Transfers = field(init=False)

@@ -10,7 +10,7 @@ from typing import Any
 from peer.base.times import LAST_SECOND
 from peer.errors import Invalid
 from peer.objects.heads import Head
-from peer.objects.metadata import HEADERS, RESERVED, split
+from peer.objects.metadata import HEADERS, REDIRECT, RESERVED, split
 
 MAX_METADATA_BYTES = 2048
 """The limit for the user's own metadata. The headers that describe the content, such as Content-Encoding, have the same."""
@@ -75,6 +75,10 @@ def _described(headers: Any) -> dict[str, str]:
     """Return the headers that describe the content, such as Content-Encoding, keyed by the names under which a head
     stores them. Raises Invalid if they are too long together, or if one could not be sent as a header."""
     found = {key: value for key, name in HEADERS.items() if (value := header_of(headers, name))}
+    if not found.get(RESERVED + REDIRECT, "/").startswith(("/", "http://", "https://")):
+        raise Invalid(
+            f"the header {REDIRECT} must begin with /, http:// or https://", code="InvalidRedirectLocation"
+        )
     total = sum(len(_header_bytes(HEADERS[key], value)) for key, value in found.items())
     if total > MAX_METADATA_BYTES:
         raise Invalid(

@@ -22,8 +22,8 @@ from peer.machine.whereabouts import Whereabouts
 from peer.runtime.settings import DEFAULT_PORT, PeerConfig, merged
 
 SHARED = (
-    "host", "advertise", "tls", "tls_cert", "tls_key", "insecure", "domain", "public_url", "trusted_proxies",
-    "metrics_public",
+    "host", "advertise", "tls", "tls_cert", "tls_key", "insecure", "domain", "site_domain", "public_url",
+    "trusted_proxies", "metrics_public",
 )  # fmt: skip
 """The options that are the same for all peers behind one port."""
 _PORTS = ("s3_port", "api_port", "peer_port")

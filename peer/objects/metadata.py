@@ -11,9 +11,18 @@ from collections.abc import Mapping
 RESERVED = "atoll-http-"
 """The prefix of reserved names. Clients may not choose such names for their own entries."""
 
+REDIRECT = "x-amz-website-redirect-location"
+"""Where a website sends those who ask for the object."""
 HEADERS = {
     RESERVED + name.lower(): name
-    for name in ("Cache-Control", "Content-Disposition", "Content-Encoding", "Content-Language", "Expires")
+    for name in (
+        "Cache-Control",
+        "Content-Disposition",
+        "Content-Encoding",
+        "Content-Language",
+        "Expires",
+        REDIRECT,
+    )
 }
 """By name in the map: the header."""
 
@@ -28,6 +37,11 @@ def split(metadata: Mapping[str, str] | None) -> tuple[dict[str, str], dict[str,
         else:
             own[name] = value
     return headers, own
+
+
+def redirects(metadata: Mapping[str, str] | None) -> bool:
+    """Whether the map has a website redirect, which needs CONTENT_LEVEL."""
+    return metadata is not None and RESERVED + REDIRECT in metadata
 
 
 def with_own(metadata: dict[str, str] | None, own: Mapping[str, str] | None) -> dict[str, str] | None:

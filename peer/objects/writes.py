@@ -24,7 +24,9 @@ from peer.objects.events import Events
 from peer.objects.heads import INLINE, LIMITS, NEVER, Bucket, Head
 from peer.objects.layout import named_in, names_in_manifest
 from peer.objects.levels import need
+from peer.objects.metadata import redirects
 from peer.objects.versions.history import GarbageCan, History
+from peer.replication.agreement.levels import CONTENT_LEVEL
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.chunks.rows import split_names
 from peer.replication.registers.gates import GateRefused
@@ -96,10 +98,12 @@ class Writes:
         return History(self.replica, known, key, self.garbage)
 
     def allowed(self, head: Head) -> Head:
-        """Return the head, or raise 501 (NotImplemented) if it needs format level 2 and the ring has a lower one. What
-        needs level 3 is not checked here."""
+        """Return the head, or raise 501 (NotImplemented) if the ring's format level is too low for it. What needs
+        level 3 is not checked here."""
         if head.needs_level_2:
             need(self.replica.epoch, 2)
+        if redirects(head.metadata):
+            need(self.replica.epoch, CONTENT_LEVEL)
         return head
 
     async def commit(

@@ -368,6 +368,7 @@ class Assembly:
             requests=self.requests,
             limits=config.limits,
             proxies=proxies,
+            sites=config.sites,
             replica=self.replica,
             targets=targets,
             alerts=self.alerts,
@@ -407,6 +408,7 @@ class Assembly:
             replica=self.replica,
             targets=targets,
             domain=config.domain,
+            sites=config.sites,
             health=partial(minio_status, context),
         )
         self.s3 = S3Server(s3)

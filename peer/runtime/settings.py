@@ -24,6 +24,7 @@ from peer.base.etag import DEFAULT_CHUNK_BYTES
 from peer.base.system import is_file
 from peer.errors import Invalid, StartupError
 from peer.http.limits import HttpLimits
+from peer.http.sites import DEFAULT_DOMAIN, Sites, name_in
 from ring.hashing import DEFAULT_PARTITION_POWER, MAX_PARTITION_POWER, MIN_PARTITION_POWER
 from ring.members import MAX_TEXT_BYTES, MAX_WEIGHT
 from ring.table import MAX_REPLICAS
@@ -118,6 +119,8 @@ class PeerConfig:
     """"auto" for certificates of the cluster's own authority, empty for none or for `tls_cert` and `tls_key`."""
     domain: str = ""
     """S3 requests to the host BUCKET.DOMAIN are for that bucket; empty: all requests name the bucket in their path."""
+    site_domain: str = DEFAULT_DOMAIN
+    """The host BUCKET.SITE_DOMAIN has that bucket's website; empty: there are no websites."""
     public_url: str = ""
     """The URL at which people reach the HTTP API, for links in answers and mails; empty: that of the advertised host."""
     trusted_proxies: str = "off"
@@ -207,6 +210,22 @@ class PeerConfig:
         scheme = "https" if self.serves_tls else "http"
         own = f"{scheme}://{address_text(self.advertised_host, self.api_port)}"
         return (self.public_url or own).rstrip("/")
+
+    @property
+    def sites(self) -> Sites:
+        """Where websites are served. The default domain yields to the peer's other names; then there are none."""
+        public = urlsplit(self.public_url)
+        own = ("localhost", self.host, self.advertise, public.hostname or "")
+        scheme, port = "https" if self.serves_tls else "http", self.s3_port
+        is_default = self.site_domain == DEFAULT_DOMAIN
+        is_proxied = not is_default and bool(self.public_url) and public.port != self.api_port
+        sites = Sites(
+            self.site_domain.lower().removesuffix("."),
+            frozenset(map(name_in, own)),
+            name_in(self.domain),
+            *((public.scheme, public.port) if is_proxied else (scheme, port)),
+        )
+        return Sites() if is_default and sites.problem else sites
 
     @property
     def limits(self) -> HttpLimits:
@@ -356,6 +375,8 @@ def _port_problems(config: PeerConfig) -> Iterator[str]:
 def _other_problems(config: PeerConfig) -> Iterator[str]:
     if config.public_url and not _is_url(config.public_url):
         yield f"--public-url {config.public_url}: give the address of the API as in https://files.example.org"
+    if config.site_domain not in ("", DEFAULT_DOMAIN) and (why := config.sites.problem):
+        yield f"--site-domain {config.site_domain!r}: {why}; websites need a domain of their own, as in sites.example.net"
     if config.encryption_key_file and config.encryption_key_command:
         yield "--encryption-key-file and --encryption-key-command exclude each other"
     if (config.tls_cert is None) != (config.tls_key is None):

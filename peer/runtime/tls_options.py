@@ -85,6 +85,8 @@ def names_of(config: PeerConfig) -> list[str]:
         names.append(config.host)
     if config.domain:
         names += [config.domain, f"*.{config.domain}"]
+    if config.sites.domain:
+        names.append(f"*.{config.sites.domain}")
     if config.public_url:
         names.append(urlsplit(config.public_url).hostname or "")
     return names

@@ -22,6 +22,8 @@ notifications  which events of a bucket's objects are sent to which webhook
 locks         object lock: retention and legal hold
 policies      the policy of a bucket, and its public access block
 cors          which pages of other sites may use a bucket through a browser
+website       the XML of a bucket's website
+site          serves websites to browsers
 forms         uploads from HTML forms
 encryption    whether a bucket is encrypted at rest
 acls          ACLs of buckets and objects, and who owns objects

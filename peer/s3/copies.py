@@ -16,7 +16,8 @@ from peer.errors import Invalid, NotFound
 from peer.http.ranges import Span
 from peer.http.urls import decode_segment
 from peer.objects.copies import Changes
-from peer.objects.heads import Found
+from peer.objects.heads import Found, Head
+from peer.objects.metadata import REDIRECT, RESERVED
 from peer.objects.store import DeleteMarker
 from peer.s3 import encryption
 from peer.s3.acls import canned
@@ -113,7 +114,13 @@ async def copy(call: S3Call) -> web.StreamResponse:
     wanted = algorithm(name) if name else None
     itself = named == (call.bucket, call.key, None)
     stored_anew = encryption.HEADER in call.headers or "x-amz-storage-class" in call.headers
-    if itself and changes == Changes() and not stored_anew and wanted is None:
+    if (
+        itself
+        and changes == Changes()
+        and REDIRECT not in call.headers
+        and not stored_anew
+        and wanted is None
+    ):
         raise S3Error(
             "InvalidRequest",
             "This copy request is illegal because it is trying to copy an object to itself without changing the object's"
@@ -122,6 +129,8 @@ async def copy(call: S3Call) -> web.StreamResponse:
     found = await find_source(call, named, with_tags=changes.tags is None)
     if changes.tags is None:
         await call.stores(tags=found.head.tags or {})
+    if changes.metadata is None:
+        changes = changes._replace(metadata=_with_own_redirect(call, found.head))
     if found.head.size > LARGEST_COPY:
         raise S3Error(
             "InvalidRequest",
@@ -181,6 +190,13 @@ def _changes(call: S3Call) -> Changes:
     if _replaces(call, "tagging"):
         tags = tags_of(call.headers) or {}
     return Changes(content_type, metadata, tags, canned(call), lock_in(call))
+
+
+def _with_own_redirect(call: S3Call, source: Head) -> dict[str, str]:
+    """The source's metadata with the request's website redirect, as S3 never copies that of the source."""
+    kept = {name: value for name, value in (source.metadata or {}).items() if name != RESERVED + REDIRECT}
+    _, given = described(CIMultiDict({REDIRECT: call.headers.get(REDIRECT, "")}))
+    return kept | (given or {})
 
 
 def _replaces(call: S3Call, what: str) -> bool:

@@ -75,6 +75,7 @@ CODES: dict[str, tuple[int, str]] = {
     ),
     "InvalidPolicyDocument": (400, "Invalid Policy: Invalid JSON or conditions."),
     "InvalidRange": (416, "The requested range is not satisfiable"),
+    "InvalidRedirectLocation": (400, "The website redirect location is not valid."),
     "InvalidRequest": (400, "Invalid Request"),
     "InvalidRetentionPeriod": (
         400,

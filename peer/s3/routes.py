@@ -22,6 +22,7 @@ from aiohttp import web
 from peer.access.actions import Action
 from peer.http.accounting import OTHER
 from peer.http.urls import parse_query
+from peer.objects.metadata import REDIRECT
 from peer.s3 import (
     acls,
     attributes,
@@ -88,7 +89,7 @@ PAGE = "prefix delimiter max-keys encoding-type x-amz-optional-object-attributes
 V2_PAGE = f"{PAGE} continuation-token start-after fetch-owner"
 VERSIONS_PAGE = f"{PAGE} key-marker version-id-marker"
 READ = " ".join(("versionId", "partNumber", encryption.HEADER, *objects.OVERRIDES))
-WRITE = f"{tagging.HEADER} {acls.HEADER} {encryption.HEADER} {locks.HEADERS}"
+WRITE = f"{tagging.HEADER} {acls.HEADER} {encryption.HEADER} {locks.HEADERS} {REDIRECT}"
 COPY = " ".join((*copies.HEADERS, "x-amz-metadata-directive", "x-amz-tagging-directive", WRITE))
 COPY_PART = " ".join((*copies.HEADERS, multipart.RANGE, WRITE))
 ATTRIBUTES = f"versionId {attributes.ASKED} {attributes.LIMIT} {attributes.MARKER}"

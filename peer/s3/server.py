@@ -14,7 +14,7 @@ from peer.http.context import Call
 from peer.http.server import Server
 from peer.http.urls import decode_name, decode_segment
 from peer.objects.buckets import BucketChanged
-from peer.s3 import cors, minio, sts
+from peer.s3 import cors, minio, site, sts
 from peer.s3.access import enter
 from peer.s3.context import S3Call, S3Context
 from peer.s3.errors import REQUEST_ID, S3Error, error_response
@@ -41,13 +41,17 @@ class S3Server(Server[S3Context]):
 
     async def answer(self, call: Call[S3Context]) -> web.StreamResponse:
         """Answer one request: check its signature, find its operation, check the sender's rights, and call the handler.
-        OPTIONS is a CORS preflight and skips all that, as does a request to STS. After BucketChanged, a request without
-        a body is tried once more."""
+        OPTIONS is a CORS preflight and skips all that, as do requests to STS and to websites. After BucketChanged, a
+        request without a body is tried once more."""
         assert isinstance(call, S3Call), "see call_type"
         request, context = call.request, self.context
         if hdrs.EXPECT in request.headers and not request.body_exists:
             _continue(call)
-        host_bucket = context.bucket_at(request.headers.get("Host", "")) if context.domain else ""
+        host = request.headers.get(hdrs.HOST, "")
+        if (of_site := context.sites.bucket_at(host)) is not None:  # SITE-1
+            call.bucket = of_site
+            return await site.answer(call)
+        host_bucket = context.bucket_at(host)
         path, _, query = request.raw_path[1:].partition("?")
         name, _, key = (host_bucket, "", path) if host_bucket else path.partition("/")
         call.bucket = decode_name(name)

@@ -10,7 +10,7 @@ from aiohttp import web
 
 from peer.bucketsettings import table
 from peer.bucketsettings.setting import Setting
-from peer.s3 import acls, cors, lifecycle, locks, notifications, policies, tagging, versions
+from peer.s3 import acls, cors, lifecycle, locks, notifications, policies, tagging, versions, website
 from peer.s3.answers import NO_CONTENT
 from peer.s3.context import S3Call
 from peer.s3.errors import TRANSLATIONS, S3Error
@@ -63,6 +63,7 @@ FORMS: Final[Sequence[Form[Any]]] = (
     Form(table.NOTIFICATIONS, "notification", notifications.read, notifications.answer, takes=notifications.UNCHECKED),
     Form(table.POLICY, "policy", policies.read, policies.answer, NO_CONTENT, takes=policies.CONFIRM),
     Form(table.CORS, "cors", cors.read, cors.answer),
+    Form(table.WEBSITE, "website", website.read, website.answer),
     Form(table.BLOCK, "publicAccessBlock", policies.read_block, policies.answer_block),
     Form(table.TAGGING, "tagging", tagging.read, tagging.answer, NO_CONTENT),
     Form(table.OWNERSHIP, "ownershipControls", acls.read_ownership, acls.answer_ownership),

@@ -56,7 +56,6 @@ OF_BUCKET = {
     "requestPayment": Unset(
         "BucketRequestPayment", "RequestPaymentConfiguration", element("Payer", "BucketOwner")
     ),
-    "website": Unset("BucketWebsite", error="NoSuchWebsiteConfiguration"),
 }
 """Query parameter of a GET of a bucket -> its setting."""
 REMOVABLE = {name: one for name, one in OF_BUCKET.items() if one.several or one.error}

@@ -29,6 +29,7 @@ from peer.backup.target.names import ACCOUNTS, BUCKETS
 from peer.bucketsettings import table
 from peer.bucketsettings.cors import Cors, CorsRule
 from peer.bucketsettings.policies import BucketPolicy
+from peer.bucketsettings.website import RoutingRule, Website
 from peer.notifications.targets import Targets
 from peer.objects import notifications
 from peer.objects.callers import acting_for
@@ -186,6 +187,7 @@ async def fill(it: Cluster) -> SimpleNamespace:
         table.CORS: Cors([CorsRule(origins=["*"], methods=["GET"])]),
         table.BLOCK: table.PublicAccessBlock(block_public_policy=True),
         table.TAGGING: table.BucketTags({"a": "ü"}), table.ACL: "public-read", table.OWNERSHIP: "ObjectWriter",
+        table.WEBSITE: Website(index="ü.html", rules=[RoutingRule(if_error=404, prefix="")]),
         table.TITLE: "Our photos", table.LIMITS: Limits(100, 10),
         table.SSE_C: table.CustomerKeys(blocked=True),
     }  # fmt: skip

@@ -19,6 +19,7 @@ from urllib.parse import quote, unquote
 
 from peer.http.accounting import Requests
 from peer.http.protocol import HttpServer
+from peer.http.sites import Sites
 from peer.notifications.targets import Target, Targets
 from peer.objects.callers import as_system
 from peer.objects.store import Objects
@@ -32,6 +33,7 @@ from tests.support.replication_world import World, ring_of
 
 ACCESS_KEY, SECRET_KEY = "AKIAINSIDE", "inside-secret"
 HOST = "127.0.0.1:7400"
+SITES = "sites.test"
 PIECE_BYTES = 1 << 18
 ANSWER_S = 30.0
 """Virtual seconds after which a request counts as hung."""
@@ -113,6 +115,7 @@ class Inside:
             replica=peer.replica,
             requests=Requests("s3", KINDS),
             domain=self._domain,
+            sites=Sites(SITES, frozenset({"files.test"}), self._domain),
         )
         server = S3Server(context)
         self._http = HttpServer(server.handle, server._refuse, access_log=None)

@@ -88,10 +88,10 @@ EXCEPTIONS = (
         " EventHoldDuration DefaultEventHold",
     ),
     Unserved(
-        "no websites, replication, annotations or EventBridge",
-        refused="WebsiteRedirectLocation EventBridgeConfiguration",
+        "no replication, annotations or EventBridge",
+        refused="EventBridgeConfiguration",
         harmless="AnnotationDirective",
-        absent="WebsiteRedirectLocation ReplicationStatus EventBridgeConfiguration",
+        absent="ReplicationStatus EventBridgeConfiguration",
     ),
     Unserved(
         "nothing to confirm: no policy locks the owner out, targets get no test message, locks need no token",

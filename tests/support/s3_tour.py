@@ -19,7 +19,7 @@ EVERYBODY = "http://acs.amazonaws.com/groups/global/AllUsers"
 
 def tour(s3: Witness) -> None:
     """Run each scene in a bucket of its own."""
-    for scene in (settings, acls, lifecycle, notifications, objects, listings, checksums, locks):
+    for scene in (settings, acls, lifecycle, notifications, website, objects, listings, checksums, locks):
         bucket = f"tour-{scene.__name__}"
         s3.forget()
         s3("CreateBucket", Bucket=bucket, ObjectLockEnabledForBucket=scene in (objects, locks))
@@ -71,6 +71,40 @@ def settings(s3: Witness, box: dict[str, Any]) -> None:
     s3("PutBucketEncryption", **box, ServerSideEncryptionConfiguration=rules)
     s3("GetBucketEncryption", **box)
     s3("DeleteBucketEncryption", **box)
+
+
+def website(s3: Witness, box: dict[str, Any]) -> None:
+    """Both forms of a website, and the redirects of objects."""
+    elsewhere = {
+        "HostName": "a.example",
+        "Protocol": "http",
+        "HttpRedirectCode": "307",
+        "ReplaceKeyPrefixWith": "b/",
+    }
+    rules = [
+        {"Condition": {"KeyPrefixEquals": "a/", "HttpErrorCodeReturnedEquals": "404"}, "Redirect": elsewhere},
+        {"Redirect": {"ReplaceKeyWith": "c"}},
+    ]
+    documents = {
+        "IndexDocument": {"Suffix": "i.html"},
+        "ErrorDocument": {"Key": "e.html"},
+        "RoutingRules": rules,
+    }
+    for site in (documents, {"RedirectAllRequestsTo": {"HostName": "b.example", "Protocol": "https"}}):
+        s3("PutBucketWebsite", **box, WebsiteConfiguration=site)
+        s3("GetBucketWebsite", **box)
+    s3("DeleteBucketWebsite", **box)
+    one = box | {"Key": "a"}
+    s3("PutObject", **one, WebsiteRedirectLocation="/put")
+    s3("GetObject", **one)
+    s3("CopyObject", **one, CopySource=f"{box['Bucket']}/a", WebsiteRedirectLocation="/copied")
+    s3("HeadObject", **one)
+    upload = one | {
+        "UploadId": s3("CreateMultipartUpload", **one, WebsiteRedirectLocation="/parts")["UploadId"]
+    }
+    part = {"PartNumber": 1, "ETag": s3.client.upload_part(**upload, PartNumber=1, Body=b"a")["ETag"]}
+    s3.client.complete_multipart_upload(**upload, MultipartUpload={"Parts": [part]})
+    s3("HeadObject", **one)
 
 
 def acls(s3: Witness, box: dict[str, Any]) -> None:

@@ -125,6 +125,19 @@ EXAMPLES = {
         "bucket_cors", "CORSConfiguration",
         ({"CORSRules": [AWS_CORS]}, {"CORSRules": [AWS_CORS | {"AllowedMethods": ["FLY"]}]}),
     ),
+    "website": Example(
+        {"index": "ü.html", "rules": [{"if_error": 404, "prefix": ""}]}, {"index": "a/b"},
+        "bucket_website", "WebsiteConfiguration",
+        (
+            {
+                "IndexDocument": {"Suffix": "ü.html"},
+                "RoutingRules": [
+                    {"Condition": {"HttpErrorCodeReturnedEquals": "404"}, "Redirect": {"ReplaceKeyPrefixWith": ""}}
+                ],
+            },
+            {"IndexDocument": {"Suffix": "a/b"}},
+        ),
+    ),
     "public-access-block": Example(
         {"block_public_acls": True, "ignore_public_acls": False}
         | {"block_public_policy": False, "restrict_public_buckets": True},

@@ -103,7 +103,7 @@ def test_parts_and_completion_may_repeat_the_headers_of_their_upload_but_not_cha
 @pytest.mark.parametrize(
     ("name", "value"),
     [
-        ("x-amz-website-redirect-location", "/b"),
+        ("x-amz-website-redirect-location", "b"),
         ("x-amz-storage-class", "GLACIER"),
         ("x-amz-storage-class", "cold"),
         ("x-amz-acl", "open"),

@@ -134,6 +134,7 @@ _OPTIONS: tuple[tuple[str, dict[str, Any]], ...] = (
         ),
     ),
     ("--domain", _text("DOMAIN", "Also accept S3 requests to BUCKET.DOMAIN.")),
+    ("--site-domain", _text("DOMAIN", "Serve the websites of buckets at BUCKET.DOMAIN.  [site.localhost]")),
     ("--public-url", _text("URL", "The address that users open in a browser; links begin with it.")),
     (
         "--trusted-proxies",

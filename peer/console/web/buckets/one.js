@@ -26,9 +26,22 @@ import { NOTIFICATIONS } from "./notifications.js";
  * are changed one by one.
  * @typedef {{title: string, settings: string[], listed?: boolean, operators?: boolean, state: (known: Known) => string, items?: (known: Known) => Item[], does?: (known: Known) => string, edit?: (shown: Shown) => Promise<unknown>, rules?: {edit: (shown: Shown, old: any) => Promise<unknown>, remove: (known: Known, old: any) => import("./plan.js").Plan}}} Row */
 
+/** @type {Row} */
+const WEBSITE = {
+  title: "Website",
+  settings: ["website"],
+  listed: true,
+  state: ({ bucket: { name, website } }) =>
+    website === undefined
+      ? `None. “atoll bucket website ${name} --publish” makes one.`
+      : website
+      ? `What everybody may read is shown at ${website}`
+      : "It has no address: the peers need --site-domain.",
+};
+
 /** @type {[string, Row[]][]} */
 const SECTIONS = [
-  ["Access", [...ACCESS, CORS]],
+  ["Access", [...ACCESS, CORS, WEBSITE]],
   ["Versions and protection", [VERSIONING, LIFECYCLE, LOCK, ENCRYPTION]],
   ["General", [...GENERAL, NOTIFICATIONS]],
 ];

@@ -1,0 +1,198 @@
+"""Serves a bucket's website to browsers. `peer.http.sites` says which requests are for one.
+
+SITE-3  A visitor is a stranger, whatever credentials the request has. Each object that decides an answer, even a
+    redirect or an error, is read with a permit for an unsigned GetObject.
+SITE-4  What a visitor or a key adds to a redirect is percent-encoded, and never changes its host.
+"""
+
+from __future__ import annotations
+
+import html
+from contextlib import suppress
+from http import HTTPStatus
+from typing import Final
+from urllib.parse import quote
+
+from aiohttp import hdrs, web
+from multidict import CIMultiDict
+
+from peer.access.actions import Action
+from peer.access.gate import Forbidden
+from peer.access.public import opens_all
+from peer.bucketsettings.website import NAME, RoutingRule, Website, load
+from peer.errors import AtollError, Invalid, NotFound
+from peer.http.errors import error_headers
+from peer.http.headers import object_headers
+from peer.http.sending import answer_object, send_object
+from peer.http.sites import forwarded_hosts
+from peer.http.urls import decode_segment
+from peer.objects.buckets import BucketChanged
+from peer.objects.heads import Found
+from peer.objects.metadata import REDIRECT
+from peer.objects.names import check_key
+from peer.s3 import cors
+from peer.s3.context import S3Call
+from peer.s3.errors import S3Error, translated
+from peer.s3.headers import METADATA
+from peer.s3.signature import Payload, Signed
+
+_UNSIGNED: Final = Signed(None, Payload(), False, CIMultiDict())
+_IN_URLS: Final = "!#$%&'()*+,/:;=?@[]"
+"""Characters that keep their meaning in text that is a part of a URL already."""
+_OF_CONTENT: Final = ("Content-Type", "Content-Encoding", "Content-Language")
+"""The headers of the error document that are sent. The others would describe the missing object."""
+_PAGE: Final = """<!doctype html>
+<meta charset="utf-8"><meta name="viewport" content="width=device-width">
+<title>{title}</title>
+<h1>{title}</h1>
+<p>{message}</p>
+<p><small>{code}, request {id}</small></p>
+"""
+
+
+class _Absent(Exception):
+    """A key has no object that the visitor may read. `statuses`: the one to send, then the one that S3 sends."""
+
+    def __init__(self, *statuses: int) -> None:
+        self.statuses = statuses
+
+
+async def answer(call: S3Call) -> web.StreamResponse:
+    """Answer a request to the website of `call.bucket`. Errors of the visitor are pages."""
+    call.signed, call.operation = _UNSIGNED, "head_object" if call.method == "HEAD" else "get_object"
+    context, headers = call.context, call.request.headers
+    try:
+        context.sites.refuse_own(call.request)
+        if not call.bucket:
+            raise S3Error("NoSuchBucket")
+        if call.method == "OPTIONS":
+            return await cors.preflight(context, call.bucket, headers)
+        if call.method not in ("GET", "HEAD"):
+            call.extra_headers[hdrs.ALLOW] = "GET, HEAD, OPTIONS"
+            raise S3Error("MethodNotAllowed")
+        call.key = decode_segment(call.request.raw_path[1:].partition("?")[0])
+        call.extra_headers |= await cors.headers_for(context, call.bucket, headers, call.method)
+        try:
+            return await _visit(call)
+        except BucketChanged:
+            return await _visit(call)
+    except AtollError as error:
+        if error.status >= 500:
+            raise
+        return _error_page(call, error)
+
+
+async def _visit(call: S3Call) -> web.StreamResponse:
+    key, site = call.key, await _site(call, fresh=False)
+    if site is None or site.rule_for(key, None):  # no object is read, whose owners would notice a change
+        site = await _site(call, fresh=True)
+    if site is None:
+        raise S3Error("NoSuchWebsiteConfiguration")
+    if (rule := site.rule_for(key, None)) is not None:
+        return _routed(call, rule)
+    index, is_folder = (site.index or "").encode(), key[-1:] in (b"", b"/")
+    try:
+        found = await _find(call, site, key + index if is_folder else key)
+    except _Absent as absent:
+        if not is_folder:
+            with suppress(_Absent):
+                await _find(call, site, key + b"/" + index)
+                return _redirect(302, _with_query(call, _path(quote(key) + "/")))
+        if (rule := site.rule_for(key, *absent.statuses)) is not None:
+            return _routed(call, rule)
+        return await _error_document(call, site, absent.statuses[0])
+    told = object_headers(found.head, METADATA)
+    if target := told.get(REDIRECT):
+        target = quote(target, _IN_URLS)
+        return _redirect(301, _path(target[1:]) if target.startswith("/") else target)
+    return await answer_object(call, found, told)
+
+
+async def _site(call: S3Call, *, fresh: bool) -> Website | None:
+    _, rights = await call.context.gate.look(call.bucket, fresh=fresh)
+    return load(rights[NAME]) if NAME in rights else None
+
+
+async def _find(call: S3Call, site: Website, key: bytes) -> Found:
+    """Return an object for a stranger (SITE-3). Raises _Absent, and BucketChanged if `site` turns out to be outdated."""
+    try:
+        call.permit = await call.need(Action.GetObject, call.bucket, check_key(key))
+        with suppress(NotFound):
+            found = await call.objects.find(call.bucket, key, inline=call.method == "GET")
+            if not found.head.needs_key:
+                return found
+        if not await call.permit.hides_missing():
+            raise _Absent(404)
+        raise _Absent(404, 403) if opens_all(call.permit.rights, call.bucket) else _Absent(403)
+    except Forbidden:
+        raise _Absent(403) from None
+    except Invalid:  # no object can have this key
+        raise _Absent(404) from None
+    finally:
+        if await _site(call, fresh=False) != site:
+            raise BucketChanged(f"the website of bucket {call.bucket!r} has just changed; try again")
+
+
+# --- redirects
+
+
+def _routed(call: S3Call, rule: RoutingRule) -> web.Response:
+    """The redirect of a rule. Without host and protocol it is a path, which is right behind any proxy."""
+    if rule.key is not None:
+        rest = quote(rule.key, _IN_URLS)
+    elif rule.prefix is not None:
+        rest = quote(rule.prefix, _IN_URLS) + quote(call.key.removeprefix((rule.if_prefix or "").encode()))
+    else:
+        rest = quote(call.key)
+    origin = ""
+    if rule.host or rule.protocol:
+        request = call.request
+        asked = (forwarded_hosts(request) if call.forwarded else []) or [request.headers[hdrs.HOST]]
+        origin = f"{rule.protocol or request.scheme}://{rule.host or quote(asked[0], ':', errors='replace')}"
+    return _redirect(rule.status or 301, _with_query(call, origin.removesuffix("/") + _path(rest)))
+
+
+def _path(rest: str) -> str:
+    """The path for an encoded key. Browsers would take what follows two slashes for a host (SITE-4)."""
+    return f"/%2F{rest[1:]}" if rest.startswith("/") else f"/{rest}"
+
+
+def _with_query(call: S3Call, target: str) -> str:
+    query = call.request.raw_path.partition("?")[2]
+    if not query or "?" in target or "#" in target:
+        return target
+    return f"{target}?{quote(query, _IN_URLS, errors='surrogateescape')}"
+
+
+def _redirect(status: int, target: str) -> web.Response:
+    return web.Response(status=status, headers={hdrs.LOCATION: target})
+
+
+# --- errors
+
+
+async def _error_document(call: S3Call, site: Website, status: int) -> web.StreamResponse:
+    """The site's own page for 403 or 404. Raises that error if the visitor can read none."""
+    with suppress(_Absent):
+        if site.error is not None:
+            found = await _find(call, site, site.error.encode())
+            told = {
+                name: one for name, one in object_headers(found.head, METADATA).items() if name in _OF_CONTENT
+            }
+            if call.method == "HEAD":
+                return web.Response(status=status, headers=told | {"Content-Length": str(found.head.size)})
+            if found.inline is not None:
+                return web.Response(status=status, body=found.inline, headers=told)
+            return await send_object(call, found, 0, found.head.size, status, told)
+    raise S3Error("NoSuchKey" if status == 404 else "AccessDenied")
+
+
+def _error_page(call: S3Call, error: AtollError) -> web.Response:
+    told = translated(error)
+    title = f"{told.status} {HTTPStatus(told.status).phrase}"
+    page = _PAGE.format(title=title, message=html.escape(str(told)), code=told.code, id=html.escape(call.id))
+    headers = error_headers(error) | {
+        "Content-Type": "text/html; charset=utf-8",
+        "x-amz-error-code": told.code,
+    }
+    return web.Response(status=told.status, body=page.encode(errors="replace"), headers=headers)

@@ -1,0 +1,84 @@
+"""The XML of a bucket's website. `site` serves it."""
+
+from __future__ import annotations
+
+import re
+
+from aiohttp import web
+
+from peer.bucketsettings.website import OtherSite, RoutingRule, Website
+from peer.errors import Invalid
+from peer.s3.answers import xml_answer
+from peer.s3.context import S3Call
+from peer.s3.xml import Node, Xml, element, malformed
+
+_PLACE = {"HostName": "host", "Protocol": "protocol"}
+"""Element -> field, as in the next two."""
+_CONDITION = {"KeyPrefixEquals": "if_prefix", "HttpErrorCodeReturnedEquals": "if_error"}
+_REDIRECT = _PLACE | {"ReplaceKeyPrefixWith": "prefix", "ReplaceKeyWith": "key", "HttpRedirectCode": "status"}
+
+
+def answer(site: Website) -> web.Response:
+    """GetBucketWebsite."""
+    rules = [
+        element("RoutingRule", _written("Condition", rule, _CONDITION), _written("Redirect", rule, _REDIRECT))
+        for rule in site.rules
+    ]
+    return xml_answer(
+        "WebsiteConfiguration",
+        site.redirect_all and _written("RedirectAllRequestsTo", site.redirect_all, _PLACE),
+        _written("IndexDocument", site, {"Suffix": "index"}),
+        _written("ErrorDocument", site, {"Key": "error"}),
+        element("RoutingRules", *rules) if rules else None,
+    )
+
+
+def _written(name: str, value: object, fields: dict[str, str]) -> Xml | None:
+    inner = [element(child, getattr(value, field)) for child, field in fields.items()]
+    return element(name, *inner) if any(inner) else None
+
+
+async def read(call: S3Call) -> Website:
+    """PutBucketWebsite."""
+    asked = await call.read_xml("WebsiteConfiguration")
+    asked.only("RedirectAllRequestsTo", "IndexDocument", "ErrorDocument", "RoutingRules")
+    site = Website(index=_only(asked, "IndexDocument", "Suffix"), error=_only(asked, "ErrorDocument", "Key"))
+    if (place := asked.one("RedirectAllRequestsTo")) is not None:
+        place.only(*_PLACE)
+        site.redirect_all = OtherSite(host=place.need("HostName"), protocol=place.get("Protocol"))
+    if (rules := asked.one("RoutingRules")) is not None:
+        rules.only("RoutingRule")
+        site.rules = [_rule(node) for node in rules.all("RoutingRule")]
+        if not site.rules:
+            raise malformed("RoutingRules lacks RoutingRule")
+    return site
+
+
+def _only(parent: Node, name: str, child: str) -> str | None:
+    if (node := parent.one(name)) is None:
+        return None
+    node.only(child)
+    return node.need(child)
+
+
+def _rule(node: Node) -> RoutingRule:
+    node.only("Condition", "Redirect")
+    if node.one("Redirect") is None:
+        raise malformed("RoutingRule lacks Redirect")
+    rule = RoutingRule()
+    for name, fields in (("Condition", _CONDITION), ("Redirect", _REDIRECT)):
+        if (part := node.one(name)) is None:
+            continue
+        part.only(*fields)
+        given = {child: text for child in fields if (text := part.get(child)) is not None}
+        if not given:
+            raise Invalid(f"{name} of a routing rule is empty; give it {' or '.join(fields)}")
+        for child, text in given.items():
+            setattr(rule, fields[child], _status(child, text) if child.startswith("Http") else text)
+    return rule
+
+
+def _status(name: str, text: str) -> int:
+    if not re.fullmatch("[0-9]{3}", text):
+        raise Invalid(f"{name} is a status of HTTP, not {text[:80]!r}")
+    return int(text)
