@@ -6,6 +6,7 @@ never acknowledged. It is never older than the last acknowledged write that thes
 
 from __future__ import annotations
 
+from base64 import b64encode
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass
@@ -16,6 +17,7 @@ from peer.errors import Corrupt, Invalid, NotFound
 from peer.objects.compression import unpack
 from peer.objects.encryption.bucketkeys import KeyId, KeyRecord, column_of, key_row
 from peer.objects.encryption.ciphers import BucketCipher
+from peer.objects.encryption.customer import NONCE_BYTES
 from peer.objects.encryption.masters import Masters, MissingMaster, masters_in, sealed_by
 from peer.objects.heads import INLINE, Bucket, Head, bucket_names
 from peer.objects.keyrows import (
@@ -150,11 +152,16 @@ class Export:
                 data = data if cipher is None else cipher.opened(data, piece.salt)
                 yield unpack(data, piece.length, self._chunk_bytes) if piece.saved else data
 
-    def parts(self, found: Found) -> list[Part]:
-        """The parts of the object's upload; [] if it was stored whole. Raises Corrupt."""
+    def streams(self, found: Found) -> Iterator[dict[str, int | str]]:
+        """Offset, size and nonce (base64) of each stretch that a key of the client encrypts by itself: the parts, or
+        else the whole object. Raises Corrupt."""
         listed, names = list_in(found.head)
         listed += b"".join(map(self._chunk, split_names(names)))
-        return decode_parts(listed, found.head) if listed else []
+        parts: Sequence[Part | Head] = decode_parts(listed, found.head) if listed else [found.head]
+        at = 0
+        for one in parts:
+            yield {"at": at, "size": one.size, "nonce": b64encode(one.envelope[:NONCE_BYTES]).decode()}
+            at += one.size
 
     def _cipher(self, key: KeyId) -> BucketCipher:
         """The cipher of an encrypted bucket. Raises Corrupt if no disk holds the bucket's key, or none of the master

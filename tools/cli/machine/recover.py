@@ -4,7 +4,6 @@ disks of stopped peers; `root` is in `root_key`."""
 from __future__ import annotations
 
 import json
-from base64 import b64encode
 from pathlib import Path
 from typing import Any, TextIO
 
@@ -13,9 +12,6 @@ import click
 from peer.base.filetimes import modified_ns
 from peer.base.system import exists
 from peer.errors import AtollError, Conflict, Corrupt
-from peer.objects.encryption.customer import NONCE_BYTES
-from peer.objects.heads import Head
-from peer.objects.multipart.parts import Part
 from peer.recovery.export import Export, Found
 from peer.recovery.override import Override, plan, write
 from tools.cli.admin.root_key import recover_root
@@ -135,7 +131,7 @@ class _Written:
         top, more = [ENCRYPTED] if head.needs_key and head.size else [], {}
         try:
             if top:
-                more["sse_c"] = _streams(export.parts(found), head)
+                more["sse_c"] = list(export.streams(found))
             if key.endswith("/") and not head.size:  # how S3 tools mark a folder
                 file: str | None = self._make_folder([found.bucket, *parts_of(key[:-1])])
             else:
@@ -185,15 +181,6 @@ class _Written:
         self.objects += 1
         self.bytes += size
         return "/".join(parts)
-
-
-def _streams(parts: list[Part], head: Head) -> list[dict[str, Any]]:
-    """Offset, size and nonce of each stretch that is encrypted by itself: the parts, or else the whole object."""
-    streams, at = [], 0
-    for one in parts or [head]:
-        streams.append({"at": at, "size": one.size, "nonce": b64encode(one.envelope[:NONCE_BYTES]).decode()})
-        at += one.size
-    return streams
 
 
 @recover.command("epoch")
