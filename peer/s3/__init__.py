@@ -17,6 +17,7 @@ bulk          delete up to a thousand objects
 versions      whether a bucket keeps versions; which one a request is about
 settings      the settings of buckets: the XML of each entry of `peer.bucketsettings.table`
 tagging       tags of objects and buckets
+classes       the storage class that a write names
 lifecycle     rules by which objects expire
 notifications  which events of a bucket's objects are sent to which webhook
 locks         object lock: retention and legal hold

@@ -15,11 +15,12 @@ from peer.base.etag import shown_etag
 from peer.errors import Invalid, NotFound
 from peer.http.ranges import Span
 from peer.http.urls import decode_segment
+from peer.objects.classes import STANDARD
 from peer.objects.copies import Changes
 from peer.objects.heads import Found, Head
 from peer.objects.metadata import REDIRECT, RESERVED
 from peer.objects.store import DeleteMarker
-from peer.s3 import encryption
+from peer.s3 import classes, encryption
 from peer.s3.acls import canned
 from peer.s3.answers import time_of, xml_answer
 from peer.s3.checksums import Algorithm, Hasher, algorithm, encoded
@@ -113,10 +114,10 @@ async def copy(call: S3Call) -> web.StreamResponse:
     name = call.headers.get("x-amz-checksum-algorithm")
     wanted = algorithm(name) if name else None
     itself = named == (call.bucket, call.key, None)
-    stored_anew = encryption.HEADER in call.headers or "x-amz-storage-class" in call.headers
+    stored_anew = encryption.HEADER in call.headers or classes.HEADER in call.headers
     if (
         itself
-        and changes == Changes()
+        and changes == Changes(storage_class=STANDARD)
         and REDIRECT not in call.headers
         and not stored_anew
         and wanted is None
@@ -181,15 +182,18 @@ async def source_version(call: S3Call, named: Source, found: Found) -> dict[str,
 
 
 def _changes(call: S3Call) -> Changes:
-    """Return what the copy gets from the request instead of the source: always ACL and lock; content type, metadata and
-    tags if their directive is REPLACE. Raises S3Error or Invalid for a header that is malformed or not allowed."""
+    """Return what the copy gets from the request instead of the source: always ACL, lock and storage class; content
+    type, metadata and tags if their directive is REPLACE. Raises S3Error or Invalid for a header that is malformed or
+    not allowed."""
     content_type = metadata = tags = None
     if _replaces(call, "metadata"):
         content_type, given = described(call.headers)
         metadata = given or {}
     if _replaces(call, "tagging"):
         tags = tags_of(call.headers) or {}
-    return Changes(content_type, metadata, tags, canned(call), lock_in(call))
+    return Changes(
+        content_type, metadata, tags, canned(call), lock_in(call), storage_class=classes.class_in(call)
+    )
 
 
 def _with_own_redirect(call: S3Call, source: Head) -> dict[str, str]:

@@ -41,13 +41,6 @@ HARMLESS = {
     "x-amz-server-side-encryption-bucket-key-enabled": ("false",),
 }
 """Headers that are accepted with these values only, because these change nothing."""
-OTHER_CLASSES = frozenset(
-    (
-        *("DEEP_ARCHIVE", "EXPRESS_ONEZONE", "GLACIER", "GLACIER_IR", "INTELLIGENT_TIERING", "ONEZONE_IA"),
-        *("OUTPOSTS", "REDUCED_REDUNDANCY", "SNOW", "STANDARD_IA"),
-    )
-)
-"""Storage classes of S3 that Atoll does not have."""
 PREFIXES = (METADATA, "x-amz-checksum-")
 """Headers that are ignored where they have no meaning: metadata, and the checksum of an empty body."""
 OF_READS = ("x-amz-server-side-encryption", "x-amz-copy-source")
@@ -81,9 +74,6 @@ def check_headers(
             continue
         if value in HARMLESS.get(lower, ()) or (reads and not lower.startswith(OF_READS)):
             continue
-        if lower == "x-amz-storage-class" and value not in OTHER_CLASSES:
-            message = f"The storage class you specified in {lower} is not valid; Atoll has only STANDARD."
-            raise S3Error("InvalidStorageClass", message, StorageClassRequested=value[:80])
         if lower in known:
             raise S3Error("InvalidArgument", f"This operation does not accept {lower}.", ArgumentName=lower)
         but = f", except as {' or '.join(HARMLESS[lower])}" if lower in HARMLESS else ""

@@ -91,6 +91,7 @@ async def store(call: S3Call, body: S3Body) -> web.Response:
             acl=canned(call),
             lock=lock,
             how=POST if call.method == "POST" else PUT,
+            storage_class=classes.class_in(call),
         )
     finally:
         body.done()

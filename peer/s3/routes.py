@@ -28,6 +28,7 @@ from peer.s3 import (
     attributes,
     buckets,
     bulk,
+    classes,
     copies,
     encryption,
     forms,
@@ -89,7 +90,7 @@ PAGE = "prefix delimiter max-keys encoding-type x-amz-optional-object-attributes
 V2_PAGE = f"{PAGE} continuation-token start-after fetch-owner"
 VERSIONS_PAGE = f"{PAGE} key-marker version-id-marker"
 READ = " ".join(("versionId", "partNumber", encryption.HEADER, *objects.OVERRIDES))
-WRITE = f"{tagging.HEADER} {acls.HEADER} {encryption.HEADER} {locks.HEADERS} {REDIRECT}"
+WRITE = f"{tagging.HEADER} {acls.HEADER} {classes.HEADER} {encryption.HEADER} {locks.HEADERS} {REDIRECT}"
 COPY = " ".join((*copies.HEADERS, "x-amz-metadata-directive", "x-amz-tagging-directive", WRITE))
 COPY_PART = " ".join((*copies.HEADERS, multipart.RANGE, WRITE))
 ATTRIBUTES = f"versionId {attributes.ASKED} {attributes.LIMIT} {attributes.MARKER}"
