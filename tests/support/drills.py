@@ -218,7 +218,13 @@ def _fill_photos(s3: Any) -> None:
         CacheControl="no-cache",
         Metadata={"who": "ann"},
     )
-    put(Key="2026/a.jpg", Body=b"third", Tagging="class=draft", ChecksumAlgorithm="SHA256")
+    put(
+        Key="2026/a.jpg",
+        Body=b"third",
+        Tagging="class=draft",
+        StorageClass="STANDARD_IA",
+        ChecksumAlgorithm="SHA256",
+    )
     put(Key="2026/deleted", Body=b"behind a marker")
     s3.delete_object(Bucket="photos", Key="2026/deleted")
     put(Key="2025/nothing", Body=b"")

@@ -58,11 +58,10 @@ EXCEPTIONS = (
         " BlockedEncryptionTypes .BucketKeyEnabled",
     ),
     Unserved(
-        "one storage class, `STANDARD`, which requests may name",
-        refused=".StorageClass Transitions NoncurrentVersionTransitions",
+        "storage classes are labels; no archive",
+        refused="Transitions NoncurrentVersionTransitions",
         harmless="OptionalObjectAttributes",
-        absent="GetObject,HeadObject:StorageClass Transitions NoncurrentVersionTransitions Restore RestoreStatus"
-        " ArchiveStatus",
+        absent="Transitions NoncurrentVersionTransitions Restore RestoreStatus ArchiveStatus",
     ),
     Unserved(
         "only canned ACLs; owners are tenants, known by their id",

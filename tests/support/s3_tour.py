@@ -175,7 +175,7 @@ def objects(s3: Witness, box: dict[str, Any]) -> None:
         return dict.fromkeys(texts, way) | {
             "Expires": date, "Metadata": {"way": way}, "ACL": "private", "Tagging": f"way={way}",
             "ServerSideEncryption": "AES256", "ObjectLockMode": "GOVERNANCE", "ObjectLockRetainUntilDate": date,
-            "ObjectLockLegalHoldStatus": "ON",
+            "ObjectLockLegalHoldStatus": "ON", "StorageClass": "STANDARD_IA",
         }  # fmt: skip
 
     twice = {"Tagging": "a=1&a=2"}

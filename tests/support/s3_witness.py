@@ -54,7 +54,6 @@ CHECKS: dict[str, tuple[Any, tuple[str, ...]]] = {
 }
 """Conditions that are added to a request: a value that does not hold, and the codes with which it must then fail."""
 SAMPLES: Arguments = {
-    "StorageClass": "GLACIER",
     "BucketNamespace": "account-regional",
     "ChecksumAlgorithm": "SHA1",
 }

@@ -255,7 +255,7 @@ def test_locks_that_the_key_may_not_read_are_reported_and_arrive_later(
 
 
 def test_what_only_minio_has_is_reported(minio: Account, target: Target) -> None:
-    """Goal: MinIO's own lifecycle actions, versioning options and storage class are reported; the other rules arrive."""
+    """Goal: MinIO's own lifecycle actions and versioning options are reported; the other rules and the class arrive."""
     minio.do("PUT", "special")
     told = "<Status>Enabled</Status><ExcludedPrefixes><Prefix>x/</Prefix></ExcludedPrefixes>"
     minio.do(
@@ -272,9 +272,10 @@ def test_what_only_minio_has_is_reported(minio: Account, target: Target) -> None
     )  # fmt: skip
     for more in (["--dry-run"], []):
         ran = target.take(minio, "special", *more)
-        words = ("ExpiredObjectAllVersions", "DelMarkerExpiration", "ExcludedPrefixes", "its storage class")
+        words = ("ExpiredObjectAllVersions", "DelMarkerExpiration", "ExcludedPrefixes")
         assert ran.code == 7 and all(word in ran.err for word in words), ran.err
     assert {"plain", "all", "3", "4"} <= set(target.account.settings("special")["lifecycle"])
+    assert target.account.do("HEAD", "special/a.txt").headers["x-amz-storage-class"] == b"REDUCED_REDUNDANCY"
 
 
 class Clients:

@@ -43,6 +43,8 @@ USERS = {
 """Section of the suite's configuration -> the name of its user, and of the user's tenant. Some tests require the name
 `s3tenant1`."""
 FILES = ("s3tests/functional/test_s3.py", "s3tests/functional/test_headers.py")
+WITHOUT_KMS = "not sse-kms"
+"""Leaves out the parameters that need a KMS, so that the other runs of their tests count."""
 DAY_S = 4
 """How many seconds a day of lifecycle rules lasts."""
 FAILED, PASSED, SKIPPED = "failed", "passed", "skipped"
@@ -145,6 +147,7 @@ def write_configuration(path: Path, world: ClusterWorld, port: int) -> None:
             "secret_key": account.secret_key,
         }
     config["s3 main"]["lc_debug_interval"] = str(DAY_S)
+    config["s3 main"]["storage_classes"] = "STANDARD_IA"  # tests of copies run for each pair of classes
     config["s3 tenant"]["tenant"] = USERS["s3 tenant"]
     with path.open("w") as file:
         config.write(file)
@@ -170,7 +173,7 @@ def run(suite: Path, configuration: Path, left_out: Container[str], expression: 
         for name in re.findall(r"^def (test_\w+)", (suite / file).read_text(), re.MULTILINE)
         if name not in left_out
     ]
-    command += ["-k", expression, *wanted]
+    command += ["-k", f"({expression}) and {WITHOUT_KMS}" if expression else WITHOUT_KMS, *wanted]
     told = {"S3TEST_CONF": str(configuration), "AWS_EC2_METADATA_DISABLED": "true"}
     subprocess.run(command, cwd=suite, env=os.environ | told, check=False)
     found: dict[str, str] = {}
