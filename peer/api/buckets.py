@@ -54,6 +54,8 @@ class Bucket(Struct):
     limits: Limits
     encrypted: bool
     """Whether what is written to the bucket is encrypted on the disks."""
+    compressed: bool
+    """Whether what is written to the bucket is compressed on the disks."""
     lock: Retention | None
     """The retention that new versions get; null if versions cannot be locked."""
     title: str | UnsetType = UNSET
@@ -246,6 +248,7 @@ def _plain(bucket: heads.Bucket, tenant: str | UnsetType = UNSET) -> Bucket:
         versioning=STATES[bucket.versioning],
         limits=Limits(*limits_of(bucket)),
         encrypted=bucket.key_number != 0,
+        compressed=bucket.compresses,
         lock=None if default is None else Retention(*default),
         title=(bucket.more or {}).get(TITLE.name, UNSET),
         tenant=tenant,

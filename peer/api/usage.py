@@ -34,6 +34,8 @@ class UsedBucket(Used):
 
     tenant: str
     """Whose it is."""
+    saved_bytes: int
+    """By how much compression shortens `bytes`, before copies or an erasure code multiply them. Limits ignore it."""
     old_bytes: int | UnsetType = UNSET
     """How many of `bytes` are in versions that were replaced or deleted. From format level 7 on, as are the next two."""
     old_objects: int | UnsetType = UNSET
@@ -88,9 +90,9 @@ async def get_usage(
 
 def _bucket(line: UsageLine, tenant: str) -> UsedBucket:
     if line.old_and_parts is None:
-        return UsedBucket(*_figures(line), tenant)
+        return UsedBucket(*_figures(line), tenant, line.saved_bytes)
     old, parts = line.old_and_parts
-    return UsedBucket(*_figures(line), tenant, old.bytes, old.objects, parts.bytes)
+    return UsedBucket(*_figures(line), tenant, line.saved_bytes, old.bytes, old.objects, parts.bytes)
 
 
 def _figures(line: UsageLine) -> tuple[str, int, int, int | None, int | None]:

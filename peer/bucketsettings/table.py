@@ -149,6 +149,28 @@ SSE_C: Final = Setting[CustomerKeys](
     missing=Missing(code="ServerSideEncryptionConfigurationNotFoundError", what="setting for SSE-C"),
 )  # fmt: skip
 
+# --- compression
+
+
+class Compressed(Struct):
+    """Whether what is written to the bucket is compressed on the disks, where that saves an eighth.
+
+    Clients still see the plain bytes and their sizes. What the bucket holds already stays as it is.
+    """
+
+    compressed: bool
+
+
+async def _compression(wanted: Compressed, _: Change) -> bool | None:
+    return wanted.compressed or None
+
+
+COMPRESSION: Final = Setting[Compressed](
+    name="compression", type=Compressed, level=CONTENT_LEVEL, place=InRecord(heads.COMPRESS),
+    check=_compression, load=lambda stored: Compressed(stored is not None),
+    get=Action.GetEncryptionConfiguration, put=Action.PutEncryptionConfiguration,
+)  # fmt: skip
+
 # --- lifecycle rules
 
 
@@ -327,5 +349,5 @@ LIMITS: Final = Setting[Limits](
 
 SETTINGS: Final[Sequence[Setting[Any]]] = (
     VERSIONING, LOCK, ENCRYPTION, LIFECYCLE, NOTIFICATIONS, POLICY, CORS, WEBSITE, BLOCK, TAGGING, ACL, OWNERSHIP, TITLE,
-    LIMITS, SSE_C,
+    LIMITS, SSE_C, COMPRESSION,
 )  # fmt: skip

@@ -22,9 +22,10 @@ from peer.objects.encryption.bucketkeys import KeyId
 from peer.objects.encryption.rekeying import Rekeying
 from peer.objects.events import Events
 from peer.objects.heads import INLINE, LIMITS, NEVER, Bucket, Head
-from peer.objects.layout import named_in, names_in_manifest
+from peer.objects.layout import is_packed, named_in, names_in_manifest
 from peer.objects.levels import need
 from peer.objects.metadata import redirects
+from peer.objects.notifications import COPY
 from peer.objects.versions.history import GarbageCan, History
 from peer.replication.agreement.levels import CONTENT_LEVEL
 from peer.replication.chunks.coordinator import Chunks
@@ -111,7 +112,8 @@ class Writes:
     ) -> Done:  # fmt: skip
         """Commit a change of a key's head (`peer.objects.commit`). `referred`: the bucket's record for which the bytes
         were stored; None for a deletion. If the bucket has got its first limits since, room is reserved first. If it
-        has another encryption key, the bytes are stored again first. The attempts that this issues stay open until
+        has another encryption key, or compresses otherwise, the bytes are stored again first.
+        The attempts that this issues stay open until
         `attempts` closes. In a bucket with versions, the key may be tidied afterwards in the background (`_tidy`).
         Raises as `in_bucket`, `Commit.run`, `Allowance.need` and `_rekeyed`.
 
@@ -136,7 +138,7 @@ class Writes:
                 allowance = attempts.enter_context(await self.allowance(known, callers.payer(), change.gains))
                 await allowance.need(head.size, 1)
                 asked = known
-            if head is not None and referred is not None and not _key(head, referred).is_as(KeyId.of(known)):
+            if head is not None and referred is not None and self._is_outdated(change, head, referred, known):
                 back = known.objects(self.power).row_key(key)
                 change, head = await self._rekeyed(change, head, referred, known, back, attempts)
                 rekeyed.append((head, back))
@@ -159,6 +161,20 @@ class Writes:
         if known.versioning != NEVER and accepted is not None:
             self._tidy(known, key, accepted)
         return done
+
+    def _is_outdated(self, change: HeadChange, head: Head, referred: Bucket, known: Bucket) -> bool:
+        """Whether bytes that were stored for `referred` must be stored again for `known`. A peer may learn only at the
+        commit of a put that compression was switched on or off. Copies and completions keep the chunks that they find."""
+        if not _key(head, referred).is_as(KeyId.of(known)):
+            return True
+        if (
+            known.compresses == referred.compresses
+            or head.kind == INLINE
+            or head.upload
+            or change.how == COPY
+        ):
+            return False
+        return is_packed(head.kind) != self.rekeying.compresses(known, needs_key=head.needs_key)
 
     async def commit_first(
         self, known: Bucket, stored_for: bytes, keys: Sequence[bytes], change: HeadChange, attempts: contextlib.ExitStack
@@ -192,13 +208,14 @@ class Writes:
         self, change: HeadChange, head: Head, referred: Bucket, known: Bucket, back: bytes, attempts: contextlib.ExitStack
     ) -> tuple[HeadChange, Head]:  # fmt: skip
         """Store the bytes again with the key of `known`, the bucket's present record, and return the change and the
-        head for them. The bucket was encrypted, or deleted and created again, after the bytes had been stored for
+        head for them. The bucket has changed, or was deleted and created again, after the bytes had been stored for
         `referred`. `back`: the head's row key. Raises as `Attempts.need_open` and `Rekeying.head`."""
         if head.kind != INLINE:
             self.replica.attempts.need_open(head.attempt)
         attempt = attempts.enter_context(self.replica.attempts.one())
         old, new = _key(head, referred), KeyId.of(known)
-        head, side = await self.rekeying.head(head, change.inline, old, new, attempt, back)
+        compress = self.rekeying.compresses(known, needs_key=head.needs_key)
+        head, side = await self.rekeying.head(head, change.inline, old, new, attempt, back, compress=compress)
         return replace(change, head=head, inline=side), head
 
     async def delete_plain(self, known: Bucket, key: bytes, conditions: Conditions | None) -> Done:

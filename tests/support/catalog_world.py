@@ -189,7 +189,7 @@ async def fill(it: Cluster) -> SimpleNamespace:
         table.TAGGING: table.BucketTags({"a": "ü"}), table.ACL: "public-read", table.OWNERSHIP: "ObjectWriter",
         table.WEBSITE: Website(index="ü.html", rules=[RoutingRule(if_error=404, prefix="")]),
         table.TITLE: "Our photos", table.LIMITS: Limits(100, 10),
-        table.SSE_C: table.CustomerKeys(blocked=True),
+        table.SSE_C: table.CustomerKeys(blocked=True), table.COMPRESSION: table.Compressed(True),
     }  # fmt: skip
     assert {*values, table.ENCRYPTION} == set(table.SETTINGS), "give the new setting a value here"
     for setting, value in values.items():

@@ -14,7 +14,7 @@ from peer.accounts.users import Users
 from peer.objects.buckets import LIST_MOST, Buckets
 from peer.objects.callers import as_system
 from peer.objects.heads import Bucket
-from peer.objects.weights import bucket_label, user_label
+from peer.objects.weights import bucket_label, saved_label, user_label
 
 TENANTS_MOST: Final = 1000
 
@@ -27,6 +27,8 @@ class UsageLine(NamedTuple):
     limits: Limits
     old_and_parts: tuple[Amount, Amount] | None = None
     """Of a bucket: how much of `held` is old versions, and parts of uploads."""
+    saved_bytes: int = 0
+    """Of a bucket: by how much compression shortens `held`."""
 
 
 class Report(NamedTuple):
@@ -95,12 +97,20 @@ class Reports:
         """Report the usage of up to `limit` buckets after the name `after`, among those that the caller may see and
         whose names `knows` accepts. The report has no tenants and users."""
         found, rest = await self._buckets.list(after, limit, knows)
-        held, complete = await self._held(found)
+        labels = [label(bucket.id) for bucket in found for label in (bucket_label, saved_label)]
+        amounts, complete = await self._usage.of(labels)
+        held, saved = amounts[::2], amounts[1::2]
         details, whole = await self._usage.old_and_parts([bucket.id for bucket in found])
         lines = [
             (
                 bucket.tenant,
-                UsageLine(bucket.name, held[at], limits_of(bucket), details[at] if details else None),
+                UsageLine(
+                    bucket.name,
+                    held[at],
+                    limits_of(bucket),
+                    details[at] if details else None,
+                    saved[at].bytes,
+                ),
             )
             for at, bucket in enumerate(found)
         ]

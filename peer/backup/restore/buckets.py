@@ -1,7 +1,8 @@
 """Takes the states of `.buckets` back in, in two steps.
 
-CATALOG-2  Until its objects are in, a bucket has only the settings that protect them. None that grants access, removes
-    or refuses an object, or tells a webhook. A bucket that no restore has made keeps its own settings.
+CATALOG-2  Until its objects are in, a bucket has only the settings that protect them, and its compression. None
+    that grants access, removes or refuses an object, or tells a webhook. A bucket that no restore has made keeps its own
+    settings.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ from peer.objects import notifications
 from peer.objects.buckets import MAX_SHARDS, RIGHTS
 from peer.objects.callers import OPERATORS
 from peer.objects.encryption.masters import MissingMaster
-from peer.objects.heads import ACL, ENABLED, NEVER, SUSPENDED, Bucket
+from peer.objects.heads import ACL, COMPRESS, ENABLED, NEVER, SUSPENDED, Bucket
 from peer.objects.levels import need
 from peer.objects.lifecycle import rules as lifecycle
 from peer.objects.names import check_bucket_name
@@ -185,6 +186,7 @@ class BucketsRestore:
     async def _create(self, wanted: Wanted, encrypted: bool) -> Bucket:
         record = wanted.record
         more = {RESTORING: wanted.mark} | ({LOCK: list(Default())} if LOCK in (record.more or {}) else {})
+        more |= {COMPRESS: True} if record.compresses else {}
         if encrypted:
             await self._objects.keys.set_up()
         first = replace(record, more=more, versioning=record.versioning and ENABLED)

@@ -348,7 +348,8 @@ class _Restore:
                 stored = stored_inline(data, cipher)
                 return Version(head._replace(salt=stored.salt), stored.inline)
             body.unread(data)
-        upload = Upload(uploads, body, head.holder, back, inline=False, cipher=cipher)
+        compress = uploads.compresses(known, needs_key=head.needs_key)
+        upload = Upload(uploads, body, head.holder, back, inline=False, cipher=cipher, compress=compress)
         lists: list[bytes] = []
 
         def abandon() -> None:

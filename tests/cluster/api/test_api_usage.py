@@ -44,7 +44,15 @@ def test_usage_is_shown_only_to_its_user_and_to_operators(cluster: ClusterWorld)
     for peer in range(3):
         found = told(ann, peer)
         assert found["buckets"] == [
-            held | {"name": ann, "tenant": ann, "old_bytes": 0, "old_objects": 0, "part_bytes": 0}
+            held
+            | {
+                "name": ann,
+                "tenant": ann,
+                "saved_bytes": 0,
+                "old_bytes": 0,
+                "old_objects": 0,
+                "part_bytes": 0,
+            }
         ]
         assert found["tenants"] == found["users"] == [held | {"name": ann}]
         assert told(bob, peer)["buckets"] == []

@@ -100,6 +100,7 @@ EXAMPLES = {
         {"encrypted": True}, {"encrypted": False},
         "bucket_encryption", "ServerSideEncryptionConfiguration", (by_default("AES256"), by_default("none")),
     ),
+    "compression": Example({"compressed": True}, {"compressed": "zstd"}),
     "sse-c": Example(
         {"blocked": True}, {"blocked": "SSE-C"},
         "bucket_encryption", "ServerSideEncryptionConfiguration",

@@ -14,12 +14,13 @@ import { publicPart } from "./public.js";
 const NEARLY = 0.9;
 
 /** @param {Bucket} bucket @returns {[string, import("../core/icons.js").IconName][]} */
-const marksOf = ({ public: open, versioning, lock, encrypted }) => /** @type {any} */ ([
+const marksOf = ({ public: open, versioning, lock, encrypted, compressed }) => /** @type {any} */ ([
   open && [publicPart(open, "") === "all" ? "Public" : "Partly public", "globe"],
   versioning === "enabled" && ["Keeps versions", "clock"],
   versioning === "suspended" && ["Versions suspended", "pause"],
   lock && ["Locked", "lock"],
   encrypted && ["Encrypted", "key"],
+  compressed && ["Compressed", "box"],
 ].filter(Boolean));
 
 /** @param {Bucket} bucket */

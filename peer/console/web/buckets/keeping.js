@@ -1,4 +1,4 @@
-/** The rows and forms for how a bucket keeps its files: versioning, object lock, encryption. */
+/** The rows and forms for how a bucket keeps its files: versioning, object lock, encryption, compression. */
 
 import { counted, size } from "../core/format.js";
 import { signal } from "../core/signal.js";
@@ -8,6 +8,7 @@ import { field } from "../ui/dialog.js";
 import { oneOf, only, pair, PLAIN } from "../ui/fields.js";
 import { choice } from "../you/choice.js";
 import { change } from "./change.js";
+import { TOO_OLD } from "./known.js";
 import { atoll, NOTHING, numberIn, same } from "./plan.js";
 
 /** @typedef {import("./change.js").Shown} Shown */
@@ -123,6 +124,38 @@ function encrypt(shown) {
     ({ bucket }) => ({ says, json: { encrypted: true }, command: atoll("set", bucket.name, "--encrypt"), grave: true }),
   );
 }
+
+/** @param {Shown} shown */
+function editCompression(shown) {
+  const on = !shown.known.value.bucket.compressed;
+  const look = { title: `Turn compression ${on ? "on" : "off"}?`, form: [], does: on ? "Turn on" : "Turn off" };
+  return change(shown, "compression", look, ({ bucket: { name, compressed, encrypted } }) => {
+    if (on === compressed) return { wrong: "Another client has done this already." };
+    const says = on
+      ? [
+        "Logs, text and other files that shrink take less space on the disks from now on. Photos and videos do not shrink.",
+        "Files that are there already stay as they are. Sizes and quotas do not change.",
+        encrypted ? "Somebody who has the disks can tell how well each encrypted file compresses." : "",
+      ]
+      : ["New files are stored as they come. Files that are compressed stay so, and can still be read."];
+    return { says, json: { compressed: on }, command: atoll("set", name, on ? "--compress" : "--no-compress") };
+  });
+}
+
+/** @type {import("./one.js").Row} */
+export const COMPRESSION = {
+  title: "Compression",
+  settings: ["compression"],
+  listed: true,
+  state: ({ bucket: { compressed } }) =>
+    compressed === undefined
+      ? TOO_OLD
+      : compressed
+      ? "On. New files are compressed on the disks if they shrink."
+      : "Off.",
+  does: ({ bucket: { compressed } }) => (compressed === undefined ? "" : compressed ? "Turn off" : "Turn on"),
+  edit: editCompression,
+};
 
 /** @type {import("./one.js").Row} */
 export const VERSIONING = {

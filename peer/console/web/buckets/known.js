@@ -5,7 +5,7 @@ import { cannot, isOlder } from "../link/older.js";
 import { setting } from "../link/settings.js";
 
 /** A bucket as the API describes it. `held` is missing while it cannot be counted.
- * @typedef {import("./public.js").Facts & {name: string, title?: string, tenant?: string, created?: string, versioning: string, limits: {bytes: number, objects: number}, acl?: string, ownership?: string, website?: string, held?: {bytes: number, objects: number}}} Bucket */
+ * @typedef {import("./public.js").Facts & {name: string, title?: string, tenant?: string, created?: string, versioning: string, limits: {bytes: number, objects: number}, acl?: string, ownership?: string, website?: string, compressed?: boolean, held?: {bytes: number, objects: number, saved_bytes?: number}}} Bucket */
 /** `own`: it belongs to the user's tenant, which alone reads and changes its settings. `set`: those that its entry does
  * not tell, null if one is not set. `unread`: why some of them could not be read.
  * @typedef {{bucket: Bucket, own: boolean, set: Record<string, any>, unread: Record<string, string>}} Known */

@@ -1,7 +1,7 @@
 /** The settings of one bucket: a row for each, with its state in words and a button that changes it. */
 
 import { h, show } from "../core/dom.js";
-import { count, when } from "../core/format.js";
+import { count, size, when } from "../core/format.js";
 import { icon } from "../core/icons.js";
 import { to } from "../core/route.js";
 import { derived, ended, signal, untracked } from "../core/signal.js";
@@ -13,7 +13,7 @@ import { change } from "./change.js";
 import { CORS } from "./cors.js";
 import { marks, used } from "./facts.js";
 import { GENERAL } from "./general.js";
-import { ENCRYPTION, LOCK, VERSIONING } from "./keeping.js";
+import { COMPRESSION, ENCRYPTION, LOCK, VERSIONING } from "./keeping.js";
 import { readBucket } from "./known.js";
 import { LIFECYCLE } from "./lifecycle.js";
 import { NOTIFICATIONS } from "./notifications.js";
@@ -43,7 +43,7 @@ const WEBSITE = {
 const SECTIONS = [
   ["Access", [...ACCESS, CORS, WEBSITE]],
   ["Versions and protection", [VERSIONING, LIFECYCLE, LOCK, ENCRYPTION]],
-  ["General", [...GENERAL, NOTIFICATIONS]],
+  ["General", [...GENERAL, COMPRESSION, NOTIFICATIONS]],
 ];
 
 /** @param {Row} row @param {Shown} shown */
@@ -109,6 +109,7 @@ function summary({ bucket, own }) {
       fact("Bucket", h("code", {}, bucket.name)),
       bucket.tenant === undefined ? "" : fact("Tenant", bucket.tenant || "deleted"),
       fact("Used", used(bucket.held, bucket.limits.bytes)),
+      bucket.held?.saved_bytes ? fact("Saved by compression", size(bucket.held.saved_bytes)) : "",
       bucket.held ? fact("Objects", count(bucket.held.objects)) : "",
       bucket.created ? fact("Created", when(Date.parse(bucket.created))) : "",
     ),
