@@ -8,7 +8,8 @@ from urllib.parse import unquote_to_bytes
 from peer.errors import Invalid
 
 _SECRETS = re.compile(
-    r"(^/(?:s|v1/shares)/|[?&](?:X-Amz-Signature|X-Amz-Security-Token|Signature|signed|WebIdentityToken)=)[^/?&]+",
+    r"(^/(?:s|v1/shares)/|[?&](?:X-Amz-Signature|X-Amz-Security-Token|Signature|signed|WebIdentityToken)=)[^/?&]+"
+    r"|(-customer-key(?:-md5)?=)[^&]+",
     re.IGNORECASE,
 )
 _BAD_PERCENT = re.compile(rb"%(?![0-9A-Fa-f]{2})")
@@ -35,9 +36,9 @@ def decode_name(raw: str) -> str:
 
 
 def without_secrets(raw: str) -> str:
-    """Return a path and query for the log, without secrets: tokens of share links, signatures and session tokens of
-    signed addresses."""
-    return _SECRETS.sub(r"\1...", raw)
+    """Return a path and query for the log, without secrets: tokens of share links, signatures, session tokens and keys of
+    clients in signed addresses."""
+    return _SECRETS.sub(r"\1\2...", raw)
 
 
 def parse_query(raw: str) -> dict[str, str]:

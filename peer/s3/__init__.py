@@ -27,6 +27,7 @@ website       the XML of a bucket's website
 site          serves websites to browsers
 forms         uploads from HTML forms
 encryption    whether a bucket is encrypted at rest
+customer      keys that clients send with their requests (SSE-C)
 acls          ACLs of buckets and objects, and who owns objects
 listing       the objects and versions of a bucket
 unset         settings that Atoll does not have, answered as S3 does when they are not set

@@ -7,8 +7,10 @@ from aiohttp import web
 from peer.base.etag import shown_etag
 from peer.http.headers import http_time
 from peer.objects.classes import class_of
+from peer.objects.encryption.customer import CustomerKey, check
 from peer.objects.heads import Head
 from peer.objects.store import DeleteMarker
+from peer.s3 import customer
 from peer.s3.answers import xml_answer
 from peer.s3.context import S3Call
 from peer.s3.errors import S3Error
@@ -29,16 +31,18 @@ async def get(call: S3Call) -> web.StreamResponse:
     asked = {name.strip() for line in call.headers.getall(ASKED, ()) for name in line.split(",")}
     if not asked or not asked <= set(ATTRIBUTES):
         raise S3Error("InvalidArgument", "Invalid attribute name specified.", ArgumentName=ASKED)
+    key = customer.key_of(call)
     try:
         found = await call.objects.find(call.bucket, call.key, inline=False, version=version_of(call))
     except DeleteMarker as marker:
         return marker_answer(call, marker)
-    head = found.head
+    check(found.head.envelope, key)
+    head = customer.with_sums(found.head, key)
     sums = sum_elements(head)
     told = {
         "ETag": element("ETag", shown_etag(head.etag)),
         "Checksum": element("Checksum", *sums) if sums else None,
-        "ObjectParts": await _parts(call, head) if "ObjectParts" in asked else None,
+        "ObjectParts": await _parts(call, head, key) if "ObjectParts" in asked else None,
         "StorageClass": element("StorageClass", class_of(head.more)),
         "ObjectSize": element("ObjectSize", head.size),
     }
@@ -49,7 +53,7 @@ async def get(call: S3Call) -> web.StreamResponse:
     return answer
 
 
-async def _parts(call: S3Call, head: Head) -> Xml | None:
+async def _parts(call: S3Call, head: Head, key: CustomerKey | None) -> Xml | None:
     """Return the ObjectParts element with the page of parts that the request selects (MARKER, LIMIT); None if the
     object was not uploaded in parts."""
     parts = await call.objects.multipart.parts_of(head)
@@ -57,7 +61,7 @@ async def _parts(call: S3Call, head: Head) -> Xml | None:
         return None
     after, limit = call.number(MARKER, 0, 0, MOST), limit_of(call, LIMIT)
     behind = [part for part in parts if part.number > after]
-    shown = behind[:limit]
+    shown = [part.opened(key) for part in behind[:limit]]
     return element(
         "ObjectParts",
         element("PartsCount", len(parts)),

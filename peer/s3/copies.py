@@ -17,16 +17,19 @@ from peer.http.ranges import Span
 from peer.http.urls import decode_segment
 from peer.objects.classes import STANDARD
 from peer.objects.copies import Changes
+from peer.objects.encryption.customer import CustomerKey
 from peer.objects.heads import Found, Head
 from peer.objects.metadata import REDIRECT, RESERVED
+from peer.objects.notifications import COPY
 from peer.objects.store import DeleteMarker
-from peer.s3 import classes, encryption
+from peer.objects.upload import Sealed
+from peer.s3 import classes, customer, encryption
 from peer.s3.acls import canned
 from peer.s3.answers import time_of, xml_answer
-from peer.s3.checksums import Algorithm, Hasher, algorithm, encoded
+from peer.s3.checksums import FULL_OBJECT, USUAL, Algorithm, Hasher, algorithm, encoded
 from peer.s3.context import S3Call
 from peer.s3.errors import S3Error, bad_argument
-from peer.s3.headers import described, read_conditions, sum_elements, sums_of, write_conditions
+from peer.s3.headers import described, read_conditions, sum_elements, sum_type, sums_of, write_conditions
 from peer.s3.lifecycle import expiration
 from peer.s3.locks import lock_in
 from peer.s3.retries import operation_id
@@ -45,7 +48,7 @@ CONDITIONS = {
 }
 """Condition on the source of a copy -> the header that means the same for a GET."""
 EXPECTED_OWNER = "x-amz-source-expected-bucket-owner"
-HEADERS = (SOURCE, EXPECTED_OWNER, *CONDITIONS)
+HEADERS = (SOURCE, EXPECTED_OWNER, *CONDITIONS, *map(str.lower, customer.OF_SOURCE))
 
 
 class Source(NamedTuple):
@@ -84,8 +87,9 @@ async def find_source(call: S3Call, named: Source, *, with_tags: bool = False) -
     owner = call.id_of(permit.bucket.tenant)
     if call.headers.get(EXPECTED_OWNER, owner) != owner:
         raise S3Error("AccessDenied")
+    key = customer.key_of(call, customer.OF_SOURCE)
     try:
-        found = await permit.objects.find(named.bucket, named.key, version=named.version)
+        found = await permit.objects.find(named.bucket, named.key, version=named.version, customer=key)
     except NotFound as error:
         if isinstance(error, DeleteMarker) and named.version is not None:
             raise S3Error(
@@ -114,7 +118,9 @@ async def copy(call: S3Call) -> web.StreamResponse:
     name = call.headers.get("x-amz-checksum-algorithm")
     wanted = algorithm(name) if name else None
     itself = named == (call.bucket, call.key, None)
-    stored_anew = encryption.HEADER in call.headers or classes.HEADER in call.headers
+    key = await customer.key_of_new(call)
+    keyed = key is not None or customer.OF_SOURCE[0] in call.headers
+    stored_anew = keyed or encryption.HEADER in call.headers or classes.HEADER in call.headers
     if (
         itself
         and changes == Changes(storage_class=STANDARD)
@@ -127,7 +133,13 @@ async def copy(call: S3Call) -> web.StreamResponse:
             "This copy request is illegal because it is trying to copy an object to itself without changing the object's"
             " metadata, storage class, website redirect location or encryption attributes.",
         )
-    found = await find_source(call, named, with_tags=changes.tags is None)
+    try:
+        found = await find_source(call, named, with_tags=changes.tags is None)
+    except Invalid:  # an earlier try, whose answer was lost, may have changed the key
+        made = itself and keyed and await call.objects.copies.made_by(*named[:2], operation_id(call, key))
+        if not made:
+            raise
+        return _answer(call, made, key)
     if changes.tags is None:
         await call.stores(tags=found.head.tags or {})
     if changes.metadata is None:
@@ -137,27 +149,87 @@ async def copy(call: S3Call) -> web.StreamResponse:
             "InvalidRequest",
             f"The specified copy source is larger than the maximum allowable size for a copy source: {LARGEST_COPY}",
         )
-    await encryption.confirm(call)
-    if wanted is not None and wanted.name not in sums_of(found.head):
+    keeps_key = key.sums(found.head.envelope) is not None if key else not keyed
+    head = await (_by_reference if keeps_key else _stored_again)(call, found, changes, wanted, key)
+    answer = _answer(call, head, key)
+    answer.headers.update(await source_version(call, named, found))
+    return answer
+
+
+async def _by_reference(
+    call: S3Call, found: Found, changes: Changes, wanted: Algorithm | None, key: CustomerKey | None
+) -> Head:
+    """Make a copy that has the client's key of its source, or like it none."""
+    if wanted is not None and wanted.name not in sums_of(customer.with_sums(found.head, key)):
         sums = await sums_of_span(call, found, Span(0, found.head.size, False), {wanted})
-        changes = changes._replace(sums=sums)
-    head = await call.objects.copies.copy(
-        found,
-        call.bucket,
-        call.key,
-        changes,
-        conditions=await call.permit.guarded(write_conditions(call.headers)),
-        operation=operation_id(call),
+        if key is None:
+            changes = changes._replace(sums=sums)
+        else:
+            changes = changes._replace(envelope=key.resealed(found.head.envelope, sums))
+    conditions = await call.permit.guarded(write_conditions(call.headers))
+    return await call.objects.copies.copy(
+        found, call.bucket, call.key, changes, conditions=conditions, operation=operation_id(call, key)
     )
+
+
+async def _stored_again(
+    call: S3Call, found: Found, changes: Changes, wanted: Algorithm | None, key: CustomerKey | None
+) -> Head:
+    """Make a copy that gets, changes or loses a key of the client."""
+    source = found.head
+    async with aclosing(SourceBody(call, found, Span(0, source.size, False), wanted)) as body:
+        return await call.objects.put(
+            call.bucket, call.key, body, size=source.size, content_type=changes.content_type or source.content_type,
+            metadata=source.metadata if changes.metadata is None else changes.metadata,
+            tags=source.tags if changes.tags is None else changes.tags, acl=changes.acl, lock=changes.lock,
+            storage_class=changes.storage_class or STANDARD,
+            conditions=await call.permit.guarded(write_conditions(call.headers)), operation=operation_id(call, key),
+            seal=body.seal, how=COPY, customer=key,
+        )  # fmt: skip
+
+
+def _answer(call: S3Call, head: Head, key: CustomerKey | None) -> web.Response:
     answer = xml_answer(
         "CopyObjectResult",
         element("LastModified", time_of(head.modified_us)),
         element("ETag", f'"{shown_etag(head.etag)}"'),
-        *sum_elements(head),
+        *sum_elements(customer.with_sums(head, key)),
     )
-    answer.headers.update(new_version(head) | encryption.header_for(head) | expiration(call, head))
-    answer.headers.update(await source_version(call, named, found))
+    answer.headers.update(new_version(head) | customer.told(call, head) | expiration(call, head))
     return answer
+
+
+class SourceBody:
+    """A range of an object, as the body of a put or part. Always call `aclose`."""
+
+    def __init__(self, call: S3Call, found: Found, span: Span, wanted: Algorithm | None) -> None:
+        """`wanted`: the checksum for `seal`; by default of the source's algorithm."""
+        key = found.customer if isinstance(found.customer, CustomerKey) else None
+        sums = sums_of(customer.with_sums(found.head, key))
+        wanted = wanted or algorithm(next(iter(sums), USUAL))
+        known = sums.get(wanted.name) if span.stop - span.start == found.head.size else None
+        # A checksum is carried over, not computed again, so that it still shows if the source's bytes were changed.
+        self._known = known if known and sum_type(known) == FULL_OBJECT else None
+        self._name, self._sum, self._md5 = wanted.name, wanted.new(), algorithm("md5").new()
+        self._work = call.objects.uploads.work
+        self._pieces = call.objects.read(found, span.start, span.stop, ahead=False)
+
+    async def read(self, *, few: bool = False) -> bytes:
+        if (lease := await anext(self._pieces, None)) is None:
+            return b""
+        with lease:  # given back at once, because the upload needs buffers of the same pool
+            piece = bytes(lease.data)
+        await self._work(len(piece), partial(_update, (self._sum, self._md5), memoryview(piece)))
+        return piece
+
+    def holds_buffer(self, yes: bool) -> None:
+        """Do nothing: no client can stall this body."""
+
+    def seal(self) -> Sealed:
+        return Sealed(self._md5.digest().hex(), {self._name: self._known or encoded(self._sum)})
+
+    async def aclose(self) -> None:
+        await self._pieces.aclose()
 
 
 async def sums_of_span(call: S3Call, found: Found, span: Span, wanted: Iterable[Algorithm]) -> dict[str, str]:

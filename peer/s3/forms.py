@@ -25,7 +25,7 @@ from peer.http.dispositions import names_in
 from peer.http.formparts import FormPart
 from peer.objects import metadata
 from peer.objects.tags import MOST
-from peer.s3 import classes, tagging
+from peer.s3 import classes, customer, tagging
 from peer.s3.access import enter
 from peer.s3.acls import HEADER as ACL_HEADER
 from peer.s3.answers import NO_CONTENT, object_url
@@ -126,7 +126,17 @@ async def _store(call: S3Call, fields: dict[str, str], part: FormPart, filename:
         sizes = check_policy(fields | {"bucket": call.bucket}, now_s)
     call.key = fields["key"].encode()
     headers = _headers(fields)
-    check_headers(headers, (ACL_HEADER, classes.HEADER, metadata.REDIRECT, tagging.HEADER, ENCRYPTION))
+    check_headers(
+        headers,
+        (
+            *map(str.lower, customer.HEADERS),
+            ACL_HEADER,
+            classes.HEADER,
+            metadata.REDIRECT,
+            tagging.HEADER,
+            ENCRYPTION,
+        ),
+    )
     call.signed = signed_form(fields, access_key, headers)
     if access_key is None:
         call.act_for(STRANGER)  # also if the request's own headers are signed
@@ -240,7 +250,8 @@ def check_policy(fields: Mapping[str, str], now_s: float) -> Sizes:
             raise _malformed()
         given = fields.get(name.lower(), "")
         if not (given == wanted if operator == "eq" else _starts_with(name, given, wanted)):
-            raise _refused(f"Policy Condition failed: {json.dumps([operator, f'${name}', wanted])}")
+            shown = "..." if name.lower().startswith(customer.KEY) else wanted
+            raise _refused(f"Policy Condition failed: {json.dumps([operator, f'${name}', shown])}")
         covered.add(name.lower())
     for name in fields:
         if name not in covered and name not in UNSIGNED and not name.startswith(IGNORED):

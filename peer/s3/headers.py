@@ -74,7 +74,11 @@ def check_headers(
             continue
         if value in HARMLESS.get(lower, ()) or (reads and not lower.startswith(OF_READS)):
             continue
-        if lower in known:
+        if (
+            lower in known
+            or "-customer-" in lower
+            or ("-kms-" in lower and f"{OF_READS[0]}-customer-key" in headers)
+        ):
             raise S3Error("InvalidArgument", f"This operation does not accept {lower}.", ArgumentName=lower)
         but = f", except as {' or '.join(HARMLESS[lower])}" if lower in HARMLESS else ""
         message = f"Atoll does not implement the header {lower[:80]}{but}."

@@ -10,6 +10,7 @@ from __future__ import annotations
 import base64
 import re
 from collections.abc import Sequence
+from contextlib import aclosing
 from typing import NamedTuple
 
 from aiohttp import web
@@ -17,13 +18,14 @@ from aiohttp import web
 from peer.base.etag import shown_etag
 from peer.http.ranges import Span
 from peer.objects.classes import class_of, labelled
-from peer.objects.heads import ACL, Found
+from peer.objects.encryption.customer import CustomerKey, check
+from peer.objects.heads import ACL, Found, envelope_in
 from peer.objects.multipart.completion import RequestedPart, UploadSeal
 from peer.objects.multipart.parts import PARTS_MOST, Part, UploadRecord
 from peer.objects.multipart.uploads import UnfinishedUpload
 from peer.objects.upload import Sealed
 from peer.objects.versions.locks import UNLOCKED, Lock
-from peer.s3 import acls, classes, encryption, locks, tagging
+from peer.s3 import acls, classes, customer, encryption, locks, tagging
 from peer.s3.answers import NO_CONTENT, NameEncoder, object_url, owner, time_of, xml_answer
 from peer.s3.checksums import (
     ALGORITHMS,
@@ -36,7 +38,7 @@ from peer.s3.checksums import (
     named_by,
 )
 from peer.s3.context import S3Call
-from peer.s3.copies import find_source, source_of, source_version, sums_of_span
+from peer.s3.copies import SourceBody, find_source, source_of, source_version, sums_of_span
 from peer.s3.errors import S3Error, bad_argument
 from peer.s3.headers import (
     HARMLESS,
@@ -100,7 +102,7 @@ async def begin(call: S3Call) -> web.StreamResponse:
     checksum, acl = Checksum.asked(call), acls.canned(call)
     more = {} if checksum is None else {CHECKSUM: [checksum.algorithm.name, checksum.kind]}
     more |= labelled(classes.class_in(call))
-    await encryption.confirm(call)
+    key = await customer.key_of_new(call)
     if (lock := locks.lock_in(call)) != UNLOCKED:
         await need_locks(call)
     upload = await call.objects.multipart.begin(
@@ -110,6 +112,7 @@ async def begin(call: S3Call) -> web.StreamResponse:
         metadata=metadata,
         tags=tagging.tags_of(call.headers),
         more=lock.into(more | call.permit.begun_by() | ({ACL: acl} if acl else {})),
+        customer=key,
     )
     answer = xml_answer(
         "InitiateMultipartUploadResult",
@@ -125,14 +128,15 @@ async def begin(call: S3Call) -> web.StreamResponse:
 
 
 async def _encrypted(call: S3Call) -> dict[str, str]:
-    """The header that says that the bucket's uploads are encrypted; {} if they are not."""
-    return encryption.header_for(await call.objects.buckets.find(call.bucket))
+    """The headers that say how an upload is encrypted; {} if it is not."""
+    return customer.told(call, await call.objects.buckets.find(call.bucket))
 
 
-async def _upload_of(call: S3Call) -> UploadRecord:
+async def _upload_of(call: S3Call, key: CustomerKey | None) -> UploadRecord:
     """Read the record of the request's upload, and check the headers against it. Raises NotFound (NoSuchUpload)."""
     upload = await call.objects.multipart.find(call.bucket, call.key, call.query["uploadId"])
     await encryption.confirm(call)
+    check(envelope_in(upload.more), key)
     _check_repeated(call, upload)
     return upload
 
@@ -161,8 +165,8 @@ def _check_repeated(call: S3Call, upload: UploadRecord) -> None:
 
 async def put_part(call: S3Call) -> web.StreamResponse:
     """UploadPart: store the body as a part, replacing an earlier one of that number."""
-    number = part_number(call)
-    found = await _upload_of(call)
+    number, key = part_number(call), customer.key_of(call)
+    found = await _upload_of(call, key)
     checksum = Checksum.of(found)
     body = body_of(call, None if checksum is None else checksum.algorithm)
     try:
@@ -174,7 +178,8 @@ async def put_part(call: S3Call) -> web.StreamResponse:
             body,
             size=body.size,
             seal=body.seal,
-            hash_chunk=body.hash_in_buffers(call.objects.chunk_bytes),
+            hash_chunk=None if key else body.hash_in_buffers(call.objects.chunk_bytes),
+            customer=key,
             found=found,
         )
     finally:
@@ -184,23 +189,22 @@ async def put_part(call: S3Call) -> web.StreamResponse:
 
 async def copy_part(call: S3Call) -> web.StreamResponse:
     """UploadPartCopy: store an object, or a range of it, as a part. As a rule, only the chunks that the range cuts are
-    stored again, but the whole range may be read for its checksum (`_digests`)."""
-    number = part_number(call)
+    stored again, but the whole range may be read for its checksum (`_digests`). With a key of the client on either side,
+    all of it is stored again."""
+    number, key = part_number(call), customer.key_of(call)
     named = source_of(call)
     found = await find_source(call, named)
     span = _span(call, found.head.size)
-    told = await _digests(call, found, span, Checksum.of(await _upload_of(call)))
-    part = await call.objects.multipart.copy_part(
-        found,
-        span.start,
-        span.stop,
-        call.bucket,
-        call.key,
-        call.query["uploadId"],
-        number,
-        told.sums,
-        told.etag,
-    )
+    checksum = Checksum.of(await _upload_of(call, key))
+    multipart, place = call.objects.multipart, (call.bucket, call.key, call.query["uploadId"], number)
+    if key is None and found.customer is None:
+        told = await _digests(call, found, span, checksum)
+        part = await multipart.copy_part(found, span.start, span.stop, *place, told.sums, told.etag)
+    else:
+        async with aclosing(SourceBody(call, found, span, checksum and checksum.algorithm)) as body:
+            part = await multipart.put_part(
+                *place, body, size=span.stop - span.start, seal=body.seal, customer=key
+            )
     answer = xml_answer(
         "CopyPartResult",
         element("LastModified", time_of(part.modified_us)),
@@ -255,12 +259,14 @@ def _span(call: S3Call, size: int) -> Span:
 
 
 async def list_parts(call: S3Call) -> web.StreamResponse:
-    """ListParts."""
-    upload = call.query["uploadId"]
+    """ListParts. Only the checksums of parts need the client's key."""
+    upload, key = call.query["uploadId"], customer.key_of(call)
     after, limit = call.number("part-number-marker", 0, 0, MOST), limit_of(call, "max-parts")
     page = await call.objects.multipart.parts(
         call.bucket, call.key, upload, after=min(after, PARTS_MOST), limit=limit
     )
+    if key is not None:
+        check(envelope_in(page.upload.more), key)
     checksum = Checksum.of(page.upload)
     listed = [
         element(
@@ -269,7 +275,7 @@ async def list_parts(call: S3Call) -> web.StreamResponse:
             element("LastModified", time_of(part.modified_us)),
             element("ETag", f'"{part.etag}"'),
             element("Size", part.size),
-            *part_sums(part),
+            *part_sums(part.opened(key)),
         )
         for part in page.parts
     ]
@@ -348,6 +354,7 @@ async def complete(call: S3Call) -> web.StreamResponse:
     wanted = [_wanted(part) for part in asked.all("Part")]
     if not wanted:
         raise S3Error("MalformedXML")
+    key = customer.key_of(call)
     await encryption.confirm(call)
     head = await call.objects.multipart.complete(
         call.bucket,
@@ -356,7 +363,8 @@ async def complete(call: S3Call) -> web.StreamResponse:
         wanted,
         conditions=await call.permit.guarded(write_conditions(call.headers)),
         least_bytes=LEAST_PART,
-        seal=_seal(call),
+        seal=_seal(call, key),
+        customer=key,
     )
     answer = xml_answer(
         "CompleteMultipartUploadResult",
@@ -364,9 +372,9 @@ async def complete(call: S3Call) -> web.StreamResponse:
         element("Bucket", call.bucket),
         element("Key", call.key.decode()),
         element("ETag", f'"{shown_etag(head.etag)}"'),
-        *sum_elements(head),
+        *sum_elements(customer.with_sums(head, key)),
     )
-    answer.headers.update(new_version(head) | encryption.header_for(head) | expiration(call, head))
+    answer.headers.update(new_version(head) | customer.told(call, head) | expiration(call, head))
     return answer
 
 
@@ -381,7 +389,7 @@ def _wanted(part: Node) -> RequestedPart:
     return RequestedPart(int(number), part.need("ETag").strip().strip('"'), sums or None)
 
 
-def _seal(call: S3Call) -> UploadSeal:
+def _seal(call: S3Call, key: CustomerKey | None) -> UploadSeal:
     """Return the function that checks an upload's parts against the request's headers and computes the object's
     checksum. Raises S3Error if the headers have a malformed size or checksum, or an unknown algorithm."""
     size = call.number(SIZE, -1, 0, 2**63 - 1)
@@ -394,6 +402,8 @@ def _seal(call: S3Call) -> UploadSeal:
         """Compute the object's checksum (`_sums_of_object`). Raises S3Error if the request's headers give another size,
         another checksum, or a checksum of another algorithm or type."""
         _check_repeated(call, upload)
+        if given or Checksum.of(upload):  # as in S3, only a checksum needs the client's key
+            check(envelope_in(upload.more), key)
         total = sum(part.size for part in parts)
         if size not in (-1, total):
             raise S3Error(

@@ -6,19 +6,20 @@ from aiohttp import hdrs, web
 
 from peer.access.actions import Action
 from peer.base.etag import shown_etag
-from peer.errors import Invalid
+from peer.errors import Invalid, KeyNeeded
 from peer.http.conditions import read_status
 from peer.http.errors import RangeNotSatisfiable
 from peer.http.headers import header_of, http_time, object_headers, sendable
 from peer.http.ranges import Span, parse_range
 from peer.http.sending import OF_304, send_object
 from peer.objects.classes import STANDARD, class_of
+from peer.objects.encryption.customer import CustomerKey, check
 from peer.objects.heads import NEVER, Head
 from peer.objects.multipart.parts import PARTS_MOST
 from peer.objects.notifications import POST, PUT
 from peer.objects.store import DeleteMarker
 from peer.objects.versions.locks import UNLOCKED, Default, no_locks
-from peer.s3 import classes, encryption
+from peer.s3 import classes, customer, encryption
 from peer.s3.acls import canned
 from peer.s3.answers import NO_CONTENT
 from peer.s3.checksums import HEADER_PREFIX, Algorithm
@@ -72,7 +73,7 @@ async def store(call: S3Call, body: S3Body) -> web.Response:
     `body.done`. Raises S3Error, Invalid, and what `Objects.put` raises."""
     headers = call.headers
     try:
-        await encryption.confirm(call)
+        key = await customer.key_of_new(call)
         content_type, metadata = described(headers)
         if (lock := lock_in(call)) != UNLOCKED:
             await need_locks(call)
@@ -84,10 +85,11 @@ async def store(call: S3Call, body: S3Body) -> web.Response:
             content_type=content_type,
             metadata=metadata,
             conditions=await call.permit.guarded(write_conditions(headers)),
-            operation=operation_id(call),
+            operation=operation_id(call, key),
             tags=tags_of(headers),
             seal=body.seal,
-            hash_chunk=body.hash_in_buffers(call.objects.chunk_bytes),
+            hash_chunk=None if key else body.hash_in_buffers(call.objects.chunk_bytes),
+            customer=key,
             acl=canned(call),
             lock=lock,
             how=POST if call.method == "POST" else PUT,
@@ -95,8 +97,10 @@ async def store(call: S3Call, body: S3Body) -> web.Response:
         )
     finally:
         body.done()
-    told = {"ETag": f'"{shown_etag(head.etag)}"'} | checksums(head) | new_version(head)
-    return web.Response(headers=told | encryption.header_for(head) | expiration(call, head))
+    told = (
+        {"ETag": f'"{shown_etag(head.etag)}"'} | checksums(customer.with_sums(head, key)) | new_version(head)
+    )
+    return web.Response(headers=told | customer.told(call, head) | expiration(call, head))
 
 
 async def need_locks(call: S3Call) -> None:
@@ -128,11 +132,20 @@ async def get(call: S3Call) -> web.StreamResponse:
     if encryption.HEADER in headers:
         raise S3Error("InvalidRequest", f"{encryption.HEADER} is only for writes.")
     version = version_of(call) if query else None
+    key = customer.key_of(call)
     try:
-        found = await call.objects.find(call.bucket, call.key, inline=reads, version=version)
+        found = await call.objects.find(call.bucket, call.key, inline=reads, version=version, customer=key)
     except DeleteMarker as marker:
         return marker_answer(call, marker)
+    except KeyNeeded:
+        if "partNumber" in query:  # S3 reports a missing part first
+            found = await call.objects.find(call.bucket, call.key, inline=False, version=version)
+            await _part(call, found.head, None)
+        raise
     head = found.head
+    if head.more and not reads:
+        check(head.envelope, key)
+    head = customer.with_sums(head, key)
     etag = shown_etag(head.etag)
     told = _describing(call, head, etag)
     if (head.tags or head.more) and not call.permit.allows_all:
@@ -148,7 +161,7 @@ async def get(call: S3Call) -> web.StreamResponse:
         raise S3Error("PreconditionFailed")
     start, stop, partial = 0, head.size, False
     if "partNumber" in query:
-        (start, stop, partial), of_part = await _part(call, head)
+        (start, stop, partial), of_part = await _part(call, head, key)
         told |= of_part
     elif hdrs.RANGE in headers:
         start, stop, partial = _span(call, head.size, told["ETag"])
@@ -183,8 +196,8 @@ def _describing(call: S3Call, head: Head, etag: str) -> dict[str, str]:
     if head.tags:
         told["x-amz-tagging-count"] = str(len(head.tags))
     # Most objects have none of the following. The conditions spare every read three calls.
-    if head.key_number:
-        told |= encryption.header_for(head)
+    if head.key_number or head.more:
+        told |= customer.told(call, head)
     if head.more:
         told |= headers_of(head)
         if (storage_class := class_of(head.more)) != STANDARD:
@@ -232,7 +245,7 @@ def _span(call: S3Call, size: int, etag: str) -> Span:
         return Span(0, size, False)
 
 
-async def _part(call: S3Call, head: Head) -> tuple[Span, dict[str, str]]:
+async def _part(call: S3Call, head: Head, key: CustomerKey | None) -> tuple[Span, dict[str, str]]:
     """Return the byte range of the part that `partNumber` selects, and headers about it. The number is the part's
     position in the object, from 1; an object that was not uploaded in parts has one part. Raises S3Error if there is no
     such part, or if the request also has a Range."""
@@ -246,7 +259,7 @@ async def _part(call: S3Call, head: Head) -> tuple[Span, dict[str, str]]:
         )
     if not parts:
         return Span(0, head.size, head.size > 0), {}
-    part = parts[number - 1]
+    part = parts[number - 1].opened(key)
     start = sum(before.size for before in parts[: number - 1])
     headers = {"x-amz-mp-parts-count": str(len(parts))}
     if part.sums:

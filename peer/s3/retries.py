@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from blake3 import blake3
 
+from peer.objects.encryption.customer import CustomerKey
 from peer.s3.context import S3Call
 
 INVOCATION = "amz-sdk-invocation-id"
@@ -23,12 +24,12 @@ COVERED = (
 """Headers that are the same when a request is repeated."""
 
 
-def operation_id(call: S3Call) -> bytes:
+def operation_id(call: S3Call, key: CustomerKey | None = None) -> bytes:
     """Return the id of the change that a request asks for; b"" if its client sends no id.
 
     The id also covers the access key, the method, the object, the query and the headers in COVERED. So if a client uses
     one invocation id for changes that differ in these, all of them are made. The body counts only through its length
-    and its hashes in these headers.
+    and its hashes in these headers. `key`: the client's key for the new object, which hides those hashes (SSEC-2).
     """
     invocation = call.headers.get(INVOCATION)
     if not invocation:
@@ -36,4 +37,5 @@ def operation_id(call: S3Call) -> bytes:
     told = [invocation, call.signed.access_key or "", call.method, call.bucket, call.key.hex()]
     told += [f"{name}={value}" for name, value in sorted(call.query.items())]
     told += [f"{name}:{call.headers.get(name, '')}" for name in COVERED]
-    return blake3("\n".join(told).encode("utf-8", "surrogateescape")).digest(OPERATION_BYTES)
+    text = "\n".join(told).encode("utf-8", "surrogateescape")
+    return blake3(text if key is None else key.derive(b"once", text)).digest(OPERATION_BYTES)

@@ -30,6 +30,7 @@ from peer.s3 import (
     bulk,
     classes,
     copies,
+    customer,
     encryption,
     forms,
     listing,
@@ -89,11 +90,14 @@ BUCKETS = "prefix max-buckets continuation-token bucket-region"
 PAGE = "prefix delimiter max-keys encoding-type x-amz-optional-object-attributes"
 V2_PAGE = f"{PAGE} continuation-token start-after fetch-owner"
 VERSIONS_PAGE = f"{PAGE} key-marker version-id-marker"
-READ = " ".join(("versionId", "partNumber", encryption.HEADER, *objects.OVERRIDES))
-WRITE = f"{tagging.HEADER} {acls.HEADER} {classes.HEADER} {encryption.HEADER} {locks.HEADERS} {REDIRECT}"
+KEY = " ".join(customer.HEADERS).lower()
+READ = " ".join(("versionId", "partNumber", KEY, encryption.HEADER, *objects.OVERRIDES))
+WRITE = (
+    f"{KEY} {tagging.HEADER} {acls.HEADER} {classes.HEADER} {encryption.HEADER} {locks.HEADERS} {REDIRECT}"
+)
 COPY = " ".join((*copies.HEADERS, "x-amz-metadata-directive", "x-amz-tagging-directive", WRITE))
 COPY_PART = " ".join((*copies.HEADERS, multipart.RANGE, WRITE))
-ATTRIBUTES = f"versionId {attributes.ASKED} {attributes.LIMIT} {attributes.MARKER}"
+ATTRIBUTES = f"versionId {KEY} {attributes.ASKED} {attributes.LIMIT} {attributes.MARKER}"
 UPLOADS_PAGE = "prefix delimiter max-uploads encoding-type key-marker upload-id-marker"
 
 SERVICE = _table(_on("GET", "", "ListAllMyBuckets", "list_buckets", buckets.list_buckets, BUCKETS))
@@ -154,7 +158,7 @@ OBJECT = _table(
         "ListMultipartUploadParts",
         "multipart",
         multipart.list_parts,
-        "max-parts part-number-marker",
+        f"max-parts part-number-marker {KEY}",
     ),
     _on("POST", "uploadId", "PutObject", "multipart", multipart.complete, f"{multipart.SIZE} {WRITE}"),
     _on("DELETE", "uploadId", "AbortMultipartUpload", "multipart", multipart.abort),

@@ -699,7 +699,9 @@ def _bytes(text: str) -> bytes:
 
 def _mismatch(access_key: str, given: str, text: str, canonical: str = "") -> S3Error:
     """The error for a wrong signature. It contains the text that should have been signed, so that developers of clients
-    can compare."""
+    can compare, unless that has a key of the client."""
+    if "-customer-key" in (text + canonical).lower():
+        text = canonical = ""
     fields = {"StringToSign": text, "StringToSignBytes": _bytes(text).hex(" ")}
     if canonical:
         fields |= {"CanonicalRequest": canonical, "CanonicalRequestBytes": _bytes(canonical).hex(" ")}

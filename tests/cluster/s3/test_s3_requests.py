@@ -114,7 +114,7 @@ def test_an_ignored_parameter_meets_no_condition_of_a_policy(port: Inside) -> No
         ("DELETE", "/box?prefix=a", {}, 400),
         ("DELETE", "/box/a", {"x-amz-tagging": "a=b"}, 400),
         ("GET", "/box/a", {"x-amz-copy-source": "box/a"}, 400),
-        ("GET", "/box/a", {"x-amz-server-side-encryption-customer-algorithm": "AES256"}, 501),
+        ("GET", "/box/a", {"x-amz-server-side-encryption-aws-kms-key-id": "AES256"}, 501),
         ("DELETE", "/box/a", {"x-amz-copy-source": "box/a"}, 400),
         ("PUT", "/box/a", {"x-amz-storage-class": "standard"}, 400),
         ("PUT", "/box/a", {"x-amz-server-side-encryption": "yes"}, 400),
