@@ -1,6 +1,6 @@
 """What the console's page asks of a peer: its own files, who is signed in, addresses for downloads.
 
-The session's token is in a cookie that scripts cannot read, and that browsers send only to POST /v1/console. There the
+The session's token is in a cookie that scripts cannot read, and that counts only at POST /v1/console. There the
 page gets a pass (`peer.accounts.passes`), which it sends with every other request, also to other peers. No other route
 accepts the cookie, so pages of other sites cannot use it.
 """
@@ -32,8 +32,10 @@ from peer.console.pages import ASSETS, File, pages
 from peer.console.previews.kinds import Size, type_of
 from peer.errors import AtollError, Denied, NotFound
 from peer.http.dispositions import disposition_of
+from peer.http.headers import cookie_of
 from peer.http.urls import decode_name, decode_segment
 from peer.objects.names import check_key
+from peer.replication.agreement.levels import CONTENT_LEVEL
 
 PAGES: Final = frozenset({"/", "/admin"})
 FAVICON: Final = "/favicon.ico"
@@ -101,9 +103,19 @@ def check_origin(call: Call) -> web.Response | None:
 # --- who is signed in
 
 
-def _cookie(call: Call) -> str:
-    """The name of the session cookie, which is specific to this cluster."""
-    return f"atoll-{call.context.replica.epoch.cluster_id[:8]}"
+def _cookie(call: Call) -> tuple[str, str]:
+    """The name of the session cookie, which is specific to this cluster, and its path.
+
+    A website at a neighbouring name could plant its own session, unless the name has the prefix. Peers know that name from
+    the format level of websites on. Browsers take it only over TLS, and for the whole host.
+    """
+    epoch = call.context.replica.epoch
+    name = f"atoll-{epoch.cluster_id[:8]}"
+    return (
+        (f"__Host-{name}", "/")
+        if epoch.format_level >= CONTENT_LEVEL and over_tls(call)
+        else (name, "/v1/console")
+    )
 
 
 class ConsoleMember(Struct):
@@ -160,7 +172,8 @@ async def enter_console(call: Call, body: Visit) -> web.StreamResponse:
     request, accounts = call.request, call.context.accounts
     given = request.headers.get("Authorization")
     words = (given or "").partition(" ")[2]
-    token = request.cookies.get(_cookie(call), "")
+    cookie, path = _cookie(call)
+    token = cookie_of(request.headers, cookie)
     if given is None and not _is_own(call):
         token = ""
     ends = body.leave is not None
@@ -195,7 +208,7 @@ async def enter_console(call: Call, body: Visit) -> web.StreamResponse:
             answer.view = accounts.passes.issue(principal, VIEWS)
     response = as_json(answer, headers={"Cache-Control": "no-store"})
     if ends or (token and principal is None):
-        response.del_cookie(_cookie(call), path="/v1/console")
+        response.del_cookie(cookie, path=path, secure=over_tls(call))
     elif given is not None and principal is not None and principal.session and not words.startswith(PREFIX):
         keep_session(call, response, words)
     return response
@@ -203,8 +216,9 @@ async def enter_console(call: Call, body: Visit) -> web.StreamResponse:
 
 def keep_session(call: Call, response: web.Response, token: str) -> None:
     """Put a session's token into the browser's cookie."""
+    cookie, path = _cookie(call)
     response.set_cookie(
-        _cookie(call), token, path="/v1/console", httponly=True, samesite="Strict", secure=over_tls(call),
+        cookie, token, path=path, httponly=True, samesite="Strict", secure=over_tls(call),
         max_age=int(call.context.accounts.sessions.most_s),
     )  # fmt: skip
 

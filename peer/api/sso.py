@@ -15,6 +15,7 @@ from peer.api.console import keep_session
 from peer.api.context import Call, reached_url
 from peer.api.declare import Answer, Header, route
 from peer.base.shapes import about
+from peer.http.headers import cookie_of
 from peer.oidc.flow import COMMAND, SIGN_IN_S, Again, Failed
 
 BEGIN: Final = "/v1/auth/sso"
@@ -44,7 +45,7 @@ def _cookie(call: Call) -> tuple[str, bool]:
 
 
 def _browser(call: Call) -> str:
-    value = call.request.cookies.get(_cookie(call)[0], "")
+    value = cookie_of(call.request.headers, _cookie(call)[0])
     return value if _BROWSER.fullmatch(value) else ""
 
 

@@ -27,6 +27,13 @@ def header_of(headers: Any, name: str) -> str | None:
     return ", ".join(headers.getall(name))
 
 
+def cookie_of(headers: Any, name: str) -> str:
+    """Return the value of a cookie; "" if there is none. Only semicolons separate cookies here, as in browsers. aiohttp also
+    finds a name after a blank within a value, which a neighbouring host can set."""
+    pairs = (one.strip(" ").partition("=") for one in ";".join(headers.getall("Cookie", ())).split(";"))
+    return next((value for found, _, value in pairs if found == name), "")
+
+
 def content_type_of(headers: Any, default: str) -> str:
     """Return the Content-Type to store; `default` if it is missing or empty. Raises Invalid if it is too long, is not
     UTF-8, or has characters that no header may have."""
