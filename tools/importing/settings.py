@@ -184,6 +184,7 @@ def _policy(statements: Parts) -> Json:
 IN_FORCE = ("IgnorePublicAcls", "RestrictPublicBuckets")
 """The switches of a public access block that stop requests. The other two only refuse new policies and ACLs."""
 ENFORCED = {"ObjectOwnership": "BucketOwnerEnforced"}
+_OF_WEBSITES = ("IndexDocument", "ErrorDocument", "RedirectAllRequestsTo", "RoutingRules")
 
 POLICY = Setting("policy", "bucket_policy", _statements, _policy, "delete_bucket_policy", _normal_statement)
 BLOCK = Setting(
@@ -215,6 +216,16 @@ CORS = Setting(
     lambda answer: answer.get("CORSRules", []),
     lambda parts: {"CORSConfiguration": {"CORSRules": parts}},
     "delete_bucket_cors",
+)
+WEBSITE = Setting(
+    "website",
+    "bucket_website",
+    lambda answer: [
+        site for site in [{name: answer[name] for name in _OF_WEBSITES if answer.get(name)}] if site
+    ],
+    lambda parts: {"WebsiteConfiguration": parts[0]},
+    "delete_bucket_website",
+    lambda site: site | {"RoutingRules": dict(enumerate(site.get("RoutingRules", ())))},  # their order counts
 )
 TAGS = Setting(
     "tags",
@@ -260,7 +271,6 @@ def usable_grants(grants: Parts) -> Parts:
 OTHERS = {
     "notifications": "get_bucket_notification_configuration",
     "encryption": "get_bucket_encryption",
-    "website": "get_bucket_website",
     "replication": "get_bucket_replication",
     "logging": "get_bucket_logging",
     "requester pays": "get_bucket_request_payment",

@@ -31,6 +31,7 @@ from tools.importing.settings import (
     RETENTION,
     SSE_C,
     TAGS,
+    WEBSITE,
     Parts,
     Setting,
     denies,
@@ -137,7 +138,7 @@ class Setup:
             self._opens = self._restrict()
         retention = [RETENTION] if self._locks or self._has(RETENTION) else []
         blocked = [SSE_C] if self._wants(SSE_C) or SSE_C.name in self._mark.left else []
-        for setting in (TAGS, CORS, LIFECYCLE, *retention, *blocked, ACL, OWNERSHIP):
+        for setting in (TAGS, CORS, WEBSITE, LIFECYCLE, *retention, *blocked, ACL, OWNERSHIP):
             self._follow(setting)
         with self._trying("versioning"):
             self._set_status(self._due_status or self._status)

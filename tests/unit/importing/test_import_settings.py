@@ -182,3 +182,18 @@ def test_nothing_is_granted_if_a_deny_spares_a_name(old: Store, new: Store) -> N
     old.meddle = lambda method, path: answer if "?policy" in path else None
     assert moved(old, new, "box") == 7
     assert json.loads(new.ask("get_bucket_policy", **BOX)["Policy"])["Statement"] == [deny]
+
+
+def test_a_website_arrives_with_its_redirects_and_follows_the_order_of_its_rules(
+    old: Store, new: Store
+) -> None:
+    old.put("box", "moved", WebsiteRedirectLocation="/k")
+    rules = [{"Redirect": {"ReplaceKeyPrefixWith": prefix}} for prefix in ("", "a/")]
+    for ordered in (rules, rules[::-1]):
+        site = {"IndexDocument": {"Suffix": "k"}, "RoutingRules": ordered}
+        old.ask("put_bucket_website", **BOX, WebsiteConfiguration=site)
+        assert moved(old, new) == 0
+        assert site.items() <= new.ask("get_bucket_website", **BOX).items() and not is_public(new)
+    assert new.ask("head_object", **BOX, Key="moved")["WebsiteRedirectLocation"] == "/k"
+    old.ask("delete_bucket_website", **BOX)
+    assert moved(old, new) == 0 and new.place.find("get_bucket_website", "box") == {}
