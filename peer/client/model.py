@@ -486,8 +486,10 @@ class BucketInfo(Record):
     """How new versions are locked: "mode", "days" and "years". None if versions cannot be locked."""
     title: str = ""
     """The title that the console shows; "" if it has none."""
+    website: str = ""
+    """The address of its website; "" if it has none."""
 
-    _IF_SET = ("tenant", "title")
+    _IF_SET = ("tenant", "title", "website")
 
 
 @dataclass(frozen=True, slots=True)

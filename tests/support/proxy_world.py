@@ -121,16 +121,17 @@ class Proxy:
 
 
 @contextmanager
-def proxy_for(world: Machines, name: str) -> Iterator[Proxy]:
-    """Run "nginx" or "caddy" in front of the peers. In a cluster of fewer than three, the others count as dead."""
+def proxy_for(world: Machines, name: str, more: str = "") -> Iterator[Proxy]:
+    """Run "nginx" or "caddy" in front of the peers. In a cluster of fewer than three, the others count as dead.
+    `more`: lines for the Caddyfile. With them, the page is at files.example.org, too."""
     program = shutil.which(name) or shutil.which(name, path="/usr/sbin")
     if program is None:
         pytest.skip(f"{name} is missing; make test-deps installs it")
     with tempfile.TemporaryDirectory() as folder:  # a short path, as it holds a socket
         proxy, authority = Proxy(name, world, Path(folder), free_port()), new_authority()
         proxy.ca_file.write_bytes(authority.pem)
-        put_pair(proxy.home, authority.issue(S3, FILES))
-        arguments = _nginx(proxy) if name == "nginx" else _caddy(proxy, program)
+        put_pair(proxy.home, authority.issue(S3, FILES, "*.example.org", "*.sites.example.net"))
+        arguments = _nginx(proxy) if name == "nginx" else _caddy(proxy, program, more)
         log = proxy.log
         with log.open("ab") as output:
             process = subprocess.Popen(
@@ -154,7 +155,7 @@ def proxy_for(world: Machines, name: str) -> Iterator[Proxy]:
             process.wait()
 
 
-def _placed(proxy: Proxy, file: str) -> str:
+def _placed(proxy: Proxy, file: str, more: str = "") -> str:
     """A file of deploy/ with this test's addresses, ports and paths."""
     first = proxy.world.place(0)
     here = {
@@ -163,7 +164,9 @@ def _placed(proxy: Proxy, file: str) -> str:
         "0.0.0.0": "127.0.0.1", "*.s3.example.org": f"*.{DOMAIN}", "s3.example.org": S3, "files.example.org": FILES,
         "/etc/ssl/atoll": str(proxy.home), "/var/lib/caddy": str(proxy.home),
     }  # fmt: skip
-    return re.sub("|".join(map(re.escape, here)), lambda found: here[found[0]], (DEPLOY / file).read_text())
+    return re.sub(
+        "|".join(map(re.escape, here)), lambda found: here[found[0]], (DEPLOY / file).read_text() + more
+    )
 
 
 def _nginx(proxy: Proxy) -> list[str]:
@@ -179,11 +182,15 @@ def _nginx(proxy: Proxy) -> list[str]:
     return ["-e", "stderr", "-p", str(home), "-c", str(home / "nginx.conf")]
 
 
-def _caddy(proxy: Proxy, program: str) -> list[str]:
+def _caddy(proxy: Proxy, program: str, more: str) -> list[str]:
     """Write the configuration and return Caddy's arguments. Check first that it stays on loopback, asks for no
     certificate, makes no authority for the machine's trust store, and has no admin port."""
     file = proxy.home / "Caddyfile"
-    file.write_text(_placed(proxy, "caddy/Caddyfile"))
+    text, page = _placed(proxy, "caddy/Caddyfile", more), proxy.url(FILES)
+    if more:  # in a block of its own, as Caddy makes policies for certificates if one has both kinds of names
+        block = text.partition(page)[2].partition("\n}\n")[0]
+        text += f"{proxy.url('files.example.org')}{block}\n}}\n"
+    file.write_text(text)
     told = subprocess.check_output(
         [program, "adapt", "--config", file], env={"HOME": str(proxy.home)}, text=True
     )

@@ -38,6 +38,7 @@ from peer.objects.heads import (
 )
 from peer.objects.layout import too_large
 from peer.objects.levels import need
+from peer.objects.metadata import redirects
 from peer.objects.multipart.completion import (
     Completion,
     RequestedPart,
@@ -177,7 +178,7 @@ class Multipart:
     ) -> str:  # fmt: skip
         """Begin an upload, and return its id. `more`: optional fields of the object's head. `customer`: the key that
         each part must bring. Raises Invalid for a malformed key, NotFound, Unavailable, and 501 at format level 1."""
-        need(self._replica.epoch, 2)
+        need(self._replica.epoch, CONTENT_LEVEL if redirects(metadata) else 2)
         if customer is not None:
             need(self._replica.epoch, CONTENT_LEVEL)
             more = (more or {}) | {CUSTOMER: customer.envelope()}

@@ -174,7 +174,7 @@ def test_all_that_minio_can_hold_arrives(minio: Account, target: Target) -> None
 
 
 def test_all_that_garage_can_hold_arrives(garage: Account, target: Target) -> None:
-    """Goal: an import of all buckets finds Garage's region, cuts small parts anew, ends with 0. A website is reported."""
+    """Goal: an import of all buckets finds Garage's region, cuts small parts anew, ends with 0. So does one of a website."""
     garage.do("PUT", "parked")
     garage.do("PUT", "parked/a", body=b"a", headers={"x-amz-meta-author": "Jürgen", "expires": "0"})
     garage.put_in_parts("parked/small", {number: os.urandom(MIB) for number in (1, 2, 3)})
@@ -192,9 +192,9 @@ def test_all_that_garage_can_hold_arrives(garage: Account, target: Target) -> No
     garage.do("PUT", "parked", {"website": ""}, site)
     for _ in range(2):
         ran = target.take(garage, "parked")
-        assert ran.code == 7 and "not copied: website" in ran.err, ran.err
-        kept = "x-amz-website-redirect-location" in target.account.do("GET", "parked/moved").headers
-        assert kept != ("moved: not copied: its website redirect" in ran.err)
+        assert ran.code == 0, ran.err
+    assert b"<Suffix>a</Suffix>" in target.account.do("GET", "parked", {"website": ""}).body
+    assert target.account.do("GET", "parked/moved").headers["x-amz-website-redirect-location"] == "/a"
 
 
 def test_a_put_above_the_limit_is_cut_into_parts(

@@ -390,6 +390,7 @@ def test_websites_and_redirects_need_their_format_level(
     assert configure(port, INDEX).status == 501
     for method, target, more in (
         ("PUT", "/box/a", {}),
+        ("POST", "/box/a?uploads", {}),
         ("PUT", "/box/a", {"x-amz-copy-source": "box/index.html"}),
     ):
         assert port.ask(method, target, {REDIRECT: "/"} | more).status == 501

@@ -11,6 +11,7 @@ import click
 from click.core import ParameterSource
 
 from peer.client.profile import Profile
+from peer.client.sync import Client
 from peer.errors import AtollError, Invalid, NotFound
 from tools.cli.data.aws_forms import Json, cors_from_aws, cors_to_aws, lifecycle_from_aws
 from tools.cli.env_command import s3_access, s3_addresses
@@ -158,7 +159,7 @@ def policy(name: str, public: str | None, source: str | None, remove: bool) -> N
     --public and --set replace the whole policy.
 
     \b
-      atoll bucket policy demo --public site/     # a website's files
+      atoll bucket policy demo --public downloads/
     """
     profile = resolve(current())
     if public is None and source is None and not remove:
@@ -201,6 +202,81 @@ def cors(name: str, source: str | None, remove: bool) -> None:
     _change(profile, name, "cors", rules)
     emit_done()
     note(f"the CORS rules of {name} were {'removed' if remove else 'set'}")
+
+
+@bucket.command()
+@excludes("--publish", "--remove")
+@needs("--index", "--publish")
+@needs("--error", "--publish")
+@click.argument("name", metavar="BUCKET", type=BucketName(), shell_complete=buckets)
+@click.option(
+    "--publish", is_flag=True, help="Serve the bucket as a website, and let everybody read all its objects."
+)
+@click.option("--index", metavar="NAME", help="The file that stands for its folder.  [index.html]")
+@click.option("--error", metavar="KEY", help="The file that is shown for missing pages.  [404.html]")
+@click.option("--remove", is_flag=True, help="Stop serving the website. The bucket's policy stays.")
+@lists
+@connects
+def website(name: str, publish: bool, index: str | None, error: str | None, remove: bool) -> None:
+    """Show, publish or remove the website of a bucket.
+
+    `atoll bucket setting BUCKET website` sets redirects, or a website without changing the policy.
+
+    \b
+      atoll sync ./site blog
+      atoll bucket website blog --publish
+    """
+    with connect() as client:
+        if remove:
+            client.set_bucket_setting(name, "website", None)
+            emit_done()
+            note(
+                f"the website of {name} was removed; `atoll bucket policy {name}` shows who may still read its objects"
+            )
+            return
+        if publish:
+            _publish(client, name, {"index": index, "error": error})
+        site, address = client.bucket_setting(name, "website"), client.bucket(name).website
+    lines = [
+        ("address", address or "none; start the peers with --site-domain"),
+        *((field, site[field]) for field in ("index", "error") if field in site),
+        *([("redirects", count_text(len(site["rules"]), "rule"))] if "rules" in site else []),
+        *([("redirects", f"all to {site['redirect_all']['host']}")] if "redirect_all" in site else []),
+    ]
+    emit_one(site | {"address": address}, address, lines)
+
+
+def _publish(client: Client, name: str, documents: dict[str, str | None]) -> None:
+    """Set the documents, and add the public statement to the policy. Rules and other statements stay."""
+    if _present(client, name, "public-access-block").get("restrict_public_buckets"):
+        raise Invalid(
+            f"the public access block of {name} shuts out visitors;"
+            f" `atoll bucket setting {name} public-access-block --remove` lifts it"
+        )
+    former, public = _present(client, name, "website"), public_policy(name, "")
+    policy = json.loads(_present(client, name, "policy").get("policy") or json.dumps(public))
+    statements = policy["Statement"] if isinstance(policy["Statement"], list) else [policy["Statement"]]
+    policy["Statement"] = statements + [one for one in public["Statement"] if one not in statements]
+    site = {"index": "index.html", "error": "404.html"} | former | {"redirect_all": None}
+    given = {field: value for field, value in documents.items() if value is not None}
+    client.set_bucket_setting(name, "website", site | given)
+    try:
+        client.set_bucket_setting(name, "policy", {"policy": json.dumps(policy, separators=(",", ":"))})
+    except AtollError:
+        client.set_bucket_setting(name, "website", former or None)
+        raise
+    denied = any(one["Effect"] == "Deny" for one in statements)
+    note(f"everybody may read all objects of {name}{', except what its policy denies' if denied else ''}")
+
+
+def _present(client: Client, name: str, setting: str) -> Json:
+    """A setting of the bucket; {} if it is not set."""
+    try:
+        return client.bucket_setting(name, setting)
+    except NotFound as error:
+        if error.code in ("NoSuchBucket", "NoSuchPath"):
+            raise
+        return {}
 
 
 @bucket.command()

@@ -35,6 +35,11 @@ TRIES = 3
 """How often a file is tried that becomes shorter while it is read, as logs do."""
 COMPRESSED = {"gzip": "application/gzip", "bzip2": "application/x-bzip2", "xz": "application/x-xz"}
 """Media types for files whose names end in .gz and so on."""
+OF_WEBSITES = {
+    ".js": "text/javascript", ".mjs": "text/javascript", ".wasm": "application/wasm", ".woff": "font/woff",
+    ".woff2": "font/woff2", ".ttf": "font/ttf", ".otf": "font/otf", ".webp": "image/webp", ".avif": "image/avif",
+}  # fmt: skip
+"""Media types that some versions of Python or some systems lack, or have wrong."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -179,6 +184,7 @@ def type_of(name: str) -> str | None:
     """The media type for a file's name; None if it is unknown. For a compressed file, it is that of the compression,
     not of the content."""
     kind, encoding = mimetypes.guess_type(name)
+    kind = OF_WEBSITES.get(Path(name).suffix.lower(), kind)
     return kind if encoding is None else COMPRESSED.get(encoding)
 
 
