@@ -58,7 +58,8 @@ class Copy(_Names):
     """Copy this version. Without it the current object is copied."""
     content_type: str | None = None
     headers: dict[str, str] | None = None
-    """Cache-Control, Content-Disposition, Content-Encoding, Content-Language and Expires of the copy."""
+    """Cache-Control, Content-Disposition, Content-Encoding, Content-Language, Expires and
+    x-amz-website-redirect-location of the copy."""
     metadata: dict[str, str] | None = None
     """User metadata of the copy."""
     tags: dict[str, str] | None = None

@@ -30,7 +30,8 @@ class Details(Stored):
     modified: Time
     content_type: str
     headers: dict[str, str]
-    """Cache-Control, Content-Disposition, Content-Encoding, Content-Language and Expires, if they are stored."""
+    """Cache-Control, Content-Disposition, Content-Encoding, Content-Language, Expires and
+    x-amz-website-redirect-location, if they are stored."""
     metadata: dict[str, str]
     tags: dict[str, str]
     checksums: dict[str, str]

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import base64
+import hashlib
 import json
 import re
 from collections.abc import Iterator
@@ -228,6 +230,22 @@ def test_a_deleted_page_is_missing(port: Inside) -> None:
     assert port.ask("DELETE", "/box/docs/index.html").headers["x-amz-delete-marker"] == "true"
     for target in ("/docs/", "/docs", "/docs/index.html?versionId=null"):
         assert seen(visit(port, target)) == seen(visit(port, "/none"))
+
+
+def test_an_object_under_a_clients_key_is_missing_even_for_its_key(port: Inside) -> None:
+    key, name = bytes(32), "x-amz-server-side-encryption-customer-"
+    with_key = {
+        f"{name}algorithm": "AES256",
+        f"{name}key": base64.b64encode(key).decode(),
+        f"{name}key-md5": base64.b64encode(hashlib.md5(key).digest()).decode(),
+    }
+    for one in ("docs/index.html", "sorry.html"):
+        put(port, one, with_key)
+    put(port, "moved", with_key | {REDIRECT: "/hidden"})
+    missing = visit(port, "/none")
+    assert missing.headers["x-amz-error-code"] == "NoSuchKey"
+    for target in ("/docs/", "/docs", "/moved"):
+        assert seen(visit(port, target, **with_key)) == seen(missing)
 
 
 def test_a_change_through_another_peer_holds_at_once() -> None:

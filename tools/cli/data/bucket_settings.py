@@ -248,12 +248,12 @@ def website(name: str, publish: bool, index: str | None, error: str | None, remo
 
 def _publish(client: Client, name: str, documents: dict[str, str | None]) -> None:
     """Set the documents, and add the public statement to the policy. Rules and other statements stay."""
+    former, public = _present(client, name, "website"), public_policy(name, "")
     if _present(client, name, "public-access-block").get("restrict_public_buckets"):
         raise Invalid(
             f"the public access block of {name} shuts out visitors;"
             f" `atoll bucket setting {name} public-access-block --remove` lifts it"
         )
-    former, public = _present(client, name, "website"), public_policy(name, "")
     policy = json.loads(_present(client, name, "policy").get("policy") or json.dumps(public))
     statements = policy["Statement"] if isinstance(policy["Statement"], list) else [policy["Statement"]]
     policy["Statement"] = statements + [one for one in public["Statement"] if one not in statements]
