@@ -488,6 +488,8 @@ class BucketInfo(Record):
     """The title that the console shows; "" if it has none."""
     website: str = ""
     """The address of its website; "" if it has none."""
+    compressed: bool = False
+    """Whether new objects are compressed on the peers' disks."""
 
     _IF_SET = ("tenant", "title", "website")
 
@@ -512,6 +514,8 @@ class UsageInfo:
     """Of a bucket's `objects`, the old versions."""
     part_bytes: int | None = None
     """Of a bucket's `bytes`, those in the parts of unfinished uploads."""
+    saved_bytes: int = 0
+    """By how much compression shortens a bucket's `bytes`."""
 
     @property
     def used(self) -> float | None:
@@ -526,7 +530,7 @@ class UsageInfo:
         return cls(
             kind, str(entry["name"]), int(entry["bytes"]), int(entry["objects"]), entry.get("max_bytes"),
             entry.get("max_objects"), str(entry.get("tenant") or ""), complete,
-            entry.get("old_bytes"), entry.get("old_objects"), entry.get("part_bytes"),
+            entry.get("old_bytes"), entry.get("old_objects"), entry.get("part_bytes"), entry.get("saved_bytes", 0),
         )  # fmt: skip
 
     def to_json(self) -> dict[str, Any]:
@@ -539,6 +543,7 @@ class UsageInfo:
             "max_bytes": self.max_bytes,
             "objects": self.objects,
             "max_objects": self.max_objects,
+            **({"saved_bytes": self.saved_bytes} if self.kind == "bucket" else {}),
         }
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import secrets
 import subprocess
 from collections.abc import Callable, Iterator
@@ -210,6 +211,34 @@ def test_every_setting_has_a_row_and_its_command_does_the_same(
         assert now != before and now == state_of(owner, twin), step
         before = now
     assert not (found := violations(page)), found
+
+
+def test_compression_is_switched_and_shows_what_it_saves(
+    signed_in: tuple[Page, Owner], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    page, owner = signed_in
+    bucket, twin, atoll = new_bucket(owner), new_bucket(owner), atoll_of(owner, tmp_path, monkeypatch)
+    visit(page, f"~buckets/{bucket}", bucket)
+    run(atoll, take(page, ("Turn on: Compression", {}, "take less space")).replace(bucket, twin))
+    assert (
+        state_of(owner, twin)["compression"] == state_of(owner, bucket)["compression"] == {"compressed": True}
+    )
+    assert "Saved by" not in page.inner_text("body")
+    assert owner.call("PUT", f"/v1/buckets/{bucket}/objects/log", b"a line of a log\n" * 200_000).status < 300
+
+    def shown() -> bool:
+        page.evaluate("dispatchEvent(new Event('focus'))")
+        return bool(re.search(r"Saved by compression\s+3\.[12] Mi?B", page.inner_text("body")))
+
+    wait_until(shown, "the page shows the savings")
+    assert not (found := violations(page)), found
+    run(atoll, take(page, ("Turn off: Compression", {}, "stay so")).replace(bucket, twin))
+    assert (
+        state_of(owner, twin)["compression"]
+        == state_of(owner, bucket)["compression"]
+        == {"compressed": False}
+    )
+    assert shown()
 
 
 @pytest.mark.slow

@@ -159,6 +159,14 @@ def test_the_example_of_the_manual_gives_a_program_its_bucket(desk: Desk, cluste
     assert not [place for place in cluster.layout.places if SECRET in place.log.read_text()]
 
 
+def test_compression_is_switched_on_left_alone_and_switched_off(desk: Desk) -> None:
+    for line, compressed in (("compress = true", True), ("", True), ("compress = false", False)):
+        file = f"[buckets.logs-@]\nshards = 1\n{line}"
+        assert desk.apply(file).code == 0 and desk.agrees(file)
+        assert desk.root.bucket(desk("logs")).compressed == compressed
+    assert desk.apply('[buckets.logs-@]\ncompress = "zstd"').code == 2
+
+
 def test_everything_is_set_changed_in_another_tenant_and_nothing_deleted(
     desk: Desk, cluster: ClusterWorld
 ) -> None:

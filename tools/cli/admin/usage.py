@@ -18,7 +18,8 @@ def usage(everybody: bool) -> None:
     """Show how much you, your tenant and its buckets store, and the limits.
 
     This includes old versions and the parts of unfinished uploads. To count the objects below a prefix, use `atoll du`.
-    With an access key that is limited to some buckets, only those buckets are shown.
+    With an access key that is limited to some buckets, only those buckets are shown. SAVED is what compression
+    saves of a bucket's SIZE.
     """
     with connect() as client:
         found = client.usage(everybody=everybody)
@@ -37,10 +38,15 @@ def usage(everybody: bool) -> None:
             "LIMIT", lambda row: "-" if row["max_objects"] is None else f"{row['max_objects']:,}", right=True
         ),
         Column("USED", _used, right=True),
+        *([Column("SAVED", _saved, right=True)] if any(one.saved_bytes for one in found) else []),
     ]
     emit((one.to_json() for one in found), columns, lambda row: str(row["name"]))
     if not all(one.complete for one in found):
         note("some peers are still counting after a start; ask again in a moment")
+
+
+def _saved(row: Row) -> str:
+    return size_text(row["saved_bytes"]) if row.get("saved_bytes") else "-"
 
 
 def _used(row: Row) -> str:

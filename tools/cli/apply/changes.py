@@ -23,7 +23,7 @@ from peer.accounts.names import folded
 from peer.accounts.records import ACTIVE, DISABLED, FOUNDERS, NARROWING, NEW, OPERATOR
 from peer.accounts.tables import IDENTITY_LEVEL
 from peer.bucketsettings import policies
-from peer.bucketsettings.table import BLOCK, ENCRYPTION, LOCK, NOTIFICATIONS, POLICY, VERSIONING
+from peer.bucketsettings.table import BLOCK, COMPRESSION, ENCRYPTION, LOCK, NOTIFICATIONS, POLICY, VERSIONING
 from peer.client.model import BucketInfo
 from peer.client.people import GivenKey, TenantInfo, UserInfo
 from peer.client.sync import Client
@@ -276,6 +276,9 @@ class Comparison:
             raise _refusal(f"the bucket has {found.shards} shards, which cannot be changed; remove `shards`")
         put = partial(client.set_bucket_setting, name, tenant=tenant)
         yield from self._protection(found, values, put)
+        if (compress := values.get("compress", found.compressed)) != found.compressed:
+            words = "compressed" if compress else "no longer compressed"
+            yield Change(words, partial(put, COMPRESSION.name, {"compressed": compress}))
         yield from _fields(found, _picked(wish, "title"), partial(client.rename_bucket, name, tenant=tenant))
         yield from _fields(found, _picked(wish, *_LIMITS), partial(client.change_bucket, name))
 

@@ -13,6 +13,7 @@ from peer.api.arguments import decode
 from peer.bucketsettings import policies
 from peer.bucketsettings.setting import Change, Setting
 from peer.bucketsettings.table import (
+    COMPRESSION,
     CORS,
     ENCRYPTION,
     LIFECYCLE,
@@ -32,7 +33,9 @@ from tools.clikit.common_options import DAY_S
 from tools.clikit.config_file import option_keys
 
 DOCUMENTS: Final = {
-    one.name: one for one in SETTINGS if one.type is not None and one not in (VERSIONING, LOCK, ENCRYPTION)
+    one.name: one
+    for one in SETTINGS
+    if one.type is not None and one not in (VERSIONING, LOCK, ENCRYPTION, COMPRESSION)
 }
 """The settings that are written in the JSON of their routes. The others have the words of their commands."""
 SHORT: Final = {"expire": LIFECYCLE.name, "public": POLICY.name, "notify": NOTIFICATIONS.name}

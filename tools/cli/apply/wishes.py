@@ -233,7 +233,8 @@ KINDS: Final = {
     USERS: Kind(_options_of(users.set_, USER_FIELDS) | _ENABLED, ("password-file", "password-env"), _user),
     PROVIDERS: Kind(_options(set_provider, "lapse"), providers.KEYS, _provider),
     BUCKETS: Kind(
-        _options(bucket_settings.set_, "tenant", "title", "encrypt") | _options(buckets.mb, "shards") | _LIMITS,
+        _options(bucket_settings.set_, "tenant", "title", "encrypt", "compress") | _options(buckets.mb, "shards")
+        | _LIMITS,
         settings.KEYS, _bucket,
     ),
     KEYS: Kind(

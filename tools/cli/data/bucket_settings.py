@@ -478,7 +478,7 @@ def public_policy(name: str, prefix: str | None) -> Json:
 
 
 @bucket.command("set")
-@needs(COMMAND, "--title", "--tenant", *LIMITS, "--encrypt")
+@needs(COMMAND, "--title", "--tenant", *LIMITS, "--encrypt", "--compress")
 @click.argument("name", metavar="BUCKET", type=BucketName(), shell_complete=buckets)
 @click.option("--title", metavar="TEXT", help='The name that the browser shows for the bucket; "" for none.')
 @click.option(
@@ -491,12 +491,18 @@ def public_policy(name: str, prefix: str | None) -> Json:
 @click.option(
     "--encrypt", is_flag=True, help="Encrypt the bucket and its objects on the disks. This cannot be undone."
 )
+@click.option(
+    "--compress/--no-compress",
+    default=None,
+    help="Compress new objects on the disks, where that saves space.",
+)
 @lists
 @connects
 def set_(
-    name: str, title: str | None, tenant: str | None, max_bytes: int | None, max_objects: int | None, encrypt: bool
+    name: str, title: str | None, tenant: str | None, max_bytes: int | None, max_objects: int | None, encrypt: bool,
+    compress: bool | None,
 ) -> None:  # fmt: skip
-    """Change a bucket's title, or encrypt it. Operators can also change its tenant and its limits.
+    """Change a bucket's title, or encrypt or compress it. Operators can also change its tenant and its limits.
 
     If one of several changes fails, those that were made before it stay.
     """
@@ -504,6 +510,9 @@ def set_(
     with connect() as client:
         if title is not None:
             info = client.rename_bucket(name, title)
+        if compress is not None:
+            client.set_bucket_setting(name, "compression", {"compressed": compress})
+            info = client.bucket(name)
         if encrypt:
             info = client.encrypt_bucket(name)
         if limited:
@@ -517,6 +526,11 @@ def set_(
         *([("tenant", info.tenant)] if info.tenant else []),
         ("limits", limits_text(info.max_bytes, info.max_objects)),
         ("encrypted", "yes" if info.encrypted else "no"),
+        *(
+            [("compressed", "yes" if info.compressed else "no")]
+            if info.compressed or compress is False
+            else []
+        ),
     ]
     emit_one(info.to_json(), info.name, lines)
 

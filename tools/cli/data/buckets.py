@@ -160,4 +160,6 @@ def describe_bucket(client: Client, name: str) -> tuple[dict[str, Any], list[tup
     if info.max_bytes or info.max_objects:
         lines.append(("limits", limits_text(info.max_bytes, info.max_objects)))
     lines.append(("encrypted", "yes" if info.encrypted else "no"))
+    if info.compressed:
+        lines.append(("compressed", "yes"))
     return info.to_json(), lines
