@@ -8,7 +8,7 @@ from functools import lru_cache
 from aiohttp import web
 
 from peer.base.etag import shown_etag
-from peer.objects.classes import CLASS, STANDARD, class_of
+from peer.objects.classes import CLASS, class_of
 from peer.objects.heads import SUMS, Head
 from peer.objects.listing import Listing, list_objects
 from peer.objects.pages import MAX_LIMIT
@@ -102,15 +102,15 @@ def _entries(call: S3Call, names: NameEncoder, page: Listing, *, with_owner: boo
 def object_elements(head: Head) -> str:
     """The elements that describe an object in a listing, except its key, as XML. They are written as one text, because a
     page has a thousand of these: with `element` for each, they took half the time of a listing. ETags need no escapes."""
-    sums, storage_class = "", STANDARD
+    sums, end = "", "</Size><StorageClass>STANDARD</StorageClass>"
     if more := head.more:
         if kept := more.get(SUMS):
             sums = _sum_elements(tuple(kept), sum_type(next(iter(kept.values()))))
         if CLASS in more:
-            storage_class = class_of(more)
+            end = f"</Size><StorageClass>{class_of(more)}</StorageClass>"
     return (
         f"<LastModified>{time_of(head.modified_us)}</LastModified><ETag>&quot;{shown_etag(head.etag)}&quot;</ETag>"
-        f"{sums}<Size>{head.size}</Size><StorageClass>{storage_class}</StorageClass>"
+        f"{sums}<Size>{head.size}{end}"
     )
 
 

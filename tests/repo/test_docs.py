@@ -30,6 +30,7 @@ STRANGERS = (
     "systemctl ",
     "aws ",
     "AWS_CA_BUNDLE= rclone ",
+    "duplicity ",
     "rclone ",
     "restic ",
     "s3cmd ",
