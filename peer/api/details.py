@@ -38,7 +38,7 @@ class Details(Stored):
     """By algorithm, in base64, as S3 has them. One that ends with -N is made of the checksums of N parts."""
     encrypted: bool
     needs_key: bool
-    """As x-atoll-needs-key. Its checksums are then hidden, and its ETag is that of the encrypted bytes."""
+    """As x-atoll-needs-key. Its checksums are then left out, and its ETag is that of the encrypted bytes."""
     retention: Retained | None
     legal_hold: bool
     withheld: list[Annotated[str, about(enum=["tags", "retention", "legal_hold"])]]

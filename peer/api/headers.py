@@ -11,6 +11,7 @@ from peer.errors import Invalid
 from peer.http.urls import parse_query
 from peer.objects import heads
 from peer.objects.heads import Head
+from peer.objects.metadata import REDIRECT
 from peer.objects.tags import check_tags
 
 DEFAULT_TYPE: Final = "application/octet-stream"
@@ -40,6 +41,9 @@ TAGS: Final = Header(
 STORED: Final = (
     *CACHING,
     *CONTENT,
+    Header(
+        REDIRECT, "Where the bucket's website sends visitors of the object: a path or URL. Stored with it."
+    ),
     Header(f"{METADATA_PREFIX}*", "User metadata, a header for each entry."),
     TAGS,
 )

@@ -26,7 +26,7 @@ def answer(site: Website) -> web.Response:
     ]
     return xml_answer(
         "WebsiteConfiguration",
-        site.redirect_all and _written("RedirectAllRequestsTo", site.redirect_all, _PLACE),
+        _written("RedirectAllRequestsTo", site.redirect_all or OtherSite(), _PLACE),
         _written("IndexDocument", site, {"Suffix": "index"}),
         _written("ErrorDocument", site, {"Key": "error"}),
         element("RoutingRules", *rules) if rules else None,

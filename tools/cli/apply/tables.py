@@ -135,7 +135,7 @@ class Table:
 def _stranger(kind: str, name: str, key: str, value: Any, known: list[str]) -> str:
     if f"{(word := key.removesuffix('-key').removesuffix('_key'))}-env" in known:
         return f"a {word} does not belong in this file; name its place with {word}-file or {word}-env"
-    if isinstance(value, dict) and not difflib.get_close_matches(key, known, 1, 0.7):
+    if isinstance(value, dict) and not difflib.get_close_matches(key, known, 1, 0.75):
         parts = [name, key]
         while (
             len(value) == 1 and (inner := next(iter(value))) not in known and isinstance(value[inner], dict)

@@ -257,7 +257,7 @@ def _publish(client: Client, name: str, documents: dict[str, str | None]) -> Non
     policy = json.loads(_present(client, name, "policy").get("policy") or json.dumps(public))
     statements = policy["Statement"] if isinstance(policy["Statement"], list) else [policy["Statement"]]
     policy["Statement"] = statements + [one for one in public["Statement"] if one not in statements]
-    site = {"index": "index.html", "error": "404.html"} | former | {"redirect_all": None}
+    site = {"index": "index.html", "error": "404.html", **former, "redirect_all": None}
     given = {field: value for field, value in documents.items() if value is not None}
     client.set_bucket_setting(name, "website", site | given)
     try:
