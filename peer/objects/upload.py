@@ -63,7 +63,7 @@ class Sealed:
     etag: str | None = None
     sums: dict[str, str] | None = None
     envelope: bytes = b""
-    """In place of both, if the body is encrypted with a key of the client."""
+    """In place of `sums`, if the body is encrypted with a key of the client."""
 
 
 Seal = Callable[[], Sealed]
@@ -91,9 +91,13 @@ class CustomerBody:
     def holds_buffer(self, yes: bool) -> None:
         self._body.holds_buffer(yes)
 
-    def hide(self, sealed: Sealed) -> Sealed:
-        """Drop the ETag of the plain bytes, and put their checksums into the envelope (SSEC-2)."""
-        return Sealed(envelope=self._key.resealed(self._envelope, sealed.sums))
+    def hide(self, sealed: Sealed, part: str = "") -> Sealed:
+        """Drop the ETag of the plain bytes, and put their checksums into the envelope (SSEC-2). A `part`, named by upload
+        and number, gets an ETag that needs the key and stays the same if it is sent again, as either try may win."""
+        etag = None
+        if part and sealed.etag:
+            etag = self._key.derive(b"part", f"{part} {sealed.etag}".encode())[:16].hex()
+        return Sealed(etag, envelope=self._key.resealed(self._envelope, sealed.sums))
 
 
 @dataclass(frozen=True, slots=True)

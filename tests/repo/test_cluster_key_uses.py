@@ -81,6 +81,7 @@ USES = {
     "peer/base/sigv4.py": (2, OTHER),
     "peer/notifications/webhook.py": (1, OTHER),
     "peer/objects/encryption/ciphers.py": (4, OTHER),
+    "peer/objects/encryption/customer.py": (1, OTHER),
     "peer/objects/encryption/masters.py": (2, OTHER),
     "peer/runtime/selftest.py": (2, OTHER),
     "peer/s3/signature.py": (1, OTHER),

@@ -49,13 +49,12 @@ UPLOADS = (
 )
 EXCEPTIONS = (
     Unserved(
-        "no keys of clients or of a KMS",
-        refused="SSECustomerAlgorithm SSECustomerKey SSECustomerKeyMD5 CopySourceSSECustomerAlgorithm"
-        " CopySourceSSECustomerKey CopySourceSSECustomerKeyMD5 SSEKMSKeyId SSEKMSEncryptionContext KMSMasterKeyID"
+        "no KMS",
+        refused="SSEKMSKeyId SSEKMSEncryptionContext KMSMasterKeyID"
         " PutObject,CopyObject,CreateMultipartUpload:BucketKeyEnabled",
-        harmless="Rules.BucketKeyEnabled BlockedEncryptionTypes",
-        absent="SSECustomerAlgorithm SSECustomerKeyMD5 SSEKMSKeyId SSEKMSEncryptionContext KMSMasterKeyID"
-        " BlockedEncryptionTypes .BucketKeyEnabled",
+        harmless="Rules.BucketKeyEnabled",
+        absent="SSEKMSKeyId SSEKMSEncryptionContext KMSMasterKeyID"
+        " .BucketKeyEnabled",
     ),
     Unserved(
         "storage classes are labels; no archive",

@@ -6,6 +6,7 @@ The peer must encrypt new buckets, and have the target TARGET for notifications.
 from __future__ import annotations
 
 import base64
+import hashlib
 import json
 from datetime import UTC, datetime
 from typing import Any
@@ -19,7 +20,18 @@ EVERYBODY = "http://acs.amazonaws.com/groups/global/AllUsers"
 
 def tour(s3: Witness) -> None:
     """Run each scene in a bucket of its own."""
-    for scene in (settings, acls, lifecycle, notifications, website, objects, listings, checksums, locks):
+    for scene in (
+        settings,
+        acls,
+        lifecycle,
+        notifications,
+        website,
+        objects,
+        listings,
+        checksums,
+        keys,
+        locks,
+    ):
         bucket = f"tour-{scene.__name__}"
         s3.forget()
         s3("CreateBucket", Bucket=bucket, ObjectLockEnabledForBucket=scene in (objects, locks))
@@ -67,7 +79,8 @@ def settings(s3: Witness, box: dict[str, Any]) -> None:
         s3(f"Delete{name}", **box)
     s3("PutBucketVersioning", **box, VersioningConfiguration={"Status": "Suspended"})
     s3("GetBucketVersioning", **box)
-    rules = {"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}]}
+    blocked = {"BlockedEncryptionTypes": {"EncryptionType": ["SSE-C"]}}
+    rules = {"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}} | blocked]}
     s3("PutBucketEncryption", **box, ServerSideEncryptionConfiguration=rules)
     s3("GetBucketEncryption", **box)
     s3("DeleteBucketEncryption", **box)
@@ -272,6 +285,29 @@ def checksums(s3: Witness, box: dict[str, Any]) -> None:
         parts = {"Parts": [{"PartNumber": 1, "ETag": etag, **summed}]}
         s3("CompleteMultipartUpload", wrong, **upload, MultipartUpload=parts, **whole, **kind)
         s3("GetObjectAttributes", **parted, ObjectAttributes=["Checksum", "ObjectParts"])
+
+
+def keys(s3: Witness, box: dict[str, Any]) -> None:
+    """A key of the client in each operation that takes one."""
+    secret, what = bytes(32), box | {"Key": "a"}
+    values = ("AES256", *(base64.b64encode(one).decode() for one in (secret, hashlib.md5(secret).digest())))
+    key = dict(zip(("SSECustomerAlgorithm", "SSECustomerKey", "SSECustomerKeyMD5"), values, strict=True))
+    source = {f"CopySource{name}": value for name, value in key.items()}
+
+    def keyed(operation: str, **more: Any) -> dict[str, Any]:
+        wrong = dict.fromkeys(key | (source if "CopySource" in more else {}), "wrong")
+        return s3(operation, wrong, **what, **key, **more)
+
+    keyed("PutObject", Body=b"put")
+    keyed("GetObject")
+    keyed("HeadObject")
+    keyed("GetObjectAttributes", ObjectAttributes=["ETag"])
+    keyed("CopyObject", CopySource=what, **source)
+    upload = {"UploadId": keyed("CreateMultipartUpload")["UploadId"]}
+    keyed("UploadPartCopy", **upload, PartNumber=1, CopySource=what, **source)
+    part = {"PartNumber": 1, "ETag": keyed("UploadPart", **upload, PartNumber=1, Body=b"part")["ETag"]}
+    keyed("ListParts", **upload)
+    keyed("CompleteMultipartUpload", **upload, MultipartUpload={"Parts": [part]})
 
 
 def locks(s3: Witness, box: dict[str, Any]) -> None:

@@ -435,7 +435,7 @@ def _matching(wanted: RequestedPart, there: dict[int, PartRecord], key: Customer
     if part is None:
         raise Invalid(f"there is no part {wanted.number}; send it first", code="InvalidPart")
     seen = Part.of(wanted.number, part).opened(key)
-    hidden = seen.envelope and key is None  # its ETag alone tells it from any other that was sent (SSEC-1)
+    hidden = seen.envelope and key is None  # then the ETag alone tells which bytes are meant
     if part.etag != wanted.etag or not (hidden or (wanted.sums or {}).items() <= (seen.sums or {}).items()):
         raise Invalid(
             f"part {wanted.number} has the ETag {part.etag} or other checksums than the request says; list the parts again",

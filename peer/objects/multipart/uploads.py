@@ -224,7 +224,7 @@ class Multipart:
             if size is not None and stored.size != size:
                 raise incomplete(stored.size, size)
             sealed = Sealed() if seal is None else seal()
-            return sealed if hidden is None else hidden.hide(sealed)
+            return sealed if hidden is None else hidden.hide(sealed, f"{upload} {number}")
 
         return await self._take(bucket, key, upload, number, size or 0, begin, finish, found, customer)
 
