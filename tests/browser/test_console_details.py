@@ -17,6 +17,7 @@ from playwright.sync_api import Browser, Page, expect
 from tests.support.browser import CHROMIUM, MISSING, PATIENCE_S, page_of, until, violations
 from tests.support.cluster_world import ClusterWorld
 from tests.support.console_steps import Owner, choose, register, upload
+from tests.support.customer_keys import SSE_C
 from tests.support.photos import photo
 from tests.support.s3_world import boto
 from tests.support.screens.content import picture
@@ -255,3 +256,22 @@ def test_a_file_of_an_encrypted_drive_says_so_and_is_formatted(browser: Browser,
         choose(page, "a.md")
         until(page, "Encrypted", "aside")
         expect(page.locator("aside .rendered em")).to_have_text("plan", timeout=PATIENCE_S * 1000)
+
+
+@pytest.mark.slow
+def test_a_file_under_its_owners_key_says_why_it_is_not_shown_or_saved(desk: Desk) -> None:
+    page, saved = desk.page, list[object]()
+    page.on("download", lambda one: saved.append(one))
+    desk.put("secret.jpg", photo(600, 400), ContentType="image/jpeg", **SSE_C)
+    desk.put("open.jpg", photo(600, 400), ContentType="image/jpeg")
+    desk.select("secret.jpg")
+    until(page, "so it cannot be opened here")
+    page.get_by_role("button", name="Download").last.click()
+    until(page, "Only an S3 program with that key", ".toasts")
+    desk.open("secret.jpg", "Only an S3 program with that key")
+    assert not page.locator(".viewer img").count()
+    desk.select("secret.jpg")
+    page.keyboard.press("Control+a")
+    page.get_by_role("button", name="Download").last.click()
+    until(page, "cannot go into a zip file", ".toasts")
+    assert not saved

@@ -61,7 +61,12 @@ class _BriskWorld(ClusterWorld):
 
 @contextmanager
 def site(
-    home: Path, peers: int = 1, *, brisk: bool = True, environment: dict[str, str] | None = None
+    home: Path,
+    peers: int = 1,
+    *,
+    brisk: bool = True,
+    environment: dict[str, str] | None = None,
+    tls: str = "",
 ) -> Iterator[ClusterWorld]:
     """A cluster with a master key of its own, which encrypts no bucket unless it is told to. At the end its directories
     are deleted, and the master key. `brisk`: its backups have shorter periods."""
@@ -69,7 +74,7 @@ def site(
     (home / "master").write_text(secrets.token_hex(32))
     environment = {"ATOLL_ENCRYPTION_KEY_FILE": str(home / "master")} | (environment or {})
     kind = _BriskWorld if brisk else ClusterWorld
-    with kind(home / "peers", peers, replicas=min(peers, 3), environment=environment) as world:
+    with kind(home / "peers", peers, replicas=min(peers, 3), environment=environment, tls=tls) as world:
         with world.client() as client:
             client.encryption(new_buckets=False)
         yield world

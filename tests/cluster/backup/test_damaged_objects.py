@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import json
-import os
 import re
 import shlex
 import shutil
-import sqlite3
-from collections.abc import Iterable, Iterator
-from contextlib import closing, contextmanager
+from collections.abc import Iterator
+from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from pathlib import Path
@@ -19,15 +17,13 @@ import pytest
 
 from peer.client.sync import Client
 from peer.errors import Corrupt, Denied, Unavailable
-from peer.replication.chunks.rows import decode_chunk_row
-from peer.storage.records import HEADER_BYTES
 from tests import ROOT
 from tests.support.cluster_steps import command, metric, told
 from tests.support.cluster_tools import MIB, content
 from tests.support.cluster_world import ClusterWorld
 from tests.support.drills import Target, backed_up, s3_of, site, succeed, survey_bucket
 from tests.support.earlier import BEFORE_INVENTORIES, earlier_code, replace_code
-from tests.support.rot import files_of, rot, rot_copies
+from tests.support.rot import files_of, rot, rot_copies, rot_records, rows_of
 from tests.support.waiting import wait_until
 
 CHUNK = 64 * 1024
@@ -51,22 +47,6 @@ def backup_of(world: ClusterWorld, home: Path) -> Target:
     succeed(world, *target.add)
     backed_up(world)
     return target
-
-
-def rows_of(world: ClusterWorld, peer: int) -> closing[sqlite3.Connection]:
-    return closing(sqlite3.connect(world.place(peer).directory / "rows" / "atoll.db", isolation_level=None))
-
-
-def rot_records(world: ClusterWorld, peer: int, table: str, names: Iterable[bytes]) -> None:
-    """Damage the copies or the fragments of these chunks, whose bytes the test cannot know."""
-    files, wanted = {int(path.stem): path for path in files_of(world, peer)}, set(names)
-    with rows_of(world, peer) as rows:
-        for key, row in rows.execute(f"select k, v from {table}").fetchall():
-            if key[-32:] in wanted:
-                extent = decode_chunk_row(key, row)[1]
-                with files[extent.segment].open("r+b", buffering=0) as file:
-                    os.pwrite(file.fileno(), b"rot!", extent.offset + HEADER_BYTES + extent.length // 2)
-                    os.fsync(file.fileno())
 
 
 def rot_inline_bytes(world: ClusterWorld) -> None:

@@ -96,7 +96,7 @@ export function details(here, entry, { open, share, more }) {
     fact("Changed", exactly(entry.modified)),
     Math.abs(stored - entry.modified) < MINUTE_MS ? "" : fact("Added", exactly(stored)),
     fact("Type", entry.type.split(";")[0] || "unknown"),
-    entry.needs_key ? fact("Encrypted", "With its owner's key (SSE-C), so it cannot be opened here") : "",
+    entry.needs_key ? fact("Content", "Encrypted with its owner's key (SSE-C), so it cannot be opened here") : "",
     known()?.encrypted ? fact("On disk", "Encrypted") : "",
   ];
   return [...top, show(h("dl"), facts), lock, sharedNote(bucket, entry), versions(here, entry), rest];

@@ -1,0 +1,271 @@
+"""What one real peer does with objects under keys of clients (SSE-C), without their key."""
+
+from __future__ import annotations
+
+import io
+import json
+import os
+import zipfile
+from collections.abc import Iterator
+from datetime import UTC, datetime
+from itertools import count
+from pathlib import Path
+from typing import Any
+from urllib.parse import urlsplit
+
+import pytest
+import urllib3
+from botocore.exceptions import ClientError
+
+from peer.client import Denied, KeyNeeded
+from peer.client.sync import Client
+from tests.support.cli_runner import Atoll
+from tests.support.cluster_world import ClusterWorld
+from tests.support.customer_keys import HEADERS, OBJECTS, SSE_C, put_objects, seen
+from tests.support.drills import site
+from tests.support.openapi_check import check
+from tests.support.s3_world import boto, code_of
+from tests.support.waiting import wait_until
+
+NEEDED = (400, "CustomerKeyNeeded")
+DENIED = (403, "AccessDenied")
+SOURCE_KEY = {f"CopySource{name}": value for name, value in SSE_C.items()}
+_numbers = count()
+
+
+@pytest.fixture(scope="module")
+def world(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterWorld]:
+    """Its bucket `box` has OBJECTS, and `plain` without a key."""
+    with site(tmp_path_factory.mktemp("keyless") / "site") as world:
+        s3 = boto(world)
+        s3.create_bucket(Bucket="box")
+        put_objects(s3, "box")
+        s3.put_object(Bucket="box", Key="plain", Body=b"for all")
+        yield world
+
+
+@pytest.fixture(scope="module")
+def s3(world: ClusterWorld) -> Any:
+    return boto(world)
+
+
+@pytest.fixture(scope="module")
+def client(world: ClusterWorld) -> Iterator[Client]:
+    with world.client() as client:
+        yield client
+
+
+@pytest.fixture
+def bucket(client: Client) -> str:
+    client.create_bucket(name := f"other-{next(_numbers)}", shards=1)
+    return name
+
+
+@pytest.fixture
+def atoll(world: ClusterWorld, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Atoll:
+    atoll = Atoll(tmp_path, monkeypatch)
+    atoll.use_real(world, 0)
+    return atoll
+
+
+def refused(call: Any, **arguments: Any) -> tuple[int, str]:
+    with pytest.raises(ClientError) as error:
+        call(**arguments)
+    return code_of(error)
+
+
+def blocking(kind: str) -> dict[str, Any]:
+    return {
+        "ServerSideEncryptionConfiguration": {
+            "Rules": [{"BlockedEncryptionTypes": {"EncryptionType": [kind]}}]
+        }
+    }
+
+
+# --- showing
+
+
+@pytest.mark.parametrize("key", OBJECTS)
+def test_the_api_describes_it_and_sends_none_of_its_bytes(
+    world: ClusterWorld, client: Client, key: str
+) -> None:
+    path = f"/v1/buckets/box/objects/{key}"
+    for rest, headers in (("", {}), ("", {"Range": "bytes=1-5"}), ("?preview=small", {})):
+        answer = world.call("GET", path + rest, headers=headers)
+        assert (answer.status, answer.code) == NEEDED
+    check(world.call("HEAD", path), "HEAD", "/v1/buckets/{bucket}/objects/{key}")
+    details = world.json_of(f"/v1/buckets/box/details/{key}")
+    assert (details["needs_key"], details["checksums"]) == (True, {})
+    with pytest.raises(KeyNeeded):
+        client.get("box", key).read()
+    info = client.stat("box", key)
+    assert info.needs_key and not client.stat("box", "plain").needs_key
+    assert client.same_bytes(OBJECTS[key], info) is None
+    assert {one.key for one in client.list("box") if getattr(one, "needs_key", False)} == set(OBJECTS)
+
+
+def test_links_and_zip_files_say_why_and_count_no_download(world: ClusterWorld, client: Client) -> None:
+    with pytest.raises(KeyNeeded):
+        client.share("box", "small")
+    link = urlsplit(client.share("box", prefix="", downloads=1).url).path.rstrip("/")
+    for rest in ("/small", "/large?download=true", "/parts?show=true", "/small?preview=small", "/?zip=true"):
+        answer = world.call("GET", link + rest, authorised=False)
+        assert (answer.status, answer.code) == NEEDED
+        page = world.call("GET", link + rest, headers={"Accept": "text/html"}, authorised=False)
+        assert page.status == 400 and b"A file is encrypted" in page.body
+    assert world.call("GET", f"{link}/plain", authorised=False).body == b"for all"
+    answer = world.call("GET", "/v1/archives/all.zip?bucket=box")
+    assert (answer.status, answer.code) == NEEDED and "'large'" in answer.message
+
+
+def test_an_encrypted_mark_of_a_folder_does_not_refuse_a_zip_file(
+    world: ClusterWorld, s3: Any, bucket: str
+) -> None:
+    s3.put_object(Bucket=bucket, Key="folder/", Body=b"", **SSE_C)
+    packed = world.call("GET", f"/v1/archives/all.zip?bucket={bucket}").body
+    assert zipfile.ZipFile(io.BytesIO(packed)).namelist() == ["folder/"]
+
+
+def test_commands_say_why_and_go_on_with_the_other_files(atoll: Atoll, tmp_path: Path) -> None:
+    (tmp_path / "kept").write_bytes(b"mine")
+    for words in (
+        ("cat", "box/small"),
+        ("get", "box/large", "-"),
+        ("cp", "s3://box/parts", str(tmp_path / "kept")),
+    ):
+        ran = atoll(*words)
+        assert (ran.code, ran.out) == (2, "") and "SSE-C" in ran.err
+    assert (tmp_path / "kept").read_bytes() == b"mine"
+    assert (
+        "SSE-C" in atoll("stat", "box/small").out
+        and atoll("stat", "box/small", "-o", "json").json["needs_key"]
+    )
+    for words in (("get", "-r"), ("sync", "--delete")):
+        folder = tmp_path / words[0]
+        folder.mkdir()
+        (folder / "small").write_bytes(OBJECTS["small"])
+        os.utime(folder / "small", (1, 1))
+        ran = atoll(*words, "s3://box", str(folder))
+        assert ran.code == 7 and ran.err.count("SSE-C") == len(OBJECTS), ran.err
+        files = {file.name: file.read_bytes() for file in folder.iterdir()}
+        assert files == {"plain": b"for all", "small": OBJECTS["small"]}
+
+
+# --- keeping
+
+
+@pytest.mark.slow
+def test_copy_rename_restore_rewind_and_encryption_of_the_bucket_keep_it(
+    world: ClusterWorld, s3: Any, client: Client, atoll: Atoll, bucket: str
+) -> None:
+    def run(*words: str) -> None:
+        ran = atoll(*words)
+        assert ran.code == 0, ran.err
+
+    before = seen(s3, "box")
+    client.set_versioning(bucket, enabled=True)
+    run("sync", "s3://box", f"s3://{bucket}/a")
+    assert seen(s3, bucket, "a/") == before
+    then = datetime.now(UTC)
+    run("mv", "-r", "--rename", f"{bucket}/a", f"{bucket}/b")
+    assert seen(s3, bucket, "b/") == before
+    run("rewind", bucket, "--to", then.isoformat(), "--yes")
+    assert seen(s3, bucket, "a/") == before
+    for key in OBJECTS:
+        client.delete(bucket, f"a/{key}")
+        run("restore", f"{bucket}/a/{key}")
+    assert seen(s3, bucket, "a/") == before
+
+    client.encrypt_bucket(bucket)
+    details = [f"/v1/buckets/{bucket}/details/a/{key}" for key in OBJECTS]
+    wait_until(lambda: all(world.json_of(path)["encrypted"] for path in details), "all is encrypted again")
+    assert seen(s3, bucket, "a/") == before
+    client.create_bucket(f"{bucket}-plain", shards=1)
+    run("mv", "-r", f"{bucket}/a", f"{bucket}-plain/c")
+    assert seen(s3, f"{bucket}-plain", "c/") == before
+    client.copy("box", "small", bucket, "described", metadata={"color": "red"})
+    assert s3.get_object(Bucket=bucket, Key="described", **SSE_C)["Body"].read() == OBJECTS["small"]
+
+
+# --- blocking
+
+
+def test_a_blocked_bucket_takes_no_new_ones_and_serves_those_it_has(
+    world: ClusterWorld, s3: Any, client: Client, atoll: Atoll, bucket: str
+) -> None:
+    old, new = {"Bucket": bucket, "Key": "old"}, {"Bucket": bucket, "Key": "new"}
+    s3.put_object(**old, Body=b"from before", **SSE_C)
+    assert atoll("bucket", "setting", bucket, "sse-c", "--set", "-", stdin=b'{"blocked": true}').code == 0
+    assert refused(s3.put_object, **new, Body=b"x", **SSE_C) == DENIED
+    assert refused(s3.create_multipart_upload, **new, **SSE_C) == DENIED
+    assert refused(s3.copy_object, **new, CopySource="box/plain", **SSE_C) == DENIED
+    assert refused(s3.copy_object, **new, CopySource=f"{bucket}/old", **SSE_C, **SOURCE_KEY) == DENIED
+    assert post_form(s3, bucket) == 403
+    for act, source in ((client.copy, (bucket, "old")), (client.move, ("box", "small"))):
+        with pytest.raises(Denied):
+            act(*source, bucket, "new")
+    assert [one["Key"] for one in s3.list_objects_v2(Bucket=bucket)["Contents"]] == ["old"]
+
+    s3.copy_object(Bucket=bucket, Key="opened", CopySource=f"{bucket}/old", **SOURCE_KEY)
+    client.move(bucket, "old", bucket, "renamed", rename=True)
+    assert s3.get_object(Bucket=bucket, Key="renamed", **SSE_C)["Body"].read() == b"from before"
+    s3.put_bucket_encryption(Bucket=bucket, **blocking("NONE"))
+    s3.put_object(**new, Body=b"x", **SSE_C)
+    assert post_form(s3, bucket) == 204
+
+
+def post_form(s3: Any, bucket: str) -> int:
+    """The status of a browser's upload under the key."""
+    conditions = [{name: value} for name, value in HEADERS.items()]
+    form = s3.generate_presigned_post(bucket, "form", Fields=dict(HEADERS), Conditions=conditions)
+    fields = form["fields"] | {"file": ("form", b"from a browser")}
+    return urllib3.request("POST", form["url"], fields=fields, timeout=60).status
+
+
+def test_only_a_rule_that_names_a_type_changes_the_block(s3: Any, client: Client, bucket: str) -> None:
+    def rule() -> Any:
+        return s3.get_bucket_encryption(Bucket=bucket)["ServerSideEncryptionConfiguration"]["Rules"][0]
+
+    usual = {"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}
+    blocked = {"BlockedEncryptionTypes": {"EncryptionType": ["SSE-C"]}}
+    both = {"Rules": [usual | blocked]}
+    assert refused(s3.put_bucket_encryption, Bucket=bucket, ServerSideEncryptionConfiguration=both)[0] == 501
+    assert refused(s3.get_bucket_encryption, Bucket=bucket)[0] == 404
+    client.encrypt_bucket(bucket)
+    for rules in (both, {"Rules": [usual]}):
+        s3.put_bucket_encryption(Bucket=bucket, ServerSideEncryptionConfiguration=rules)
+        assert rule() == usual | blocked | {"BucketKeyEnabled": False}
+    s3.delete_bucket_encryption(Bucket=bucket)
+    assert rule() == usual | {"BucketKeyEnabled": False}
+
+
+# --- importing
+
+
+@pytest.mark.slow
+def test_an_import_names_what_it_cannot_read_and_copies_the_rest_with_the_block(
+    world: ClusterWorld, s3: Any, client: Client, bucket: str, tmp_path: Path
+) -> None:
+    client.set_versioning(bucket, enabled=True)
+    for key in (*OBJECTS, "plain"):
+        client.copy("box", key, bucket, key)
+    client.put(bucket, "small", b"now without a key")
+    s3.put_bucket_encryption(Bucket=bucket, **blocking("SSE-C"))
+    keys = tmp_path / "keys.json"
+    keys.write_text(json.dumps(dict(zip(("access_key", "secret_key"), world.credentials, strict=True))))
+    with ClusterWorld(tmp_path / "new", 1, replicas=1) as new, new.client() as there:
+        for more in (["--dry-run"], [], []):
+            ran = new.atoll(
+                "import", bucket, "--from", world.place(0).s3_url, "--from-credentials-file", str(keys), *more
+            )
+            named = {
+                line.partition(f"{bucket}/")[2].partition(":")[0]
+                for line in ran.stderr.splitlines()
+                if "SSE-C" in line
+            }
+            assert ran.returncode == 7 and named == set(OBJECTS) and "--encrypt" not in ran.stderr, ran.stderr
+        assert {one.key: there.get(bucket, one.key).read() for one in there.list(bucket)} == {
+            "plain": b"for all",
+            "small": b"now without a key",
+        }
+        assert there.bucket_setting(bucket, "sse-c") == {"blocked": True}
