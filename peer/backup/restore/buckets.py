@@ -185,7 +185,8 @@ class BucketsRestore:
 
     async def _create(self, wanted: Wanted, encrypted: bool) -> Bucket:
         record = wanted.record
-        more = {RESTORING: wanted.mark} | ({LOCK: list(Default())} if LOCK in (record.more or {}) else {})
+        more: dict[str, object] = {RESTORING: wanted.mark}
+        more |= {LOCK: list(Default())} if LOCK in (record.more or {}) else {}
         more |= {COMPRESS: True} if record.compresses else {}
         if encrypted:
             await self._objects.keys.set_up()

@@ -9,17 +9,20 @@ tests/data/level-6.tar.xz is one disk of 0.12.0. LIMITED was applied to it, "ann
 was replaced by "second" with the secret GIVEN.
 
 `tests.support.level_fixture` describes and makes tests/data/level-7.tar.xz, `tests.support.key_fixture` level-8.tar.xz,
-and `tests.support.share_fixture` level-9.tar.xz.
+`tests.support.share_fixture` level-9.tar.xz, and `tests.support.content_fixture` level-10.tar.xz.
 """
 
 from __future__ import annotations
 
 import os
 import tarfile
+from contextlib import closing
+from http.client import HTTPConnection
 from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
+from botocore.exceptions import ClientError
 
 from peer.client import Client
 from peer.errors import Denied
@@ -27,9 +30,10 @@ from peer.storage.datadir import KEY_FILE
 from peer.storage.offline import OfflineSegments
 from peer.storage.records import sums_fit
 from tests import FIXTURES
-from tests.support import key_fixture, level_fixture, share_fixture
+from tests.support import content_fixture, key_fixture, level_fixture, share_fixture
 from tests.support.cluster_tools import listing
 from tests.support.cluster_world import PATIENCE_S
+from tests.support.customer_keys import SSE_C, seen
 from tests.support.machine_world import MachineWorld
 
 FILE = '[users.app]\n[buckets.kept]\ntenant = "app"\n[buckets.deleted]\n[keys.given]\nuser = "app"\nsecret-env = "GIVEN"\n'
@@ -173,3 +177,27 @@ def test_a_disk_of_format_level_9_keeps_its_shares_also_under_another_cluster_ke
             (link,) = ann.shares()
         assert (link.receive, link.received) == (100, len(share_fixture.RECEIVED))
         assert machine.call("PUT", f"{urlsplit(link.url).path}/second", b"more").status < 300
+
+
+def test_a_disk_of_format_level_10_keeps_keys_of_clients_compression_classes_and_a_website(
+    tmp_path: Path,
+) -> None:
+    with MachineWorld(tmp_path, disks=1, start=False) as world:
+        machine = world.machines[0]
+        with tarfile.open(content_fixture.FIXTURE) as archive:
+            archive.extractall(machine.disks[0], filter="data")
+        machine.start().wait_ready()
+        s3 = content_fixture.s3_at(machine)
+        seen(s3, "home", objects=content_fixture.SECRET)
+        with pytest.raises(ClientError, match="AccessDenied"):
+            s3.put_object(Bucket="home", Key="blocked", **SSE_C)
+        for key, body in content_fixture.LOGS.items():
+            assert s3.get_object(Bucket="home", Key=key)["Body"].read() == body
+        assert s3.head_object(Bucket="home", Key="index.html")["StorageClass"] == "STANDARD_IA"
+        with world.client() as client:
+            assert client.bucket("home").compressed
+        with closing(HTTPConnection(machine.host, machine.port, timeout=PATIENCE_S)) as visitor:
+            visitor.request("GET", "/", headers={"Host": "home.site.localhost"})
+            assert visitor.getresponse().read() == content_fixture.PAGE
+            visitor.request("GET", "/old", headers={"Host": "home.site.localhost"})
+            assert visitor.getresponse().headers["Location"].endswith("/new/")

@@ -5,16 +5,20 @@ from __future__ import annotations
 import json
 import sqlite3
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 
 import pytest
+from botocore.exceptions import ClientError
 
 from peer.accounts.tables import IDENTITY_LEVEL
-from peer.replication.agreement.levels import READS, SHARES_LEVEL, needs
+from peer.replication.agreement.levels import CONTENT_LEVEL, READS, SHARES_LEVEL, needs
 from ring.code import CODES_LEVEL
 from ring.epoch import CLUSTER_KEY_LEVEL
 from tests.support.cluster_steps import is_refused
 from tests.support.cluster_world import ClusterWorld
+from tests.support.customer_keys import SSE_C
+from tests.support.drills import s3_of
 from tests.support.earlier import (
     BEFORE_CODES,
     BEFORE_CONTENT,
@@ -36,6 +40,22 @@ def database_format(world: ClusterWorld, peer: int) -> int:
     """The format number of a peer's database."""
     with closing(sqlite3.connect(world.place(peer).directory / "rows" / "atoll.db")) as connection:
         return int(connection.execute("pragma user_version").fetchone()[0])
+
+
+def refuses_new_content(world: ClusterWorld) -> None:
+    s3 = s3_of(world)
+    s3.create_bucket(Bucket="early")
+    s3.put_object(Bucket="early", Key="a", Body=b"a")
+    for words in (("set", "early", "--compress"), ("website", "early", "--publish")):
+        refused = world.atoll("bucket", *words)
+        assert refused.returncode != 0 and "`atoll ring upgrade`" in refused.stderr and not refused.stdout
+    for new in (SSE_C, {"StorageClass": "STANDARD_IA"}, {"WebsiteRedirectLocation": "/a"}):
+        copy = partial(s3.copy_object, CopySource="early/a", MetadataDirective="REPLACE")
+        for write in (s3.put_object, s3.create_multipart_upload, copy):
+            with pytest.raises(ClientError, match="`atoll ring upgrade`"):
+                write(Bucket="early", Key="b", **new)
+    with pytest.raises(ClientError, match="NoSuchBucketPolicy"):
+        s3.get_bucket_policy(Bucket="early")
 
 
 @pytest.mark.parametrize(
@@ -100,6 +120,8 @@ def test_an_earlier_version_can_join_only_until_the_ring_is_upgraded(
             assert (
                 unshared.returncode != 0 and "`atoll ring upgrade`" in unshared.stderr and not unshared.stdout
             )
+        if level == CONTENT_LEVEL - 1:
+            refuses_new_content(world)
         assert world.atoll("ring", "upgrade", "--yes").returncode == 0
         for peer in range(3):
             wait_until(lambda peer=peer: database_format(world, peer) == newest, "its database is upgraded")  # type: ignore[misc]
