@@ -28,12 +28,13 @@ from peer.access.rules import SAME
 from peer.accounts.principal import Principal
 from peer.base.sigv4 import V4
 from peer.objects.callers import ID_BYTES
-from peer.objects.classes import STANDARD
+from peer.objects.classes import STANDARD, class_of
 from peer.objects.heads import Head
 from peer.objects.versions.locks import Lock
 
 ACL_KEY: Final = "s3:x-amz-acl"
 ENCRYPTION_KEY: Final = "s3:x-amz-server-side-encryption"
+CUSTOMER_KEY: Final = "s3:x-amz-server-side-encryption-customer-algorithm"
 CLASS_KEY: Final = "s3:x-amz-storage-class"
 DIRECTIVE_KEY: Final = "s3:x-amz-metadata-directive"
 PAYLOAD_KEY: Final = "s3:x-amz-content-sha256"
@@ -73,8 +74,8 @@ class Does(NamedTuple):
     source: tuple[str, bytes] | None = None
     """The bucket and key that it copies."""
     replaces_metadata: bool = False
-    storage_class: str = STANDARD
-    """The class that a copy through the API takes from its source. With `tags_later` it is not known yet."""
+    copied: Head | None = None
+    """The source of a copy through the API, whose class and SSE-C it keeps. With `tags_later` it is not known yet."""
     prefix: bytes | None = None
     delimiter: bytes = b""
     limit: int | None = None
@@ -120,10 +121,13 @@ def views(ask: Ask, keys: frozenset[str], now_s: float, *, encrypted: bool) -> I
 
 def _as_headers(does: Does, encrypted: bool) -> dict[str, tuple[str | None, ...]]:
     """Condition key -> the values with which an S3 request does the same; None stands for no header."""
+    copied = does.copied
+    storage_class = STANDARD if copied is None else class_of(copied.more)
     ways: dict[str, tuple[str | None, ...]] = {
         ACL_KEY: (None, "private", *SAME),
         ENCRYPTION_KEY: (None, "AES256") if encrypted else (None,),
-        CLASS_KEY: (None, STANDARD) if does.storage_class == STANDARD else (does.storage_class,),
+        CUSTOMER_KEY: ("AES256",) if copied is not None and copied.needs_key else (None,),
+        CLASS_KEY: (None, STANDARD) if storage_class == STANDARD else (storage_class,),
         **{key: (value,) for key, value in SIGNED_BY_HEADER.items()},
     }
     if does.source is not None:

@@ -16,7 +16,7 @@ from enum import Enum, auto
 from typing import Final
 
 from peer.access.actions import OBJECT, About, Action
-from peer.access.facts import ACL_KEY, CLASS_KEY, ENCRYPTION_KEY, PLAIN, Ask, Does, views
+from peer.access.facts import ACL_KEY, CLASS_KEY, CUSTOMER_KEY, ENCRYPTION_KEY, PLAIN, Ask, Does, views
 from peer.access.layers import Cited, Layers, Refusal, layers_of
 from peer.access.policy import ALLOW, DENY, OF_LOCK, REQUEST_TAGS, Policy, RequestedAction
 from peer.access.rules import CANNED, RESTRICT, SIGNED_ONLY, acl_of, blocks, obeys_acls, owner_of, policy_in
@@ -191,7 +191,7 @@ class Judge:
         does = ask.does
         undecided: tuple[str, ...] = (REQUEST_TAGS,) if does.tags_later else ()
         if does.tags_later and not ask.facts.is_s3:
-            undecided += (CLASS_KEY,)
+            undecided += (CLASS_KEY, CUSTOMER_KEY)
         if ask.action in LOCKING and does.lock is None:
             undecided = (OF_LOCK,)
         if policy.asks_for_headers and ask.action is Action.PutObject and does.upload:

@@ -18,7 +18,6 @@ from peer.api.objects import DURABLE, Stored, operation_of
 from peer.errors import Invalid, NotFound
 from peer.http.conditions import parse_etags, write_conditions
 from peer.http.headers import content_type_of, metadata_of
-from peer.objects.classes import class_of
 from peer.objects.conditions import Conditions
 from peer.objects.copies import Changes
 from peer.objects.encryption.blocking import refuse_if_blocked
@@ -98,7 +97,7 @@ async def copy_object(call: Call, bucket: str, body: Copy) -> Reply[Copied]:
         else content_type_of({"Content-Type": body.content_type}, DEFAULT_TYPE)
     )
     stored_tags = found.head.tags or {} if tags is None else tags
-    does = does._replace(tags=stored_tags, storage_class=class_of(found.head.more))
+    does = does._replace(tags=stored_tags, copied=found.head)
     target = await call.need(Action.PutObject, to_bucket, to_key, does=does)
     if found.head.needs_key and (to_bucket, to_key) != (bucket, key):
         refuse_if_blocked(await target.objects.buckets.find(to_bucket, fresh=True))
@@ -138,7 +137,7 @@ async def move_object(call: Call, bucket: str, body: Move) -> Reply[Moved]:
         renames = body.rename and await _may_rename(source, target)
         if renames and (await source.objects.buckets.find(bucket)).versioning != NEVER:
             await call.need(Action.DeleteObject, bucket, key, found.head.version, Does(renames=True))
-        does = does._replace(tags=found.head.tags or {}, storage_class=class_of(found.head.more))
+        does = does._replace(tags=found.head.tags or {}, copied=found.head)
         target = await call.need(Action.PutObject, to_bucket, to_key, does=does)
         if found.head.needs_key and to_bucket != bucket:
             refuse_if_blocked(await target.objects.buckets.find(to_bucket, fresh=True))

@@ -112,10 +112,9 @@ class Writes:
     ) -> Done:  # fmt: skip
         """Commit a change of a key's head (`peer.objects.commit`). `referred`: the bucket's record for which the bytes
         were stored; None for a deletion. If the bucket has got its first limits since, room is reserved first. If it
-        has another encryption key, or compresses otherwise, the bytes are stored again first.
-        The attempts that this issues stay open until
-        `attempts` closes. In a bucket with versions, the key may be tidied afterwards in the background (`_tidy`).
-        Raises as `in_bucket`, `Commit.run`, `Allowance.need` and `_rekeyed`.
+        has another encryption key, or compresses otherwise, the bytes are stored again first. The attempts that this
+        issues stay open until `attempts` closes. In a bucket with versions, the key may be tidied afterwards in the
+        background (`_tidy`). Raises as `in_bucket`, `Commit.run`, `Allowance.need` and `_rekeyed`.
 
         BUCKET-5  A head is accepted only if its bytes are encrypted with the key that the bucket's record names, at the
         record's generation. So once a bucket's encryption is on, no plain object is added (BUCKET-3).

@@ -22,7 +22,6 @@ from peer.access.actions import Action
 from peer.access.facts import Does
 from peer.access.public import is_public_object
 from peer.errors import AtollError, Conflict, Denied, Invalid, NotFound
-from peer.objects.classes import class_of
 from peer.objects.conditions import Conditions, undecided
 from peer.objects.encryption.customer import STORED
 from peer.objects.heads import NEVER, Head
@@ -257,7 +256,7 @@ class Rewinder:
             else await source.objects.find(*then.name, version=version, customer=STORED)
         )
         head = then.head if found is None else found.head
-        does = Does(source=then.name, tags=head.tags or {}, storage_class=class_of(head.more))
+        does = Does(source=then.name, tags=head.tags or {}, copied=head)
         target = await call.need(Action.PutObject, *line.name, does=does)
         if found is None:
             return

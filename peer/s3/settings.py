@@ -49,7 +49,12 @@ class Form(Generic[T]):
         return web.Response(status=self.status, headers=self.headers(value))
 
     async def delete(self, call: S3Call) -> web.StreamResponse:
-        await self.setting.change(call.objects, call.context, call.bucket, None)
+        # Peers from before websites answer DeleteBucketWebsite with 204, at any format level.
+        if (
+            self.setting is not table.WEBSITE
+            or await self.setting.read(call.objects, call.bucket) is not None
+        ):
+            await self.setting.change(call.objects, call.context, call.bucket, None)
         return web.Response(status=NO_CONTENT)
 
 

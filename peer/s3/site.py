@@ -30,6 +30,7 @@ from peer.objects.buckets import BucketChanged
 from peer.objects.heads import Found
 from peer.objects.metadata import REDIRECT
 from peer.objects.names import check_key
+from peer.replication.agreement.levels import CONTENT_LEVEL
 from peer.s3 import cors
 from peer.s3.context import S3Call
 from peer.s3.errors import S3Error, translated
@@ -110,7 +111,9 @@ async def _visit(call: S3Call) -> web.StreamResponse:
 
 async def _site(call: S3Call, *, fresh: bool) -> Website | None:
     _, rights = await call.context.gate.look(call.bucket, fresh=fresh)
-    return load(rights[NAME]) if NAME in rights else None
+    # A restore can bring a website into a ring whose page is not yet guarded against it.
+    is_served = NAME in rights and call.context.replica.epoch.format_level >= CONTENT_LEVEL
+    return load(rights[NAME]) if is_served else None
 
 
 async def _find(call: S3Call, site: Website, key: bytes) -> Found:

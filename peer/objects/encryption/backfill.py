@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from peer.objects.encryption.bucketkeys import KeyId
 from peer.objects.heads import HOLDER, INLINE, Bucket, Head
-from peer.objects.layout import named_in
+from peer.objects.layout import is_packed, named_in
 from peer.objects.versions.history import Row
 from peer.objects.writes import Writes
 
@@ -41,16 +41,12 @@ class Rewriting:
             return False
         with writes.replica.attempts.one() as attempt:
             back = history.row if found.head.is_null else history.row_of(Row.of(found.head))
-            head, side = await writes.rekeying.head(
-                found.head,
-                found.side,
-                old,
-                new,
-                attempt,
-                back,
-                writes.replica.throttle.spend,
-                compress=writes.rekeying.compresses(known, needs_key=found.head.needs_key),
+            compress = is_packed(found.head.kind) or writes.rekeying.compresses(
+                known, needs_key=found.head.needs_key
             )
+            head, side = await writes.rekeying.head(
+                found.head, found.side, old, new, attempt, back, writes.replica.throttle.spend, compress=compress
+            )  # fmt: skip
             if head.kind != INLINE:
                 more = {**(head.more or {}), HOLDER: attempt}
                 head = head._replace(attempt=found.head.attempt, more=more)

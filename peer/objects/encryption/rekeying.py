@@ -1,7 +1,7 @@
 """Encrypts stored bytes with another key: those of plain objects when a bucket is encrypted, and those of copies.
 
-The bytes pass through this peer one chunk at a time. Each chunk is read, and stored again as a put into the target bucket
-would store it: compressed only if that bucket says so. Size and ETag of the object stay the same.
+The bytes pass through this peer one chunk at a time. Each chunk is read, and stored again as a put would store it. Size and
+ETag of the object stay the same.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ class Rekeying:
 
     async def head(
         self, head: Head, side: bytes | None, old: KeyId, new: KeyId, attempt: bytes, back: bytes,
-        moved: Moved | None = None, *, compress: bool = False,
+        moved: Moved | None = None, *, compress: bool,
     ) -> tuple[Head, bytes | None]:  # fmt: skip
         """Encrypt an object's bytes with the key `new` instead of `old`. `side`: its inline bytes as they are stored.
         Return the new head, which is not committed, and its inline bytes, None if it has chunks.

@@ -53,6 +53,7 @@ from peer.objects.heads import (
 )
 from peer.objects.layout import PART_LISTS, too_large
 from peer.objects.levels import need
+from peer.objects.metadata import redirects
 from peer.objects.multipart.parts import LIST_IN_HEAD, PARTS, Part, encode_parts
 from peer.objects.names import check_key
 from peer.objects.upload import (
@@ -293,8 +294,13 @@ class _Restore:
             return "the bucket keeps no old versions; enable its versioning first"
         if self._saved.encrypted and not known.key_number and not saved.is_marker:
             return "it comes from an encrypted bucket, and this bucket is not encrypted; encrypt it first"
-        if saved.needs_key and self._replica.epoch.format_level < CONTENT_LEVEL:
-            return "it is encrypted with a key of its client (SSE-C); upgrade all peers, and run `atoll ring upgrade`"
+        if self._replica.epoch.format_level < CONTENT_LEVEL and (
+            saved.needs_key or redirects(saved.metadata)
+        ):
+            what = (
+                "encrypted with a key of its client (SSE-C)" if saved.needs_key else "a redirect of a website"
+            )
+            return f"it is {what}; upgrade all peers, and run `atoll ring upgrade`"
         if Default.of(known) is None and Lock.of(saved.more).refusal(self._replica.env.clocks.cautious_us()):
             return "it is locked, and this bucket has no object lock; enable that first"
         return ""

@@ -93,6 +93,23 @@ def test_neither_0_16_nor_its_format_level_restores_them(tmp_path: Path) -> None
         assert seen(boto(new), "plain") == before
 
 
+def test_a_redirect_is_restored_only_after_the_upgrade_of_the_ring(tmp_path: Path) -> None:
+    target, earlier = Target.folder(tmp_path / "target"), earlier_code(tmp_path / "earlier", BEFORE_CONTENT)
+    with site(tmp_path / "old") as old:
+        boto(old).create_bucket(Bucket="blog")
+        boto(old).put_object(Bucket="blog", Key="old", WebsiteRedirectLocation="/new")
+        succeed(old, *target.add)
+        backed_up(old)
+    with ClusterWorld(tmp_path / "new", 1, replicas=1, code=earlier) as new:
+        replace_code(new, 0, None)
+        ran = new.atoll(*target.restore)
+        assert ran.returncode == 7 and "a redirect of a website; upgrade" in ran.stderr, ran.stderr
+        succeed(new, "ring", "upgrade", "--yes")
+        wait_until(lambda: new.json_of("/v1/cluster/ring")["format_level"] > 9, "the ring is upgraded")
+        succeed(new, *target.restore)
+        assert boto(new).head_object(Bucket="blog", Key="old")["WebsiteRedirectLocation"] == "/new"
+
+
 def test_an_export_writes_ciphertext_apart_and_the_manual_opens_it(tmp_path: Path) -> None:
     out = tmp_path / "out"
     with site(tmp_path / "site") as world:

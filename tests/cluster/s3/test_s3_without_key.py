@@ -269,3 +269,22 @@ def test_an_import_names_what_it_cannot_read_and_copies_the_rest_with_the_block(
             "small": b"now without a key",
         }
         assert there.bucket_setting(bucket, "sse-c") == {"blocked": True}
+
+
+@pytest.mark.parametrize("demanded", [True, False])
+def test_a_policy_that_demands_or_forbids_sse_c_judges_what_a_copy_or_move_keeps(
+    s3: Any, client: Client, bucket: str, demanded: bool
+) -> None:
+    good, bad = ("keyed", "plain") if demanded else ("plain", "keyed")
+    s3.put_object(Bucket=bucket, Key="plain", Body=b"x")
+    s3.put_object(Bucket=bucket, Key="keyed", Body=b"x", **SSE_C)
+    rule = {
+        "Effect": "Deny", "Principal": "*", "Action": "s3:PutObject", "Resource": f"arn:aws:s3:::{bucket}/*",
+        "Condition": {"Null": {"s3:x-amz-server-side-encryption-customer-algorithm": demanded}},
+    }  # fmt: skip
+    s3.put_bucket_policy(Bucket=bucket, Policy=json.dumps({"Statement": [rule]}))
+    for name, write in (("copied", client.copy), ("moved", client.move)):
+        write(bucket, good, bucket, name)
+        with pytest.raises(Denied):
+            write(bucket, bad, bucket, "refused")
+    assert {one.key for one in client.list(bucket)} == {bad, "copied", "moved"}

@@ -288,6 +288,18 @@ def test_a_copy_shares_chunks_and_what_is_encrypted_anew_follows_its_bucket() ->
     compressing(scenario)
 
 
+def test_encrypting_a_bucket_keeps_its_objects_compressed_after_compression_has_ended() -> None:
+    async def scenario(it: Encrypted) -> None:
+        first = await it.put(b"a", MIXED)
+        await configure(it.a, COMPRESSION, Compressed(False))
+        await it.a.keys.set_up()
+        assert await it.a.rewriting.encrypt(await it.a.buckets.encrypt("bucket"), b"a", "null")
+        head = (await it.c.find("bucket", b"a")).head
+        assert head.key_number and saved_in(head.kind, head.names) == saved_in(first.kind, first.names) > 0
+
+    compressing(scenario)
+
+
 def test_garbage_takes_all_dead_chunks_and_no_live_one_and_the_savings_add_up() -> None:
     """Goal: through heads, manifests, old versions, copies and the parts of an open upload."""
     many = text(45 * CHUNK, b"many")

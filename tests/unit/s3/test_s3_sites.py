@@ -404,8 +404,12 @@ def test_websites_and_redirects_need_their_format_level(
     port: Inside, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     replica = port.world.peers[0].replica
+    assert visit(port, "/").status == 200
     monkeypatch.setattr(type(replica), "epoch", replace(replica.epoch, format_level=9))
     assert configure(port, INDEX).status == 501
+    assert visit(port, "/").status == 404, "as after a restore, it waits for the upgrade"
+    assert port.ask("PUT", "/siteless").status == 200
+    assert port.ask("DELETE", "/siteless?website").status == 204, "as 0.16.0 answers"
     for method, target, more in (
         ("PUT", "/box/a", {}),
         ("POST", "/box/a?uploads", {}),
