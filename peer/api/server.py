@@ -20,6 +20,8 @@ from peer.http.errors import error_headers
 from peer.http.server import Server
 from peer.http.urls import parse_query
 
+CUSTOMER_KEY = "x-amz-server-side-encryption-customer-key"
+
 
 class ApiServer(Server[ApiContext]):
     """Serves the API of one peer."""
@@ -45,6 +47,10 @@ class ApiServer(Server[ApiContext]):
             if is_of_s3(call):
                 raise strayed(call)
             return await page(call, raw)
+        if CUSTOMER_KEY in headers and not is_of_s3(call):
+            raise Invalid(
+                "the API cannot encrypt or decrypt with your key (SSE-C); send this request to the S3 port"
+            )
         if hdrs.ORIGIN in headers and (answer := check_origin(call)) is not None:
             return answer
         if raw in OPEN_PATHS:

@@ -12,7 +12,7 @@ from multidict import CIMultiDict
 
 from peer.access.actions import Action
 from peer.base.etag import shown_etag
-from peer.errors import Invalid, NotFound
+from peer.errors import Invalid, KeyNeeded, NotFound
 from peer.http.ranges import Span
 from peer.http.urls import decode_segment
 from peer.objects.classes import STANDARD
@@ -99,6 +99,9 @@ async def find_source(call: S3Call, named: Source, *, with_tags: bool = False) -
         if await permit.hides_missing():
             raise S3Error("AccessDenied") from None
         raise
+    except KeyNeeded:
+        message = f"the copy source is encrypted with a key of its client (SSE-C); send it in {customer.OF_SOURCE[1]}"
+        raise KeyNeeded(message) from None
     wanted = CIMultiDict(
         {name: call.headers[given] for given, name in CONDITIONS.items() if given in call.headers}
     )

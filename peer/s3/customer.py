@@ -47,7 +47,7 @@ def key_of(call: S3Call, names: tuple[str, ...] = HEADERS) -> CustomerKey | None
     if len(key) != KEY_BYTES:
         raise _refused(names[1], f"must provide an appropriate secret key: {KEY_BYTES} bytes in base64")
     if from_base64(digest or "") != md5(key, usedforsecurity=False).digest():
-        raise _refused(names[2], "must provide the MD5 of the secret key")
+        raise _refused(names[2], "must provide an MD5 that matches the secret key")
     return CustomerKey(key)
 
 

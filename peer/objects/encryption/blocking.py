@@ -16,5 +16,5 @@ def refuse_if_blocked(bucket: Bucket) -> None:
     if (bucket.more or {}).get(BLOCKED):
         raise Denied(
             f"bucket {bucket.name!r} blocks new objects that are encrypted with a key of the client (SSE-C); store this"
-            " one without such a key, or have the bucket's setting sse-c removed"
+            f" one without such a key, or end the block with `atoll bucket setting {bucket.name} sse-c --remove`"
         )

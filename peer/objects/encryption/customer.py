@@ -91,8 +91,8 @@ def check(envelope: bytes, access: Access) -> None:
     key, and Invalid for a wrong or needless one."""
     if access is None and envelope:
         raise KeyNeeded(
-            "the object is encrypted with a key of its client (SSE-C), which Atoll does not keep; use an S3 client, and"
-            " give it that key"
+            "the object is encrypted with a key of its client (SSE-C), which Atoll does not keep; only an S3 request"
+            " that brings this key can use it"
         )
     if isinstance(access, CustomerKey):
         if not envelope:

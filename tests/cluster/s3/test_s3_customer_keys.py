@@ -249,6 +249,10 @@ def test_a_request_that_is_sent_again_gets_the_first_answer(
     assert len(s3.list_object_versions(Bucket=what["Bucket"])["Versions"]) == 2
     assert s3.get_object(**what, **MINE, VersionId=puts[1]["VersionId"])["Body"].read() == CONTENT[:99_000]
     assert s3.get_object(**what, **OTHER)["Body"].read() == CONTENT[:99_000]
+    s3.put_object(**what, Body=b"without a key so far")
+    repeat_next(s3, "CopyObject")
+    copies = [s3.copy_object(**what, **MINE, CopySource=what) for _ in "ab"]
+    assert copies[0]["CopyObjectResult"] == copies[1]["CopyObjectResult"]
 
 
 def test_forms_and_presigned_urls_bring_keys_under_a_policy_that_demands_them(

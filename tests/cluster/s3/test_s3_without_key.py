@@ -288,3 +288,16 @@ def test_a_policy_that_demands_or_forbids_sse_c_judges_what_a_copy_or_move_keeps
         with pytest.raises(Denied):
             write(bucket, bad, bucket, "refused")
     assert {one.key for one in client.list(bucket)} == {bad, "copied", "moved"}
+
+
+def test_the_api_refuses_a_key_instead_of_storing_without_it(
+    world: ClusterWorld, client: Client, bucket: str
+) -> None:
+    answer = world.call("PUT", f"/v1/buckets/{bucket}/objects/a", b"secret", headers=HEADERS)
+    assert answer.status == 400 and b"S3 port" in answer.body
+    assert not list(client.list(bucket))
+
+
+def test_a_copy_without_the_key_of_its_source_names_the_header(s3: Any, bucket: str) -> None:
+    with pytest.raises(ClientError, match="x-amz-copy-source-server-side-encryption-customer-key"):
+        s3.copy_object(Bucket=bucket, Key="a", CopySource="box/small", **SSE_C)
