@@ -106,6 +106,7 @@ async def _visit(call: S3Call) -> web.StreamResponse:
     if target := told.get(REDIRECT):
         target = quote(target, _IN_URLS)
         return _redirect(301, _path(target[1:]) if target.startswith("/") else target)
+    told.setdefault("Cache-Control", "no-cache")  # otherwise browsers guess, and show a page after its update
     return await answer_object(call, found, told)
 
 

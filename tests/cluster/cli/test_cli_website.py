@@ -61,6 +61,15 @@ def test_publishing_opens_the_site_at_every_peer_and_keeps_other_statements(
     assert [visit(url)[0] for url in urls] == [404] * 3
 
 
+def test_the_command_says_why_visitors_would_get_no_page(atoll: Atoll, bucket: str) -> None:
+    change(atoll, bucket, "website", {"index": "index.html"})
+    said = atoll("bucket", "website", bucket).err
+    assert "has no policy" in said and "has no index.html" in said
+    atoll("put", "-", f"{bucket}/index.html", stdin=b"x")
+    done = atoll("bucket", "website", bucket, "--publish", "--error", "/oops.html", "-o", "json")
+    assert "has no" not in done.err and done.json["error"] == "oops.html"
+
+
 @pytest.mark.parametrize("obstacle", ["block_public_policy", "restrict_public_buckets", "index"])
 def test_a_refused_publication_changes_nothing(atoll: Atoll, bucket: str, obstacle: str) -> None:
     if obstacle != "index":

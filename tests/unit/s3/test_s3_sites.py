@@ -117,6 +117,7 @@ def test_conditions_and_ranges_work_for_small_and_large_objects(port: Inside) ->
         whole = visit(port, target)
         etag, date = whole.headers["etag"], whole.headers["last-modified"]
         assert whole.body == body
+        assert whole.headers["cache-control"] == ("max-age=9" if body is large else "no-cache")
         assert visit(port, target, If_None_Match=etag)[::2] == (304, b"")
         assert visit(port, target, If_Modified_Since=date).status == 304
         assert visit(port, target, If_Match='"other"').status == 412

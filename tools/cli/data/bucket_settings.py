@@ -12,7 +12,7 @@ from click.core import ParameterSource
 
 from peer.client.profile import Profile
 from peer.client.sync import Client
-from peer.errors import AtollError, Invalid, NotFound
+from peer.errors import AtollError, Denied, Invalid, NotFound
 from tools.cli.data.aws_forms import Json, cors_from_aws, cors_to_aws, lifecycle_from_aws
 from tools.cli.env_command import s3_access, s3_addresses
 from tools.clikit.candidates import buckets, targets, tenants
@@ -237,6 +237,8 @@ def website(name: str, publish: bool, index: str | None, error: str | None, remo
         if publish:
             _publish(client, name, {"index": index, "error": error})
         site, address = client.bucket_setting(name, "website"), client.bucket(name).website
+        with suppress(Denied):
+            _note_obstacles(client, name, site)
     lines = [
         ("address", address or "none; start the peers with --site-domain"),
         *((field, site[field]) for field in ("index", "error") if field in site),
@@ -244,6 +246,20 @@ def website(name: str, publish: bool, index: str | None, error: str | None, remo
         *([("redirects", f"all to {site['redirect_all']['host']}")] if "redirect_all" in site else []),
     ]
     emit_one(site | {"address": address}, address, lines)
+
+
+def _note_obstacles(client: Client, name: str, site: Json) -> None:
+    """Say why visitors would get no first page."""
+    if "index" not in site:
+        return
+    if not _present(client, name, "policy"):
+        note(f"{name} has no policy, so visitors get only objects with a public ACL; --publish opens all")
+    try:
+        client.stat(name, site["index"])
+    except NotFound:
+        note(
+            f"{name} has no {site['index']}; upload the site with `atoll sync`, or name another file with --index"
+        )
 
 
 def _publish(client: Client, name: str, documents: dict[str, str | None]) -> None:
@@ -258,7 +274,7 @@ def _publish(client: Client, name: str, documents: dict[str, str | None]) -> Non
     statements = policy["Statement"] if isinstance(policy["Statement"], list) else [policy["Statement"]]
     policy["Statement"] = statements + [one for one in public["Statement"] if one not in statements]
     site = {"index": "index.html", "error": "404.html", **former, "redirect_all": None}
-    given = {field: value for field, value in documents.items() if value is not None}
+    given = {field: value.lstrip("/") for field, value in documents.items() if value is not None}
     client.set_bucket_setting(name, "website", site | given)
     try:
         client.set_bucket_setting(name, "policy", {"policy": json.dumps(policy, separators=(",", ":"))})
