@@ -458,3 +458,12 @@ def test_quotas_of_people_and_what_an_earlier_peer_cannot_tell(
         visit(page, "~control/buckets", "cannot tell now which are public")
         page.get_by_label("Find by name").fill(name)
         page.get_by_role("link", name=name).wait_for()
+
+
+def test_a_block_of_sse_c_is_shown(signed_in: tuple[Page, Owner]) -> None:
+    page, owner = signed_in
+    bucket = new_bucket(owner)
+    visit(page, f"~buckets/{bucket}", "Allowed. S3 programs may encrypt")
+    assert owner.call("PUT", f"/v1/buckets/{bucket}/sse-c", b'{"blocked": true}').status == 200
+    page.reload()
+    until(page, "Blocked. S3 programs cannot store")

@@ -28,6 +28,7 @@ def test_creating_a_bucket_again_returns_the_same_bucket(cluster: ClusterWorld) 
         "versioning",
         "limits",
         "encrypted",
+        "compressed",
         "lock",
         "public",
     }

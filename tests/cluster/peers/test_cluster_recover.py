@@ -153,7 +153,9 @@ def test_export_skips_segments_that_cannot_be_opened(
 
 def export_one(out: Path, key: str, body: bytes) -> Any:
     """Export one object of the bucket `box` from memory. Return its record in the list."""
-    head = Mock(size=len(body), etag="e", modified_us=0, content_type="text/x", metadata=None)
+    head = Mock(
+        size=len(body), etag="e", modified_us=0, content_type="text/x", metadata=None, needs_key=False
+    )
     found, listing = Mock(bucket="box", key=key.encode(), head=head), io.StringIO()
     with LocalTree(out) as tree:
         _Written(tree, listing).object(found, Mock(data=lambda _: [body]))

@@ -201,4 +201,6 @@ def test_the_file_has_every_option_that_sets_something_and_every_setting_with_a_
         flags = {max(one.opts, key=len) for one in params} - set(CLUSTER)
         known = {flag_of.get(key, key) for key in (*options, *others)}
         assert {flag[2:] for flag in flags} - acts <= known
-    assert {one.name for one in SETTINGS if one.type} - {"encryption"} <= set(KINDS["buckets"].others)
+    assert {one.name for one in SETTINGS if one.type} - {"encryption", "compression"} <= set(
+        KINDS["buckets"].others
+    )

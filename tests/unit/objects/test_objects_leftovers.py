@@ -188,7 +188,7 @@ def test_replacing_a_part_during_completion_never_leaves_an_object_without_chunk
     simulate(scenario)
 
 
-async def _taking(rows: UploadRows, found: object) -> Any:
+async def _taking(rows: UploadRows, found: object, customer: object) -> Any:
     """Let a part through as if it had begun before the completion."""
     return rows.known, b""
 

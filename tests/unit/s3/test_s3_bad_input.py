@@ -75,6 +75,13 @@ BODIES = {
         "<CORSConfiguration><CORSRule><AllowedOrigin>*</AllowedOrigin><AllowedMethod>GET</AllowedMethod><MaxAgeSeconds>5"
         "</MaxAgeSeconds></CORSRule></CORSConfiguration>"
     ),
+    "website": (
+        "<WebsiteConfiguration><IndexDocument><Suffix>index.html</Suffix></IndexDocument><ErrorDocument><Key>404.html</Key>"
+        "</ErrorDocument><RoutingRules><RoutingRule><Condition><KeyPrefixEquals>a/</KeyPrefixEquals>"
+        "<HttpErrorCodeReturnedEquals>404</HttpErrorCodeReturnedEquals></Condition><Redirect><Protocol>https</Protocol>"
+        "<HostName>example.org</HostName><ReplaceKeyPrefixWith>b/</ReplaceKeyPrefixWith>"
+        "<HttpRedirectCode>302</HttpRedirectCode></Redirect></RoutingRule></RoutingRules></WebsiteConfiguration>"
+    ),
     "encryption": (
         "<ServerSideEncryptionConfiguration><Rule><ApplyServerSideEncryptionByDefault><SSEAlgorithm>AES256</SSEAlgorithm>"
         "</ApplyServerSideEncryptionByDefault></Rule></ServerSideEncryptionConfiguration>"
@@ -512,6 +519,7 @@ READ = [
         "/box?uploads",
         "/box?acl",
         "/box?cors",
+        "/box?website",
         "/box?lifecycle",
         "/box?notification",
         "/box?object-lock",

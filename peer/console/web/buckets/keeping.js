@@ -158,6 +158,16 @@ export const COMPRESSION = {
 };
 
 /** @type {import("./one.js").Row} */
+export const SSE_C = {
+  title: "Keys of clients",
+  settings: ["sse-c"],
+  state: ({ set }) =>
+    set["sse-c"]?.blocked
+      ? "Blocked. S3 programs cannot store new files under keys of their own (SSE-C)."
+      : "Allowed. S3 programs may encrypt files with keys of their own (SSE-C).",
+};
+
+/** @type {import("./one.js").Row} */
 export const VERSIONING = {
   title: "Versioning",
   settings: ["versioning"],

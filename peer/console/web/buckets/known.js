@@ -10,7 +10,7 @@ import { setting } from "../link/settings.js";
  * not tell, null if one is not set. `unread`: why some of them could not be read.
  * @typedef {{bucket: Bucket, own: boolean, set: Record<string, any>, unread: Record<string, string>}} Known */
 
-const ROUTED = ["policy", "public-access-block", "cors", "lifecycle", "notifications", "tagging"];
+const ROUTED = ["policy", "public-access-block", "cors", "lifecycle", "notifications", "tagging", "sse-c"];
 const PAGE = 1000;
 export const TOO_OLD = cannot("tell");
 

@@ -13,7 +13,7 @@ import { change } from "./change.js";
 import { CORS } from "./cors.js";
 import { marks, used } from "./facts.js";
 import { GENERAL } from "./general.js";
-import { COMPRESSION, ENCRYPTION, LOCK, VERSIONING } from "./keeping.js";
+import { COMPRESSION, ENCRYPTION, LOCK, SSE_C, VERSIONING } from "./keeping.js";
 import { readBucket } from "./known.js";
 import { LIFECYCLE } from "./lifecycle.js";
 import { NOTIFICATIONS } from "./notifications.js";
@@ -42,7 +42,7 @@ const WEBSITE = {
 /** @type {[string, Row[]][]} */
 const SECTIONS = [
   ["Access", [...ACCESS, CORS, WEBSITE]],
-  ["Versions and protection", [VERSIONING, LIFECYCLE, LOCK, ENCRYPTION]],
+  ["Versions and protection", [VERSIONING, LIFECYCLE, LOCK, ENCRYPTION, SSE_C]],
   ["General", [...GENERAL, COMPRESSION, NOTIFICATIONS]],
 ];
 

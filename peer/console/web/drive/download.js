@@ -4,7 +4,6 @@ import { h } from "../core/dom.js";
 import { counted, size } from "../core/format.js";
 import { ask } from "../link/api.js";
 import { home } from "../link/members.js";
-import { NEEDS_KEY } from "../link/words.js";
 import { copyable, dialog } from "../ui/dialog.js";
 import { fail, toast } from "../ui/toast.js";
 import { drives } from "./drives.js";
@@ -17,6 +16,8 @@ import { commands, commonFolder } from "./selected.js";
  * stops. */
 const LARGE_BYTES = 20e9;
 const BEGINS_MS = 60_000;
+export const NEEDS_KEY =
+  "This file is encrypted with its owner's key (SSE-C). Only an S3 program with that key can open it.";
 
 /** Signed addresses that open objects for some hours.
  * @param {string} bucket @param {{key: string, version?: string}[]} objects @returns {Promise<string[]>} */

@@ -18,9 +18,6 @@ const PLAIN = {
   InternalError: "The server had an internal error. If this lasts, tell an operator.",
 };
 
-export const NEEDS_KEY =
-  "This file is encrypted with its owner's key (SSE-C). Only an S3 program with that key can open it.";
-
 export const inControlRoom = () => /^#\/?~control/.test(globalThis.location?.hash ?? "");
 
 /** What to say if no request is answered. */
