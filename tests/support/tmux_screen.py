@@ -34,7 +34,8 @@ class Terminal:
     ) -> None:
         self._socket = f"atoll-{uuid.uuid4().hex[:12]}"
         self._code = directory / "code"
-        script = f"{shlex.join(command)}; echo $? > {shlex.quote(str(self._code))}; cat"
+        # Workers of pytest inherit a size from readline, which would win over the window's.
+        script = f"unset COLUMNS LINES; {shlex.join(command)}; echo $? > {shlex.quote(str(self._code))}; cat"
         self._tmux(
             "new-session", "-d", "-x", str(columns), "-y", str(rows), "sh", "-c", script, environment=environment
         )  # fmt: skip

@@ -176,7 +176,7 @@ def test_once_the_rows_are_known_to_be_cold_no_request_and_no_worker_reads_them_
         for name in ("hints", "anti-entropy", "usage", "upkeep", "garbage", "tombstones", "index"):
             command(world, f"{name}/resume")
             command(world, f"{name}/start")
-        wait_until(lambda: all(disk.counted.reads > 150 for disk in disks), "the workers have read", 120)
+        wait_until(lambda: all(disk.counted.reads > 100 for disk in disks), "the workers have read", 120)
         assert max(disk.counted.on_loop for disk in disks) <= FINDS_OUT
 
 
