@@ -106,7 +106,7 @@ containers: .venv-containers/.installed
 	  $(BIN)/python -m pip --python /usr/bin/python3 download --quiet --require-hashes --requirement requirements.txt \
 	    --dest .venv-containers/wheels; fi
 	if command -v micromamba >/dev/null; then $(CONDA) .venv-containers/programs \
-	  docker-compose kubernetes-helm kubernetes-server etcd prometheus; fi
+	  docker-compose kubernetes-helm kubernetes-server etcd; fi
 	@touch $@
 
 lint: $(DEV)

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs the system packages that tests need. Idempotent; as root or with sudo.
-# With the argument `containers`, also those with which test-outside builds and runs the image.
+# With the argument `containers`, also those with which test-outside builds and runs the image, and tries the alerts.
 set -euo pipefail
 need=()
 command -v strace >/dev/null || need+=(strace)
@@ -22,6 +22,7 @@ if [ "${1:-}" = containers ]; then
   for one in podman runc catatonit netavark aardvark-dns iptables iproute2 mmdebstrap; do
     dpkg-query --show --showformat='${Status}' "$one" 2>/dev/null | grep -q "ok installed" || need+=("$one")
   done
+  command -v promtool >/dev/null || need+=(prometheus)
 fi
 [ ${#need[@]} -eq 0 ] && exit 0
 sudo=()

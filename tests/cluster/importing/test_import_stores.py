@@ -194,7 +194,7 @@ def test_all_that_garage_can_hold_arrives(garage: Account, target: Target) -> No
         ran = target.take(garage, "parked")
         assert ran.code == 0, ran.err
     assert b"<Suffix>a</Suffix>" in target.account.do("GET", "parked", {"website": ""}).body
-    assert target.account.do("GET", "parked/moved").headers["x-amz-website-redirect-location"] == "/a"
+    assert target.account.do("GET", "parked/moved").headers["x-amz-website-redirect-location"] == b"/a"
 
 
 def test_a_put_above_the_limit_is_cut_into_parts(
