@@ -55,6 +55,17 @@ def listed(world: ClusterWorld, peer: int = 0) -> int:
         return sum(1 for _ in client.list("bucket"))
 
 
+def come_to_rest(disks: list[SlowDisk], quiet_s: float) -> None:
+    """Wait until no disk has been read for so long: the slowest owner goes on after a request is answered."""
+
+    def is_quiet() -> bool:
+        before = [disk.counted.reads for disk in disks]
+        time.sleep(quiet_s)
+        return before == [disk.counted.reads for disk in disks]
+
+    wait_until(is_quiet, "the disks are at rest")
+
+
 def faults(world: ClusterWorld) -> list[str]:
     """The metrics that show a flag, a standstill or a suspicion, now or since the start."""
     names = ("atoll_peer_flag", "atoll_event_loop_standstills_total", 'atoll_gossip_members{state="suspect"')
@@ -164,6 +175,7 @@ def test_once_the_rows_are_known_to_be_cold_no_request_and_no_worker_reads_them_
                 partial(client.delete, "bucket", key),
             ):
                 step()
+                come_to_rest(disks, 0.1)
                 waited.append(sum(chill()))
         # Not zero: the third owner of a write may lose its pages to `chill` between its fetch and its read.
         assert sum(map(bool, waited)) <= len(waited) // 6, waited
@@ -173,11 +185,19 @@ def test_once_the_rows_are_known_to_be_cold_no_request_and_no_worker_reads_them_
             client.put("bucket", f"copy-{number * 991:09}", content(number + 20, 30_000))
         world.restart(2)
         find_out()
-        for name in ("hints", "anti-entropy", "usage", "upkeep", "garbage", "tombstones", "index"):
-            command(world, f"{name}/resume")
-            command(world, f"{name}/start")
-        wait_until(lambda: all(disk.counted.reads > 100 for disk in disks), "the workers have read", 120)
-        assert max(disk.counted.on_loop for disk in disks) <= FINDS_OUT
+        reads = [0] * len(disks)
+
+        def have_read() -> bool:
+            """One round of the workers. It may read little, as the kernel reads ahead."""
+            for name in ("hints", "anti-entropy", "usage", "upkeep", "garbage", "tombstones", "index"):
+                command(world, f"{name}/resume")
+                command(world, f"{name}/start")
+            come_to_rest(disks, 2.0)
+            reads[:] = (sofar + disk.counted.reads for sofar, disk in zip(reads, disks, strict=True))
+            assert max(chill()) <= FINDS_OUT
+            return min(reads) > 150
+
+        wait_until(have_read, "the workers have read", 120)
 
 
 @pytest.mark.figures
