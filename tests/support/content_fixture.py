@@ -9,7 +9,6 @@ STANDARD_IA, and whose "old" redirects. Once the level is released, the fixture 
 
 from __future__ import annotations
 
-import tarfile
 import tempfile
 from pathlib import Path
 from typing import Any
@@ -50,11 +49,7 @@ def make(directory: Path) -> None:
         s3.put_object(Bucket="home", Key="index.html", Body=PAGE, StorageClass="STANDARD_IA")
         s3.put_object(Bucket="home", Key="old", WebsiteRedirectLocation="/new/")
         assert world.atoll("bucket", "website", "home", "--publish").returncode == 0
-        assert machine.stop() == 0
-        with tarfile.open(FIXTURE, "w:xz") as archive:
-            archive.add(
-                machine.disks[0], ".", filter=lambda one: None if one.name.endswith("ballast") else one
-            )
+        machine.archive(FIXTURE)
 
 
 if __name__ == "__main__":

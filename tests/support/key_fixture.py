@@ -10,7 +10,6 @@ is released, the fixture must stay as it is.
 from __future__ import annotations
 
 import os
-import tarfile
 import tempfile
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -40,11 +39,7 @@ def make(directory: Path) -> None:
             wait_until(lambda: len(read_cluster_keys(file)) == 1, "the key is replaced")
             machine.kill()
             machine.start().wait_ready()
-        assert machine.stop() == 0
-        with tarfile.open(FIXTURE, "w:xz") as archive:
-            archive.add(
-                machine.disks[0], ".", filter=lambda one: None if one.name.endswith("ballast") else one
-            )
+        machine.archive(FIXTURE)
 
 
 if __name__ == "__main__":

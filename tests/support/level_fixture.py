@@ -8,7 +8,6 @@ one more was put and deleted. Once the level is released, the fixture must stay 
 
 from __future__ import annotations
 
-import tarfile
 import tempfile
 from pathlib import Path
 
@@ -45,10 +44,7 @@ def make(directory: Path) -> None:
         assert machine.stop() == 0
         machine.start()  # cuts the preallocated segments down to their records
         world.wait_healthy()
-        assert machine.stop() == 0
-        with tarfile.open(FIXTURE, "w:xz") as archive:
-            for disk in machine.disks:
-                archive.add(disk, disk.name, filter=lambda one: None if one.name.endswith("ballast") else one)
+        machine.archive(FIXTURE)
 
 
 if __name__ == "__main__":

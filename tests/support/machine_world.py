@@ -18,6 +18,7 @@ import shutil
 import signal
 import subprocess
 import sys
+import tarfile
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -123,6 +124,14 @@ class Machine:
     def stop(self) -> int:
         self.signal(signal.SIGTERM)
         return self.exit_code()
+
+    def archive(self, file: Path) -> None:
+        """Stop the machine, and pack its disks without their ballast: several in folders, a single one at the top."""
+        assert self.stop() == 0
+        with tarfile.open(file, "w:xz") as archive:
+            for disk in self.disks:
+                name = disk.name if len(self.disks) > 1 else "."
+                archive.add(disk, name, filter=lambda one: None if one.name.endswith("ballast") else one)
 
     def kill(self) -> None:
         """SIGKILL for the supervisor. Waits until the kernel has killed its peers, which hold ports and locks."""

@@ -10,7 +10,6 @@ has a key of its name, with SECRET. Once the level is released, the fixture must
 from __future__ import annotations
 
 import sqlite3
-import tarfile
 import tempfile
 from contextlib import closing
 from pathlib import Path
@@ -56,11 +55,7 @@ def make(directory: Path) -> None:
             link = ann.share("home", prefix="in/", life=None, receive=100)
         assert machine.call("PUT", f"{urlsplit(link.url).path}/first", RECEIVED).status < 300
         wait_until(lambda: has_sample(machine.disks[0]), "a sample is stored", 180.0)
-        assert machine.stop() == 0
-        with tarfile.open(FIXTURE, "w:xz") as archive:
-            archive.add(
-                machine.disks[0], ".", filter=lambda one: None if one.name.endswith("ballast") else one
-            )
+        machine.archive(FIXTURE)
 
 
 if __name__ == "__main__":
