@@ -146,6 +146,7 @@ class Sweep(PassWorker):
         epoch = self._replica.epoch
         if not self._is_due or epoch.previous is not None or epoch.format_level < LEVEL:
             return False  # while owners change, a new one may not have its rows yet
+        self._under_way = True
         if self._rule == len(self._rules):
             self._end()
             return False

@@ -219,10 +219,14 @@ class PassWorker(Worker):
         self._pass_every_s = pass_every_s
         self._next_s = env.now()
         self._failures = 0
+        self._under_way = False  # `step` sets it
+        self._follows = False  # whether another pass is to follow the present one at once
         self.detail["passes"] = 0
 
     def start(self) -> None:
-        """Make the next pass due now, and wake the worker. During a pass no further one follows from this."""
+        """Make the next pass due now, and wake the worker. A pass that is under way may be past what the caller wants
+        done, so another one follows it at once."""
+        self._follows = self._under_way
         self._next_s = self.env.now()
         self.wake()
 
@@ -254,7 +258,8 @@ class PassWorker(Worker):
         """Count the pass, and set the time of the next one. Clear `last_error` if nothing failed in this pass."""
         self.detail["passes"] += 1
         pause_s = min(self._pass_every_s, PASS_AGAIN_S) if self._failures else self._pass_every_s
-        self._next_s = self.env.now() + pause_s
+        self._next_s = self.env.now() + (0.0 if self._follows else pause_s)
+        self._under_way = self._follows = False
         if not self._failures:
             self.last_error = ""
         self._failures = 0

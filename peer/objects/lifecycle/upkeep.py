@@ -165,6 +165,7 @@ class Upkeep(PassWorker):
         self._day_s = day_s
         self._notes = meta.Notes(self.env, rows)
         self._at = PassPosition(*self._notes.load(_WALK, ()))
+        self._under_way = self._at != PassPosition()
         self._buckets: deque[Bucket] = deque()
         self._list_after: str | None = self._at.done
         """The name after which the next page of buckets begins; None once all are listed."""
@@ -186,7 +187,7 @@ class Upkeep(PassWorker):
         self._no_strays: dict[int, bytes] = {}  # partition -> its mark when no row was behind a closed gate
         self._plain = 0
         """How many plain versions this pass has found in encrypted buckets, and not encrypted yet."""
-        self._partition = 0 if self._at == PassPosition() else 1 << 16
+        self._partition = 1 << 16 if self._under_way else 0
         """The next partition to search for rows of deleted buckets. A pass that a restart interrupted has no complete
         listing of the buckets, so it does not search."""
         self._strays: dict[bytes, int] = {}
@@ -237,6 +238,7 @@ class Upkeep(PassWorker):
         epoch = self._replica.epoch
         if not self._is_due or epoch.previous is not None:
             return False  # while owners change, a new one may lack rows
+        self._under_way = True
         if self._partition < 1 << epoch.partition_power:
             await warm_rows(self.env, self._rows, partial(self._touch_strays, self._partition))
             self._find_strays()

@@ -262,6 +262,33 @@ def test_upkeep_encrypts_existing_versions_without_visible_change(versioning: in
     simulate(scenario, switched_on=False)
 
 
+@pytest.mark.parametrize("restarted", [False, True])
+def test_a_bucket_that_is_encrypted_during_a_pass_does_not_wait_an_hour(restarted: bool) -> None:
+    """Goal: if upkeep is started during a pass that is past the bucket, one more pass follows at once, and no third. That
+    holds also for a pass that a restart has interrupted."""
+
+    async def scenario(it: Encrypted) -> None:
+        keys = [b"%d" % number for number in range(12)]
+        for key in keys:
+            await it.put(key, SHORT)
+        workers = []
+        for one, objects in zip(it.stores, it.all, strict=True):
+            worker = Upkeep(one.peer.replica, one.peer.rows, objects)
+            while worker._at.done != "other":
+                assert await worker.step()
+            await worker._keep()
+            workers.append(Upkeep(one.peer.replica, one.peer.rows, objects) if restarted else worker)
+        await it.b.buckets.encrypt("bucket")
+        for worker in workers:
+            worker.start()
+            for _ in range(100):
+                await worker.step()
+        assert all([(await it.b.find("bucket", key)).head.key_number for key in keys])
+        assert [worker.detail["passes"] for worker in workers] == [2, 2, 2]
+
+    simulate(scenario, switched_on=False)
+
+
 async def versions(it: Encrypted) -> dict[tuple[bytes, str], tuple[Any, ...]]:
     """What a client sees of each version, by (key, version id): ETag, time, tags, whether it is the latest one, and
     content."""
