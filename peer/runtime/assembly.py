@@ -227,6 +227,7 @@ class Assembly:
     def _on_epoch(self, epoch: Epoch) -> None:
         self.cluster_keys.follow(epoch)
         self.changes.epoch(epoch)
+        self.accounts.counting.wake()
         if error := self.cluster_keys.missing():
             self._end(error)
 

@@ -196,6 +196,7 @@ class Usage:
             told = {owed for reply in answers.values() for owed in reply[4]}
             now_behind = frozenset(told.union(member for member, reply in answers.items() if reply[3]))
             agreed = now_behind <= behind
+            doubted = behind if now_behind else now_behind  # the owners chose by the list in the message
             self._behind = behind = now_behind
             if not whole:
                 refused = [member for member, reply in poll.refusals if reply[0] != STALE]
@@ -206,7 +207,7 @@ class Usage:
                 return Totals(
                     _added([reply[1] for reply in answers.values()], len(labels)),
                     _added([reply[2] for reply in answers.values()], len(accounts)),
-                    len(silent - dead), self._covered(behind | silent),
+                    len(silent - dead), self._covered(doubted | silent),
                 )  # fmt: skip
         raise Unavailable("the usage is being counted, or the ring is changing; try again", code="SlowDown")
 

@@ -182,6 +182,27 @@ def test_each_partition_is_counted_once() -> None:
     simulate_gateways(scenario)
 
 
+def test_a_total_is_not_called_complete_if_an_owner_that_lacks_rows_has_counted() -> None:
+    """Goal: the owners choose who counts by what the asking peer knew before, which may be outdated."""
+
+    async def scenario(world: World, a: Gateway, b: Gateway, c: Gateway) -> None:
+        bucket = await a.objects.buckets.find("bucket")
+        for number in range(20):
+            await a.put(b"%d" % number, b"x" * 100)
+        await asyncio.sleep(1)
+        for one in (a, b, c):
+            assert not (await one.usage.of([bucket.id]))[1], "nobody has counted"
+        await a.count()
+        found, complete = await b.usage.of([bucket.id])
+        assert found == [Amount(2000, 20)] or not complete
+        assert await b.holds(bucket.id) == Amount(2000, 20)
+        for one in (b, c):
+            await one.count()
+        assert await c.holds(bucket.id) == Amount(2000, 20), "complete at once if no owner lacks rows"
+
+    simulate_gateways(scenario)
+
+
 def test_an_upload_completed_during_the_first_count_is_counted_once() -> None:
     """Goal (SUM-2): a row that is committed while the rows are being counted counts once."""
 
