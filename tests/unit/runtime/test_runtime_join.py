@@ -175,6 +175,27 @@ def test_only_a_founder_sizes_its_buffers_by_the_configured_chunk_size(
     asyncio.run(scenario())
 
 
+def test_a_peer_that_gets_a_ring_counts_its_usage_at_once(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Goal: a new epoch ends the rest of the worker that counts, because quotas lack the sums until it has run."""
+    for name in ("name", "id"):
+        monkeypatch.setattr(logs.PEER, name, "")
+
+    async def scenario() -> None:
+        with closing(DataDir.open(tmp_path)) as directory:
+            directory.write_cluster_keys([bytes(32)])
+            peer = Peer(PeerConfig(data=tmp_path, found=True), directory, asyncio.get_running_loop())
+            try:
+                me = replace(member(1), id=peer._parts.replica.me)
+                await peer._parts.replica.epochs.install(ring_of(me, member(2), member(3)))
+                await asyncio.wait_for(peer._parts.accounts.counting.rest(3600), 30)
+            finally:
+                await peer.stop()
+
+    asyncio.run(scenario())
+
+
 def test_a_busy_seed_ends_neither_a_join_nor_a_restart(tmp_path: Path) -> None:
     """Goal: a seed that takes no more connections is passed over, and asked again. It is not taken for a peer of another
     cluster."""
