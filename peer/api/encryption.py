@@ -11,9 +11,10 @@ from peer.api.arguments import Nothing
 from peer.api.context import Call
 from peer.api.declare import route
 from peer.base.shapes import Count
-from peer.errors import Conflict
+from peer.errors import Conflict, Unavailable
+from peer.objects.encryption.backfill import checked_mark
 from peer.objects.encryption.masters import missing_master
-from peer.objects.lifecycle.upkeep import Upkeep
+from peer.objects.lifecycle.upkeep import BUCKETS_A_PAGE, Upkeep
 
 MASTER_MISSING: Final = (
     409,
@@ -34,7 +35,9 @@ class NodeEncryption(Struct):
     rewritten: Count
     """Objects and versions from before their bucket was encrypted that this peer has encrypted since its start."""
     left: Count
-    """Those that are waiting, or failed when last tried."""
+    """Those that it is working on, or that failed when last tried. It may not have found all yet."""
+    checked: bool
+    """Whether it has examined its part of all encrypted buckets, and found no plain object left."""
 
 
 class Encryption(Struct):
@@ -84,6 +87,7 @@ async def encryption(call: Call) -> Encryption:
     """Whether new buckets are encrypted, and which peers have the master key."""
     policy = await call.objects.keys.policy()
     infos = await call.context.cluster.infos()
+    due = None if policy is None else await _due_mark(call)
     nodes = []
     for member in call.context.replica.epoch.members:
         info = infos.get(member.id, {})
@@ -98,6 +102,7 @@ async def encryption(call: Call) -> Encryption:
                 problem=str(told.get("problem", "")),
                 rewritten=int(done.get("encrypted", 0)),
                 left=int(done.get("plain", 0)),
+                checked=told.get("checked", "") == due,
             )
         )
     return Encryption(
@@ -105,6 +110,19 @@ async def encryption(call: Call) -> Encryption:
         master=None if policy is None else policy.master.hex(),
         nodes=sorted(nodes, key=lambda node: node.name),
     )
+
+
+async def _due_mark(call: Call) -> str | None:
+    """The mark of a peer that has checked all buckets that are encrypted now; None if they cannot be listed."""
+    encrypted: list[bytes] = []
+    after: str | None = ""
+    while after is not None:
+        try:
+            buckets, after = await call.objects.buckets.page(after, BUCKETS_A_PAGE)
+        except Unavailable:
+            return None
+        encrypted += [bucket.id for bucket in buckets if bucket.key_number]
+    return checked_mark(call.context.replica.tag, encrypted)
 
 
 async def need_masters(call: Call) -> bytes:

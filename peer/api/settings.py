@@ -82,7 +82,7 @@ async def _encrypt(call: Call, bucket: str) -> None:
     await need_masters(call)
     await call.objects.keys.set_up()
     await ENCRYPTION.change(call.objects, call.context, bucket, Encrypted(True))
-    with suppress(AtollError):  # upkeep begins by itself, within an hour
+    with suppress(AtollError):  # upkeep begins by itself (UPKEEP-5)
         await call.context.workers.command("start", Upkeep.name, None, 0.0)
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TypedDict
+from typing import NotRequired, TypedDict
 
 from peer.reports.backups import BackupReport
 from peer.reports.records import Certificate, Condition, Doubt, Named, Network, Pool, Process, WorkerFigures
@@ -97,6 +97,8 @@ class MasterKeys(TypedDict, total=False):
     lacking: str
     problem: str
     """Why the keys could not be read."""
+    checked: NotRequired[str]
+    """`BucketKeys.checked`."""
 
 
 class Backlog(TypedDict):
@@ -106,6 +108,8 @@ class Backlog(TypedDict):
     oldest_us: int
     refuses_since_us: int
     problem: str
+    dropped: NotRequired[int]
+    """Events that were given up lately (NOTIFY-3)."""
 
 
 class AlertReport(TypedDict):

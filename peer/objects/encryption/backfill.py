@@ -12,6 +12,10 @@ REWRITE-2  The new attempt does not tell in which row of history its version is.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
+from blake3 import blake3
+
 from peer.objects.encryption.bucketkeys import KeyId
 from peer.objects.heads import HOLDER, INLINE, Bucket, Head
 from peer.objects.layout import is_packed, named_in
@@ -62,3 +66,8 @@ class Rewriting:
 def is_plain(bucket: Bucket, head: Head) -> bool:
     """Whether a version still has to be encrypted: its bucket has a key that it lacks. False for a delete marker."""
     return head.key_number != bucket.key_number != 0 and not head.is_marker
+
+
+def checked_mark(ring_tag: int, bucket_ids: Iterable[bytes]) -> str:
+    """What a peer reports once its shards of these buckets, under this ring, hold no plain version (UPKEEP-5)."""
+    return blake3(b"%d " % ring_tag + b"".join(sorted(bucket_ids))).hexdigest(8)

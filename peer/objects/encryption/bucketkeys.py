@@ -130,6 +130,8 @@ class BucketKeys:
         self.masters = masters
         self.lacking = b""
         """The fingerprint of a master that this peer needs but does not have; b"" if it has all."""
+        self.checked = ""
+        """`backfill.checked_mark`, which upkeep sets; "" while plain versions may be left."""
         self.founding = False
         """Whether the cluster was founded with master keys, so that its first policy encrypts new buckets."""
         self._replica = replica
@@ -189,6 +191,7 @@ class BucketKeys:
             "masters": [one.hex() for one in self.masters.fingerprints],
             "lacking": self.lacking.hex(),
             "problem": self.masters.problem,
+            "checked": self.checked,
         }
 
     async def watch(self) -> NoReturn:

@@ -14,6 +14,9 @@ UPKEEP-3  Rows of deleted buckets are deleted. A bucket counts as deleted if its
 UPKEEP-4  A bucket's rows are not read again while its settings and this peer's shards are the same (`Visited`), and nothing
     in them can have expired. Only the keys whose rows have changed since are examined, unless they number more than
     CHANGED_MOST. The gates of a partition behind which no row was left are not read again while its digest is the same.
+UPKEEP-5  A peer reports encrypted buckets as checked only after a pass that met no plain version and no failure. With a
+    master key, a further pass follows within RECHECK_S after a plain version, a row that the peer had missed, or a changed
+    gate, which may mean that its bucket was encrypted.
 
 If two peers both consider themselves the first living owner, they do the same work twice, which changes nothing.
 """
@@ -34,7 +37,7 @@ from peer.errors import AtollError, Corrupt, Unavailable
 from peer.jobs.workers import Job, PassWorker
 from peer.objects.buckets import is_changing
 from peer.objects.conditions import Conditions
-from peer.objects.encryption.backfill import is_plain
+from peer.objects.encryption.backfill import checked_mark, is_plain
 from peer.objects.encryption.bucketkeys import keys_space, made_us
 from peer.objects.heads import (
     BUCKET_ID_BYTES,
@@ -89,6 +92,7 @@ from peer.replication.registers.gates import gate_passed
 from peer.replication.replica import Replica
 
 PASS_EVERY_S: Final = 3600.0
+RECHECK_S: Final = 60.0
 KEEP_EVERY_S: Final = 5.0
 """How often the position is made durable."""
 STARTING_S: Final = 30.0
@@ -187,6 +191,11 @@ class Upkeep(PassWorker):
         self._no_strays: dict[int, bytes] = {}  # partition -> its mark when no row was behind a closed gate
         self._plain = 0
         """How many plain versions this pass has found in encrypted buckets, and not encrypted yet."""
+        self._encrypted: set[bytes] = set()  # the ids of the encrypted buckets that this pass has opened
+        self._tag = -1  # of the ring under which this pass began
+        self._unsure = False  # whether this pass may leave plain versions
+        if self._under_way:
+            self._recheck()
         self._partition = 1 << 16 if self._under_way else 0
         """The next partition to search for rows of deleted buckets. A pass that a restart interrupted has no complete
         listing of the buckets, so it does not search."""
@@ -208,6 +217,15 @@ class Upkeep(PassWorker):
 
     def _watch(self, stored: Stored) -> None:
         self._note_changed(stored.key)
+        if stored.key[0] == GATE or (stored.copied and stored.key[0] in KEY_TABLES):
+            self._recheck()
+
+    def _recheck(self) -> None:
+        """Have a further pass look for plain versions soon (UPKEEP-5)."""
+        keys = self._objects.keys
+        keys.checked, self._unsure = "", self._under_way
+        if keys.masters.fingerprints:
+            self._next_s = min(self._next_s, self.env.now() + RECHECK_S)
 
     def _note_changed(self, row: bytes) -> None:
         """Have the next pass examine the key to which this row belongs."""
@@ -238,7 +256,8 @@ class Upkeep(PassWorker):
         epoch = self._replica.epoch
         if not self._is_due or epoch.previous is not None:
             return False  # while owners change, a new one may lack rows
-        self._under_way = True
+        if not self._under_way:
+            self._under_way, self._tag = True, self._replica.tag
         if self._partition < 1 << epoch.partition_power:
             await warm_rows(self.env, self._rows, partial(self._touch_strays, self._partition))
             self._find_strays()
@@ -278,7 +297,12 @@ class Upkeep(PassWorker):
         await self._replica.throttle.each(renames, self._do, AT_ONCE)
         strays = [partial(self._delete_stray, *stray) for stray in self._strays.items()]
         await self._replica.throttle.each(strays, self._do, AT_ONCE)
+        self._objects.keys.checked = "" if self._failures else checked_mark(self._tag, self._encrypted)
+        self._encrypted.clear()
+        self._unsure &= not self._failures  # then PASS_AGAIN_S applies
         self._end_pass()
+        if self._unsure:
+            self._recheck()
         self.detail["plain"], self._plain = self._plain, 0
         self._partition, self._list_after = 0, ""
         self._strays.clear()
@@ -325,6 +349,8 @@ class Upkeep(PassWorker):
             if self._own.is_mine(bucket_names(self._power).row_key(bucket.name.encode())):
                 await self._objects.buckets.find(bucket.name, fresh=True)
             return
+        if bucket.key_number:
+            self._encrypted.add(bucket.id)
         content = await self._objects.settings.of(bucket, SETTING)
         rules = Lifecycle(()) if content is None else Lifecycle.decode(content, self._day_s)
         visit, mark = ExaminedBucket(bucket, rules), self._mark_of(bucket, content)
@@ -425,6 +451,8 @@ class Upkeep(PassWorker):
             if row >= passed and (payload := intact_payload(row, stored)) is not None:
                 try:
                     found = read_row(row, payload)
+                    if isinstance(found, HeadRow | HistoryRow) and is_plain(visit.bucket, found.head):
+                        self._recheck()
                     passed, job = self._job_for(visit, found, now_us)
                     if due_us := self._due_of(visit.rules, found, job is not None, now_us):
                         self._again(due_us)
@@ -520,10 +548,12 @@ class Upkeep(PassWorker):
         """Encrypt a version that the bucket held before it was encrypted. If that raises, the version stays counted in
         `_plain`."""
         self._again()
+        self._recheck()
         self._plain += 1
         self.detail["plain"] = max(self.detail["plain"], self._plain)
         if await self._objects.rewriting.encrypt(bucket, key, head.version):
             self._did("encrypted")
+            self._follows = True  # only the next pass can tell that nothing is left
         self._plain -= 1
 
     async def _abort(self, bucket: Bucket, key: bytes, upload: bytes) -> None:

@@ -156,7 +156,14 @@ def test_disks_hold_no_plaintext_of_an_encrypted_bucket_nor_its_key_after_deleti
         world.restart(1)
         assert world.call("GET", PATH.format("closed", "chunk"), peer=1).body == OBJECTS["chunk"]
 
+        assert world.atoll("repair", "pause", "upkeep").returncode == 0
         assert client.encrypt_bucket("open").encrypted
+        assert "not checked yet by peer-1, peer-2, peer-3" in world.atoll("encryption", "status").stdout
+        assert world.atoll("repair", "resume", "upkeep").returncode == 0
+        wait_until(
+            lambda: all(node["checked"] for node in client.encryption()["nodes"]), "all have checked", 180
+        )
+        assert all(world.json_of(f"/v1/buckets/open/details/{key}")["encrypted"] for key in OBJECTS)
         wait_until(lambda: not held(world, SECRET, "segments"), "the plain chunks of older objects are gone")
         assert all(client.get("open", key).read() == content for key, content in OBJECTS.items())
         wait_same(world, range(3))  # the export reads one disk, and a put ends when two disks have its bytes

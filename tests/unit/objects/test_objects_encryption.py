@@ -10,6 +10,7 @@ import pytest
 
 from peer.base.etag import etag_of
 from peer.errors import AtollError, Corrupt, NotFound, UnknownOutcome
+from peer.objects.encryption.backfill import checked_mark
 from peer.objects.encryption.ciphers import BucketCipher
 from peer.objects.encryption.masters import MissingMaster, fingerprint_of, masters_in
 from peer.objects.heads import ENABLED, NEVER, NULL, SUSPENDED, Head
@@ -284,7 +285,8 @@ def test_a_bucket_that_is_encrypted_during_a_pass_does_not_wait_an_hour(restarte
             for _ in range(100):
                 await worker.step()
         assert all([(await it.b.find("bucket", key)).head.key_number for key in keys])
-        assert [worker.detail["passes"] for worker in workers] == [2, 2, 2]
+        for worker in workers:  # a pass that has encrypted something is checked by another
+            assert worker.detail["passes"] == 2 + bool(worker.detail["encrypted"])
 
     simulate(scenario, switched_on=False)
 
@@ -461,5 +463,36 @@ def test_old_versions_that_a_rule_keeps_are_encrypted() -> None:
             await complete(Upkeep(one.peer.replica, one.peer.rows, objects, day_s=10.0))
         left = [await it.a.find("bucket", key, version=version) for key, version in await versions(it)]
         assert [bool(one.head.key_number) for one in left] == [True] * 3
+
+    simulate(scenario, switched_on=False)
+
+
+def test_peers_that_miss_the_start_encrypt_soon_and_report_it_only_then() -> None:
+    """UPKEEP-5."""
+
+    async def scenario(it: Encrypted) -> None:
+        keys = [b"%d" % number for number in range(12)]
+        for key in keys:
+            await it.put(key, SHORT)
+        workers = [
+            Upkeep(one.peer.replica, one.peer.rows, objects)
+            for one, objects in zip(it.stores, it.all, strict=True)
+        ]
+        for one in workers:
+            await complete(one)
+        bucket = await it.b.buckets.encrypt("bucket")
+        due = checked_mark(it.stores[0].peer.replica.tag, [bucket.id])
+        for _ in range(60):
+            for one in workers:
+                while await one.step():
+                    pass
+            if all(objects.keys.info()["checked"] == due for objects in it.all):
+                break
+            await asyncio.sleep(5)
+        else:
+            pytest.fail("not checked within five minutes")
+        for key in keys:
+            assert (await it.a.find("bucket", key)).head.key_number
+        assert all(one.due_s() > one.env.now() + 3000 for one in workers), "the passes come to rest"
 
     simulate(scenario, switched_on=False)

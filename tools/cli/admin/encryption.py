@@ -21,7 +21,7 @@ def encryption() -> None:
 @lists
 @connects
 def status() -> None:
-    """Show whether new buckets are encrypted, which peers have the master key, and how many older objects are still to be
+    """Show whether new buckets are encrypted, which peers have the master key, and whether older objects are still to be
     encrypted."""
     with connect() as client:
         _show(client.encryption())
@@ -67,6 +67,10 @@ def _show(state: dict[str, Any]) -> None:
         ("master key", str(master or "none is in use")),
     ]
     lines += [(str(node["name"]), _of(node, master)) for node in state.get("nodes", ())]
+    if master:
+        unchecked = ", ".join(node["name"] for node in state["nodes"] if not node.get("checked"))
+        unsure = f"some may be plain: not checked yet by {unchecked}; `atoll repair start upkeep` checks now"
+        lines.append(("older objects", unsure if unchecked else "none is plain in an encrypted bucket"))
     emit_one(state, "on" if state.get("new_buckets") else "off", lines)
 
 
@@ -82,5 +86,5 @@ def _of(node: dict[str, Any], master: str | None) -> str:
     if rewritten := node.get("rewritten"):
         text += f"; has encrypted {rewritten:,} older objects"
     if left := node.get("left"):
-        text += f"; {left:,} are left"
+        text += f"; at least {left:,} are left"
     return text
