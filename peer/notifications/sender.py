@@ -10,6 +10,7 @@ NOTIFY-2  The events of one key for one target are sent in order. The next one i
     change has several rows if a client repeated the request; then only the row of the coordinator that made it is sent.
 NOTIFY-3  The number of waiting events is bounded. An event is dropped after KEPT_S, if more than LANE_MOST newer ones wait
     for its target in the lane, or if the target does not exist any more. Dropped events are counted.
+    Those of a target that exists are logged, and reported for DROPS_TOLD_S.
 NOTIFY-4  After a target refused an event, it is tried again with one event after a pause. The pause doubles up to
     five minutes.
 NOTIFY-5  Announced events are settled even while their target refuses, as the head's history only goes back some changes.
@@ -17,6 +18,7 @@ NOTIFY-5  Announced events are settled even while their target refuses, as the h
 
 from __future__ import annotations
 
+import logging
 from collections import deque
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field
@@ -43,9 +45,12 @@ from peer.replication.replica import Replica
 from peer.replication.value import KIND_SLICE, TOMBSTONES
 from peer.reports.report import Backlog
 
+log = logging.getLogger(__name__)
+
 SETTLE_S: Final = 15.0
 """How old an announced event is when it is settled. Its change has ended by then, as a change takes 5 s at most."""
 KEPT_S: Final = 3 * 86_400.0
+DROPS_TOLD_S: Final = 86_400.0
 LANE_MOST: Final = 4_000
 RETRY: Final = Backoff(1.0, 300.0, jitter=(0.5, 1.0))
 AT_ONCE: Final = 16
@@ -196,6 +201,8 @@ class Sender(Worker):
         self._objects = objects
         self._targets = targets
         self._lines: dict[str, TargetState] = {}
+        self._drops: dict[str, tuple[int, float]] = {}
+        """By target: how many events were dropped lately, and until when that is reported."""
         self._busy: set[bytes] = set()
         """The ids of chains that are ready or under way."""
         self._own_from: dict[bytes, bytes] = {}
@@ -231,18 +238,30 @@ class Sender(Worker):
 
     def info(self) -> dict[str, Backlog]:
         """Return, by target name, how many events wait in this peer's lanes, the time of the oldest, and since when and
-        why the target refuses. Only targets with events waiting or under way are listed, at most TARGETS_MOST. Times
-        are µs since 1970, 0 if there is none. Other peers ask for this."""
+        why the target refuses. Only targets with events waiting, under way or dropped are listed, at most TARGETS_MOST.
+        Times are µs since 1970, 0 if there is none. Other peers ask for this."""
         told: dict[str, Backlog] = {}
-        for name, line in sorted(self._lines.items())[:TARGETS_MOST]:
+        for name in sorted({*self._lines, *filter(self._dropped, self._drops)})[:TARGETS_MOST]:
+            line = self._lines.get(name, TargetState())
             counts = list(line.waiting.values())
             told[name] = {
                 "waiting": sum(count for count, _ in counts),
                 "oldest_us": min((since_us for _, since_us in counts), default=0),
                 "refuses_since_us": line.since_us if line.failures else 0,
                 "problem": line.problem,
+                "dropped": self._dropped(name),
             }
         return told
+
+    def _dropped(self, name: str) -> int:
+        count, until_s = self._drops.get(name, (0, 0.0))
+        return count if self.env.now() < until_s else 0
+
+    def _note_dropped(self, name: str, count: int) -> None:
+        if not (before := self._dropped(name)):
+            log.warning("events for the target %s are dropped: too many wait, or they are too old", name)
+            self._drops = {other: drops for other, drops in self._drops.items() if self._dropped(other)}
+        self._drops[name] = before + count, self.env.now() + DROPS_TOLD_S
 
     async def step(self) -> bool:
         """Look once for events in the lanes that this peer serves, and start sending them, or settle or drop them. An
@@ -368,6 +387,8 @@ class Sender(Worker):
         self._start_sending(line)
         if len(plan.dropped) == PAGE:
             del line.read_s[lane]  # there may be more to drop
+        if line.target and (lost := sum(line.target.serves(one.event.tenant) for one in plan.dropped)):
+            self._note_dropped(name, lost)
         await self._replica.throttle.each(plan.dropped, self._drop, AT_ONCE)
         await self._replica.throttle.each(plan.repeated, self._delete, AT_ONCE)
         await self._replica.throttle.each(plan.silent, self._settle, AT_ONCE)

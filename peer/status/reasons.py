@@ -8,6 +8,7 @@ software is a warning, too. If it makes copies go missing or requests fail, a re
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Sequence
 
 from peer.base.times import iso_time
@@ -83,7 +84,7 @@ def warnings_of(reports: Iterable[Reported]) -> list[Reason]:
     if any(info.get("old_seals") for _, info, _ in reports):
         message = "the replacement of the cluster key is not finished: the old key still opens stored secrets"
         found.append({"code": "cluster_key", "message": message})
-    return found + _refusing(reports)
+    return found + _refusing(reports) + _dropping(reports)
 
 
 def hanging(reports: Iterable[Reported]) -> list[str]:
@@ -112,6 +113,23 @@ def _refusing(reports: Iterable[Reported]) -> list[Reason]:
         todo = f"Repair the webhook, and test it with `atoll target test {target}`. Events wait for it for three days."
         found.append(_sentence("target_refusing", name, message) | {"remedy": todo})
     return found
+
+
+def _dropping(reports: Iterable[Reported]) -> list[Reason]:
+    """One warning for each target whose events were dropped lately. It may be merely slow, or work again."""
+    dropped: Counter[str] = Counter()
+    for _, info, _ in reports:
+        for target, part in (info.get("notifications") or {}).items():
+            dropped[target] += part.get("dropped", 0)
+    return [
+        {
+            "code": "target_refusing",
+            "message": f"the target {target} has missed {counted(count, 'event')} for good: it took them too slowly",
+            "remedy": f"Have the program behind {target} list its buckets to catch up. This warning ends after a day.",
+        }
+        for target, count in sorted(dropped.items())
+        if count
+    ]
 
 
 def lacks_master(info: Report) -> str:

@@ -32,6 +32,7 @@ from peer.objects.notifications import Rule
 from peer.objects.store import Objects
 from peer.replication.messages import ACCEPT, NO_GATE
 from peer.replication.registers import scan
+from peer.status.reasons import warnings_of
 from tests.support.accounts_world import CLUSTER_KEY
 from tests.support.effort import only
 from tests.support.objects_told import ALL, Told
@@ -390,6 +391,7 @@ def test_waiting_events_are_dropped_if_too_many_too_old_or_without_a_target(
     are older than KEPT_S or whose target was deleted."""
     monkeypatch.setattr(sender, "LANE_MOST", 5)
     monkeypatch.setattr(sender, "PAGE", 10)
+    monkeypatch.setattr(sender, "DROPS_TOLD_S", 300.0)
 
     async def scenario(world: World, it: Sending) -> None:
         def dropped() -> int:
@@ -410,6 +412,13 @@ def test_waiting_events_are_dropped_if_too_many_too_old_or_without_a_target(
         await it.targets[2].delete("hooks")
         await it.drained(600)
         assert dropped() == 13 and not it.receiver.got
+        await until(lambda: not any(one.queue() for one in it.senders))
+        reports = [("peer", {"wall_us": 0, "notifications": one.info()}, ()) for one in it.senders]
+        (warning,) = warnings_of(reports)
+        assert "hooks has missed 12 events" in warning["message"], (
+            "whoever deletes a target is asked about its events"
+        )
+        await until(lambda: not any(one.info() for one in it.senders), 400.0)
 
     assert LANE_MOST > 1000
     simulate(scenario)
