@@ -302,6 +302,7 @@ class RingAdmin:
             words.append(f"Usable space shrinks by {percent(less / before['usable_bytes']).lower()}.")
         words += self._warnings(base, wanted)
         if about_code:
+            words += self._sharing() if wanted.code else ()
             words.append(forecast.offer(wanted))
         elif wanted.code is not None and wanted.replicas > base.replicas:
             words.append(forecast.costs(wanted, wanted.replicas))
@@ -315,6 +316,15 @@ class RingAdmin:
         size = round(data.total * base.table.partitions)
         change["outlook"].update({"before": before, "after": after, "stored_bytes": size})
         return change
+
+    def _sharing(self) -> Iterator[str]:
+        """A warning for each file system that counts as several disks."""
+        peers: dict[str, list[str]] = {}
+        for name, report, _ in self._view.snapshot().reports:
+            peers.setdefault(report.get("file_system") or name, []).append(name)
+        for sharers in peers.values():
+            if len(sharers) > 1:
+                yield f"{', '.join(sorted(sharers))} share one file system: losing it loses {len(sharers)} disks at once."
 
     def _warnings(self, base: Epoch, wanted: Epoch) -> Iterator[str]:
         """What the dead members mean for the fragments."""

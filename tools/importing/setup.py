@@ -122,6 +122,14 @@ class Setup:
             for setting in (TAGS, CORS, LIFECYCLE, ACL):
                 self._wants(setting)  # reports at once what Atoll does not have
         self._opens = self._restrict()
+        server = versioning.get("ResponseMetadata", {}).get("HTTPHeaders", {}).get("server")
+        if server == "AmazonS3" and not {"IgnorePublicAcls", "RestrictPublicBuckets"} <= set(
+            self._wants(BLOCK) or ()
+        ):
+            self._report.warn(
+                "the public access block of an AWS account is not copied, so public ACLs and policies take effect here;"
+                " if the account has one, give the source bucket its own, too"
+            )
         self._first = False
         acls = self._wants(OWNERSHIP) != [ENFORCED]
         retains = self._locks and bool(self._has(RETENTION))

@@ -41,7 +41,8 @@ def test_a_machine_founds_with_a_code_which_only_the_command_changes_later(tmp_p
             ("now", "2+1", "1", "disk"),
             ("afterwards", "3", "1", "disk"),
         ]
-        assert world.atoll("ring", "set-code", "2", "+", "1", "--yes").returncode == 0
+        coded = world.atoll("ring", "set-code", "2", "+", "1", "--yes")
+        assert coded.returncode == 0 and "share one file system" in coded.stderr
 
         assert machine.stop() == 0
         machine.start("--code", "off").wait_ready()

@@ -341,6 +341,7 @@ def test_recover_epoch_lets_two_survivors_of_five_serve_their_data(tmp_path: Pat
         assert answer == 503
         done = run(world, "epoch", "--data", survivor, *lost, "--accept-data-loss", "-o", "json")
         assert done.returncode == 0, done.stderr
+        assert "also for the root key" in done.stderr
         assert sorted(json.loads(done.stdout)["survivors"]) == ["peer-1", "peer-2"]
         world.start(1)
         world.wait_ready(1)

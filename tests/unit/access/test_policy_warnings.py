@@ -65,7 +65,7 @@ def test_a_mistyped_resource_is_named(resource: str, field: str) -> None:
     assert f"has the resource 'arn:aws:s3:::{resource}'" in warning_about(
         json.dumps({"Statement": statement})
     )
-    assert not warning("Deny GetObject */Secret,l?gs/A,a*,logs.*,home-${aws:username}/*,${aws:username}/*")
+    assert not warning("Deny GetObject* */Secret,l?gs/A,a*,logs.*,home-${aws:username}/*,${aws:username}/*")
 
 
 @pytest.mark.parametrize(
@@ -95,3 +95,12 @@ def test_everything_on_the_objects_alone_lists_nothing() -> None:
 def test_a_pattern_with_actions_that_need_no_allow_is_not_called_unknown(action: str) -> None:
     said = warning_about(json.dumps({"Statement": {"Effect": "Allow", "Action": action, "Resource": "*"}}))
     assert f"adds no right by {action}" in said and "no request" not in said
+
+
+def test_a_deny_that_versions_escape_gets_one() -> None:
+    assert "does not cover s3:GetObjectVersion" in warning(
+        "Deny GetObject box/a/*", "Deny GetObject* box/b/*"
+    )
+    assert "does not cover s3:DeleteObjectVersion" in warning("Deny DeleteObject box/*")
+    assert "does not cover s3:ListBucketVersions" in warning("Deny ListBucket box")
+    assert not warning("Deny GetObject,DeleteObject* box/*", "Deny getobjectversion box/*")

@@ -197,3 +197,17 @@ def test_a_website_arrives_with_its_redirects_and_follows_the_order_of_its_rules
     assert new.ask("head_object", **BOX, Key="moved")["WebsiteRedirectLocation"] == "/k"
     old.ask("delete_bucket_website", **BOX)
     assert moved(old, new) == 0 and new.place.find("get_bucket_website", "box") == {}
+
+
+@pytest.mark.parametrize("blocked", [False, True])
+def test_an_import_from_aws_warns_of_the_block_of_the_account(
+    old: Store, new: Store, capsys: Said, blocked: bool
+) -> None:
+    if blocked:
+        old.ask(
+            "put_public_access_block", **BOX, PublicAccessBlockConfiguration=dict.fromkeys(SWITCHES, True)
+        )
+    answer = 200, b"<VersioningConfiguration/>", {"Server": "AmazonS3"}
+    old.meddle = lambda method, path: answer if path.endswith("?versioning") else None
+    assert moved(old, new) == 0
+    assert capsys.readouterr().err.count("AWS account") == (not blocked)

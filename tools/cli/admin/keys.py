@@ -177,6 +177,10 @@ def revoke(keys: tuple[str, ...]) -> None:
         for one in keys:
             client.revoke_access_key(one)
             note(clean(f"access key {one} revoked"))
+    note(
+        "keys, links and shares that were made with a key without policies stay valid; after a leak,"
+        " check `atoll key list` and `atoll share list` as its user"
+    )
 
 
 key.add_command(key_root)

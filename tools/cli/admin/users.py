@@ -20,6 +20,9 @@ from tools.clikit.rules import COMMAND, Case, excludes, needs
 from tools.clikit.session import confirm, connect, note, read_secret
 
 ROLE = click.Choice(["user", "viewer", "operator"])
+_INHERITED = (
+    "Whoever takes it gets what policies give by name, such as a home folder; a disabled user keeps it"
+)
 _LAPSED = "lapsed: no key or link works until the next sign-in"
 
 
@@ -214,7 +217,10 @@ def delete(names: tuple[str, ...]) -> None:
     """
     with connect() as client:
         for name in names:
-            confirm(f"Delete user {clean(client.user(name).name)}, with all access keys and links?")
+            info = client.user(name)
+            if info.policies or info.groups:
+                note(clean(f"warning: the name {info.name} becomes free. {_INHERITED}"))
+            confirm(f"Delete user {clean(info.name)}, with all access keys and links?")
             client.delete_user(name)
             note(clean(f"user {name} deleted"))
 

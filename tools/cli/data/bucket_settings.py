@@ -93,6 +93,8 @@ def versioning(name: str, enable: bool | None) -> None:
     """
     with connect() as client:
         info = client.bucket(name) if enable is None else client.set_versioning(name, enabled=enable)
+    if enable is False:
+        note(f'warning: replacing or deleting an object of {name} now destroys its version "null" for good')
     emit_one({"versioning": info.versioning}, info.versioning, [("versioning", info.versioning)])
 
 
@@ -169,6 +171,7 @@ def policy(name: str, public: str | None, source: str | None, remove: bool) -> N
     if public is not None:
         with client_of(profile, current()) as client:
             address = s3_addresses(client.members(), profile.endpoints)[0]
+        _warn_of_denials(profile, name)
     document = public_policy(name, public) if source is None else _read(source, '{"Statement": [...]}')
     _change(profile, name, "policy", None if remove else {"policy": json.dumps(document)})
     emit_done()
@@ -179,6 +182,24 @@ def policy(name: str, public: str | None, source: str | None, remove: bool) -> N
         note(f"everybody may read {what}: {address}/{name}/{public}")
         return
     note(f"the policy of {name} was {'removed' if remove else 'set'}")
+    from peer.access.identity import undenied_versions  # slow to import
+
+    for gap in undenied_versions(json.dumps(document)):
+        note(f"warning: {gap}")
+
+
+def _warn_of_denials(profile: Profile, name: str) -> None:
+    """Print the Deny statements that --public drops, so that they can be put back."""
+    with suppress(NotFound, Denied):
+        former = json.loads(_shown(profile, name, "policy")["policy"].removeprefix("\ufeff"))
+        if denials := [one for one in _statements(former) if one["Effect"] == "Deny"]:
+            note(
+                f"warning: --public replaces the policy, and so lifts {json.dumps(denials)}; to keep that, use --set"
+            )
+
+
+def _statements(policy: Json) -> list[Json]:
+    return policy["Statement"] if isinstance(policy["Statement"], list) else [policy["Statement"]]
 
 
 @bucket.command()
@@ -271,7 +292,7 @@ def _publish(client: Client, name: str, documents: dict[str, str | None]) -> Non
             f" `atoll bucket setting {name} public-access-block --remove` lifts it"
         )
     policy = json.loads(_present(client, name, "policy").get("policy") or json.dumps(public))
-    statements = policy["Statement"] if isinstance(policy["Statement"], list) else [policy["Statement"]]
+    statements = _statements(policy)
     policy["Statement"] = statements + [one for one in public["Statement"] if one not in statements]
     site = {"index": "index.html", "error": "404.html", **former, "redirect_all": None}
     given = {field: value.lstrip("/") for field, value in documents.items() if value is not None}
@@ -281,6 +302,8 @@ def _publish(client: Client, name: str, documents: dict[str, str | None]) -> Non
     except AtollError:
         client.set_bucket_setting(name, "website", former or None)
         raise
+    if "redirect_all" in former:
+        note(f"warning: {name} no longer redirects all requests to {former['redirect_all']['host']}")
     denied = any(one["Effect"] == "Deny" for one in statements)
     note(f"everybody may read all objects of {name}{', except what its policy denies' if denied else ''}")
 
@@ -531,6 +554,7 @@ def set_(
             info = client.bucket(name)
         if encrypt:
             info = client.encrypt_bucket(name)
+            note("older objects are encrypted in the background; `atoll encryption status` says when all are")
         if limited:
             info = client.change_bucket(name, tenant=tenant, max_bytes=max_bytes, max_objects=max_objects)
         else:

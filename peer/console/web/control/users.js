@@ -178,7 +178,10 @@ function userActs(one, changed) {
   const remove = async () => {
     const done = await dialog(
       `Delete ${one.name}?`,
-      [h("p", {}, `All keys, links and sessions end. The drives stay with the tenant ${one.tenant}.`)],
+      [
+        h("p", {}, `All keys, links and sessions end. The drives stay with the tenant ${one.tenant}.`),
+        h("p", {}, "The name becomes free, with any home folder of that name. To keep it, disable the user instead."),
+      ],
       () => ask(path, { method: "DELETE" }).then(() => true),
       { does: "Delete", danger: true },
     );

@@ -155,7 +155,10 @@ async function revoke(one, changed) {
   const name = one.label || one.access_key;
   const done = await dialog(
     `Revoke “${name}”?`,
-    [h("p", {}, "What uses it stops working within 5 seconds. This cannot be undone.")],
+    [
+      h("p", {}, "What uses it stops working within 5 seconds. This cannot be undone."),
+      h("p", {}, "Keys, links and shares that were made with it stay, unless it has policies."),
+    ],
     () => request(`/v1/keys/${encodeURIComponent(one.access_key)}`, { method: "DELETE" }),
     { does: "Revoke", danger: true },
   );

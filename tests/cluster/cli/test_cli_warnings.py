@@ -1,0 +1,61 @@
+"""Commands say so when they lift a protection, or leave something open that the user may think closed."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.support.cli_runner import Atoll
+from tests.support.cluster_world import ClusterWorld
+
+
+@pytest.fixture
+def atoll(cluster: ClusterWorld, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Atoll:
+    atoll = Atoll(tmp_path, monkeypatch)
+    atoll.use_real(cluster)
+    return atoll
+
+
+def said(atoll: Atoll, *words: str, document: Any = None) -> str:
+    ran = atoll(*words, stdin=json.dumps(document).encode())
+    assert ran.code == 0, ran.err
+    return ran.err
+
+
+def test_publishing_names_the_redirect_that_it_ends(atoll: Atoll, bucket: str) -> None:
+    site = {"redirect_all": {"host": "other.example"}}
+    said(atoll, "bucket", "setting", bucket, "website", "--set", "-", document=site)
+    assert "no longer redirects all requests to other.example" in said(
+        atoll, "bucket", "website", bucket, "--publish"
+    )
+    assert "warning" not in said(atoll, "bucket", "website", bucket, "--publish")
+
+
+def test_a_deny_that_has_a_gap_or_is_lifted_is_named(atoll: Atoll, bucket: str) -> None:
+    deny = {
+        "Effect": "Deny",
+        "Principal": "*",
+        "Action": "s3:GetObject",
+        "Resource": f"arn:aws:s3:::{bucket}/secret/*",
+    }
+    policy = ("bucket", "policy", bucket)
+    assert "does not cover s3:GetObjectVersion" in said(
+        atoll, *policy, "--set", "-", document={"Statement": deny}
+    )
+    assert f"lifts {json.dumps([deny])}" in said(atoll, *policy, "--public", "")
+    assert "warning" not in said(atoll, *policy, "--public", "site/")
+
+
+def test_suspending_versions_says_what_writes_destroy(atoll: Atoll, bucket: str) -> None:
+    assert not said(atoll, "bucket", "versioning", bucket, "--enable")
+    assert 'destroys its version "null"' in said(atoll, "bucket", "versioning", bucket, "--suspend")
+
+
+def test_revoking_a_key_and_deleting_a_user_say_what_stays_open(atoll: Atoll) -> None:
+    said(atoll, "user", "create", "leaver", "--no-password", "--policy", "readonly")
+    key = atoll("key", "create", "--user", "leaver", "-o", "json").json["access_key"]
+    assert "stay valid" in said(atoll, "key", "revoke", key)
+    assert "home folder" in said(atoll, "user", "delete", "leaver", "--yes")
