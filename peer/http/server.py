@@ -294,7 +294,7 @@ class SharedSite(web.BaseSite):
         self._http = server
         self._port = port
         self._tls = tls
-        self._connecting: set[asyncio.Task[Any]] = set()
+        self._connecting: dict[asyncio.Task[Any], web.RequestHandler] = {}
 
     @property
     def name(self) -> str:
@@ -306,7 +306,7 @@ class SharedSite(web.BaseSite):
         """Register the site with its runner, and begin to accept."""
         await super().start()
         self._http.on_closed = self._port.recount
-        self._port.open(self._accepted if self._tls is None else self._tls.accepted, self._connections)
+        self._port.open(self._accepted, self._connections)
 
     async def stop(self) -> None:
         """Leave new connections to the siblings."""
@@ -317,15 +317,21 @@ class SharedSite(web.BaseSite):
         await asyncio.gather(*self._connecting, return_exceptions=True)
 
     def _connections(self) -> int:
-        return self._http.open + (len(self._connecting) if self._tls is None else self._tls.half_open)
+        # The server counts a connection from when it has a transport, some turns of the loop before its task ends.
+        return self._http.open + sum(connection.transport is None for connection in self._connecting.values())
 
     def _accepted(self, sock: socket.socket, _: object) -> None:
-        task = asyncio.create_task(asyncio.get_running_loop().connect_accepted_socket(self._http, sock))
-        self._connecting.add(task)
+        connection, loop = self._http(), asyncio.get_running_loop()
+        task: asyncio.Task[Any]
+        if self._tls is None:
+            task = loop.create_task(loop.connect_accepted_socket(lambda: connection, sock))
+        else:
+            task = self._tls.handshake(lambda: connection, sock)
+        self._connecting[task] = connection
         task.add_done_callback(partial(self._connected, sock))
 
     def _connected(self, sock: socket.socket, task: asyncio.Task[Any]) -> None:
-        self._connecting.discard(task)
+        del self._connecting[task]
         if task.cancelled() or task.exception() is not None:
             sock.close()
         self._port.recount()

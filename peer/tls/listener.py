@@ -84,16 +84,20 @@ class TlsListener:
         self.sockets, self._accepting = [], []
 
     def accepted(self, sock: socket.socket, _: object) -> None:
-        """Do the handshake of a new connection in a task of its own. If MOST_HALF_OPEN are under way, end the oldest
-        one."""
+        """Begin the handshake of a new connection."""
+        self.handshake(self._factory, sock)
+
+    def handshake(self, factory: Callable[[], asyncio.Protocol], sock: socket.socket) -> asyncio.Task[bool]:
+        """Start the task of a handshake. If MOST_HALF_OPEN are under way, end the oldest one."""
         if len(self._half_open) >= MOST_HALF_OPEN:
             self._certificates.counts["crowded_out"] += 1
             oldest = next(iter(self._half_open))
             del self._half_open[oldest]
             oldest.cancel()
-        task = asyncio.create_task(self._greet(sock), name="tls handshake")
+        task = asyncio.create_task(self._greet(factory, sock), name="tls handshake")
         self._half_open[task] = None
         task.add_done_callback(partial(self._greeted, sock))
+        return task
 
     def _greeted(self, sock: socket.socket, task: asyncio.Task[bool]) -> None:
         """Called when the task of a handshake has ended: close the socket if no protocol has taken it over."""
@@ -106,7 +110,7 @@ class TlsListener:
         elif not task.result():
             sock.close()
 
-    async def _greet(self, sock: socket.socket) -> bool:
+    async def _greet(self, factory: Callable[[], asyncio.Protocol], sock: socket.socket) -> bool:
         """Do the TLS handshake of a new connection within HANDSHAKE_S, or refuse a client that does not speak TLS.
         Count the outcome, and return whether the protocol has taken the connection over."""
         counts = self._certificates.counts
@@ -115,7 +119,7 @@ class TlsListener:
                 first = await _first_byte(sock)
                 if first == TLS_HANDSHAKE:
                     await asyncio.get_running_loop().connect_accepted_socket(
-                        self._factory, sock, ssl=self._certificates.context, ssl_handshake_timeout=HANDSHAKE_S
+                        factory, sock, ssl=self._certificates.context, ssl_handshake_timeout=HANDSHAKE_S
                     )
                     counts["handshakes"] += 1
                     return True

@@ -5,9 +5,13 @@ from __future__ import annotations
 import asyncio
 import json
 import socket
+import ssl
+import time
 from collections import Counter
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
+from itertools import groupby
 from types import SimpleNamespace
 from typing import Any
 
@@ -24,6 +28,8 @@ from peer.http.limits import HttpLimits
 from peer.http.server import Server
 from peer.http.sharing import Seat, SharedPort
 from peer.runtime.realenv import LoopEnv
+from peer.tls.authority import Authority
+from peer.tls.certificates import Certificates, Issued
 from tests.support.waiting import until
 
 
@@ -62,15 +68,17 @@ class Port:
         self.held, self.board = held, Board()
         self.socket = held.enter_context(listen("127.0.0.1", 0))
 
-    async def sibling(self, slot: int) -> Sibling:
+    async def sibling(self, slot: int, certificates: Certificates | None = None) -> Sibling:
         own = self.held.enter_context(self.socket.dup())  # one loop watches a descriptor only once
         server = Sibling(Shared(own, own, self.board, slot))
-        await server.start("", 0, None, server.context.shared)
+        await server.start("", 0, certificates, server.context.shared)
         self.held.push_async_callback(server.stop)
         return server
 
-    async def connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-        reader, writer = await asyncio.open_connection(*self.socket.getsockname())
+    async def connect(
+        self, tls: ssl.SSLContext | None = None
+    ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        reader, writer = await asyncio.open_connection(*self.socket.getsockname(), ssl=tls)
         self.held.callback(writer.close)
         return reader, writer
 
@@ -129,8 +137,10 @@ def test_an_unfit_peer_sends_its_clients_to_a_sibling_and_calls_the_machine_read
     uvloop.run(main())
 
 
-def test_a_burst_of_connections_spreads_evenly(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("peer.http.sharing.PATIENCE_S", 60.0)  # on a busy machine, siblings would seem frozen
+@pytest.mark.parametrize("step_s", [sharing.STEP_S, 0.0], ids=["idle", "busy"])
+def test_a_burst_of_connections_spreads_evenly(monkeypatch: pytest.MonkeyPatch, step_s: float) -> None:
+    """On a busy machine a step is over before the connections that were just accepted are set up."""
+    monkeypatch.setattr(sharing, "STEP_S", step_s)
 
     async def main() -> None:
         async with shared_port() as port:
@@ -140,10 +150,39 @@ def test_a_burst_of_connections_spreads_evenly(monkeypatch: pytest.MonkeyPatch) 
             for slot in range(3):
                 await port.sibling(slot)
             shares = Counter([(await ask(*connection))[0] for connection in burst])
-            assert len(shares) == 3 and max(shares.values()) <= 47
+            assert (
+                len(shares) == 3 and max(shares.values()) <= 44
+            )  # with SLACK, a 45th needs 42 on each sibling
             for _, writer in burst:
                 writer.close()
             await until(lambda: not any(port.board.connections[API]))
+
+    uvloop.run(main())
+
+
+@pytest.mark.parametrize("tls", [False, True], ids=["plain", "tls"])
+def test_a_connection_counts_once_while_it_is_set_up(tls: bool) -> None:
+    authority = Authority(bytes(32), "a7" * 16)
+    certificates = Certificates(
+        Issued(partial(authority.issue, ["127.0.0.1"]), authority.pem, 3600, time.time)
+    )
+    trust = ssl.create_default_context(cadata=authority.pem.decode())
+
+    async def main() -> None:
+        async with shared_port() as port:
+            server = await port.sibling(0, certificates if tls else None)
+            counts = []
+
+            async def request() -> None:
+                await ask(*await port.connect(trust if tls else None))
+
+            answered = asyncio.create_task(request())
+            while not answered.done():
+                server.context.shared.recount()
+                counts.append(port.board.connections[API][0])
+                await asyncio.sleep(0)
+            await answered
+            assert [count for count, _ in groupby(counts)] == [0, 1]
 
     uvloop.run(main())
 
