@@ -228,11 +228,21 @@ async def ask(env: Env, send: Send, member: str, message: tuple[Any, ...], deadl
 async def agreed_by_most(
     env: Env, send: Send, owners: Owners, message: tuple[Any, ...], deadline_s: float
 ) -> Any | None:
-    """Send a READ to every owner, and wait for all answers. If a majority of each set has the same ballot, return one
-    of these answers, else None."""
+    """Send a READ to every owner, and wait for all answers. Return one with the newest chosen value (REG-2, REG-5); None
+    if they prove none."""
     everyone = Poll(env, send, message, owners.everyone, deadline_s)
     await everyone.run()
-    return _one_ballot(everyone, owners)
+    if (agreed := _one_ballot(everyone, owners)) is not None:
+        return agreed
+    for holder, reply in everyone.oks:
+        ballot = reply[1]
+        accepted = {member for member, other in everyone.oks if ballot in (other[1], *other[4:5])}
+        not_above = {member for member, other in everyone.oks if other[1] <= ballot}
+        if owners.majority(accepted) and owners.majority(not_above):
+            # An owner without the row may have purged a newer tombstone, but not while the holder lacks it (FLOOR-2).
+            again = Round(env, send, message, 1, deadline_s)
+            return reply if await again.start([holder]) and again.oks[0][1][1] == ballot else None
+    return None
 
 
 async def agreed_by_both(

@@ -84,7 +84,9 @@ class Load:
         """Check that the peer returns the object's content in time."""
         path = f"/v1/buckets/ill/objects/{key}"
         answer = self.world.call("GET", path, peer=peer, timeout_s=ANSWERED_S)
-        assert (answer.status, answer.body) == (200, self.stored[key]), (key, peer)
+        assert (answer.status, answer.body) == (200, self.stored[key]), (
+            f"{key} through peer {peer}: {answer.status} {answer.body[:500]!r}"
+        )
 
     def read_all(self) -> None:
         for key in self.stored:

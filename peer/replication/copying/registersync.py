@@ -20,6 +20,7 @@ FETCH_BYTES_MOST = 256 * 1024
 """The most bytes of rows in one answer. Four partitions are copied at once, and at 0.5 MB/s all four answers must
 arrive within `sync.ASK_S`."""
 SETTLE_S, SETTLE_TRIES = 1.0, 20  # how long, and in how many steps, to wait for this owner's accept
+_READ_ONLY = "this peer's disk is read-only; it cannot store missed writes"
 
 
 class RegisterDataset:
@@ -119,7 +120,7 @@ class RegisterDataset:
         if BUSY in no_room:
             raise Unavailable("too many writes wait for this peer's disk; it will fetch missed writes later")
         if READ_ONLY in no_room:
-            raise ReadOnly("this peer's disk is read-only; it cannot store missed writes")
+            raise ReadOnly(_READ_ONLY)
         if no_room:
             raise Full("this peer's disk is full; free space, so that it can store missed writes")
         return refused
@@ -154,6 +155,8 @@ class RegisterDataset:
         """
         if self.void_promises:
             return
+        if self._rows.read_only:  # only the other owners would write, at every attempt
+            raise ReadOnly(_READ_ONLY)
         before = self._acceptor.ballot_of(key)
         await self._settle_row(key)
         for _ in range(SETTLE_TRIES):

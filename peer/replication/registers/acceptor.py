@@ -375,7 +375,9 @@ class Acceptor:
             accepted, side = self._accepted(key, message.want_side)
         except Corrupt as error:
             return self._abstain(key, error, reply)
-        reply((OK, accepted.ballot, accepted.value, side))
+        entry = self.promises.get(key)
+        replaced = (entry.replaced,) if entry is not None and entry.replaced else ()
+        reply((OK, accepted.ballot, accepted.value, side, *replaced))
 
     def ballot(self, message: messages.Ballot, reply: Reply) -> None:
         """Answer with the accepted ballot alone, after any pending commit of the row (ACC-2). Other answers: the gate's
@@ -472,6 +474,8 @@ class Acceptor:
             reply((status_of(error), self.promises.covers(ballot)))
         else:
             self.bad.pop(key, None)
+            if (entry := self.promises.get(key)) is not None:
+                entry.replaced = old
             self.on_commit(key, old, ballot)
             self.on_row(key, ballot)
             reply((OK,))

@@ -12,6 +12,8 @@ REG-2  The value that a read returns, or on which a refusal rests, is chosen: a 
 REG-3  An error that means "nothing changed" is raised only if no accept of this change can ever be chosen.
 REG-4  A client that repeats a change through another coordinator gives the same operation id. The later coordinator
     finds the id in the value's history and changes nothing.
+REG-5  A value stays chosen when owners of its majority replace it by a higher ballot, and it is the newest chosen one
+    while a majority has no higher ballot. Reads rely on this only if the owners cannot store a repair.
 
 Read `Registers.change` first, then `_Change.run`.
 """
@@ -268,8 +270,7 @@ class _Shared:
         }  # fmt: skip
 
     async def agreed(self, key: bytes, gate: int, want_side: bool) -> Current | None:
-        """Ask all owners, and return the value that a majority holds under one ballot; None if the answers show none.
-        Such a value is chosen (REG-2), even while owners cannot store a repair."""
+        """Ask all owners, and return the newest chosen value without a repair; None if the answers prove none."""
         owners, message = self.ring.owners_of_row(key), (READ, self.ring.tag, key, gate, want_side)
         most = await agreed_by_most(self.env, self.send, owners, message, ROUND_S)
         return None if most is None else Current(most[1], payload_of(most[2]), most[3])

@@ -41,6 +41,8 @@ class Entry:
     ballot: bytes
     side_id: int
     weight: Weight | None = UNKNOWN
+    replaced: bytes | None = None
+    """The ballot that the last commit of the row has replaced (REG-5)."""
 
 
 class Promises:

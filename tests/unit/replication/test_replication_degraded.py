@@ -4,12 +4,16 @@ give them."""
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
+from itertools import combinations, product
 
 import pytest
 
-from peer.errors import ReadOnly
+from peer.errors import ReadOnly, UnknownOutcome
 from peer.replication.chunks import put as put_module
-from peer.replication.messages import NO_GATE, PREPARE, READ_ONLY
+from peer.replication.keys import partition_in
+from peer.replication.messages import ACCEPT, NO_GATE, PREPARE, READ, READ_ONLY, REGISTERS
+from peer.replication.quorum import agreed_by_most
 from peer.replication.selection import AVOIDED, Preference
 from tests.support.replication_chunks import (
     LARGE,
@@ -20,7 +24,7 @@ from tests.support.replication_chunks import (
     owners_first,
     simulate_stores,
 )
-from tests.support.replication_world import KEY, Peer, World, ballot_at, error_of, simulate
+from tests.support.replication_world import KEY, SPACE, Peer, World, ballot_at, error_of, simulate
 from tests.support.waiting import until
 
 
@@ -103,6 +107,88 @@ def test_an_accept_that_a_read_only_disk_refused_is_refused_when_repeated() -> N
         c.disk.read_only = False
         assert (await c.ask(*accept))[0] == 1, "CONFLICT: it promised above it"
         assert c.holds() == b"one"
+
+    simulate(scenario)
+
+
+def test_a_read_only_owner_does_not_make_the_others_write_what_it_missed_again() -> None:
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+        c.disk.read_only = True
+        stored = await a.put(b"missed")
+        await asyncio.sleep(1)
+        error = await error_of(c.replica.copies.pull(REGISTERS, a.id, [partition_in(KEY)]))
+        assert a.stored().ballot == b.stored().ballot == stored.ballot
+        assert type(error) is ReadOnly
+        c.disk.read_only = False
+        await c.replica.copies.pull(REGISTERS, a.id, [partition_in(KEY)])
+        await until(lambda: c.holds() == b"missed")
+
+    simulate(scenario)
+
+
+@pytest.mark.parametrize("change", ["repair", "put", "delete"])
+def test_reads_go_on_if_the_second_disk_turns_read_only_during_a_change(change: str) -> None:
+    """Goal: each owner is left with another ballot, and none can be repaired. Reads return what was acknowledged."""
+
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+        await a.put(b"stale")
+        await until(lambda: c.holds() == b"stale")
+        c.disk.read_only = True
+        await a.put(b"acknowledged", side=b"inline")
+        with world.when(lambda: setattr(b.disk, "read_only", True), ACCEPT, to=b):
+            work = a.replica.settle(KEY) if change == "repair" else a.put(b"new" if change == "put" else None)
+            assert isinstance(await error_of(work), ReadOnly | UnknownOutcome)
+        await until(lambda: a.stored().ballot > b.stored().ballot > c.stored().ballot)
+        for peer in (a, b, c):
+            current = await peer.replica.registers.read(KEY, want_side=True)
+            assert (current.payload, current.side) == (b"acknowledged", b"inline")
+        b.disk.read_only = c.disk.read_only = False
+        world.isolate(a)
+        assert await c.get() == b"acknowledged"
+
+    simulate(scenario)
+
+
+@pytest.mark.parametrize("silent", [False, True])
+def test_a_read_without_repair_returns_only_the_newest_chosen_value(silent: bool) -> None:
+    """Goal: this holds for every way in which three owners can have accepted three ballots."""
+
+    async def scenario(world: World, *peers: Peer) -> None:
+        ballots = [world.ballot(offset_us) for offset_us in (1, 2, 3)]
+        histories = [some for count in range(4) for some in combinations(ballots, count)]
+        cases = {SPACE.row_key(b"%d" % at): case for at, case in enumerate(product(histories, repeat=3))}
+        for key, case in cases.items():
+            for peer, history in zip(peers, case, strict=True):
+                for ballot in history:
+                    await peer.plant(ballot.hex().encode(), ballot, key)
+        peers[0].disk.read_only = peers[1].disk.read_only = True
+        if silent:
+            peers[2].crash()
+        for key, case in cases.items():
+            chosen = [ballot for ballot in ballots if sum(ballot in history for history in case) >= 2]
+            with suppress(ReadOnly):
+                assert await peers[0].get(key) == (chosen[-1].hex().encode() if chosen else None)
+
+    simulate(scenario)
+
+
+def test_a_tombstone_that_is_purged_during_a_read_does_not_bring_the_value_back() -> None:
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+        await a.put(b"deleted")
+        await until(lambda: world.holding(b"deleted") == 3)
+        with world.lost(ACCEPT, to=b):
+            ballot = (await a.put(None)).ballot
+            await asyncio.sleep(1)
+        replica = a.replica
+        with world.late(1.0, READ, to=c):
+            message = (READ, replica.tag, KEY, NO_GATE, False)
+            read = asyncio.create_task(
+                agreed_by_most(a.env, replica.send, replica.owners_of_row(KEY), message, 2.0)
+            )
+            await asyncio.sleep(0.5)
+        await b.plant(None, ballot)
+        assert c.replica.acceptor.purge(partition_in(KEY), ballot, [(KEY, ballot)], lambda _: None)
+        assert await read is None
 
     simulate(scenario)
 
