@@ -14,7 +14,8 @@ explanation  whether a request would be allowed, in words
 folders   the folders that a sender may list where it may not list the whole bucket
 following  where a share link leads after a rename or deletion, judged with the rights of its user
 rules     what a bucket's tenant has set: policy, ACL, public access block, object ownership
-public    what a bucket's rules open to everybody, for display
+public    what a bucket's rules open to others, for display
+places    compares what policies allow at two places
 notice    the buckets whose Deny binds more since this peer was upgraded
 
 May import `peer.accounts`, which finds out who the sender is, and `peer.objects`, which finds only the buckets that a

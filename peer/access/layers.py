@@ -102,6 +102,11 @@ class Layers:
         self.asks_store = self.asks_for_tags or self.asks_for_headers
         """Whether a condition has a key of OF_STORE."""
 
+    @property
+    def statements(self) -> list[list[Statement]]:
+        """Those of each layer."""
+        return [[one.statement for one in cited] for _, cited in self._layers]
+
     def refusal(
         self, ask: Ask, now_s: float, *, encrypted: bool = False, undecided: tuple[str, ...] = (),
         allowing: list[Cited] | None = None,

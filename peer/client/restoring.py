@@ -13,6 +13,15 @@ from peer.client.wire import Repeat, Request, parse_json
 
 
 @dataclass(frozen=True, slots=True)
+class Reader:
+    """Somebody who can read the destination, as POST /v1/restore describes them."""
+
+    who: str
+    is_new: bool
+    link: str = ""
+
+
+@dataclass(frozen=True, slots=True)
 class EntryResult:
     """What became of one entry of a step."""
 
@@ -22,12 +31,17 @@ class EntryResult:
     wants_content: bool = False
     replaces: bool = False
     """Whether something newer gives way to it."""
+    readers: tuple[Reader, ...] = ()
 
 
 def _outcomes(answer: Mapping[str, Any]) -> list[EntryResult]:
     return [
         EntryResult(
-            one["outcome"], one.get("why", ""), bool(one.get("wants_content")), bool(one.get("replaces"))
+            one["outcome"],
+            one.get("why", ""),
+            bool(one.get("wants_content")),
+            bool(one.get("replaces")),
+            tuple(Reader(each["who"], each["is_new"], each["link"]) for each in one.get("readers", ())),
         )
         for one in answer["outcomes"]
     ]

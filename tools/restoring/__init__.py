@@ -6,6 +6,7 @@ has it, and only the others' contents are read. That is how a second run resumes
 command    what is said and asked, and the exit code
 source     the target, which is only read; its failures as errors with the usual exit codes
 plan       which buckets and keys are meant, how much they hold, and what is doubtful about the time
+readers    says who can read the destination
 sending    the steps in their order: start reading here
 mending    stores the bytes of the objects that the cluster lists as damaged: `--damaged`
 shortfall  what the target has lost of its inventory

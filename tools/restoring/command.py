@@ -30,6 +30,7 @@ from tools.restoring.plan import (
     us_of,
     when,
 )
+from tools.restoring.readers import tell_readers
 from tools.restoring.sending import Restore, Version
 from tools.restoring.shortfall import Shortfall
 from tools.restoring.source import Source
@@ -64,8 +65,9 @@ class Command:
         self._at = at
         self._lost = 0
 
-    def look(self, named: tuple[str, str] | None, into: tuple[str, str] | None) -> None:
+    def look(self, named: tuple[str, str] | None, into: tuple[str, str] | None, tenant: str = "") -> None:
         """Count what is to be restored, and print it."""
+        self._plan.tenant = tenant
         with Steps("listed") as steps:
             scopes = self._plan.scopes_of(*named) if named else []
             claimed_us = self._claims.last_us if self._claims else 0
@@ -118,6 +120,7 @@ class Command:
                     raise
                 outcomes, refusal = preview.contents(), str(error).removeprefix("restore: ")
             due = _compare(outcomes, steps, dry_run) if dry_run or not may_replace else None
+        is_wider = not refusal and tell_readers(plan, client)
         if due is not None:
             sys.stdout.flush()
             _tell(due.lines(dry_run, _fate(plan, client) if due.counts["replace"] else ""))
@@ -134,9 +137,12 @@ class Command:
                 if not is_warned:
                     _tell(self._warnings())
                 confirm(f"Replace {count_text(due.counts['replace'], 'object')}?")
-        with Transfers("restored", "version") as progress:
+        if is_wider:
+            confirm("Restore for the new readers?")
+        with Transfers("restored", "version") as progress, Records(progress.write) as records:
             client.on_trouble(progress.say)
             work = Restore(plan, client, jobs, progress.say, claimed_us)
+            work.on_restored = lambda version: records.add(_row(version), version.name)
             work.only_current = bool(only_current)
             work.damaged = work.tally.failed = self._lost
             try:
@@ -340,15 +346,19 @@ def _compare(outcomes: Iterator[tuple[Version, EntryResult]], steps: Steps, dry_
         steps.advance(1)
         if dry_run and change != "there":
             record = version.found.record
-            row = {"bucket": version.entry["area"], "key": version.entry["key"], "version": record.slot}
-            row |= {"current": version.found.current, "marker": record.is_marker, "size": version.size}
             size = "deleted" if record.is_marker else size_text(version.size)
             old = "" if version.found.current else "  (old version)"
             line = clean(f"{change:7}  {size:>10}  {version.name}{old}{why and f'  ({why})'}")
-            records.add(row | {"change": change, "why": why or None}, version.name, line)
+            records.add(_row(version) | {"change": change, "why": why or None}, version.name, line)
     if dry_run:
         records.end()
     return due
+
+
+def _row(version: Version) -> dict[str, object]:
+    record = version.found.record
+    row = {"bucket": version.entry["area"], "key": version.entry["key"], "version": record.slot}
+    return row | {"current": version.found.current, "marker": record.is_marker, "size": version.size}
 
 
 def _tell(lines: Iterable[str]) -> None:

@@ -152,6 +152,8 @@ class Plan:
         self.at_us = at_us
         self.parts: list[Part] = []
         self.everything = False
+        self.tenant = ""
+        """The tenant that gets the objects, if the user has named one."""
         self.accounts = 0
         self.deleted: list[str] = []
         """Buckets that were deleted before the time."""

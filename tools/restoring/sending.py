@@ -83,6 +83,7 @@ class Restore:
         """The failures of versions that the cluster does not take as things are, so that another run would not help."""
         self.only_current = False
         """Whether the user has been told that the bucket takes neither old versions nor delete markers."""
+        self.on_restored: Callable[[Version], None] = lambda version: None
         self._refused = Counter[str]()
         self._if_restored = ""
         """A note on the present bucket that matters only if a version goes into it."""
@@ -208,7 +209,9 @@ class Restore:
             )
             self._fail(part.scope.bucket, Damaged(f"{part.bucket}; to get its objects, {way}"))
             return False
-        if not part.scope.into and (tenant := self._client.bucket(part.scope.bucket).tenant) != "operators":
+        if (tenant := self._client.bucket(part.scope.destination).tenant) != (
+            self._plan.tenant or "operators"
+        ):
             way = f"its objects may not be those of the tenant {tenant!r}, who has the name now; use --into"
             self._fail(part.scope.bucket, Damaged(f"{part.bucket}; {way}"))
             return False
@@ -224,6 +227,8 @@ class Restore:
 
     def _bucket_step(self, step: str, scope: Scope, bucket: Described, *, dry: bool) -> bool:
         note = {"into": scope.into, "prefix": scope.below or scope.name, "everything": self._plan.everything}
+        if self._plan.tenant:  # earlier peers refuse the field
+            note["tenant"] = self._plan.tenant
         try:
             (outcome,) = self._step(step, [entry_of(bucket)], dry=dry, note=note)
         except AtollError as error:
@@ -303,6 +308,7 @@ class Restore:
         if not is_restored:
             progress.unchanged()
             return
+        self.on_restored(version)
         self._note(self._if_restored)
         self._if_restored = ""
         if not sent:

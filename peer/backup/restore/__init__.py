@@ -4,4 +4,5 @@ steps       what a restore sends, and what it is answered; start here
 catalog     the steps that concern no object
 accounts    those for accounts
 buckets     those for buckets
+readers     who can read the destination, and could not read the source
 """

@@ -13,13 +13,15 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequen
 from dataclasses import replace
 from typing import Any, Final, NamedTuple
 
+from peer.access.places import Place
 from peer.access.policy import denials_of
 from peer.access.rules import BLOCK, OWNERSHIP, POLICY, PRINCIPALS, owner_of, policy_in
 from peer.accounts.records import Limits, limits_of
 from peer.accounts.tenants import Tenants
 from peer.backup.catalog.buckets import CLUSTER, FORMER, RESTORING
 from peer.backup.catalog.states import State, from_json, typed, understanding, without
-from peer.backup.restore.steps import Outcome
+from peer.backup.restore.readers import Side
+from peer.backup.restore.steps import Note, Outcome
 from peer.bucketsettings.places import InRecord, InRegister, InRights
 from peer.bucketsettings.table import LIFECYCLE, SETTINGS
 from peer.errors import Conflict, NotFound
@@ -93,11 +95,19 @@ class BucketsRestore:
             ) from None  # fmt: skip
 
     async def before(
-        self, name: str, state: State, *, into: str, dry: bool, everything: bool, prefix: str = ""
+        self,
+        name: str,
+        state: State,
+        *,
+        into: str,
+        dry: bool,
+        everything: bool,
+        prefix: str = "",
+        tenant: str = "",
     ) -> Outcome:
         """Make the bucket if it is missing. Refuse one that must not take these objects. The cluster's policy for
         encryption applies unless `everything` is restored."""
-        wanted = await self._wanted(name, state, into)
+        wanted = await self._wanted(name, state, into, tenant)
         await self.need_masters([name] if wanted.encrypted else [])
         bucket = await self._find(wanted.record.name)
         is_new = bucket is None
@@ -107,7 +117,7 @@ class BucketsRestore:
                 return Outcome("missing", wanted.note)
             encrypted = wanted.encrypted or (not everything and await self._encrypts_new())
             bucket = await self._create(wanted, encrypted)
-        _check_fit(bucket, wanted, name)
+        await self._check_fit(bucket, wanted, name, tenant)
         if not wanted.has_made(bucket):
             return Outcome("there", EXPIRES if await self._expires(bucket, prefix.encode()) else "")
         if not dry:
@@ -119,9 +129,9 @@ class BucketsRestore:
             )
         return Outcome("restored" if is_new else "there", "; ".join(notes))
 
-    async def after(self, name: str, state: State, *, into: str, dry: bool) -> Outcome:
+    async def after(self, name: str, state: State, *, into: str, dry: bool, tenant: str = "") -> Outcome:
         """Give a bucket that `before` has made the rest of its settings."""
-        wanted = await self._wanted(name, state, into)
+        wanted = await self._wanted(name, state, into, tenant)
         if dry:
             bucket = await self._find(wanted.record.name)
             return Outcome("missing" if bucket is None or wanted.has_made(bucket) else "there")
@@ -140,33 +150,83 @@ class BucketsRestore:
         await self._buckets.reconfigure(await self._buckets.find(bucket.name, fresh=True), finished)
         return Outcome("restored")
 
+    async def sides(self, name: str, state: State, note: Note) -> tuple[list[Side], Side]:
+        """The sources and the destination, as `Readers` takes them. Refuses what `before` would."""
+        source = Place(name, note.source, not note.source or note.source.endswith("/"))
+        place = Place(note.into or name, note.prefix, source.is_folder)
+        check_bucket_name(place.bucket)
+        bucket = await self._find(place.bucket)
+        if not state:  # the target has lost the bucket's record
+            destination = await self._side(place)
+            assert destination.bucket is not None
+            await self._check_tenant(destination.bucket, note.tenant, fits=destination.tenant == OPERATORS)
+            return [Side(source, None, {})], destination
+        saved, wanted = _saved(name, state), await self._wanted(name, state, note.into, note.tenant)
+        sources = [Side(source, saved.record.tenant, await self._translated(saved.rights))]
+        present = await self._find(name)
+        if present and present.created_us == saved.record.created_us:
+            is_unfinished = saved.has_made(present)
+            sources.append(sources[0]._replace(bucket=present) if is_unfinished else await self._side(source))
+        if bucket is not None:
+            await self._check_fit(bucket, wanted, name, note.tenant)
+            if not wanted.has_made(bucket):
+                return sources, await self._side(place)
+        rights = {} if bucket is None else dict((await self._side(place)).rights)
+        rights |= await self._translated(wanted.rights)
+        return sources, Side(place, (bucket or wanted.record).tenant, rights, bucket)
+
+    async def _side(self, place: Place) -> Side:
+        bucket, rights = await self._objects.rights.judging(place.bucket, fresh=True)
+        return Side(place, bucket.tenant, rights, bucket)
+
+    async def _check_fit(self, bucket: Bucket, wanted: Wanted, name: str, tenant: str) -> None:
+        if bucket.name == name:
+            is_namesake = wanted.is_orphan and bucket.created_us != wanted.record.created_us
+            fits = bucket.tenant == wanted.record.tenant and not is_namesake
+        else:
+            fits = bucket.tenant in (wanted.record.tenant, OPERATORS)
+        await self._check_tenant(bucket, tenant, fits=fits)
+        if wanted.encrypted and not bucket.key_number:
+            raise Conflict(
+                f"the backup's bucket {name!r} is encrypted, and {bucket.name!r} is not; encrypt it first, or restore with"
+                " --into a new bucket",
+                code="InvalidBucketState",
+                status=409,
+            )
+
+    async def _check_tenant(self, bucket: Bucket, named: str, *, fits: bool) -> None:
+        """CATALOG-3. `fits`: the bucket's tenant need not be named."""
+        if (await self._tenants.find(named)).id == bucket.tenant if named else fits:
+            return
+        owner = await self._tenants.get(bucket.tenant)
+        way = (
+            f", or give --tenant {owner.name} to let the users of that tenant read the files" if owner else ""
+        )
+        raise Conflict(
+            f"bucket {bucket.name!r} belongs to another tenant than {named or 'the one in the backup'};"
+            f" restore with --into ANOTHER-BUCKET{way}",
+            code="BucketAlreadyExists",
+            status=409,
+        )
+
     async def _expires(self, bucket: Bucket, prefix: bytes) -> bool:
         content = await self._objects.settings.of(bucket, lifecycle.SETTING)
         rules = () if content is None else lifecycle.Lifecycle.decode(content).rules
         near = (rule for rule in rules if rule.prefix.startswith(prefix) or prefix.startswith(rule.prefix))
         return any(rule.enabled and (rule.days or rule.date or rule.old_days) for rule in near)
 
-    async def _wanted(self, name: str, state: State, into: str) -> Wanted:
+    async def _wanted(self, name: str, state: State, into: str, tenant: str) -> Wanted:
         check_bucket_name(into or name)
-        with understanding(f"the bucket {name[:80]!r}"):
-            fields = from_json(state)
-            encrypted = typed(fields.pop("encrypted"), bool)
-            rights = typed(fields.pop("rights"), dict[str, str])
-            settings = typed(fields.pop("settings"), dict[str, bytes])
-            fields |= {"id": b"", "name": name, "generation": 1, "tenant": bytes.fromhex(fields["tenant"])}
-            Bucket(**fields)  # refuses unknown fields
-            record = typed(
-                fields | {"more": without(typed(fields["more"], dict[str, Any]), RIGHTS, RESTORING) or None},
-                Bucket,
-            )
-            if not 1 <= record.shards <= MAX_SHARDS or record.versioning not in (NEVER, ENABLED, SUSPENDED):
-                raise ValueError
-            _try_reading(record, rights, settings)
-        wanted = Wanted(record, encrypted, rights, settings, [name, record.created_us])
+        wanted = _saved(name, state)
+        record = wanted.record
         if into and into != name:
             record = replace(record, name=into, created_us=self._replica.env.wall_us())
             wanted = wanted._replace(record=record).private(
                 f"bucket {into!r} is made like {name!r}, {NOT_FOR_OTHERS}"
+            )
+        if tenant and (owner := await self._tenants.find(tenant)).id != record.tenant:
+            return wanted._replace(record=replace(wanted.record, tenant=owner.id)).private(
+                f"bucket {record.name!r} is made for tenant {owner.name} like the backup's {name!r}, {NOT_FOR_OTHERS}"
             )
         try:
             await self._tenants.check_open(record.tenant)
@@ -205,13 +265,17 @@ class BucketsRestore:
         return self._objects.keys.founding if policy is None else policy.new_buckets
 
     async def _set_rights(self, bucket: Bucket, rights: Mapping[str, str]) -> None:
+        await self._objects.rights.change(bucket.name, await self._translated(rights))
+
+    async def _translated(self, rights: Mapping[str, str]) -> dict[str, str]:
+        """The rights with this cluster's ids of principals."""
         texts, here = without(rights, CLUSTER), self._replica.epoch.cluster_id
         if PRINCIPALS in texts and (cluster := rights.get(CLUSTER, here)) != here:
             former = texts[PRINCIPALS]
             ids = {name: await self._principal(name, id, cluster) for name, id in json.loads(former).items()}
             texts[PRINCIPALS] = json.dumps(ids)
             texts[FORMER] = json.dumps([texts[PRINCIPALS], cluster, former])
-        await self._objects.rights.change(bucket.name, texts)
+        return texts
 
     async def _principal(self, name: str, id: str, cluster: str) -> str:
         """This cluster's id for a principal of another one. That of a deleted tenant stays, and matches nobody."""
@@ -232,6 +296,24 @@ class BucketsRestore:
             page, start = await self._tenants.page(start)
             for tenant in page:
                 yield tenant.id
+
+
+def _saved(name: str, state: State) -> Wanted:
+    with understanding(f"the bucket {name[:80]!r}"):
+        fields = from_json(state)
+        encrypted = typed(fields.pop("encrypted"), bool)
+        rights = typed(fields.pop("rights"), dict[str, str])
+        settings = typed(fields.pop("settings"), dict[str, bytes])
+        fields |= {"id": b"", "name": name, "generation": 1, "tenant": bytes.fromhex(fields["tenant"])}
+        Bucket(**fields)  # refuses unknown fields
+        record = typed(
+            fields | {"more": without(typed(fields["more"], dict[str, Any]), RIGHTS, RESTORING) or None},
+            Bucket,
+        )
+        if not 1 <= record.shards <= MAX_SHARDS or record.versioning not in (NEVER, ENABLED, SUSPENDED):
+            raise ValueError
+        _try_reading(record, rights, settings)
+    return Wanted(record, encrypted, rights, settings, [name, record.created_us])
 
 
 def _try_reading(record: Bucket, rights: Mapping[str, str], settings: Mapping[str, bytes]) -> None:
@@ -257,18 +339,3 @@ def _restricting(rights: Mapping[str, str]) -> dict[str, str]:
             POLICY: denials
         }
     return kept
-
-
-def _check_fit(bucket: Bucket, wanted: Wanted, name: str) -> None:
-    is_namesake = wanted.is_orphan and bucket.created_us != wanted.record.created_us
-    if bucket.name == name and (bucket.tenant != wanted.record.tenant or is_namesake):
-        raise Conflict(
-            f"bucket {name!r} belongs to another tenant than the one in the backup; restore with --into ANOTHER-BUCKET",
-            code="BucketAlreadyExists", status=409,
-        )  # fmt: skip
-    if wanted.encrypted and not bucket.key_number:
-        raise Conflict(
-            f"the backup's bucket {name!r} is encrypted, and {bucket.name!r} is not; encrypt it first, or restore with"
-            " --into a new bucket",
-            code="InvalidBucketState", status=409,
-        )  # fmt: skip

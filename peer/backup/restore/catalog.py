@@ -1,7 +1,7 @@
 """The steps of a restore that concern no object. Each may be repeated, and must run as the system.
 
 Everything:  `begin`; `account` for turns 1 to 3; the buckets; `account` for turn 4; `end`.
-A bucket:    `bucket`; its versions; `bucket-done`.
+A bucket:    `readers`; `bucket`; its versions; `bucket-done`.
 
 CATALOG-1  Accounts are written only between `begin` and `end`, and `begin` needs an empty cluster. So no restore brings
     a revoked key or a deleted user back into a cluster that is in use. Only one that was refused, and so never was here,
@@ -23,6 +23,7 @@ from peer.backup.catalog.states import State, rows_in
 from peer.backup.records import LEFT, BackupTable, Restored, Secrets, seal
 from peer.backup.restore.accounts import AccountsRestore
 from peer.backup.restore.buckets import BucketsRestore
+from peer.backup.restore.readers import Readers
 from peer.backup.restore.steps import Entry, Outcome, Step
 from peer.base.times import iso_time
 from peer.errors import Conflict, Invalid
@@ -43,6 +44,7 @@ class CatalogRestore:
         self, replica: Replica, objects: Objects, accounts: Accounts, need_masters: Callable[[], Awaitable[object]]
     ) -> None:  # fmt: skip
         self._replica = replica
+        self._people = accounts
         self._sealer = accounts.sealer
         self._table = BackupTable(replica)
         self._accounts = AccountsRestore(replica, objects, accounts, need_masters)
@@ -61,6 +63,8 @@ class CatalogRestore:
             return [await self._begin(note.backup, note.at_us, salt, note.encrypted, step.dry)]
         if step.step == "end":
             return [Outcome("missing") if step.dry else await self._end(note.backup)]
+        if step.step == "readers":
+            return [await self._readers(step)]
         take: Callable[[str, State], Awaitable[Outcome]]
         begun = await self._begun() if step.step == "account" and not step.dry else None
         if step.step == "account":
@@ -72,9 +76,10 @@ class CatalogRestore:
                 prefix=note.prefix,
                 dry=step.dry,
                 everything=note.everything,
+                tenant=note.tenant,
             )
         else:
-            take = partial(self._buckets.after, into=note.into, dry=step.dry)
+            take = partial(self._buckets.after, into=note.into, dry=step.dry, tenant=note.tenant)
         outcomes: list[Outcome] = []
         for at in range(0, len(step.entries), AT_ONCE):
             taken = (take(entry.key, entry.state) for entry in step.entries[at : at + AT_ONCE])
@@ -87,6 +92,17 @@ class CatalogRestore:
         if step.dry and note.everything:  # the tenants are not there yet
             outcomes = [Outcome(one.outcome) if step.step == "bucket" else one for one in outcomes]
         return outcomes
+
+    async def _readers(self, step: Step) -> Outcome:
+        if not step.entries:
+            raise Invalid("the step names no bucket", code="InvalidArgument")
+        bucket, *links = step.entries
+        sources, destination = await self._buckets.sides(bucket.key, bucket.state, step.note)
+        saved = {link.key: link.state for link in links}
+        readers = Readers(self._people, sources, destination, saved, self._replica.env.wall_us())
+        return Outcome(
+            "there" if destination.bucket else "missing", readers=await readers.all(step.note.tenant)
+        )
 
     async def _begin(
         self, backup_id: str, at_us: int, salt: bytes, encrypted: Sequence[str], dry: bool

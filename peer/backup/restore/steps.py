@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated, Any, Final, Literal
 
-from msgspec import Meta, Struct, field
+from msgspec import UNSET, Meta, Struct, UnsetType, field
 
 ENTRIES_MOST: Final = 1000
 
@@ -47,17 +47,32 @@ class Note(Struct):
     """bucket: how the keys begin that it is to take."""
     everything: bool = False
     """bucket: whether all of the backup is being restored."""
+    source: str = ""
+    """readers: the key or folder that `prefix` replaces."""
+    tenant: Annotated[str, Meta(max_length=200)] = ""
+    """readers, bucket, bucket-done: the name of the tenant that gets the objects, if it is not the one that had them."""
 
 
 class Step(Struct):
     """A step of a restore."""
 
-    step: Literal["begin", "account", "bucket", "version", "mend", "bucket-done", "end"]
-    """mend: as version, but it only stores the bytes of a version that is there anew."""
+    step: Literal["begin", "account", "bucket", "version", "mend", "bucket-done", "end", "readers"]
+    """mend: as version, but it only stores the bytes of a version that is there anew. readers: changes nothing, and
+    has one outcome; its entries are a bucket, with an empty state if that is lost, and links."""
     entries: Annotated[list[Entry], Meta(max_length=ENTRIES_MOST)] = []
     dry: bool = False
     """Only say what it would do."""
     note: Note = field(default_factory=Note)
+
+
+class Reader(Struct):
+    """Somebody who can read the destination."""
+
+    who: str
+    is_new: bool
+    """Whether they may have been unable to read the source."""
+    link: str = ""
+    """A key of .accounts. With its state as a further entry, they may turn out not to be new."""
 
 
 class Outcome(Struct):
@@ -70,6 +85,7 @@ class Outcome(Struct):
     """Send it again with its content."""
     replaces: bool = False
     """Whether something newer gives way to it."""
+    readers: list[Reader] | UnsetType = UNSET
 
 
 class Outcomes(Struct):

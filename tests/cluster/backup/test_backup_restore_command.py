@@ -279,14 +279,14 @@ def test_without_its_record_a_bucket_does_not_go_to_a_tenant_who_has_its_name(
     change(made.files(".buckets/dropped", "record")[0])
     line = (*made.target.restore, "dropped", "--at", made.then)
     made.client.create_bucket("dropped")
-    assert atoll(*line).code == 7 and "old/x" in made.objects("dropped")
+    assert atoll(*line, "--yes").code == 7 and "old/x" in made.objects("dropped")
     for key in made.objects("dropped"):
         made.client.delete("dropped", key)
     made.client.delete_bucket("dropped")
     made.client.create_tenant("stranger")
     made.client.create_bucket("dropped", tenant="stranger")
     ran = atoll(*line)
-    assert ran.code and "restored nothing" in ran.err and "the tenant 'stranger'" in ran.err, ran.err
+    assert ran.code == 6 and "--tenant stranger" in ran.err, ran.err
 
 
 def test_wrong_keys_and_addresses_are_named(made: Made, atoll: Atoll, tmp_path: Path) -> None:
@@ -405,7 +405,7 @@ def test_objects_outlive_the_record_of_their_bucket(made: Made, atoll: Atoll, tm
     ran = atoll(*line)
     assert ran.code == 7 and "create the bucket by-hand" in ran.err, ran.err
     made.client.create_bucket("by-hand")
-    assert atoll(*line).code == 7 and made.objects("by-hand") == DOCS
+    assert atoll(*line, "--yes").code == 7 and made.objects("by-hand") == DOCS
 
 
 def test_a_restore_with_a_failure_is_not_finished(made: Made, atoll: Atoll, tmp_path: Path) -> None:

@@ -69,12 +69,16 @@ def opened(
 
 
 @click.command()
-@excludes("--damaged", "--at", "--into")
+@excludes("--damaged", "--at", "--into", "--tenant")
 @needs("--into", Case("BUCKET", lambda given: given["wanted"]))
+@needs("--tenant", Case("BUCKET", lambda given: given["wanted"]))
 @click.argument("wanted", metavar="[BUCKET[/FOLDER or KEY]]", required=False)
 @reads_target(required=True)
 @click.option("--at", type=PastTime(), help="Restore the state of this time, not the newest.")
 @click.option("--into", metavar="BUCKET[/FOLDER]", help="Restore to another place.")
+@click.option(
+    "--tenant", metavar="NAME", help="Give the objects to this tenant, not to the one that had them."
+)
 @click.option("--damaged", is_flag=True, help="Restore only the objects that `atoll repair damaged` lists.")
 @click.option("-n", "--dry-run", is_flag=True, help="List all that would be restored, and change nothing.")
 @click.option("--jobs", type=click.IntRange(1, 64), default=8, show_default=True, help="Objects in parallel.")
@@ -83,18 +87,20 @@ def opened(
 @connects
 def restore(
     wanted: str | None, place: str, keys: Path | None, ca: str | None, identity: str | None, at: datetime | None,
-    target_at: datetime | None, into: str | None, damaged: bool, dry_run: bool, jobs: int,
+    target_at: datetime | None, into: str | None, damaged: bool, dry_run: bool, jobs: int, tenant: str | None = None,
 ) -> int:  # fmt: skip
     """Restore everything into an empty cluster, or one bucket, folder or object into any cluster.
 
-    The command only reads the backup, and verifies every object. It asks before it replaces anything, and keeps objects
-    that are not in the backup. After an interruption, run it again: it sends only what is missing. The exit code is 0
-    only if everything was restored.
+    The command only reads the backup, and verifies every object. It says who can read the destination, and asks before
+    it replaces anything or shows files to new readers. Objects that are not in the backup stay. After an interruption,
+    run it again: it sends only what is missing. The exit code is 0 only if everything was restored.
+
+    A new bucket belongs to the tenant that had the objects. To read another tenant's yourself, give --tenant operators.
 
     \b
       atoll backup restore --from /mnt/usb/atoll --identity backup.key
       atoll backup restore --damaged --from /mnt/usb/atoll --identity backup.key
-      atoll backup restore photos/2026 --at 'yesterday 18:00' --into scratch \\
+      atoll backup restore photos/2026 --at 'yesterday 18:00' --into photos-restored \\
           --from https://s3.example.org/atoll-copy \\
           --from-credentials-file keys.json --identity backup.key
     """
@@ -109,7 +115,7 @@ def restore(
             with connect() as client:
                 return mend(source, client, named, jobs, dry_run)
         work = Command(source, identities, at, _options_of_add(keys, ca))
-        work.look(named, elsewhere)
+        work.look(named, elsewhere, _text(tenant or ""))
         with connect() as client:
             return work.run(client, jobs, dry_run)
 
