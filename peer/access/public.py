@@ -1,17 +1,18 @@
-"""What a bucket's rules open to everybody, for display. No request is judged by it; `judge` does that.
+"""What a bucket's rules open to others, for display. No request is judged by it; `judge` does that.
 
 It errs towards public: a statement counts whatever its conditions are, unless they admit only narrow networks.
 """
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping, Sequence
 from typing import Final
 
 from msgspec import Struct
 
-from peer.access.policy import ACTIONS, DENY, EVERYBODY, LISTINGS, Statement
-from peer.access.rules import CANNED, RESTRICT, acl_of, blocks, obeys_acls, policy_in
+from peer.access.policy import ACTIONS, ALLOW, DENY, EVERYBODY, LISTINGS, Statement
+from peer.access.rules import CANNED, PRINCIPALS, RESTRICT, acl_of, blocks, obeys_acls, policy_in
 from peer.objects.heads import ACL, Head
 
 READS: Final = frozenset(("s3:getobject", "s3:getobjectversion"))
@@ -41,6 +42,26 @@ def public_of(rights: Mapping[str, str], bucket: str) -> Public | None:
     by_acl = CANNED[rights.get(ACL, "private")] if obeys_acls(rights) else ()
     if not opening and not by_acl:
         return None
+    return _opened(opening, statements, by_acl, bucket)
+
+
+def granted_in(rights: Mapping[str, str], bucket: str) -> dict[str, Public]:
+    """What the policy allows to others than the public, by their names. Denies are not counted."""
+    policy = policy_in(rights, bucket)
+    if policy is None or (policy.is_public and RESTRICT in blocks(rights)):
+        return {}
+    names = {id: name for name, id in json.loads(rights.get(PRINCIPALS, "{}")).items()}
+    names[EVERYBODY] = "the public of some networks"
+    opening: dict[str, list[Statement]] = {}
+    for statement in policy.statements:
+        for id in sorted(statement.who) if statement.effect == ALLOW and not statement.is_public else ():
+            opening.setdefault(names.get(id, id), []).append(statement)
+    return {name: _opened(statements, (), (), bucket) for name, statements in opening.items()}
+
+
+def _opened(
+    opening: Sequence[Statement], statements: Sequence[Statement], by_acl: Sequence[str], bucket: str
+) -> Public:
     reading = [one for one in opening if _names(one, READS)]
     read = [key for one in reading for key in (["*"] if one.other_resources else _keys(one))]
     closed = [key for one in statements if _closes(one, reading) for key in _keys(one)]

@@ -12,7 +12,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from peer.access.actions import Action
 from peer.access.folders import named_folders, open_folders
 from peer.access.gate import Sight
-from peer.access.public import Public, public_of
+from peer.access.public import Public, granted_in, public_of
 from peer.access.rules import OWNERSHIP
 from peer.accounts.records import limits_of
 from peer.accounts.schema import Limits
@@ -72,6 +72,8 @@ class Bucket(Struct):
     """The address of its website, if it has one; empty if this peer serves none."""
     folders: list[str] | UnsetType = UNSET
     """Only in lists, if your policies refuse to list the whole bucket: the folders that they name and allow."""
+    granted: dict[str, Public] | UnsetType = UNSET
+    """What the policy allows to others than the public, by principal. Only for those who may read the policy."""
 
 
 class Buckets(Struct):
@@ -229,6 +231,7 @@ async def _with_access(call: Call, bucket: heads.Bucket, entry: Bucket) -> Bucke
         entry.website = call.context.sites.url_of(bucket.name)
     if call.permit.shows_policy(bucket):
         entry.acl, entry.ownership = rights.get(heads.ACL) or UNSET, rights.get(OWNERSHIP, UNSET)
+        entry.granted = granted_in(rights, bucket.name) or UNSET
     elif public is not None:
         entry.public = Public(["*"] if public.read else [], [], public.lists, public.writes)
     return entry

@@ -22,6 +22,7 @@ from peer.client.calls import (
     patch,
     read,
     send,
+    without_retries,
 )
 from peer.client.model import BucketInfo, UsageInfo
 from peer.client.operations import Operation
@@ -60,9 +61,11 @@ class BucketOperations:
                 return found
 
     @Operation
-    def bucket(self, name: str) -> Call[BucketInfo]:
-        """One bucket. Raises NotFound if your tenant has no bucket of this name. Operators find those of all tenants."""
-        return read(wire.bucket_path(name), f"bucket {name}", BucketInfo.from_json)
+    def bucket(self, name: str, *, brief: bool = False) -> Call[BucketInfo]:
+        """One bucket. Raises NotFound if your tenant has no bucket of this name. Operators find those of all tenants.
+        With `brief`, the request is tried at most once at each known peer."""
+        call = read(wire.bucket_path(name), f"bucket {name}", BucketInfo.from_json)
+        return without_retries(call) if brief else call
 
     @Operation
     def create_bucket(self, name: str, *, shards: int | None = None, tenant: str | None = None) -> Call[bool]:

@@ -78,6 +78,11 @@ def read(
     return Call(request, lambda status, headers, body: parse(parse_json(body, what)))
 
 
+def without_retries(call: Call[T]) -> Call[T]:
+    """The call, tried at most once at each known peer."""
+    return replace(call, request=replace(call.request, patience_s=0.0))
+
+
 def every(
     path: str, what: str, field: str, parse: Callable[[Mapping[str, Any]], T], **asked: str | None
 ) -> Steps[list[T]]:

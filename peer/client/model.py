@@ -490,8 +490,13 @@ class BucketInfo(Record):
     """The address of its website; "" if it has none."""
     compressed: bool = False
     """Whether new objects are compressed on the peers' disks."""
+    public: Mapping[str, Any] | None = field(default=None, compare=False)
+    """What its policy and ACL allow to everybody: "read" and "closed" have patterns of keys; "lists"; "writes"."""
+    granted: Mapping[str, Any] | None = field(default=None, compare=False)
+    """The same for each other principal of its policy."""
 
     _IF_SET = ("tenant", "title", "website")
+    _READ_ONLY = ("public", "granted")
 
 
 @dataclass(frozen=True, slots=True)

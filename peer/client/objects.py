@@ -13,7 +13,19 @@ from typing import Any, TypeVar
 from urllib.parse import quote
 
 from peer.client import past, wire
-from peer.client.calls import Call, Headers, Steps, Trace, given, json_request, nothing, read, revoke, send
+from peer.client.calls import (
+    Call,
+    Headers,
+    Steps,
+    Trace,
+    given,
+    json_request,
+    nothing,
+    read,
+    revoke,
+    send,
+    without_retries,
+)
 from peer.client.deletions import pages
 from peer.client.model import (
     DESCRIBED,
@@ -314,17 +326,19 @@ class ObjectOperations:
 
     @Operation
     def shares(
-        self, *, people: bool = False, received: bool = False, bucket: str | None = None
+        self, *, people: bool = False, received: bool = False, bucket: str | None = None, brief: bool = False
     ) -> Call[Sequence[ShareInfo]]:
         """Your share links, the newest first, including those that expired in the last 30 days. `people`: also your shares
-        with users and groups. `received`: instead, what others share with you. `bucket`: those of all users into it."""
+        with users and groups. `received`: instead, what others share with you. `bucket`: those of all users into it.
+        With `brief`, the request is tried at most once at each known peer."""
 
         def parse(answer: Mapping[str, Any]) -> list[ShareInfo]:
             """Read the links from the answer."""
             return [ShareInfo.from_json(entry) for entry in answer.get("shares", ())]
 
         asked = {"people": "true" if people else None, "received": "true" if received else None}
-        return read("/v1/shares" + wire.query(asked | {"bucket": bucket}), "share links", parse)
+        call = read("/v1/shares" + wire.query(asked | {"bucket": bucket}), "share links", parse)
+        return without_retries(call) if brief else call
 
     @Operation
     def revoke_share(self, share: str) -> Call[None]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass
 from itertools import compress
 from typing import Any, TypeVar
@@ -18,6 +18,7 @@ from tools.cli.data.measure import COUNT_S, measure
 from tools.cli.data.places import Below, below, local_names
 from tools.cli.data.share import cannot_rename, links_following
 from tools.cli.root import tell
+from tools.clikit.audience import Audience
 from tools.clikit.candidates import objects
 from tools.clikit.common_options import connects, lists
 from tools.clikit.output import Records, clean, size_text
@@ -207,21 +208,43 @@ def _run(
             singles = list(_singles(names))
             total, pairs = len(singles), iter(singles)
             named = [one for one in singles if not one.source[1].endswith("/")]
+        audience = Audience(client)
+        if verb == "moved":
+            stack.enter_context(_telling_remaining(client, named, recursive))
         if with_links:
             stack.enter_context(links_following(client, [(one.source, one.target) for one in named]))
         if total == 1 and not recursive:
+            audience.stores(*singles[0].target)
             with explain_folder(client, *singles[0].source):
                 return _single(verb, names[0], lambda: work(client, singles[0]))
         client.bucket(split_target(names[-1])[0])  # report a missing bucket once, not for each object
         with Steps(verb, total) as steps:
+            audience.say = steps.say
             return copy_each(
                 client,
-                pairs,
+                _announced(pairs, audience),
                 lambda pair: work(client, pair),
                 lambda pair: "/".join(pair.source),
                 steps,
                 jobs,
             )
+
+
+def _announced(pairs: Iterable[Pair], audience: Audience) -> Iterator[Pair]:
+    for pair in pairs:
+        audience.stores(*pair.target)
+        yield pair
+
+
+@contextmanager
+def _telling_remaining(client: Client, moves: list[Pair], recursive: bool) -> Iterator[None]:
+    """After the block, name the shares that have stayed at the old names."""
+    yield
+    audience = Audience(client)
+    with suppress(RuntimeError):  # a command that gives up has closed its client
+        for move in moves:
+            audience.removed(*move.source, is_folder=recursive)
+    audience.tell_remaining()
 
 
 def copy_each(

@@ -13,6 +13,7 @@ import click
 from peer.client.peers import normal_url
 from peer.errors import AtollError, NotFound, Unavailable
 from tools.cli.env_command import s3_access
+from tools.clikit.audience import Audience
 from tools.clikit.common_options import connects, current, lists
 from tools.clikit.exits import DONE, PARTLY
 from tools.clikit.output import Column, Records, clean, count_text, emit, size_text
@@ -105,7 +106,7 @@ def import_(
     there = Place([normal_url(url)], *there_keys, jobs=jobs, ca_file=from_ca, name=normal_url(url))
     profile, addresses = s3_access("import ...", profile)
     here = Place(addresses, profile.access_key, profile.secret_key, jobs=jobs, ca_file=profile.ca_file)
-    return _buckets(there, here, named, versions, dry_run, follow, jobs) or code
+    return _buckets(profile, there, here, named, versions, dry_run, follow, jobs) or code
 
 
 def _users(profile: Profile, file: Path, tenant: str | None, dry_run: bool, *, alone: bool) -> int:
@@ -124,7 +125,14 @@ def _users(profile: Profile, file: Path, tenant: str | None, dry_run: bool, *, a
 
 
 def _buckets(
-    there: Place, here: Place, named: Wanted, versions: bool | None, dry_run: bool, follow: bool, jobs: int
+    profile: Profile,
+    there: Place,
+    here: Place,
+    named: Wanted,
+    versions: bool | None,
+    dry_run: bool,
+    follow: bool,
+    jobs: int,
 ) -> int:
     from tools.importing.plan import need_another, plan
 
@@ -132,6 +140,11 @@ def _buckets(
         wanted = named or _all(there)
         need_another(there, here, wanted)
         planned = plan(there, here, wanted, jobs)
+        with client_of(profile, current()) as client:
+            audience = Audience(client)
+            for (_, into, prefix), bucket in zip(wanted, planned, strict=True):
+                if bucket.exists:
+                    audience.stores(into, prefix, is_folder=True)
         if dry_run:
             rows = [_row(one, work.look(bucket, one)) for bucket, one in zip(wanted, planned, strict=True)]
             emit(rows, COLUMNS, lambda row: str(row["bucket"]))

@@ -20,6 +20,7 @@ from peer.client.parts import worth_parts
 from peer.client.sync import Client
 from peer.errors import Invalid, NotFound
 from tools.cli.data.describing import headers_in, pairs_in
+from tools.clikit.audience import Audience
 from tools.clikit.candidates import files_then_objects
 from tools.clikit.common_options import connects, lists
 from tools.clikit.localtree import LINKS, LocalFile, Unmappable, walk
@@ -150,8 +151,13 @@ def put(
             """Store one file or stream in the bucket; runs in a worker thread."""
             return store(client, bucket, upload, manner, transfers)
 
-        uploads = plan.uploads(lambda refused: tally.fail("not stored", refused))
-        with closing(run_parallel(uploads, work, workers=jobs, stop=client.close)) as outcomes:
+        def uploads() -> Iterator[Upload]:
+            audience = Audience(client, transfers.say)
+            for upload in plan.uploads(lambda refused: tally.fail("not stored", refused)):
+                audience.stores(bucket, upload.key)
+                yield upload
+
+        with closing(run_parallel(uploads(), work, workers=jobs, stop=client.close)) as outcomes:
             for outcome in outcomes:
                 name = str(outcome.job.path or "-")
                 if outcome.result is not None:

@@ -264,7 +264,7 @@ def revoke(links: tuple[str, ...]) -> None:
 
 @contextmanager
 def links_following(client: Client, renames: Sequence[tuple[Name, Name]]) -> Iterator[None]:
-    """Let share links follow the renames that are made within the block. Those that cannot are named first."""
+    """Let share links follow the renames that are made within the block. They are named first."""
     grouped: dict[tuple[str, str], list[tuple[str, str]]] = {}
     for (bucket, key), (to_bucket, to) in renames:
         grouped.setdefault((bucket, to_bucket), []).append((key, to))
@@ -277,11 +277,18 @@ def links_following(client: Client, renames: Sequence[tuple[Name, Name]]) -> Ite
                 )
                 links = _begin(announce)
                 begun += [announce] if links else []
-                for link in (one for one in links if one["obstacle"]):
+                for link in links:
                     kind = "share" if "to" in link else "link"
                     whose = f"the {kind} of {link['user']}" if link["user"] else f"your {kind}"
-                    why = OBSTACLES.get(link["obstacle"], link["obstacle"])
-                    note(clean(f"{whose} to {bucket}/{link['key']} cannot follow, and ends: {why}"))
+                    if why := OBSTACLES.get(link["obstacle"], link["obstacle"]):
+                        note(clean(f"{whose} to {bucket}/{link['key']} cannot follow, and ends: {why}"))
+                    else:
+                        who = next(iter(link["to"].values())) if "to" in link else "whoever has it"
+                        note(
+                            clean(
+                                f"note: {whose} to {bucket}/{link['key']} follows, so {who} will still see the files"
+                            )
+                        )
         yield
     except AtollError:
         _end(begun)

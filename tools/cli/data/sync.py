@@ -15,8 +15,9 @@ from typing import Any
 
 import click
 
-from tools.cli.data.places import resolve
+from tools.cli.data.places import Below, resolve
 from tools.cli.data.sync_ways import Across, Down, Up, Way
+from tools.clikit.audience import Audience
 from tools.clikit.candidates import files_or_objects
 from tools.clikit.common_options import confirms, connects, lists
 from tools.clikit.differences import Entry, Protected, pairs, readable
@@ -144,7 +145,17 @@ def sync(
             way = Across(client, one, other, links)
         with way, Transfers(way.verb) as transfers:
             client.on_trouble(transfers.say)
-            return _Sync(way, manner, transfers, jobs, client.close).run()
+            audience = Audience(client, transfers.say)
+
+            def announce(step: _Step) -> None:
+                if isinstance(other, Below):
+                    (audience.stores if step.new else audience.removed)(
+                        other.bucket, other.prefix + step.name
+                    )
+
+            code = _Sync(way, manner, transfers, jobs, client.close).run(announce)
+            audience.tell_remaining()
+            return code
 
 
 @dataclass(frozen=True, slots=True)
@@ -192,11 +203,11 @@ class _Sync:
         self._deleted = 0
         self._unmapped = 0
 
-    def run(self) -> int:
+    def run(self, announce: Callable[[_Step], None]) -> int:
         """Compare, transfer and delete, or in a dry run only print the steps. Returns the exit code. Nothing is deleted
         if a transfer has failed with an error other than Unmappable. If the source is empty, deleting needs a
         confirmation; UnsafeRefusal is raised without one."""
-        self._compare()
+        self._compare(announce)
         if self._manner.dry_run:
             return self._tell()
         if self._surplus:
@@ -225,9 +236,10 @@ class _Sync:
 
     # finding
 
-    def _compare(self) -> None:
+    def _compare(self, announce: Callable[[_Step], None]) -> None:
         """Compare the trees and count what there is to do. Keep the differences if there are few enough."""
         for step in self._differences(self._refuse, self._transfers.unchanged):
+            announce(step)
             self._found_all = self._found_all and len(self._found) < MOST_KEPT
             if self._found_all:
                 self._found.append(step)

@@ -14,6 +14,7 @@ from peer.errors import Conflict, Denied, NotFound, UnknownArgument, UnknownOutc
 from tools.cli.data.copy import copy_each
 from tools.cli.data.describing import of_version
 from tools.cli.data.places import Below, below
+from tools.clikit.audience import Audience
 from tools.clikit.candidates import objects
 from tools.clikit.common_options import confirms, connects, lists
 from tools.clikit.output import Records, clean, count_text, size_text, time_text
@@ -104,6 +105,7 @@ def restore(target: str, recursive: bool, jobs: int, version: str | None) -> int
         if recursive:
             return _restore_tree(client, target, jobs)
         bucket, key = need_key(target)
+        Audience(client, revives=version is None).stores(bucket, key)
         if version is None:
             newest, *older = _of_object(client, bucket, key)
             if not newest.marker:
@@ -187,9 +189,14 @@ def _restore_tree(client: Client, target: str, jobs: int) -> int:
         """Restore one deleted object; `job` is its key and the version to restore."""
         return _bring_back(client, place.bucket, *job, ended)
 
-    deleted = _deleted(client.versions(place.bucket, place.prefix))
+    def deleted() -> Iterator[tuple[str, str]]:
+        audience = Audience(client, steps.say, revives=True)
+        for key, version in _deleted(client.versions(place.bucket, place.prefix)):
+            audience.stores(place.bucket, key)
+            yield key, version
+
     with Steps("restored") as steps:
-        return copy_each(client, deleted, bring_back, lambda job: job[0], steps, jobs)
+        return copy_each(client, deleted(), bring_back, lambda job: job[0], steps, jobs)
 
 
 def _ended(client: Client, bucket: str) -> list[ShareInfo]:

@@ -1,0 +1,107 @@
+"""Commands say who will see what they store, and what stays shared when they remove."""
+
+from __future__ import annotations
+
+import json
+from datetime import UTC, datetime
+from pathlib import Path
+
+import pytest
+
+from peer.client import Client
+from peer.errors import Unavailable
+from tests.support.cli_runner import Atoll
+from tests.support.cluster_world import ClusterWorld
+
+
+@pytest.fixture
+def atoll(cluster: ClusterWorld, bucket: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Atoll:
+    """The folder in/ of the bucket is shared with the user of-BUCKET."""
+    runner = Atoll(tmp_path, monkeypatch)
+    runner.use_real(cluster, 0)
+    (tmp_path / "tree/in").mkdir(parents=True)
+    (tmp_path / "tree/in/diary").write_text("dear")
+    with cluster.client() as client:
+        client.create_user(f"of-{bucket}")
+        client.put(bucket, "in/a", b"a")
+        client.share_with(bucket, prefix="in/", user=f"of-{bucket}")
+    return runner
+
+
+def said(atoll: Atoll, line: str, stdin: bytes = b"") -> str:
+    ran = atoll(*line.split(), stdin=stdin)
+    assert ran.code == 0, ran.err
+    return ran.err
+
+
+def test_every_way_in_and_out_of_a_shared_folder_names_the_recipient_once(atoll: Atoll, bucket: str) -> None:
+    sees, stays = f"user of-{bucket} will see what you store", f"{bucket}/in/ stays shared: user of-{bucket}"
+    said(atoll, f"bucket versioning {bucket} --enable")
+    then = datetime.now(UTC).isoformat()
+    for line, expected in (
+        ("rm -ry B/in", stays),
+        ("sync -n ./tree B/", sees),
+        ("put -r ./tree B/", sees),
+        ("put ./tree/in/diary B/inner", None),
+        ("cp B/inner B/in/", sees),
+        ("mv -r B/in B/out", stays),
+        ("cp -r B/out B/in", sees),
+        ("mv --rename B/inner B/in/moved", sees),
+        ("rm B/in/moved", stays),
+        ("restore B/in/moved", sees),
+        ("restore -r B/", sees),
+        ("sync --delete ./tree B/", stays),
+        (f"rewind -y B/in/a --to {then}", sees),
+        ("mv -r --rename B/in B/new", f"of-{bucket} will still see"),
+    ):
+        err = said(atoll, line.replace("B/", f"{bucket}/"))
+        assert err.count(expected) == 1 if expected else "note:" not in err, (line, err)
+
+
+def test_links_groups_and_policies_are_named(cluster: ClusterWorld, atoll: Atoll, bucket: str) -> None:
+    other = f"arn:aws:iam::of-{bucket}:root"
+    statements = [
+        {
+            "Effect": "Allow",
+            "Principal": who,
+            "Action": "s3:GetObject",
+            "Resource": f"arn:aws:s3:::{bucket}/{keys}",
+        }
+        for who, keys in (("*", "[www]/*.html"), ({"AWS": other}, "partner/*"))
+    ]
+    with cluster.client() as client:
+        client.set_group(bucket)
+        client.share_with(bucket, prefix="team/", group=bucket)
+        client.put(bucket, "file", b"x")
+        client.share(bucket, "file")
+        client.set_bucket_setting(bucket, "policy", {"policy": json.dumps({"Statement": statements})})
+    for key, who in {
+        "team/a": f"group operators/{bucket}",
+        "file": "link",
+        "[www]/a.html": "public",
+        "partner/a": other,
+    }.items():
+        assert who in said(atoll, f"put - {bucket}/{key}") and who in said(atoll, f"rm {bucket}/{key}")
+    for key in ("file2", "[www]/a.txt"):
+        assert "note:" not in said(atoll, f"put - {bucket}/{key}")
+
+
+def test_in_a_terminal_rm_offers_to_end_a_share_that_shows_nothing(
+    atoll: Atoll, bucket: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("tools.clikit.audience.can_ask", lambda: True)
+    said(atoll, f"put - {bucket}/in/b")
+    assert "Stop sharing" not in said(atoll, f"rm {bucket}/in/a")
+    for option, answer, stays in (("-y", b"y\n", True), ("", b"\n", True), ("", b"y\n", False)):
+        said(atoll, f"rm -f {option} {bucket}/in/b", answer)
+        assert (f"{bucket}/in/" in atoll("share", "list").out) == stays
+
+
+def test_a_put_warns_and_goes_on_if_the_shares_cannot_be_read(
+    atoll: Atoll, bucket: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def unavailable(*arguments: object, **named: object) -> None:
+        raise Unavailable("2 of 3 peers are down")
+
+    monkeypatch.setattr(Client, "shares", unavailable)
+    assert "warning: cannot find out" in said(atoll, f"put - {bucket}/in/b")

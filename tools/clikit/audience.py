@@ -1,0 +1,161 @@
+"""Says who outside the tenant sees the files that a command stores, and what stays shared when it removes files."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
+from datetime import UTC, datetime
+from fnmatch import fnmatchcase
+from typing import Any
+
+import click
+
+from peer.client.model import ShareInfo, name_of
+from peer.client.sync import Client
+from peer.errors import AtollError, Denied, Invalid, NotFound, UnknownArgument
+from tools.clikit.common_options import current
+from tools.clikit.output import clean
+from tools.clikit.session import can_ask, note
+
+
+class Audience:
+    """Names each share, link and policy once, at the first key that it opens. Not thread-safe.
+
+    `revives`: the command restores deleted files, so links that ended with them count."""
+
+    def __init__(self, client: Client, say: Callable[[str], None] = note, *, revives: bool = False) -> None:
+        self.say = say
+        self._client = client
+        self._revives = revives
+        self._buckets: dict[str, _Openings] = {}
+        self._said: set[str] = set()
+        self._remaining: dict[str, ShareInfo] = {}
+
+    def stores(self, bucket: str, key: str, *, is_folder: bool = False) -> None:
+        """Call it before a file gets this key, or files go into this folder."""
+        openings = self._of(bucket)
+        for share in openings.shares_of(key, is_folder):
+            if share.receive is None and (self._revives or share.version in (None, "null")):
+                self._once(f"note: {_who(share)} will see what you store at {_place(share)}")
+        for who, does in openings.rules_of(key, is_folder):
+            self._once(f"note: {who} can {does} what you store there, by the rules of bucket {bucket}")
+        if openings.owner:
+            self._once(
+                f"note: {openings.owner}, and those they share it with, will see what you store in {bucket}"
+            )
+
+    def removed(self, bucket: str, key: str, *, is_folder: bool = False) -> None:
+        """Call it for a file or folder that is removed, and `tell_remaining` after the last."""
+        openings = self._of(bucket)
+        for share in openings.shares_of(key, is_folder):
+            if share.version in (None, "null") and not share.files_gone:
+                self._remaining[share.id] = share
+        for who, does in openings.rules_of(key, is_folder):
+            self._once(
+                f"note: {who} can still {does} what is stored there later, by the rules of bucket {bucket}"
+            )
+
+    def tell_remaining(self, *, offer: bool = False) -> None:
+        """Name the shares of removed names. With `offer`, a terminal asks whether to end those that show nothing now."""
+        remaining, self._remaining = self._remaining, {}
+        for share in remaining.values():
+            does = "see what is stored there later" if share.receive is None else "be able to send files"
+            can_end = share.to is not None or not share.user
+            way = f"`atoll share revoke {share.id}` ends that" if can_end else f"{share.user} can end that"
+            self.say(clean(f"note: {_place(share)} stays shared: {_who(share)} will {does}; {way}"))
+            asks = offer and can_end and can_ask() and not current().yes and self._is_empty(share)
+            if asks and click.confirm("Stop sharing it now?", default=False, err=True):
+                self._client.revoke_share(share.id)
+                self.say(f"revoked {share.id}")
+
+    def _is_empty(self, share: ShareInfo) -> bool:
+        with suppress(AtollError):
+            first = next(iter(self._client.list(share.bucket, _name(share), page_limit=1)), None)
+            return first is None or share.key not in (None, name_of(first))
+        return False
+
+    def _of(self, bucket: str) -> _Openings:
+        if bucket not in self._buckets:
+            openings = self._buckets[bucket] = _Openings()
+            try:
+                openings.read(self._client, bucket, self._revives)
+            except AtollError as error:
+                if (
+                    not isinstance(error, Invalid) or error.code == "TooManyLinks"
+                ):  # else: not the sender's to know
+                    self._once(
+                        f"warning: cannot find out now with whom {bucket} is shared; see `atoll share list`"
+                    )
+        return self._buckets[bucket]
+
+    def _once(self, text: str) -> None:
+        if text not in self._said:
+            self._said.add(text)
+            self.say(clean(text))
+
+
+class _Openings:
+    """What opens one bucket to others, as far as the credentials may know."""
+
+    def __init__(self) -> None:
+        self.shares: list[ShareInfo] = []
+        self.owner = ""
+        """Who shares the bucket with the sender, if it is another tenant's."""
+        self._by_length: dict[int, dict[str, list[ShareInfo]]] = {}
+        self._rules: dict[str, Mapping[str, Any]] = {}
+
+    def read(self, client: Client, bucket: str, with_ended: bool) -> None:
+        with suppress(Denied):
+            info = client.bucket(bucket, brief=True)
+            self._rules = dict(info.granted or {}) | ({"the public": info.public} if info.public else {})
+        try:
+            shares = client.shares(people=True, bucket=bucket, brief=True)
+        except UnknownArgument:  # an earlier peer has only links
+            shares = [share for share in client.shares(brief=True) if share.bucket == bucket]
+        except NotFound:
+            received = client.shares(received=True, bucket=bucket, brief=True)
+            self.owner = ", ".join(sorted({share.user for share in received}))
+            return
+        self.shares = [share for share in shares if (with_ended if share.files_gone else _works(share))]
+        for share in self.shares:
+            self._by_length.setdefault(len(_name(share)), {}).setdefault(_name(share), []).append(share)
+
+    def shares_of(self, key: str, is_folder: bool) -> Iterator[ShareInfo]:
+        if is_folder:
+            yield from (share for share in self.shares if _name(share).startswith(key))
+        for length, shares in self._by_length.items():
+            yield from (share for share in shares.get(key[:length], ()) if share.key in (None, key))
+
+    def rules_of(self, key: str, is_folder: bool) -> Iterator[tuple[str, str]]:
+        """Who may do something with this key by the bucket's policy or ACL, and what."""
+        for who, rule in self._rules.items():
+            starts = [re.split("[*?]", pattern)[0] for pattern in rule["read"]] if is_folder else []
+            reaches = any(start.startswith(key) or key.startswith(start) for start in starts)
+            reads = (reaches or _matches(key, rule["read"])) and not _matches(key, rule["closed"])
+            verbs = {"read": reads, "list": rule["lists"], "perhaps change": rule["writes"]}
+            if does := " and ".join(verb for verb, may in verbs.items() if may):
+                yield who, does
+
+
+def _matches(key: str, patterns: list[str]) -> bool:
+    return any(fnmatchcase(key, pattern.replace("[", "[[]")) for pattern in patterns)
+
+
+def _works(share: ShareInfo) -> bool:
+    is_used_up = share.downloads is not None and (share.used or 0) >= share.downloads
+    return not is_used_up and (share.expires is None or share.expires > datetime.now(UTC))
+
+
+def _name(share: ShareInfo) -> str:
+    return share.key or share.prefix or ""
+
+
+def _place(share: ShareInfo) -> str:
+    return f"{share.bucket}/{_name(share)}"
+
+
+def _who(share: ShareInfo) -> str:
+    if share.to is None:
+        return f"whoever has the link of {share.user}" if share.user else "whoever has your link"
+    return f"user {share.to['user']}" if "user" in share.to else f"group {share.to['group']}"
