@@ -15,16 +15,18 @@ import logging
 import os
 import socket
 import time
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from typing import Final
 
+from gossip.codec import SEQUENCE_MAX, encode, pack
 from gossip.config import Config
 from gossip.errors import GossipError, Stranger
+from gossip.exchange import PROBE, decode, encode_probe
 from gossip.host import Exchange, Send
 from gossip.keyring import Keyring
 from gossip.members import Member
-from gossip.messages import DEAD, SUSPECT, Packet
+from gossip.messages import DEAD, SUSPECT, Ack, Packet
 from gossip.record import Record
 from gossip.roster import Rng
 from gossip.swim import Swim
@@ -35,6 +37,7 @@ from peer.errors import AtollError, ProtocolError, Refused
 from peer.jobs.loops import RESTART_S, supervised
 from peer.membership.addressbook import Address, AddressBook
 from peer.membership.datagrams import Datagrams
+from peer.membership.links import Links
 from peer.rpc.resolver import resolve
 
 ExchangeCall = Callable[[Address, bytes, float], Awaitable[bytes]]
@@ -135,6 +138,7 @@ class Membership:
         self._on_superseded = on_superseded
         self._swim = self._new_swim(me)
         self._datagrams = Datagrams(Keyring(transport.keys, transport.cluster_id, os.urandom), self._received)
+        self.links = Links(self._probe, self._send_numbered, rng)
         self._timer: asyncio.TimerHandle | None = None
         self._timer_at = float("inf")
         self._tasks: set[asyncio.Task[None]] = set()
@@ -253,8 +257,12 @@ class Membership:
         self._flush()
 
     def _received(self, packet: Packet, source: Address) -> None:
-        """Pass a decrypted packet to the state machine."""
-        self._swim.receive(time.monotonic(), packet, source)
+        """Pass a decrypted packet to the state machine, or a numbered one to `links`."""
+        match packet.messages:
+            case [Ack(number, member)] if member == self._swim.me.id:
+                self.links.received(packet.sender, number)
+            case _:
+                self._swim.receive(time.monotonic(), packet, source)
 
     def _on_timer(self) -> None:
         """Read up to DRAIN_TIMER datagrams, then let the state machine handle its timers."""
@@ -315,6 +323,7 @@ class Membership:
         for member in changes:
             view = self._view(member)
             self._book.heard(member.record)
+            self.links.changed(view.id, view.boot, lives=member.state <= SUSPECT)
             self._datagrams.renew(member.address)
             present = view.state, member.address
             if self._logged.get(view.id) != present:  # other changes of the record are not logged
@@ -367,6 +376,37 @@ class Membership:
         log.warning(
             "a peer at %s sent a reply that is not gossip of this cluster: %s", address_text(*address), error
         )
+
+    # Links
+
+    async def watch_links(self, zones: Callable[[], Mapping[str, str]]) -> None:
+        """Measure `links` until cancelled. `zones()` has the zone of each member of the ring. No network lies between
+        members with the same zone and host."""
+
+        def boots() -> dict[str, int]:
+            zone_of, me = zones(), self._swim.me
+            return {
+                member.id: member.belief[0]
+                for member in self._swim.members.known.values()
+                if member.id in zone_of
+                and member.state <= SUSPECT
+                and (zone_of[member.id], member.record.host) != (zone_of.get(me.id), me.host)
+            }
+
+        await self.links.watch(boots)
+
+    async def _probe(self, member_id: str, deadline_s: float) -> bool:
+        request = encode_probe(self._cluster_id, self._swim.me.id, PROBE, member_id)
+        reply = await self._ask(self._swim.members.known[member_id].address, request, deadline_s)
+        try:
+            return reply is not None and decode(self._cluster_id, reply).member == member_id
+        except GossipError:
+            return False
+
+    def _send_numbered(self, member_id: str, number: int) -> None:
+        """It is an Ack that names its receiver, which the gossip of every version ignores."""
+        body = pack(self._swim.me.id, [encode(Ack(number & SEQUENCE_MAX, member_id))])
+        self._datagrams.send(self._swim.members.known[member_id].address, body)
 
     # Finding other members
 

@@ -230,6 +230,10 @@ class Peer:
         )  # fmt: skip
         await membership.start()
         parts.env.spawn(membership.join(parts.book.seeds), "gossip join")
+        parts.env.spawn_loop(partial(membership.watch_links, self._zones), "links")
+
+    def _zones(self) -> dict[str, str]:
+        return {member.id: member.zone for member in self._replica.epoch.everybody}
 
     def _run_tasks(self) -> None:
         """Start the peer's background tasks."""

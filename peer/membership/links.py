@@ -1,0 +1,111 @@
+"""Measures this peer's own links to other members. Gossip cannot tell: a member stays alive while anybody reaches it.
+
+Each second one member has its turn. It is probed over a new TCP connection, because a firewall that blocks one direction
+lets existing connections pass, and is sent some numbered datagrams. A member whose probe has failed is probed again at once.
+
+LOSSY-1  Loss is counted by the receiver, as gaps in the numbers. No time is measured, so a busy machine loses nothing. An
+    outage or an overflowing socket makes one gap, however long it is.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass, field
+from itertools import pairwise
+from typing import Final, NoReturn
+
+from gossip.roster import Rng
+
+EVERY_S: Final = 1.0
+PROBE_S: Final = 3.0
+"""As long as a call waits for a connection."""
+MAX_PROBES: Final = 32
+BURST: Final = 8
+WINDOW: Final = 100
+"""Loss is judged by so many received datagrams."""
+LOSSY_GAPS: Final = 8
+
+
+@dataclass(slots=True)
+class _Link:
+    boot: int
+    turn: float
+    sent: int = 0
+    received: deque[int] = field(default_factory=lambda: deque(maxlen=WINDOW))
+    probing: bool = False
+    failing_s: float = 0.0
+
+
+class Links:
+    """`probe(member, deadline_s)` returns whether the member answered. `send(member, number)` sends it one datagram."""
+
+    def __init__(
+        self, probe: Callable[[str, float], Awaitable[bool]], send: Callable[[str, int], None], rng: Rng
+    ) -> None:
+        self._probe = probe
+        self._send = send
+        self._rng = rng
+        self._links: dict[str, _Link] = {}
+
+    def unreached(self) -> dict[str, float]:
+        """By member, for how many seconds all probes have failed."""
+        return {member: round(link.failing_s, 1) for member, link in self._links.items() if link.failing_s}
+
+    def lossy(self) -> dict[str, float]:
+        """By member, about which part of its datagrams is lost on the way here, if that is much (LOSSY-1)."""
+        losses = {}
+        for member, link in self._links.items():
+            gaps = sum(after - before > 1 for before, after in pairwise(sorted(link.received)))
+            if gaps >= LOSSY_GAPS:
+                losses[member] = round(gaps / len(link.received), 2)
+        return losses
+
+    def received(self, member: str, number: int) -> None:
+        if link := self._links.get(member):
+            link.received.append(number)
+
+    def changed(self, member: str, boot: int, *, lives: bool) -> None:
+        """Forget what was measured of a process that has ended."""
+        if member in self._links and not (lives and self._links[member].boot == boot):
+            del self._links[member]
+
+    async def watch(self, boots: Callable[[], Mapping[str, int]]) -> NoReturn:
+        """Measure until cancelled. `boots()` has the living members to measure."""
+        async with asyncio.TaskGroup() as probes:
+            while True:
+                await asyncio.sleep(EVERY_S)
+                if member := self._next(boots()):
+                    link = self._links[member]
+                    for number in range(link.sent, link.sent + BURST):
+                        self._send(member, number)
+                    link.sent += BURST
+                    if not link.probing and sum(one.probing for one in self._links.values()) < MAX_PROBES:
+                        probes.create_task(self._probe_until_reached(member, link))
+        raise AssertionError("unreachable")
+
+    def _next(self, boots: Mapping[str, int]) -> str:
+        """Whose turn it is. The order is random, so that the peers of a machine try different links at one time."""
+        first = min((link.turn for link in self._links.values()), default=0.0)
+        self._links = {
+            member: self._links.get(member) or _Link(boot, first + self._rng.random())
+            for member, boot in boots.items()
+        }
+        if member := min(self._links, key=lambda member: self._links[member].turn, default=""):
+            self._links[member].turn += 1
+        return member
+
+    async def _probe_until_reached(self, member: str, link: _Link) -> None:
+        now = asyncio.get_running_loop().time
+        link.probing = True
+        try:
+            while self._links.get(member) is link:
+                began_s = now()
+                if await self._probe(member, PROBE_S):
+                    break
+                took_s = min(now() - began_s, PROBE_S)  # more was a pause of this process
+                link.failing_s += max(took_s, EVERY_S)
+                await asyncio.sleep(max(0.0, EVERY_S - took_s))
+        finally:
+            link.probing, link.failing_s = False, 0.0
