@@ -20,6 +20,8 @@ WORDS: Final = {
     "unavailable": "the cluster is unavailable",
     "down": "{} is down",
     "disk": "a disk of {} is out of use",
+    "cut_off": "a peer reaches too few others to answer",
+    "link_down": "a network link is broken",
     "disk_read_only": "a disk is read-only",
     "requests_failing": "requests keep failing",
     "disk_full": "a disk is full",
@@ -32,7 +34,7 @@ WORDS: Final = {
     "degraded": "the cluster is degraded",
 }
 """By code, the worst first."""
-OF_REASONS: Final = frozenset({"disk_read_only", "requests_failing", "disk_full"})
+OF_REASONS: Final = frozenset({"disk_read_only", "requests_failing", "disk_full", "link_down", "cut_off"})
 """These are news also in a cluster that is degraded already."""
 SPACE: Final = {"filling": FILLING, "nearly_full": NEARLY_FULL}
 SLACK: Final = 0.03

@@ -469,9 +469,10 @@ class Usage(NamedTuple):
 
 
 class Info(NamedTuple):
-    """Reply: OK, a map about the peer"""
+    """Reply: OK, a map about the peer; with `about`: OK, the map of that member, its id. 0.17.0 ignores `about`"""
 
     tag: f.Tag
+    about: Annotated[str, f.text] = ""
 
 
 class Keys(NamedTuple):

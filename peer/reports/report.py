@@ -163,6 +163,10 @@ class Report(TypedDict, total=False):
     """Seconds since it heard of these members."""
     called_at: dict[str, tuple[str, int] | None]
     """Host and peer port where it calls these members."""
+    unreached: dict[str, float]
+    """By living member, for how many seconds it has failed to connect to it."""
+    lossy: dict[str, float]
+    """By living member, the part of that member's packets that do not arrive, if it is large."""
     forgetful: list[str]
     """Members that lost their databases and asked to be admitted anew."""
     mirrors: bool | None

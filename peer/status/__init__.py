@@ -7,6 +7,8 @@ members          a snapshot of all members
 infos            asks the members what they report about themselves
 health           the verdict: healthy, degraded or unavailable, and why
 spread           how the table spreads copies over machines, and which machines may fail
+reach            who reaches whom, and what may fail for the peers that would remain
+links            the words for links that are cut or lose packets
 seatmap          the same for the seats of a code, once for each epoch
 coding           with a code: what may fail by the seats, usable space, and the progress of recoding
 machines         the cluster by machine: how each is doing, and what to say and do about it

@@ -183,6 +183,8 @@ def _remedy(cluster: ClusterFacts, code: str, peers: list[str]) -> str:
     """The remedy for a health code. It is that of REMEDIES, unless that would tell to start peers that may be running."""
     if code == "peer_down" and _may_be_starting(cluster):
         return f"Wait if {with_verb(peers)} starting; otherwise start {'it' if len(peers) == 1 else 'them'}."
+    if code == "no_failures_tolerated" and _said(cluster, "link_down"):
+        return "Stop nothing until the network is repaired."
     if code == "no_failures_tolerated" and "machines" in cluster:
         return "Stop nothing else until all copies are there again."
     if code == "no_failures_tolerated" and not _down(cluster):
@@ -270,6 +272,11 @@ def _failing(cluster: ClusterFacts) -> list[Reason]:
     return [reason for reason in cluster["reasons"] if reason["code"] == "requests_failing"]
 
 
+def _said(cluster: ClusterFacts, code: str) -> str:
+    """The message of the first reason with this code; "" if there is none."""
+    return next((reason["message"] for reason in cluster["reasons"] if reason["code"] == code), "")
+
+
 def _spare(cluster: ClusterFacts) -> int:
     """How many more peers may fail while all writes still succeed; below 0 if some writes may fail now. A write needs a
     majority of its owners. The worst case is assumed: one partition has all the owners that are down or take no writes.
@@ -289,6 +296,8 @@ def _title(cluster: ClusterFacts, work: Look, hangs: Sequence[Reason], refused: 
         return "Some data is lost", ACT
     if down:
         return f"Working, with {_how_many_down(cluster)} {_down_word(cluster)}", MIND
+    if "link_down" in codes:
+        return "Working, with a broken network link", MIND
     if hangs:
         return "Working, with a disk that hangs", MIND
     for field, verb in (("leaving", "leave"), ("joining", "join")):
@@ -322,7 +331,8 @@ def _outage(cluster: ClusterFacts, refused: Refused) -> str:
 def _offline(cluster: ClusterFacts) -> bool:
     """Whether no partition answers. Those that only lack fragments still serve small objects."""
     partitions = cluster["partitions"]
-    return partitions["unavailable"] == partitions["total"] and "no_quorum" in _codes(cluster["reasons"])
+    no_majority = not _codes(cluster["reasons"]).isdisjoint(("no_quorum", "cut_off"))
+    return partitions["unavailable"] == partitions["total"] and no_majority
 
 
 def _worst_refused(cluster: ClusterFacts) -> Refused:
@@ -338,6 +348,8 @@ def _subtitle(cluster: ClusterFacts, hangs: Sequence[Reason]) -> str:
     """The sentence below the title. While every partition has a majority, it says why requests fail, or else names the
     peers that are down. Otherwise it is the first reason, else the first warning, else the state of redundancy."""
     down, majority = _down(cluster), not cluster["partitions"]["unavailable"]
+    if _said(cluster, "cut_off"):
+        return f"{_said(cluster, 'link_down')}."
     if majority and (failing := _failing(cluster)):
         return f"{failing[0]['message']}."
     if majority and down:
@@ -388,6 +400,8 @@ def _work(cluster: ClusterFacts, refused: Refused) -> Answer:
     if out:
         answer = "No" if _offline(cluster) else "Partly"
         return _answer(question, answer, f"{out:,} of {total:,} partitions do not answer", ACT)
+    if cut_off := _said(cluster, "cut_off"):
+        return _answer(question, "Partly", cut_off, ACT)
     if refused == "all":
         return _answer(question, "Read only", _no_writes(cluster), ACT)
     if refused == "partitions":
@@ -484,6 +498,9 @@ def _machine(cluster: ClusterFacts, machines: Machines) -> Answer:
     )
     if cluster["partitions"]["unavailable"]:
         return _answer(question, "No", "some data is unavailable already", ACT)
+    only = f"; only {may} may be stopped" if may else ""
+    if cut := _said(cluster, "link_down"):
+        return _answer(question, "Not now", f"{cut}{only}", ACT)
     if cluster["tolerates"] and all(node["whole"] for node in owners):
         because = "there is only one machine" if len(owning) == 1 else f"{_forms(cluster)} share a machine"
         if len(owning) > 1 and "coding" in cluster and not cluster["redundancy"]["whole"]:
@@ -496,7 +513,6 @@ def _machine(cluster: ClusterFacts, machines: Machines) -> Answer:
         return _answer(question, "No", few.get(len(owners), "that needs three replicas"), MIND)
     if len(owning) == 1:
         return _answer(question, "No", "there is only one machine, and no further disk may fail now", ACT)
-    only = f"; only {may} may be stopped" if may else ""
     return _answer(question, "Not now", f"some data would be unavailable{only}", ACT)
 
 
@@ -509,6 +525,8 @@ def _whole(cluster: ClusterFacts, hangs: Sequence[Reason]) -> Answer:
         return _answer(
             question, "Not yet", "when the damaged objects are restored, replaced or deleted", MIND
         )
+    if _said(cluster, "link_down"):
+        return _answer(question, "Not yet", "when the network is repaired", MIND)
     if not down and hangs:
         which = names(_places(cluster, [one["node"] for one in hangs]))
         return _answer(question, "Not yet", f"when the disk of {which} answers again", MIND)

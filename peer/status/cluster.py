@@ -11,15 +11,15 @@ from peer.base.times import iso_time
 from peer.errors import NotFound, Unavailable
 from peer.membership.service import Membership
 from peer.replication import messages
-from peer.replication.messages import OK
 from peer.replication.replica import Replica
 from peer.reports import records
 from peer.reports.report import Report
-from peer.status import answers, coding, growth, machines, opinions, room, standing
+from peer.status import answers, coding, growth, links, machines, opinions, room, standing
 from peer.status.health import Partitions, moves, verdict
 from peer.status.infos import Infos
 from peer.status.losses import all_answer, losses
 from peer.status.members import Snapshot, flags_of, in_order
+from peer.status.reach import cut_from
 from peer.status.reasons import hanging, lacks_master, read_only
 from peer.status.redundancy import Redundancy
 from peer.status.ringview import RingView, epoch_of
@@ -57,7 +57,7 @@ class ClusterView:
         self._started_s = time.monotonic()
         self.widened: Callable[[], list[str]] = list
         """Returns the buckets whose Deny binds more since this peer was upgraded."""
-        replica.serve(messages.Info, lambda _, reply: reply((OK, info())), votes=False)
+        replica.serve(messages.Info, self._infos.on_info, votes=False)
 
     # --- members
 
@@ -171,11 +171,11 @@ class ClusterView:
 
     def ready(self) -> tuple[bool, list[str]]:
         """Whether this peer is ready to serve clients, and the reasons why not. It is ready if it takes part in the
-        ring, believes a majority of the peers or of the machines alive or suspect, has a writable disk with room, is not
+        ring, reaches a majority of the peers or of the machines, has a writable disk with room, is not
         recovering, and lacks no master key. Raises Unavailable before this peer has a ring."""
         reasons, info = self.waits_for(), self._own_info()
         if (epoch := self._replica.epochs.current) is not None:
-            reasons += self._apart(epoch)
+            reasons += self._apart(epoch, cut_from(info))
         if info.get("full"):
             reasons.append("the disk is below its free-space floor")
         if read_only(info):
@@ -186,8 +186,8 @@ class ClusterView:
             reasons.append(why)
         return not reasons, reasons
 
-    def _apart(self, epoch: Epoch) -> list[str]:
-        dead = {member.id for member in epoch.members if not self.lives(member.id)}
+    def _apart(self, epoch: Epoch, cut: set[str]) -> list[str]:
+        dead = {member.id for member in epoch.members if not self.lives(member.id) or member.id in cut}
         reached = len(epoch.members) - len(dead)
         if 2 * reached > len(epoch.members) or sees_majority(epoch.members, dead):
             return []
@@ -215,28 +215,32 @@ class ClusterView:
         return verdict(snapshot or self.snapshot(), self._partitions, self.waits_for())
 
     def safe_without(self, name: str) -> bool:
-        """Whether every partition keeps its majority, and k fragments, if the member or machine `name` is stopped, too.
-        `name` and the errors are those of `find_all`."""
+        """Whether every other peer still reaches a majority and k fragments of every partition, if the member or machine
+        `name` is stopped, too (REACH-1). One failed probe or missing answer counts. `name` and the errors are those of
+        `find_all`."""
         return self._can_spare(tuple(one.id for one in self.find_all(name)), recoding=False)
 
     async def can_spare_me(self) -> bool:
         """As `safe_without` for this peer, whose database is damaged. It does not wait for recoding to end, because it
         may be what holds that up."""
-        if self._replica.epoch.has_fragments:
-            await self._infos.refresh()
+        await self._infos.refresh()
         return self._can_spare((self._replica.me,), recoding=True)
 
     def _can_spare(self, gone: tuple[str, ...], *, recoding: bool) -> bool:
         snapshot = self.snapshot()
-        partitions, coded = self._partitions.count(snapshot, gone)[0], self._partitions.coded(snapshot)
-        return partitions["unavailable"] == 0 and (
-            coded is None or coded.safe_without(gone, recoding=recoding)
+        coded, silent = self._partitions.coded(snapshot), set(snapshot.silent) - snapshot.dead
+        return all(
+            self._partitions.count(snapshot, out)[0]["unavailable"] == 0
+            and (coded is None or coded.safe_without(out, recoding=recoding))
+            for out in snapshot.reach_after(0).views(silent.union(gone))
         )
 
     def afterwards(self, wanted: Epoch) -> str:
         """What may fail once the ring is `wanted`, in words; "" without a code if the cluster is shown by machine
         neither now nor then."""
         snapshot, wanted = self.snapshot(), staying(wanted)
+        if cut := links.cut_links(snapshot):
+            return f"Repair the network first: {cut[0]['message']}, so the change may stall, and requests may fail."
         grouped = 1 < len({member.zone for member in wanted.members}) < len(wanted.members)
         if wanted.seats is not None:
             return coding.afterwards(wanted, wanted.seats, snapshot.dead, snapshot.by_machine or grouped)
@@ -279,12 +283,12 @@ class ClusterView:
             facts["redundancy"]["message"] = "Some objects are damaged, and no peer can repair them."
         if snapshot.by_machine:
             spread = self._partitions.spread(epoch)
-            margin = spread.margin(snapshot.lacking)
+            margin = snapshot.reach.margin(spread, snapshot.lacking)
             facts["machines"] = {
                 "each": machines.listed(snapshot, spread, facts["nodes"], coded),
                 "tolerates": max(0, (coded.margin(margin) if coded else margin).machines),
-                "tolerates_writing": spread.margin(
-                    snapshot.non_voting | snapshot.read_only | snapshot.full
+                "tolerates_writing": snapshot.reach.margin(
+                    spread, snapshot.non_voting | snapshot.read_only | snapshot.full
                 ).machines,
             }
         left = room.of_cluster(epoch, room.free_bytes(epoch, snapshot.infos))

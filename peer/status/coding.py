@@ -45,13 +45,18 @@ class Coded:
 
     def tolerates(self, peers: int) -> int:
         """How many peers may fail, if the heads allow `peers` and the margin is `known`."""
-        return max(0, min(peers, self.seatmap.spread.spare(self._snapshot.short))) if self._code else peers
+        spares = (
+            self.seatmap.spread.spare(self._snapshot.short | one) for one in self._snapshot.reach.views()
+        )
+        return max(0, min(peers, *spares)) if self._code else peers
 
     def margin(self, heads: Margin) -> Margin:
         """The machines that may fail, given those that the heads allow."""
         if not self.known:
             return Margin(min(0, heads.machines), frozenset(self._snapshot.machines))
-        seats = self.seatmap.spread.margin(self._snapshot.short) if self._code else heads
+        seats = (
+            self._snapshot.reach.margin(self.seatmap.spread, self._snapshot.short) if self._code else heads
+        )
         return Margin(min(heads.machines, seats.machines), heads.needed | seats.needed)
 
     def safe_without(self, gone: Collection[str], *, recoding: bool = False) -> bool:
@@ -132,8 +137,12 @@ class Coded:
                 " if that machine fails, some data cannot be read"
             )
             remedy = "Add a machine, or choose a code that fits: `atoll ring set-code auto`."
-        elif self.known and tolerates and spread.margin(self._snapshot.short).machines <= 0:
-            message = "no machine may fail now, because fragments are missing on others"
+        elif (
+            self.known
+            and tolerates
+            and self._snapshot.reach.margin(spread, self._snapshot.short).machines <= 0
+        ):
+            message = "no machine may fail now, because fragments on others are missing or out of reach"
             remedy = "Do not stop any machine until all fragments are there again."
         else:
             return []

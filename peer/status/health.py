@@ -17,7 +17,7 @@ from peer.replication.quorum import Owners
 from peer.reports import records
 from peer.reports.records import Health, Reason, Verdict
 from peer.reports.report import HealingReport
-from peer.status import machines
+from peer.status import links, machines
 from peer.status.answers import CALLED_AT, intolerant
 from peer.status.coding import Coded
 from peer.status.losses import losses, with_losses
@@ -125,10 +125,13 @@ def verdict(snapshot: Snapshot, partitions: Partitions, not_ready: Iterable[str]
         counts, _ = partitions.count(snapshot, coded=coded)
     majority = not counts["unavailable"]
     reasons = _reasons(snapshot, coded, lost, majority)
+    if snapshot.reach.cuts:
+        counts, tolerates, stranded = _within_reach(snapshot, partitions, coded)
+        reasons = links.cut_links(snapshot) + links.stranded(snapshot, stranded if majority else ()) + reasons
     reasons += [{"code": "not_ready", "message": f"this peer is not ready: {why}"} for why in not_ready]
     word: Verdict = "unavailable" if counts["unavailable"] else "degraded" if reasons else "healthy"
     warnings = [] if _lacks_peers(snapshot) else snapshot.disks.warnings()
-    warnings += warnings_of(snapshot.reports) + _clocks(snapshot)
+    warnings += warnings_of(snapshot.reports) + _clocks(snapshot) + links.lossy_links(snapshot)
     warnings += [one for backup in snapshot.backups for one in backup.warnings()]
     if coded is not None:
         warnings += coded.warnings()
@@ -155,9 +158,29 @@ def verdict(snapshot: Snapshot, partitions: Partitions, not_ready: Iterable[str]
     }
     if coded is not None:
         told["tolerates"] = tolerates if coded.known else 0
-        zones = None if spread is None else max(0, coded.margin(spread.margin(snapshot.lacking)).machines)
+        heads = None if spread is None else snapshot.reach.margin(spread, snapshot.lacking)
+        zones = None if heads is None else max(0, coded.margin(heads).machines)
         told["coding"] = coded.to_map(told["tolerates"], zones)
     return told
+
+
+def _within_reach(
+    snapshot: Snapshot, partitions: Partitions, coded: Coded | None
+) -> tuple[records.Partitions, int, list[str]]:
+    """`Partitions.count` while links are cut, and the members that cannot serve every partition (REACH-1). The
+    unavailable partitions are those of the peer that has the fewest."""
+    reach = snapshot.reach
+    by_view = {view: partitions.count(snapshot, view, coded) for view in reach.views()}
+    out_at = {
+        one.id: by_view[frozenset(reach.unreached.get(reach.places[one.id], ()))][0]["unavailable"]
+        for one in snapshot.answering
+        if one.id in reach.places
+    }
+    counts, _ = partitions.count(snapshot, {target for _, target in reach.cuts}, coded)
+    counts["unavailable"] = min(out_at.values())
+    counts["full"] = min(counts["full"], counts["total"] - counts["unavailable"])
+    counts["degraded"] = counts["total"] - counts["full"] - counts["unavailable"]
+    return counts, min(spare for _, spare in by_view.values()), [one for one, out in out_at.items() if out]
 
 
 def _wait_for_joining(snapshot: Snapshot, reasons: list[Reason], warnings: list[Reason]) -> None:

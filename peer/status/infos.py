@@ -7,11 +7,12 @@ from collections.abc import Callable
 from typing import Any
 
 from peer.errors import AtollError, Unavailable
-from peer.replication.env import Done
-from peer.replication.messages import INFO, OK
+from peer.replication.env import Done, Reply
+from peer.replication.messages import INFO, OK, Info
 from peer.replication.quorum import Poll, ask
 from peer.replication.replica import Replica
 from peer.reports.report import Report
+from peer.status.reach import cut_from
 
 EVERY_S = 0.25
 DEADLINE_S = 1.0
@@ -23,7 +24,8 @@ class Infos:
     """Keeps the last answer of each member.
 
     `own()` returns what this peer reports about itself. `lives(member)` returns whether gossip believes a member alive
-    or only suspects it. `answered` has the members that answered the last poll, `silent` those that it asked in vain.
+    or only suspects it. `answered` has the members that answered the last poll, if only through another one, and
+    `silent` those that it asked in vain.
     A member that was not living when that poll began is in neither. `offsets` has the seconds by which a member's clock
     is ahead of this peer's, for members whose last answer had the time.
     """
@@ -43,6 +45,19 @@ class Infos:
         """The last answer of a member; {} if it never answered. For this peer itself, a new report; that raises
         Unavailable before it has a ring."""
         return self._own() if member == self._replica.me else self._told.get(member, {})
+
+    def on_info(self, message: Info, reply: Reply) -> None:
+        """Answer with this peer's report, or fetch that of a member that the sender cannot reach."""
+
+        def pass_on(answer: Any) -> None:
+            reply(answer if isinstance(answer, AtollError) else (*answer[:2], message.about))
+
+        if not message.about:
+            reply((OK, self._own()))
+        elif self._lives(message.about):
+            self._replica.send(message.about, (INFO, 0), DEADLINE_S, pass_on)
+        else:
+            reply(Unavailable("that member is not alive"))
 
     async def asked(self, member: str) -> Report | None:
         """Ask this member now, and keep and return its answer; None if it refuses, or does not answer within twice
@@ -78,15 +93,36 @@ class Infos:
         try:
             one = Poll(replica.env, self._send, (INFO, 0), others, DEADLINE_S)
             await one.run()
+            reports = {member: reply[1] for member, reply in one.oks}
+            if silent := set(others) - reports.keys():
+                reports |= await self._relayed(silent & cut_from(self._own()), reports)
             self._asked_s = now
             self._forget()
-            self._told |= {member: reply[1] for member, reply in one.oks}
-            self.answered = frozenset(member for member, _ in one.oks)
+            self._told |= reports
+            self.answered = frozenset(reports)
             self.silent = frozenset(others) - self.answered
         finally:
             self._asking = None
             asking.set_result(None)
         return None
+
+    async def _relayed(self, cut: set[str], reports: dict[str, Report]) -> dict[str, Report]:
+        """The reports of members behind cut links, each fetched by a member that reaches it."""
+        relays = {
+            member: relay
+            for relay, report in reports.items()
+            if "unreached" in report
+            for member in cut - report["unreached"].keys()
+        }
+        if not relays:
+            return {}
+
+        def send(member: str, message: tuple[Any, ...], deadline_s: float, done: Done) -> None:
+            self._replica.send(relays[member], (*message, member), deadline_s, done)
+
+        poll = Poll(self._replica.env, send, (INFO, 0), list(relays), DEADLINE_S)
+        await poll.run()
+        return {member: reply[1] for member, reply in poll.oks if member in reply[2:]}
 
     def _forget(self) -> None:
         """Drop the answers of former members. They would add up, because a peer may come back under a new id."""

@@ -10,13 +10,14 @@ from peer.replication.healing.scrub import Scrub
 from peer.reports.records import Losses, Reason
 from peer.reports.report import LossReport, Report
 from peer.status.members import Snapshot
+from peer.status.reach import cut_from
 
 IF_IT_STAYS = 'If this stays although all peers answer, see "A file cannot be read" in docs/troubleshoot.md.'
 
 
 def all_answer(snapshot: Snapshot) -> bool:
     """Whether every member has just answered, and knows what its disk holds: scrub begins only after an adoption."""
-    answering = {member.id for member in snapshot.answering}
+    answering = {member.id for member in snapshot.answering} - cut_from(snapshot.info(snapshot.me))
     return all(
         member.id in answering and _scrubs(snapshot.info(member.id)) for member in snapshot.epoch.members
     )

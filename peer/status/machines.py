@@ -42,7 +42,7 @@ OF_A_MACHINE: Final = frozenset(
 def listed(
     snapshot: Snapshot, spread: Spread, nodes: Sequence[Node], coded: Coded | None = None
 ) -> list[Machine]:
-    margin = spread.margin(snapshot.lacking | snapshot.full)
+    margin = snapshot.reach.margin(spread, snapshot.lacking | snapshot.full)
     needed = (coded.margin(margin) if coded else margin).needed
     found: list[Machine] = []
     for name in snapshot.machines:
@@ -270,8 +270,8 @@ def exposed(snapshot: Snapshot, spread: Spread, tolerates: int) -> list[Reason]:
         if idle := sorted(drained - spread.machines):
             command = f"atoll node undrain {quote(_typed(snapshot, idle[0]))}"
             remedy = f"Give {idle[0]} its share again: `{command}`. Or add a machine."
-    elif tolerates and spread.margin(snapshot.lacking).machines <= 0:
-        message = "no machine may fail now, because copies are missing on others"
+    elif tolerates and snapshot.reach.margin(spread, snapshot.lacking).machines <= 0:
+        message = "no machine may fail now, because copies on others are missing or out of reach"
         remedy = "Do not stop any machine until all copies are there again."
     else:
         return []

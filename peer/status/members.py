@@ -24,6 +24,7 @@ from peer.reports.report import CodingReport, HealingReport, Report
 from peer.status import reasons
 from peer.status.backups import Standing, standings
 from peer.status.disks import Disks
+from peer.status.reach import CUT_S, Place, Reach
 from peer.status.standing import LIVING
 from ring.epoch import Epoch
 from ring.members import Member
@@ -213,6 +214,23 @@ class Snapshot:
             dropped += [started_s if view is None else view.last_heard_s for view in seatless]
         compared = [info.get("compared_s") for info in healing]
         return bool(dropped) and any(at_s is None or at_s >= min(dropped) for at_s in compared)
+
+    # --- who reaches whom
+
+    @cached_property
+    def reach(self) -> Reach:
+        return self.reach_after(CUT_S)
+
+    def reach_after(self, least_s: float) -> Reach:
+        """With the links counted as cut whose probes have failed for so long."""
+        out = self.non_voting.union(one.id for one in self.outdated)
+        places = {
+            one.id: Place(one.zone, self.views.get(one.id, one).host)
+            for one in self.epoch.everybody
+            if one.id not in out
+        }
+        reports = {one.id: self.info(one.id) for one in self.answering if one.id in places}
+        return Reach(places, reports, least_s)
 
     # --- with a code
 

@@ -71,7 +71,7 @@ class Spread:
     def _judged(self, unusable: Collection[str]) -> tuple[Margin, int]:
         key = self.owners.intersection(unusable)
         if key not in self._margins:
-            if len(self._margins) >= 8:
+            if len(self._margins) >= 32:
                 self._margins.clear()
             spare = min((len(owners - key) - self._needs(owners) for owners in self._sets), default=0)
             self._margins[key] = self._margin(key), spare

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from dataclasses import replace
 from functools import cache
+from itertools import pairwise, product
 from types import SimpleNamespace
 from typing import Any
 
@@ -60,6 +61,13 @@ class Machines:
         self.full: set[str] = set()
         self.takes_rows: set[str] = set()
         self.silent: set[str] = set()
+        self.cuts: set[tuple[str, str]] = set()
+        """The first machine or member cannot reach the second, since `cut_s`."""
+        self.cut_s = 60.0
+        self.older: set[str] = set()
+        """Machines whose version reports no links."""
+        self.more: dict[str, dict[str, Any]] = {}
+        """By name, further keys of a report."""
         self.outlook = ""
         self.disks: dict[str, dict[str, dict[str, str]]] = {}
         for one in sorted(self.epoch.members, key=lambda one: one.name) if served else ():
@@ -94,13 +102,22 @@ class Machines:
         """The answer of GET /v1/cluster."""
         return asyncio.run(self.view.overview())
 
+    def reaches(self, source: str, target: str) -> bool:
+        ends = ((one.name, one.zone) for one in map(self.member, (source, target)))
+        return self.cuts.isdisjoint(product(*ends))
+
     def _report(self, member: str) -> Any:
         one = self.member(member)
         outlook = {self.member(name).id: self.outlook for name in self.dead if self.outlook}
         healing = {"behind": one.name in self.behind, "outlook": outlook, "compared_s": 1.0}
         if self.epoch.has_fragments:
             healing["coding"] = SETTLED
+        unreached = {
+            to.id: self.cut_s for to in self.epoch.members if self.cuts and not self.reaches(member, to.id)
+        }
         return {
+            **({} if one.zone in self.older else {"unreached": unreached}),
+            **self.more.get(one.name, {}),
             "healing": healing | self.healing.get(one.name, {}),
             "replication": {"epoch_tag": tag_of(self.epoch)},
             "codec": self.codec,
@@ -122,12 +139,12 @@ class Machines:
     def serve(self, *_: object, **__: object) -> None:
         pass
 
-    def send(self, member: str, _message: object, _deadline_s: float, done: Any) -> None:
-        done(
-            Unavailable("no answer")
-            if self.member(member).name in self.silent
-            else (OK, self._report(member))
+    def send(self, member: str, message: Any, _deadline_s: float, done: Any) -> None:
+        path = (self.me, member, *message[2:])
+        answers = self.member(path[-1]).name not in self.silent and all(
+            self.reaches(*hop) for hop in pairwise(path)
         )
+        done((OK, self._report(path[-1]), *message[2:]) if answers else Unavailable("no answer"))
 
     def now(self) -> float:
         self._now_s += 1

@@ -81,7 +81,7 @@ def test_whether_a_machine_may_fail_agrees_with_brute_force_over_the_table(
     assert title != "All is well" or answer.startswith("Yes") or len(zones) == 1
     assert verdict != "healthy" or not ailing
     for zone in zones:
-        assert world.view.safe_without(zone) == survives((zone,), world.dead)
+        assert world.view.safe_without(zone) == survives((zone,), world.dead | world.silent)
 
 
 @pytest.mark.parametrize(
