@@ -307,7 +307,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "A backup waits for an operator after `atoll recover epoch`"
+          summary: "A backup waits for an operator, because the cluster may have lost data"
           description: "Restore what the cluster has lost, then run `atoll backup add NAME --confirm`."
           runbook: docs/backup.md#watch
       - alert: AtollBackupDamaged

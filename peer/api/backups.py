@@ -31,7 +31,8 @@ REFUSED = (
     409,
     "Nothing changed. CannotChange: address, machine and recipient stay. TargetNotEmpty: the place has other files."
     " OtherWriter, OtherBackup, OtherRecipient: it has another backup. MachineDown."
-    " OldVersion: a member cannot take part. TooManyBackups. ChangedMeanwhile.",
+    " OldVersion: a member cannot take part. TooManyBackups. ChangedMeanwhile."
+    " BackupIsNewer: `confirm` needs a clock that is not behind the target.",
 )
 
 

@@ -10,6 +10,7 @@
     leader        has the changes copied, and says when the backup is complete
     worker        syncs keys for leaders
     instance      one backup on one peer: what it covers, its limit, its right to write
+    lineage       notices that the cluster is older than its backup
     copier        syncs, prunes and verifies one key
     items         what is copied: versions of keys in areas
     objects       a bucket as an area
@@ -31,6 +32,8 @@ BACKUP-4  A restore needs only the target and the private key. Every object is c
     shorter than they were.
 BACKUP-5  A restore notices the loss of any file that it needs, if the target had that file when its last inventory began.
     It never takes a pruned file for a lost one.
+BACKUP-6  A cluster that is older than its target writes nothing there until an operator confirms. No change is dated at or
+    before a claim, also after that.
 
 A put costs a backup one entry in memory on each owner. The cluster keeps no list of what it has copied: the names at the
 target (`peer.backup.target`) say it. Start at `leader.claims`.

@@ -11,6 +11,9 @@ COPIER-5  If a version goes after its content was written and before its record,
     restore would have to take the record for lost.
 COPIER-6  The content of a key's newest version sorts after its other contents, whatever the clocks said. People who fetch
     a file without Atoll rely on that.
+COPIER-7  A change that is found after a claim is dated after it. If it bears an earlier time, or one before the last file of
+    its slot, it is also dated after this peer took the backup up: users may have been told later claims than were stored.
+    Only the replacement of a lost file keeps its time.
 """
 
 from __future__ import annotations
@@ -57,6 +60,8 @@ UNREAD_MOST: Final = 5
 """So many versions of a key may be unreadable before a sync gives up on the older ones."""
 RECENT_US: Final = 600 * SECOND_US
 """An older file is no witness: the target may have moved it to where it cannot be read at once."""
+MAY_BE_LOST: Final = "lost"
+"""Among the distrusted names: the target may have had what it lacks of this key (COPIER-7)."""
 
 Pace = Callable[[int], Awaitable[None]]
 """Waits until so many more bytes may be transferred."""
@@ -129,8 +134,11 @@ class _Job:
 class Copier:
     """It keeps no state, and any number of them may work on the same key."""
 
-    def __init__(self, env: Env, store: Store, cipher: Cipher, salt: bytes, pace: Pace | None = None) -> None:
-        """`salt` has 32 bytes."""
+    def __init__(
+        self, env: Env, store: Store, cipher: Cipher, salt: bytes, pace: Pace | None = None, since_us: int = 0
+    ) -> None:
+        """`salt` has 32 bytes. `since_us`: when this peer took the backup up."""
+        self._since_us = since_us
         self._env = env
         self._store = store
         self._cipher = cipher
@@ -378,9 +386,11 @@ class Copier:
         await self._commit(job, Gone(folder.name, time_us, record.slot, deleted).name, b"")
 
     async def _time(self, job: _Job, folder: Folder, slot: str, changed_us: int) -> int:
-        """The time for a new file (COPIER-3). One that lies in the future, by this peer's clock and by the target's, would
-        hide the change from every restore to a time."""
-        time_us = max(changed_us, job.after_us + 1)
+        """The time for a new file (COPIER-3, COPIER-7). One that lies in the future, by this peer's clock and by the
+        target's, would hide the change from every restore to a time."""
+        time_us, is_claimed = changed_us, changed_us <= job.after_us and MAY_BE_LOST not in job.distrusted
+        if is_claimed or changed_us < _above(folder, slot):
+            time_us = max(job.after_us + 1, min(self._since_us, self._env.wall_us()))
         if time_us > (now_us := self._env.wall_us()) + SECOND_US:
             time_us = min(time_us, max(now_us, await self._store.now_us()) + SECOND_US)
         return max(time_us, _above(folder, slot))

@@ -12,13 +12,14 @@ from peer.accounts.records import encode
 from peer.accounts.sealing import Sealer
 from peer.backup.catalog.areas import Catalog
 from peer.backup.catalog.states import Reading
-from peer.backup.copier import Copier, Synced
+from peer.backup.copier import MAY_BE_LOST, Copier, Synced
 from peer.backup.items import NOTHING_NOTED, Area, Item
+from peer.backup.lineage import Lineage
 from peer.backup.objects import BucketArea
 from peer.backup.options import Options
 from peer.backup.records import Backup, unseal
 from peer.backup.target import ciphers
-from peer.backup.target.marks import MARK_BYTES, MARKER, Marks, Writer, read_writer
+from peer.backup.target.marks import MARK_BYTES, MARKER, Marks, Writer, read_claimed_us, read_writer
 from peer.backup.target.names import BUCKETS
 from peer.backup.target.store import Store, TargetError
 from peer.errors import AtollError
@@ -28,6 +29,7 @@ from peer.replication.replica import Replica
 STEP_S: Final = 0.5
 """A transfer that waits for the limit looks this often whether the limit has changed."""
 _CAUSES: Final = {
+    "BackupIsNewer": "newer",
     "Outrun": "outrun",
     "NoBackupThere": "marker",
     "OtherBackup": "marker",
@@ -62,9 +64,9 @@ def scope_of(backup: Backup) -> str:
 class Target:
     def __init__(
         self, replica: Replica, objects: Objects, sealer: Sealer, options: Options, backup: Backup, store: Store,
-        paused: Callable[[], bool], moved: Callable[[int], None],
+        paused: Callable[[], bool], moved: Callable[[int], None], since_us: int = 0,
     ) -> None:  # fmt: skip
-        """`moved(bytes)` is told what is sent or read back."""
+        """`moved(bytes)` is told what is sent or read back. `since_us`: as for `Copier`."""
         self._replica, self._env = replica, replica.env
         self._objects = objects
         self._options = options
@@ -73,7 +75,10 @@ class Target:
         self.backup = backup
         self.store = store
         self.setting, self.scope = setting_of(backup), scope_of(backup)
-        self.copier = Copier(replica.env, store, cipher_of(backup), unseal(sealer, backup).salt, self._pace)
+        self.copier = Copier(
+            replica.env, store, cipher_of(backup), unseal(sealer, backup).salt, self._pace, since_us
+        )
+        self.lineage = Lineage(replica, backup, store)
         self.catalog = Catalog(replica, objects, sealer, plain=not backup.recipient, wanted=backup.buckets)
         self.bytes_per_s = 0
         """This peer's share of the limit, as the leader last told it."""
@@ -83,6 +88,8 @@ class Target:
         self._guarded_s: float | None = None
         self._refusal: AtollError | None = None
         self._seen: tuple[bytes, Writer | None] | None = None
+        self._claimed_us = 0
+        """The target's newest claim when this peer first saw it, or the confirmation if that is later."""
 
     @property
     def held(self) -> bool:
@@ -110,6 +117,10 @@ class Target:
         self, area: Area, key: bytes, by_folder: bool, noted: Mapping[bytes, bytes], distrusted: Sequence[str], after_us: int
     ) -> Synced:  # fmt: skip
         await self.guard(self._options.guard_s)
+        after_us = max(after_us, self._claimed_us)
+        may_be_older = self._claimed_us > self.lineage.recorded_us
+        if noted or may_be_older:
+            distrusted = [name for name in distrusted if name != MAY_BE_LOST]
         if by_folder:
             synced = await self.copier.sync_folders(
                 area,
@@ -144,7 +155,7 @@ class Target:
             self._guarded_s, self._refusal = began_s, None
 
     async def _look(self) -> None:
-        """Two requests, unless marker or writer have changed."""
+        """Three requests, unless marker or writer have changed."""
         seen = None
         try:
             seen = await self.store.read(MARKER, MARK_BYTES), await read_writer(self.store)
@@ -153,7 +164,11 @@ class Target:
                 raise
         if seen is None or seen != self._seen:
             await self.marks()
+            now_us = max(self._env.wall_us(), await self.store.now_us())
+            claimed_us = await read_claimed_us(self.store, now_us)
+            self._claimed_us = max(claimed_us, min(self.lineage.confirmed_us, now_us))
         self._seen = seen
+        await self.lineage.check()
 
     def _is_guarded(self, within_s: float) -> bool:
         return self._guarded_s is not None and self._env.now() - self._guarded_s < within_s

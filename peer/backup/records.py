@@ -3,6 +3,7 @@
 | key | record |
 | `b`, name | Backup |
 | `p`, name | Progress |
+| `p~`, id of a target | Ledger |
 | `r` | Restored |
 """
 
@@ -27,6 +28,7 @@ ROWS_MOST: Final = 1000
 WAS_COMPLETE, WITNESSES, FAILING, LEFT = "was_complete_us", "witnesses", "failing", "left"
 _SPACE_ID: Final = SPACE.to_bytes(8, "big")
 BACKUP, _PROGRESS, RESTORED = b"b", b"p", b"r"
+_LEDGER: Final = b"p~"
 
 
 class Backup(NamedTuple):
@@ -50,7 +52,7 @@ class Backup(NamedTuple):
     bytes_per_s: int
     """For the cluster as a whole; 0: no limit."""
     created_us: int
-    """Differs each time that the name is added."""
+    """Differs each time that the name is added, and after a confirmation (BACKUP-6)."""
     generation: int
     """The last generation of the ring that an operator has confirmed (BACKUP-3)."""
     removed: bool = False
@@ -124,7 +126,12 @@ class Progress(NamedTuple):
         """Cause, message and beginning of a failure that no write has ended yet; or nothing."""
         return list((self.more or {}).get(FAILING, ()))
 
-    def more_with(self, was_complete_us: int, **others: list[Any]) -> dict[str, Any] | None:
+    @property
+    def mending(self) -> bool:
+        """Whether the target was found to have lost files since the last claim."""
+        return bool((self.more or {}).get("mending"))
+
+    def more_with(self, was_complete_us: int, **others: list[Any] | bool) -> dict[str, Any] | None:
         """`more` with these fields; an empty one is taken out."""
         given = {WAS_COMPLETE: was_complete_us, **others}
         more = {name: value for name, value in (self.more or {}).items() if name not in given}
@@ -133,6 +140,13 @@ class Progress(NamedTuple):
     def is_of(self, scope: str) -> bool:
         """False if it is of an earlier backup with the same name."""
         return self.scope.partition(" ")[0] == scope.partition(" ")[0]
+
+
+class Ledger(NamedTuple):
+    """The latest serials that this cluster has given to a target (LINEAGE-1). It outlasts the backup's removal."""
+
+    serials: tuple[list[int], ...] = ()
+    more: dict[str, Any] | None = None
 
 
 class Restored(NamedTuple):
@@ -164,6 +178,7 @@ class BackupTable:
     def __init__(self, replica: Replica) -> None:
         self._backups = Table(replica, SPACE, Backup, 1, LEVEL)
         self._progress = Table(replica, SPACE, Progress, 1, LEVEL)
+        self._ledgers = Table(replica, SPACE, Ledger, 1, LEVEL)
         self._restored = Table(replica, SPACE, Restored, 1, LEVEL)
 
     @property
@@ -198,6 +213,13 @@ class BackupTable:
     async def change_progress(self, name: str, change: Callable[[Progress], Progress]) -> Progress:
         found = await self._progress.change(_PROGRESS + name.encode(), lambda now: change(now or Progress()))
         return found or Progress()
+
+    async def ledger(self, backup_id: str) -> Ledger:
+        return await self._ledgers.get(_LEDGER + backup_id.encode()) or Ledger()
+
+    async def change_ledger(self, backup_id: str, change: Callable[[Ledger], Ledger | None]) -> Ledger:
+        key = _LEDGER + backup_id.encode()
+        return await self._ledgers.change(key, lambda now: change(now or Ledger())) or Ledger()
 
     async def restored(self) -> Restored | None:
         return await self._restored.get(RESTORED)

@@ -51,6 +51,7 @@ class _Part:
 
     progress: Progress
     scope: str
+    since_us: int
     complete_us: int = 0
     """The claim, as it was last stored or told."""
     target: Target | None = None
@@ -168,7 +169,7 @@ class Backups:
             left_out=leader.changes.left_out if leader else list(stored.left_out),
             problem=failure.message if failure else "", cause=failure.cause if failure else "",
             failing_since_us=failure.since_us if failure else 0,
-            held=self._replica.epoch.generation != backup.generation,
+            held=self._replica.epoch.generation != backup.generation or bool(failure and failure.cause == "newer"),
             waiting=len(leader.backlog) if leader else 0, oldest=label_of(oldest) if oldest else "",
             sent_bytes=target.sent_bytes if target else 0,
             comparing=running[0].report.copy() if running else None, compared_us=stored.compared_us,
@@ -272,7 +273,7 @@ class Backups:
             self._outdated.set()  # `_run` waits for it
         self.known = found
         for name, backup in found.items():
-            part = self._parts.setdefault(name, _Part(stored[name], scope_of(backup)))
+            part = self._parts.setdefault(name, _Part(stored[name], scope_of(backup), self._env.wall_us()))
             stored_us = stored[name].complete_us if stored[name].scope == part.scope else 0
             part.complete_us = stored_us and max(stored_us, part.complete_us)
             part.progress = stored[name]
@@ -301,7 +302,7 @@ class Backups:
             store = self._open_store(Address.parse(backup.address), credentials, backup.local)
             part.target = Target(
                 self._replica, self._objects, self._sealer, self._options, backup, store,
-                self._is_paused, partial(self.worker.did, 0),
+                self._is_paused, partial(self.worker.did, 0), part.since_us,
             )  # fmt: skip
         return part.target
 

@@ -20,6 +20,7 @@ from msgspec import Struct
 from peer.accounts.sealing import Sealer
 from peer.backup import trial
 from peer.backup.instance import cipher_of
+from peer.backup.lineage import CONFIRMED, BackupIsNewer, Lineage
 from peer.backup.reaching import guarded_store, need_allowed
 from peer.backup.records import Backup, Secrets, seal, unseal
 from peer.backup.service import Backups
@@ -80,7 +81,7 @@ class BackupToSet(Struct):
     local: bool | None = None
     """Whether it may have an address of the peers' own machines or a link-local one."""
     confirm: bool = False
-    """Go on after `recover epoch`, or take over the target that this cluster was restored from."""
+    """Go on with a backup that is held, or take over the target that this cluster was restored from."""
 
 
 class Members(Protocol):
@@ -305,6 +306,7 @@ class Setup:
         )
         salt = await self._salt(store, marks, draft)
         await self._keep_salt(draft, salt)
+        draft = draft._replace(sealed=seal(self._sealer, draft.id, Secrets(credentials, salt)))
         generation = epoch.generation
         if marks is None:
             marks = await target.found(
@@ -314,11 +316,21 @@ class Setup:
         else:
             if not confirm:  # neither a change nor adding it again ends a hold
                 generation = marks.writer.generation if marks.writer else 0
+            lineage = Lineage(self._replica, draft, store)
+            try:
+                await lineage.check()
+            except BackupIsNewer:  # BACKUP-6
+                if not confirm:
+                    return draft._replace(generation=generation)
+                serial = await lineage.confirm()
+                # As if it were added anew: its progress is about a past that the target has left behind.
+                draft = draft._replace(
+                    created_us=serial.time_us, more=(draft.more or {}) | {CONFIRMED: list(serial)}
+                )
             marks = await target.take_over(
                 store, cipher, salt=salt, cluster=epoch.cluster_id, generation=generation
             )
         return draft._replace(
-            sealed=seal(self._sealer, draft.id, Secrets(credentials, salt)),
             generation=generation,
             more=(draft.more or {}) | {KEEP_FROM: await marks.set_keep(store, draft.keep_s)},
         )
@@ -346,9 +358,13 @@ class Setup:
     async def _keep_salt(self, backup: Backup, salt: bytes) -> None:
         row = self._retired(backup, salt)._replace(name=_SALT_ROW + backup.id)
         await self._table.change(row.name, lambda _: row)
-        retired = [one for one in await self._table.all(removed=True) if one.removed and one.name != row.name]
+        rows = await self._table.all(removed=True)
+        retired = [one for one in rows if one.removed and one.name != row.name]
         for old in sorted(retired, key=lambda one: one.created_us)[:-RETIRED_MOST]:
             await self._table.change(old.name, lambda now: None if now is None or now.removed else now)
+            rows.remove(old)
+            if all(other.id != old.id for other in rows):
+                await self._table.change_ledger(old.id, lambda _: None)
 
     async def _use_up_restore(self, backup_id: str) -> None:
         """A restore permits one taking over, since the target may have gone on elsewhere afterwards."""

@@ -33,7 +33,7 @@ any file that may still arrive. UNKNOWN: it was not tried."""
 OF_ALL_KEYS: Final = frozenset(
     {
         "unreachable", "unavailable", "tls", "keys", "forbidden", "no-bucket", "full", "slow", "throttled", "marker",
-        "writer", "paused",
+        "writer", "newer", "paused",
     }
 )  # fmt: skip
 """Causes for which the next key will probably fail, too."""
@@ -55,7 +55,7 @@ class Order(NamedTuple):
     """Whether `key` has the names of folders instead, one a line, as a listing of the target gave them."""
     lane: int = 0
     distrusted: tuple[str, ...] = ()
-    """Files in the folder that are damaged, or that may still arrive (COPIER-4)."""
+    """Files in the folder that are damaged, or that may still arrive (COPIER-4); or MAY_BE_LOST."""
 
     def folders(self) -> list[str]:
         return self.key.decode().split("\n") if self.by_folder else [folder_of(self.area, self.key)]

@@ -58,10 +58,10 @@ class BackupReport(TypedDict):
     """Why the claim does not advance, in words; "" if nothing fails."""
     cause: str
     """One of a `TargetError`, or: marker, writer (another cluster's), peers (too few), paused, key (it cannot be read),
-    outrun (it is replaced too fast), one-key (the target fails for it, and not for others)."""
+    outrun (it is replaced too fast), one-key (the target fails for it, and not for others), newer (BACKUP-6)."""
     failing_since_us: int
     held: bool
-    """Deletions and pruning wait for an operator, after `recover epoch` (BACKUP-3)."""
+    """Deletions and pruning wait for an operator, after `recover epoch` (BACKUP-3); or all does, by the cause newer."""
     waiting: int
     """Keys that wait to be copied."""
     oldest: str

@@ -83,6 +83,11 @@ _LATE: Final = (
     f" Speed up the link, or lift its limit: {_AGAIN} --limit none`."
 )
 _HELD: Final = "it records no deletions since `atoll recover epoch`"
+_NEWER: Final = (
+    "it copies nothing, as it is newer than this cluster, which was started from a snapshot or has a clone",
+    "Stop any clone. If you have the newer disks, start from them. Otherwise bring back what you need with"
+    f" `atoll backup restore`, then run {_AGAIN} --confirm`; what the cluster lacks then counts as deleted.",
+)
 
 
 class Standing:
@@ -119,13 +124,15 @@ class Standing:
         """What is wrong and what to do, the worst first."""
         report = self.report
         found: dict[BackupState, tuple[str, str]] = {}
-        if self.problem:
+        if self._cause == "newer":
+            found["held"] = _NEWER[0], _NEWER[1].format(name=self.name)
+        elif self.problem:
             why, todo = (CAUSES | _OF_FOLDERS if report["machine"] else CAUSES).get(
                 self._cause, ("its target answers with an error", remedy("backup_failing"))
             )
             words = {"name": self.name, "machine": report["machine"]}
             found["failing"] = why.format_map(words), todo.format_map(words)
-        if report["held"]:
+        if report["held"] and report["cause"] != "newer":
             todo = f"Restore what the cluster has lost, then run {_AGAIN} --confirm`."
             found["held"] = _HELD, todo.format(name=self.name)
         if (check := report["checked"]) and check["found"]:

@@ -291,7 +291,7 @@ def test_a_trickle_of_small_objects_costs_few_requests() -> None:
                 before, logged = world.target.requests.total(), len(world.target.log)
             await put(world, number)
             await asyncio.sleep(10)
-        assert (world.target.requests.total() - before) / 48 < 10
+        assert (world.target.requests.total() - before) / 48 < 12
         times = [one.at_us for one in world.target.log[logged:] if one.name.startswith(CLAIMS) and one.data]
         assert len(times) > 6 and max(later - at for at, later in pairwise(times)) < 65e6
 

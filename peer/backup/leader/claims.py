@@ -9,8 +9,8 @@ CLAIM-2  the keys of this round and of all earlier ones are copied, those of tha
     `Backlog.first_round`, and tells KeysCopied); and
 CLAIM-3  the target has not been found to lack anything since the round was counted.
 
-CLAIM-4  A claim goes to the target, then into the register, and only then to users. `pace` may leave out the first two
-    steps, but not for the first claim, nor for the first after a withdrawal.
+CLAIM-4  A claim goes to the target (LINEAGE-1), then into the register, and only then to users. `pace` may leave out the
+    first two steps, but not for the first claim, nor for the first after a withdrawal.
 
     IDLE --KeysCopied--> WRITING --Written--> STORING --Stored--> IDLE, with the new claim
     any state --TargetGone, TargetWentBack, FileLost--> IDLE, without any claim
@@ -52,7 +52,10 @@ class Claims:
         """The claim; 0: none."""
         self.was_complete_us = stored.was_complete_us
         self.damaged = stored.damaged
-        """Both as in `Progress`."""
+        self.mending = stored.mending
+        """These three as in `Progress`."""
+        self.announced_us = self.complete_us or self.was_complete_us
+        """The last claim, even if it was withdrawn."""
         self.round = 0
         self.gap: Areas | None = None if stored.cursors else EVERYTHING
         """Where the journals have missed changes for which no comparison has begun yet. None: nowhere; the empty set is
@@ -91,8 +94,10 @@ class Claims:
             case events.TargetGone():
                 return self._miss(EVERYTHING) + self._withdraw(self.complete_us or self.was_complete_us)
             case events.TargetWentBack():
+                self.mending = True
                 return self._miss(EVERYTHING) + self._withdraw(0)
             case events.FileLost(folder, damaged):
+                self.mending = True
                 if damaged and len(self.damaged) < DAMAGED_MOST:
                     self.damaged += ([folder, list(damaged)],)
                 return self._withdraw(0)
@@ -167,6 +172,7 @@ class Claims:
     def _announce(self, round: Round) -> None:
         self.state = State.IDLE
         self.complete_us, self.was_complete_us, self.damaged = round.time_us, 0, ()
+        self.announced_us, self.mending = round.time_us, False
         while self._counted and self._counted[0].number <= round.number:
             self._counted.popleft()
 

@@ -15,7 +15,7 @@ from functools import cache, partial
 from typing import Any, Final, NamedTuple, Protocol, cast
 from zlib import crc32
 
-from peer.backup.copier import lacks_an_earlier_state
+from peer.backup.copier import MAY_BE_LOST, lacks_an_earlier_state
 from peer.backup.instance import Target
 from peer.backup.leader.backlog import Backlog
 from peer.backup.leader.stocktaking import Stocktaking
@@ -85,6 +85,10 @@ class Lead(Protocol):
     @property
     def number(self) -> int:
         """That of the present round."""
+
+    @property
+    def mending(self) -> bool:
+        """As in `Progress`."""
 
     async def next_round(self) -> None:
         """Wait until the journals have told all that has happened so far, or have a gap."""
@@ -408,6 +412,8 @@ class Comparison:
             partition = partition_in(space.row_key(order.key))
         self._open += 1
         watcher = partial(self._job_ended, order, size, found, doubted)
+        if doubted or self._lead.mending:
+            order = order._replace(distrusted=(*order.distrusted, MAY_BE_LOST))
         self._lead.backlog.add(order, partition, self._held or self._lead.number, None, watcher)
 
     def _job_ended(

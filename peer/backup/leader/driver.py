@@ -153,7 +153,7 @@ class Leader:
         return owners + [member for member in (*able[first:], *able[:first]) if member not in owners]
 
     def _terms(self) -> tuple[int, int]:
-        return self._share(), self.claims.complete_us
+        return self._share(), self.claims.announced_us
 
     def _share(self) -> int:
         """The limit is divided among the peers that have work."""
@@ -212,21 +212,27 @@ class Leader:
         """Store a withdrawal, and the beginning or end of a failure."""
         register = self.register
         async with register.lock:
-            more = self._more(self.claims.was_complete_us)
+            more = self._more(self.claims.was_complete_us, self.mending)
             if register.lacks_withdrawal(self.claims):
                 await register.store(complete_us=0, cursors=(), damaged=self.claims.damaged, more=more)
             elif bool(register.progress.failing) != bool(self.troubles.lasting):
                 await register.store(more=more)
 
-    def _more(self, was_complete_us: int) -> dict[str, Any] | None:
+    def _more(self, was_complete_us: int, mending: bool = False) -> dict[str, Any] | None:
         witnesses, failing = self._watch.witnesses.names(), self.troubles.stored()
-        return self.register.progress.more_with(was_complete_us, witnesses=witnesses, failing=failing)
+        return self.register.progress.more_with(
+            was_complete_us, witnesses=witnesses, failing=failing, mending=mending
+        )
 
     # --- comparisons; the public methods are their `Lead`
 
     @property
     def number(self) -> int:
         return self.claims.round
+
+    @property
+    def mending(self) -> bool:
+        return self.claims.mending
 
     def witnesses(self) -> list[str]:
         return self._watch.witnesses.names() + self.register.progress.witnesses
@@ -259,7 +265,13 @@ class Leader:
                 await self._target.guard(0)
                 if not pause_s or self.troubles.of[what].cause in (*OF_ALL_KEYS, "peers"):
                     self.troubles.ended(what)
+                if self.claims.was_complete_us:  # an older disk may have come back
+                    await self._watch.has_witnesses()
                 await comparison.run()
+                if what == "first" and self._target.lineage.confirmed_us:
+                    await (
+                        self.next_round()
+                    )  # the first claim is to lie after the deletions, which bear the present time
                 await comparison.abort_uploads(alone=lambda: len(self.comparisons) == 1)
                 async with self.register.lock:
                     await self.register.store(**comparison.stored())

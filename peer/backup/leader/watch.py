@@ -21,7 +21,7 @@ log = logging.getLogger(__name__)
 
 IDLE_LOOKS: Final = 3
 """An idle leader looks for its witnesses once in so many `look_s`."""
-_GONE: Final = ("marker", "writer", "no-bucket")
+_GONE: Final = ("marker", "writer", "newer", "no-bucket")
 
 
 class Watch:
@@ -47,11 +47,12 @@ class Watch:
         """Return False if the target has gone back."""
         target = self._target
         await target.guard(self._options.guard_s)
-        if not await self._has_witnesses():
+        if not await self.has_witnesses():
             return False
         earlier = self.witnesses.names()
+        await target.lineage.advance(time_us)
         name = await marks.claim(target.store, time_us, target.backup.buckets, left_out)
-        if not await self._has_witnesses():  # it went back just now, and may have got the claim afterwards
+        if not await self.has_witnesses():  # it went back just now, and may have got the claim afterwards
             with suppress(AtollError):
                 await target.store.delete(name)
             return False
@@ -66,7 +67,10 @@ class Watch:
         # New witnesses are left to the next claim, unless that is overdue.
         due_s = min(self._new_witness_s + 1.25 * CLAIM_S, self._witnessed_s + IDLE_LOOKS * options.look_s)
         if self._env.now() >= due_s:
-            await self._has_witnesses()
+            has_copied = self._new_witness_s < math.inf
+            await self.has_witnesses()
+            if has_copied:
+                await self._target.lineage.advance()
 
     async def _guard(self, within_s: float) -> None:
         try:
@@ -76,7 +80,7 @@ class Watch:
                 await self._tell(events.TargetGone())
             raise
 
-    async def _has_witnesses(self) -> bool:
+    async def has_witnesses(self) -> bool:
         """WITNESS-1."""
         names, lost = self.witnesses.names(), list[str]()
         new_s, self._new_witness_s = self._new_witness_s, math.inf

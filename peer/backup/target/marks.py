@@ -244,6 +244,12 @@ async def read_pruned_us(store: Store) -> int:
     return max([time_us async for time_us, _, _ in _timed(store, _PRUNED)], default=0)
 
 
+async def read_claimed_us(store: Store, until_us: int) -> int:
+    """The newest claim up to a time; 0 if there is none."""
+    claims = _timed(store, CLAIMS, r"\.json")
+    return max([time_us async for time_us, _, _ in claims if time_us <= until_us], default=0)
+
+
 async def read_writer(store: Store) -> Writer | None:
     """The cluster that writes the target; it costs one request."""
     found = _matching(store, _WRITERS, r"(\d{8})_([0-9A-Za-z-]+)_(\d{1,20})")

@@ -130,7 +130,7 @@ backup.add_command(restore)
 )
 @click.option(
     "--confirm", "confirmed", is_flag=True,
-    help="Resume after `atoll recover epoch`, or take over the target that this cluster was restored from.",
+    help="Resume a backup that is held, or take over the target that this cluster was restored from.",
 )  # fmt: skip
 @lists
 @connects

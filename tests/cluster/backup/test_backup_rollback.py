@@ -1,0 +1,164 @@
+"""A cluster that is older than its backup (BACKUP-6): one real peer, started from copies of its directory."""
+
+from __future__ import annotations
+
+import json
+import secrets
+import shutil
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from tests.support import drills
+from tests.support.cli_runner import Atoll
+from tests.support.cluster_world import ClusterWorld
+from tests.support.waiting import wait_until
+
+OLD = {"replaced": b"old", "deleted": b"there"}
+NEW = {"replaced": b"new", "added": b"added"}
+
+
+class Site:
+    """A peer whose bucket "docs" has OLD."""
+
+    def __init__(self, world: ClusterWorld, home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.world, self._home = world, home
+        self.target = drills.Target.folder(home / "target")
+        self._atoll = Atoll(home, monkeypatch)
+        self._atoll.use_real(world, 0)
+        with world.client() as client:
+            client.create_bucket("docs", shards=1)
+        self.store(OLD)
+
+    def run(self, *words: str, code: int = 0) -> str:
+        ran = self._atoll(*words)
+        assert ran.code == code, ran
+        return ran.out or ran.err
+
+    def store(self, objects: dict[str, bytes]) -> None:
+        with self.world.client() as client:
+            for key in self.read("docs").keys() - objects.keys():
+                client.delete("docs", key)
+            for key, body in objects.items():
+                client.put("docs", key, body)
+
+    def read(self, bucket: str) -> dict[str, bytes]:
+        with self.world.client() as client:
+            return {entry.key: client.get(bucket, entry.key).read() for entry in client.list(bucket)}
+
+    def complete(self) -> str:
+        return str(json.loads(self.run("backup", "status", "--wait", "-o", "json"))[0]["copied_up_to"])
+
+    def restored(self, at: str) -> dict[str, bytes]:
+        self.run(*self.target.restore, "docs", "--at", at, "--into", into := secrets.token_hex(4), "--yes")
+        return self.read(into)
+
+    def files(self) -> set[Path]:
+        return {path for path in Path(self.target.address).rglob("*") if path.is_file()}
+
+    def assert_held(self) -> None:
+        assert "held: it copies nothing" in self.run("backup", "status", "--wait", code=10)
+
+    @contextmanager
+    def stopped(self) -> Iterator[Path]:
+        assert self.world.stop(0) == 0
+        yield self.world.place(0).directory
+        self.world.start(0)
+        self.world.wait_ready(0)
+
+    def take_snapshot(self) -> None:
+        with self.stopped() as directory:
+            shutil.copytree(directory, self._home / "other", ignore=shutil.ignore_patterns("ballast*"))
+
+    def swap(self) -> None:
+        """Start from the other copy."""
+        with self.stopped() as directory:
+            aside = directory.rename(self._home / "aside")
+            (self._home / "other").rename(directory)
+            aside.rename(self._home / "other")
+
+
+@pytest.fixture
+def site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Site]:
+    with drills.site(tmp_path / "site") as world:
+        yield Site(world, tmp_path, monkeypatch)
+
+
+def go_on_after_a_snapshot(site: Site) -> list[str]:
+    """Return times with NEW that were called complete: one at the target, and a later one only by the cluster."""
+    site.run(*site.target.add)
+    site.complete()
+    site.take_snapshot()
+    site.store(NEW)
+    return [site.complete(), drills.backed_up(site.world).isoformat()]
+
+
+def test_a_start_from_a_snapshot_holds_the_backup_and_confirm_keeps_its_past(site: Site) -> None:
+    times = go_on_after_a_snapshot(site)
+    site.swap()
+    files = site.files()
+    site.assert_held()
+    wait_until(lambda: "(backup_held)" in site.run("status"), "status warns")
+    assert site.restored(times[0]) == NEW and site.files() == files
+    site.run("backup", "add", "offsite", "--confirm")
+    assert site.restored(site.complete()) == OLD
+    assert [site.restored(at) for at in times] == [NEW, NEW]
+
+
+@pytest.mark.slow
+def test_only_confirm_or_the_newer_disks_end_the_hold(site: Site) -> None:
+    """Goal: not unplugging, a change, another name or a restart. A confirmation holds the other copy."""
+    times, disk = go_on_after_a_snapshot(site), Path(site.target.address)
+    files, away = site.files(), disk.rename(disk.with_name("away"))
+    site.swap()
+    wait_until(lambda: site.world.json_of("/v1/backups")["backups"][0]["problem"], "the disk is missed")
+    away.rename(disk)
+    site.assert_held()
+    for change in (("--keep", "40d"), ("docs",)):
+        site.run("backup", "add", "offsite", *change)
+        site.assert_held()
+    site.run("backup", "remove", "offsite", "--yes")
+    site.run("backup", "add", "other", *site.target.add[3:])
+    site.assert_held()
+    assert site.files() == files
+
+    site.swap()
+    times.append(site.complete())
+    site.swap()
+    site.assert_held()
+    site.run(*site.target.restore, "docs", "--yes")
+    site.run("backup", "add", "other", "--confirm")
+    assert site.restored(site.complete()) == OLD | NEW
+    assert [site.restored(at) for at in times] == [NEW] * 3
+    site.swap()
+    site.assert_held()
+
+
+@pytest.mark.slow
+def test_a_snapshot_from_before_the_backup_was_added_is_held_too(site: Site) -> None:
+    """Goal: it has no salt, and an object that the target has never seen."""
+    site.take_snapshot()
+    site.store(NEW)
+    site.run(*site.target.add)
+    at = site.complete()
+    site.swap()
+    files = site.files()
+    site.run(*site.target.add)
+    site.assert_held()
+    assert site.files() == files
+    site.run("backup", "add", "offsite", "--confirm")
+    assert (site.restored(site.complete()), site.restored(at)) == (OLD, NEW)
+
+
+@pytest.mark.slow
+def test_a_rename_while_the_backup_is_removed_does_not_change_the_past(site: Site) -> None:
+    """Goal (COPIER-7): the object keeps its time."""
+    site.run(*site.target.add)
+    times = [site.complete(), drills.backed_up(site.world).isoformat()]
+    site.run("backup", "remove", "offsite", "--yes")
+    site.run("mv", "--rename", "docs/replaced", "docs/renamed")
+    site.run(*site.target.add)
+    assert "renamed" in site.restored(site.complete())
+    assert [site.restored(at) for at in times] == [OLD, OLD]
