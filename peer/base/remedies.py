@@ -19,7 +19,7 @@ REMEDIES: Final[Mapping[str, str]] = {
     "disk_waiting": "See the log of `atoll serve` for the command that takes the disk into use.",
     "disk_failed": "Check the disk and mount it anew, or mount an empty one in its place.",
     "peer_down": 'Start {peers} again. If that cannot be done, see "A dead peer" in docs/troubleshoot.md.',
-    "disk_full": "Free space on {peers}, add a disk or a peer, or raise its --capacity.",
+    "disk_full": "Free space on {peers} (old versions too), add a disk, or raise --capacity.",
     "disk_read_only": "Check the disk of {peers} and its mount. Writes resume by themselves.",
     "chunks_missing": "Start the peers that are down. They may have the missing data.",
     "recovering": "Start the surviving peers that are down.",

@@ -16,7 +16,7 @@ from functools import partial
 from typing import Any
 
 from peer.base.buffers import BufferPool, Lease
-from peer.errors import Abstained, AtollError, Corrupt, Lost, NotFound, Unavailable
+from peer.errors import Abstained, AtollError, Corrupt, Full, Lost, NotFound, Unavailable
 from peer.objects import callers
 from peer.objects.allowance import Quotas, metered
 from peer.objects.buckets import Buckets
@@ -240,9 +240,16 @@ class Objects:
         if version is not None:
             return await self._remove(bucket, key, version, conditions, bypass)
         with contextlib.ExitStack() as attempts:
-            done = await self._writes.commit(
-                bucket, key, HeadChange(None, None, conditions, operation, batch=batch), attempts
-            )
+            change = HeadChange(None, None, conditions, operation, batch=batch)
+            try:
+                done = await self._writes.commit(bucket, key, change, attempts)
+            except Full as error:
+                if (await self.buckets.find(bucket)).versioning == NEVER:
+                    raise
+                raise Full(
+                    "the disks are full, and in a bucket with versions a deletion needs space for a delete marker; nothing"
+                    " was deleted. To free space, remove versions for good: by their ids, or with `atoll rm -r --versions`"
+                ) from error
         marker = done.head
         return Deleted(done.found is not None, None if marker is None else marker.version, marker is not None)
 

@@ -104,7 +104,7 @@ def test_each_reason_shows_its_code_with_the_remedy_below() -> None:
     assert lines == [
         "  peer-3 fetches (catching_up)",
         "  peer-2 is short of space (disk_full)",
-        "→ Free space on that peer, add a disk or a peer, or raise its --capacity.",
+        "→ Free space on that peer (old versions too), add a disk, or raise --capacity.",
     ]
 
 

@@ -19,6 +19,8 @@ VERSION-6  A row is accepted again, above the unsettled head, before it becomes 
     at the same time either was first, or finds the row too young and reads the head again.
 VERSION-7  A peer replaces an unsettled head only if the head still has the token that the peer read.
 VERSION-8  Reads, listings and garbage collection ask the head first, then history.
+VERSION-9  Full disks cannot settle a head. A row may then be removed if it is older than the head's token, because it has
+    not been accepted again for that head (VERSION-6). For a younger row the head first gets a new token (VERSION-7).
 
 A **null version** has no id. It lies in the head, or in a row that all null versions of the key share. That row does
 not count while the head is a null version.
@@ -353,12 +355,29 @@ class History:
             """Return the error if the version's lock forbids its removal; None if it does not."""
             return None if head.more is None else Lock.of(head.more).refusal(now_us, bypass=bypass)
 
+        def removed(old: Current) -> Head | None:
+            """Return the version that `_judge_removal` has judged, or raise the reason why it stays."""
+            gone = None if old.payload is None else Head.decode(old.payload)
+            _check(conditions, gone)
+            if gone is not None and (refusal := locked(gone)):
+                raise refusal
+            return gone
+
         above = NONE
         for _ in range(TRIES):
             read = await self._read_head(above)
             head = decoded(read)
             if isinstance(head, Unsettled):
-                await self.settle()
+                try:
+                    await self.settle()
+                except Full:
+                    if conditions is not None and (conditions.old or conditions.spare):
+                        raise  # it is not settled which version is current
+                    old = await self._remove_unsettled(
+                        row, read, head, partial(_judge_removal, False, conditions, locked)
+                    )
+                    if old is not None:
+                        return removed(old)
             elif head is not None and row.holds(head):
                 _check(conditions, head, current=True)
                 if refusal := locked(head):
@@ -381,11 +400,22 @@ class History:
                     if await self._remove_current(None, gone, since):
                         return gone
                 else:
-                    _check(conditions, gone)
-                    if gone is not None and (refusal := locked(gone)):
-                        raise refusal
-                    return gone
+                    return removed(old)
         raise contended()
+
+    async def _remove_unsettled(
+        self, row: Row, read: Current, mark: Unsettled, judge: Callable[[Current], Say]
+    ) -> Current | None:
+        """Remove a row while the head holds `mark` (VERSION-9). Return the value that was judged; None to try again."""
+        clock = self._registers.clock
+        clock.next(read.under)  # so that the tombstone is above this reading, and keeps out late copies
+        said, old = await self._alter(row, read._replace(under=mark.token), judge)
+        if isinstance(said, bytes):
+            await self._replace(read.payload, Assign(mark._replace(token=clock.next(said)).encode()))
+            return None
+        with contextlib.suppress(AtollError):  # it needs no room once no version is left
+            await self.settle()
+        return old
 
     async def _remove_current(self, there: bytes | None, gone: Head, since: bytes | None = None) -> bool:
         """Remove the current version `gone`: make the head unsettled, try to settle it, and report the chunks as

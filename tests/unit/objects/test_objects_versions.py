@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import asyncio
 from functools import partial
+from itertools import permutations
 
 import pytest
 
-from peer.errors import AtollError, Conflict, Corrupt, NotFound, Unavailable
+from peer.errors import AtollError, Conflict, Corrupt, Full, NotFound, Unavailable
 from peer.objects.conditions import Conditions
 from peer.objects.heads import ENABLED, KEPT, NEVER, NULL, SUSPENDED, Unsettled
 from peer.objects.references import NAMING
@@ -383,6 +384,57 @@ def test_on_full_disks_a_version_can_be_removed() -> None:
         assert not isinstance(
             decoded(await it.b._replica.registers.read((await it.history(it.a)).row, gate=2)), Unsettled
         )
+
+    simulate(scenario)
+
+
+def fill(world: World, full: bool = True) -> None:
+    for peer in world.peers:
+        peer.disk.low = full
+
+
+@pytest.mark.parametrize("order", list(permutations(range(3))))
+def test_on_full_disks_all_versions_can_be_removed_in_any_order(order: tuple[int, ...]) -> None:
+    async def scenario(world: World, it: Versioned) -> None:
+        left = {await it.put(it.a, content): content for content in (b"one", LARGE, b"three")}
+        ids = list(left)
+        fill(world)
+        error = await error_of(it.a.delete("bucket", KEY))
+        assert isinstance(error, Full) and "rm -r --versions" in str(error)
+        for index in order:
+            assert (await it.all[index].delete("bucket", KEY, version=ids[index])).existed
+            del left[ids[index]]
+            assert [await it.get(it.b, version) for version in ids] == list(map(left.get, ids))
+            assert await it.get(it.c) == [None, *left.values()][-1]
+        assert await it.rows() == []
+        await it.a.buckets.delete("bucket")
+
+    simulate(scenario)
+
+
+def test_a_version_that_is_removed_on_full_disks_does_not_become_current_later() -> None:
+    """Goal (VERSION-9): a slow peer had chosen the version as the next current one, before the disks filled up."""
+
+    async def scenario(world: World, it: Versioned) -> None:
+        _, two, three = [await it.put(it.a, content) for content in (b"one", b"two", b"three")]
+        fill(world)
+        await it.a.delete("bucket", KEY, version=three)
+        fill(world, False)
+        await asyncio.sleep(2 * FULL_FOR_S)
+        slow = await it.history(it.a)
+        replace = slow._replace
+
+        async def overtaken(there: bytes, by: Assign) -> bool:
+            slow._replace = replace
+            fill(world)
+            assert (await it.b.delete("bucket", KEY, version=two)).existed
+            fill(world, False)
+            await asyncio.sleep(2 * FULL_FOR_S)
+            return await replace(there, by)
+
+        slow._replace = overtaken
+        await slow.settle()
+        assert (await it.get(it.c), await it.get(it.c, two)) == (b"one", None)
 
     simulate(scenario)
 
