@@ -25,8 +25,9 @@ def families(sources: Sources) -> Families:
 def of_space(sources: Sources) -> Families:
     """The families about disk space."""
     files, directory = sources.files.stats, sources.directory
+    used = files["live_bytes"] + sources.rows.used_bytes
     for name, text, value in (
-        ("used", "Bytes of live chunks, with headers and padding.", files["live_bytes"]),
+        ("used", "Bytes of live chunks, with headers and padding, and of rows.", used),
         (
             "capacity",
             "Bytes this peer may hold (--capacity), or the size of its file system.",

@@ -25,10 +25,16 @@ def about(sources: Sources) -> Report:
     pending, doubts = sources.healing.pending, not_alive(sources)
     requests, pools = sources.requests, [pool.stats for pool in sources.pools]
     disks = sources.board.notice().disks if sources.board is not None else ()
+    in_rows = rows.used_bytes
     return {
         **watched(sources),
         "process": _process(running.started_s),
-        "storage": {**files, **rows.stats, "sequence": rows.sequence},
+        "storage": {
+            **files,
+            **rows.stats,
+            "sequence": rows.sequence,
+            "room_bytes": files["room_bytes"] + in_rows,
+        },
         "requests": requests.summary(),
         "traffic": requests.traffic(),
         "durations": requests.durations(),
@@ -61,10 +67,10 @@ def about(sources: Sources) -> Report:
         "damage": running.damage,
         "failing": FAILURES.latest(),
         "growth": running.growth(),
-        "used_bytes": files.get("live_bytes", 0),
+        "used_bytes": files.get("live_bytes", 0) + in_rows,
         "disk_bytes": sources.directory.total_bytes,
         "file_system": file_system(sources.directory.segments_path),
-        "full": full_disk(sources.files.full, rows.roomy),
+        "full": full_disk(sources.files.full, rows.roomy, rows.stranded_bytes),
         "takes_rows": rows.roomy and not rows.read_only,
         "codec": erasure.loaded(),
         "disks": [cast(DiskReport, disk._asdict()) for disk in disks],
@@ -96,11 +102,16 @@ def watched(sources: Sources) -> Report:
     }
 
 
-def full_disk(why: str | None, roomy: bool) -> str:
+def full_disk(why: str | None, roomy: bool, stranded_bytes: int = 0) -> str:
     """What this peer's full disk refuses, in words; "" while it has room. `why`: the reason why chunks are refused, if they
-    are. `roomy`: whether the metadata database has room."""
+    are. `roomy`: whether the metadata database has room. `stranded_bytes`: as in `SqliteRows`."""
+    if why and stranded_bytes >> 20:
+        why += f"; {stranded_bytes >> 20} MiB in its database are free only for small objects"
     if not roomy:
-        return f"its disk is full ({why or 'no room for metadata'}), it takes deletions only"
+        return (
+            f"its disk is full ({why or 'no room for metadata'}), it takes deletions only;"
+            " in a bucket with versions, remove versions, as a delete marker needs space"
+        )
     return f"it takes no new chunks ({why})" if why else ""
 
 

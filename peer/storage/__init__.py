@@ -9,6 +9,7 @@ Rows:
     rows                the interface: get, scan, commit a batch -> durable
     sqlite              its implementation: one writer thread, group commit, a bounded log
     sqlite_readers      reads, on the event loop and in threads
+    sqlite_shrinking    gives free pages back to the file system
     rowcache            notices reads that wait for the disk, and has threads wait in place of the loop
     sqlite_connections  the connections beneath both; schema and SQL
 

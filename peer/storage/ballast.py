@@ -23,6 +23,9 @@ log = logging.getLogger(__name__)
 class Space(Protocol):
     """What rows must know of the free space on their disk. Every method may be called from any thread."""
 
+    reusable_bytes: int
+    """The free pages in the database's file. The rows set it."""
+
     @property
     def roomy(self) -> bool:
         """Whether the peer may hold more data, as of the last `measure`."""
@@ -38,6 +41,7 @@ class Unlimited:
     """Space that is not measured: for a database that is opened for a moment, and for tests."""
 
     roomy = True
+    reusable_bytes = 0
 
     def measure(self) -> int:
         """Return a huge constant as the number of free bytes."""
@@ -59,16 +63,18 @@ class Ballast:
         self._lock = threading.Lock()
         self.held = _takes_space(path)
         self.roomy = True
+        self.reusable_bytes = 0
         self._refused = False
         """True from a commit that found no room until the ballast is taken again: with a user's quota `measure` may
         show free space that this peer cannot use."""
 
     def measure(self) -> int:
         """Return the free bytes, without the ballast's, and update `roomy`. `roomy` needs twice `size` free, counting
-        the ballast, and stays False from `release` until the file is created again. Raises OSError."""
+        the ballast and some free pages, and stays False from `release` until the file is created again. Raises OSError."""
         space = os.statvfs(self._path.parent)
         free = space.f_bavail * space.f_frsize
-        self.roomy = free + (self.size if self.held else 0) >= 2 * self.size and not self._refused
+        reusable = min(self.reusable_bytes, self.size // 2)  # the log cannot use these
+        self.roomy = free + reusable + (self.size if self.held else 0) >= 2 * self.size and not self._refused
         return free
 
     def take(self) -> bool:

@@ -7,7 +7,7 @@ in them. Beside a busy thread, 64 rows take 290 ms one by one and 7 ms in two st
 
 Checkpoints copy the log into the database. They run in a thread of their own, beside the writer, until little is left.
 The writer copies the rest between two commits. Then the next commit writes the log from its beginning again, which
-bounds its size.
+bounds its size. Reads that overlap without a pause would prevent that, so at the bound the writer waits for them.
 
 SQLite before 3.51.3 can lose commits if the log restarts during a checkpoint: the checkpoint takes frames of the new log
 for copied ones. The log restarts with the first commit after all of it was copied. So the writer thread starts each
@@ -36,12 +36,14 @@ from peer.storage.rowcache import PageCache
 from peer.storage.rows import Done, Write
 from peer.storage.sqlite_connections import SqliteOptions
 from peer.storage.sqlite_readers import DAMAGE, KEY_TYPE, Readers, code_of
+from peer.storage.sqlite_shrinking import Shrinker
 from peer.storage.syscalls import NO_ROOM_ERRNOS
 
 log = logging.getLogger(__name__)
 
 COPY_MARGIN_BYTES = 1 << 20
 """Free space that must remain after the log is copied, so that the log can grow."""
+READERS_POLL_S = 0.005
 COUNTED = ("groups", "batches", "rows", "full", "read_only", "refused", "checkpoints")
 NOT_WRITTEN = (sqlite3.SQLITE_IOERR_WRITE, sqlite3.SQLITE_READONLY)
 """SQLite's codes for, among others, a write that the kernel refused or that exceeds a quota. As with SQLITE_FULL, a
@@ -102,12 +104,17 @@ class SqliteRows:
         self._copied = False  # a checkpoint has ended since the last `_bound_log`
         self._uncopied = False  # the log holds a commit that began after the last checkpoint had ended
         self._copied_from = 0  # the log's size when the last checkpoint began
+        self._log_is_read = False  # reads kept the last `_finish` from releasing the log
         self._tidy = False  # `tidy` was called
+        self._scarce = False  # so little is free that `roomy` may depend on the free pages
+        self._waited_at_bytes = 0  # the log's size when a wait for its readers last ran out
         self._closing = False
         self._dead = False
         self._completed: deque[tuple[list[_Batch], int, AtollError | None]] = deque()
         self._counts = dict.fromkeys(COUNTED, 0)
         self._writer = _open_writer(path, self._options, self._space, self._monitor)
+        self._space.reusable_bytes = self._writer.unused_bytes
+        self._shrinker = Shrinker(self._writer, self._options)
         self.cache = PageCache(loop, self._writer.file)
         self._readers = Readers(path, self._options, damaged, self.cache, self._monitor)
         self._readers.absent = connections.absent_tables(self.format)
@@ -141,6 +148,16 @@ class SqliteRows:
     def roomy(self) -> bool:
         """Whether the disk has room for the peer to hold more data, as last measured. `commit` does not enforce it."""
         return self._space.roomy
+
+    @property
+    def used_bytes(self) -> int:
+        """What the rows took at the last `tidy`. In whole MiB, so that a peer's own notes do not show as data."""
+        return self._writer.used_bytes >> 20 << 20
+
+    @property
+    def stranded_bytes(self) -> int:
+        """The free pages of a database that cannot shrink until it is rebuilt."""
+        return 0 if self._writer.moves_pages else self._writer.unused_bytes
 
     @property
     def read_only(self) -> bool:
@@ -197,7 +214,8 @@ class SqliteRows:
 
     def tidy(self) -> None:
         """Wake the writer thread to checkpoint the log if it is long (`_bound_log`); does not wait. The writer checks
-        that after each commit, but an idle peer, too, must copy its log before its disk is full."""
+        that after each commit, but an idle peer, too, must copy its log before its disk is full. The writer also
+        measures the database, and shrinks it if many pages are free."""
         with self._lock:
             self._tidy = True
             self._work.notify()
@@ -273,6 +291,7 @@ class SqliteRows:
                     self._commit(group)
                 else:
                     self._readers.renew()  # shows what another process has changed
+                self._shrink()
                 self._bound_log()
         except Exception as error:  # noqa: BLE001 (without its writer a peer must not look alive)
             self._end_process(f"the writer of {self._path} failed: {error!r}")
@@ -285,8 +304,10 @@ class SqliteRows:
             while self._stalled or not (
                 self._queue or self._refused or self._copied or self._tidy or self._closing
             ):
-                self._work.wait()
-            self._tidy = False
+                due_in_s = None if self._stalled else self._shrinker.due_in_s()
+                if due_in_s == 0:
+                    break
+                self._work.wait(due_in_s)
             if self._refused and not self._queue:
                 self._ended(self._empty_refused(), Unavailable("too many writes wait for this peer's disk"))
                 return []
@@ -372,11 +393,52 @@ class SqliteRows:
             return ReadOnly(f"{where} is read-only: nothing was changed")
         return None
 
+    def _shrink(self) -> None:
+        """Measure the database if need be, and take a step of the `Shrinker` if one is due."""
+        with self._lock:
+            tidy, self._tidy = self._tidy, False
+        if self._dead or self._closing or self._monitor.read_only:
+            self._shrinker.running = False
+            return
+        try:
+            if tidy or self._scarce:
+                self._writer.measure()
+            if tidy:
+                self._shrinker.consider(self._space.measure())
+            if self._shrinker.due_in_s() == 0:
+                self._shrink_step()
+        except sqlite3.Error as error:
+            self._shrinking_failed(error)
+        self._space.reusable_bytes = self._writer.unused_bytes
+
+    def _shrink_step(self) -> None:
+        idle = self._checkpointer.idle
+        with self._monitor.timed("commit"):
+            self._uncopied |= self._shrinker.step(self._space.measure()) and idle
+        self._readers.renew()
+        if not self._shrinker.running and self._can_copy_log(self._space.measure()):
+            self._finish_after_readers()
+            self._space.measure()
+            if self._space.roomy and not self._dead:  # on a full disk, deletions need the log's file
+                self._writer.release_log(truncate=True)
+
+    def _shrinking_failed(self, error: sqlite3.Error) -> None:
+        """Shrinking reads rows that nobody has asked for, so only a failed write or sync ends the process (ROW-7)."""
+        code, reason = code_of(error), f"shrinking {self._path} failed: {error}"
+        if code & 0xFF == sqlite3.SQLITE_IOERR and code not in (*NOT_WRITTEN, sqlite3.SQLITE_IOERR_READ):
+            return self._end_process(reason)
+        self._writer.roll_back()
+        if self._refusal(error) is None:
+            log.warning("%s; it is tried again in an hour", reason)
+            self._shrinker.postpone()
+        elif not self._monitor.read_only:
+            self._restart_log()  # for the next try
+
     def _restart_log(self) -> bool:
         """If there is room, copy all of the log into the database, so that the next commit reuses the log's file from
         the beginning. Return whether all of the log is copied now."""
         if self._writer.wal_bytes and self._can_copy_log(self._space.measure()):
-            self._finish()
+            self._finish_after_readers()
         return self._writer.wal_bytes == 0
 
     def _can_copy_log(self, free_bytes: int) -> bool:
@@ -387,15 +449,39 @@ class SqliteRows:
 
     def _finish(self) -> None:
         """Wait for the running checkpoint, then copy the rest of the log into the database, as far as readers allow. If
-        all of it is copied then, the next commit restarts the log. Errors of SQLite go to `_checkpoint_failed`."""
+        `wal_bytes` is 0 then, the next commit restarts the log. Errors of SQLite go to `_checkpoint_failed`."""
         self._checkpointer.wait_idle()
         try:
             self._writer.finish_checkpoint()
+            self._readers.renew()
+            self._writer.release_log()
+            self._log_is_read = self._writer.wal_bytes > 0
         except sqlite3.Error as error:
+            self._log_is_read = False
             self._checkpoint_failed(error)
         self._uncopied = False
-        self._readers.renew()
-        self._counts["checkpoints"] += 1
+        if not self._writer.wal_bytes:
+            self._counts["checkpoints"] += 1
+            self._waited_at_bytes = 0
+
+    def _finish_after_readers(self) -> None:
+        """`_finish`, until no read uses the log. Reads that begin after all of it was copied do not. One that never ends,
+        as of another program, is waited for again only when the log has grown by `wal_soft_bytes`."""
+        self._finish()
+        options = self._options
+        if self._waited_at_bytes and self._writer.wal_bytes < self._waited_at_bytes + options.wal_soft_bytes:
+            return
+        deadline_s = time.monotonic() + options.readers_wait_s
+        while self._log_is_read and not self._closing:
+            if time.monotonic() > deadline_s:
+                self._waited_at_bytes = self._writer.wal_bytes
+                log.warning(
+                    "the log of %s keeps growing because a read does not end; close other programs that use the file",
+                    self._path,
+                )
+                return
+            time.sleep(READERS_POLL_S)
+            self._finish()
 
     def _bound_log(self) -> None:
         """Keep the log short. Start a checkpoint when the log is long, copy the rest after a checkpoint, and wait for
@@ -410,12 +496,15 @@ class SqliteRows:
         if self._monitor.read_only:
             return
         options, wal_bytes, free_bytes = self._options, self._writer.wal_bytes, self._space.measure()
+        self._scarce = free_bytes < options.wal_hard_bytes
         soft_bytes = min(options.wal_soft_bytes, max(free_bytes // 4, options.wal_least_bytes))
         hard_bytes = min(options.wal_hard_bytes, max(free_bytes // 2, 2 * options.wal_least_bytes))
         if wal_bytes > min(soft_bytes, hard_bytes) and not self._can_copy_log(free_bytes):
             return
         little_left = copied and wal_bytes - self._copied_from <= options.wal_rest_bytes
-        if wal_bytes > hard_bytes or little_left:
+        if wal_bytes > hard_bytes:
+            self._finish_after_readers()
+        elif little_left:
             self._finish()
         elif wal_bytes > soft_bytes and self._uncopied:
             self._uncopied = False

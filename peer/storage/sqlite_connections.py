@@ -1,12 +1,13 @@
 """The metadata database's schema, its SQL, and its kinds of connection: the writer's, readers', snapshots.
 
-No threads: `sqlite` writes through these connections, `sqlite_readers` reads through them, and `offline` uses the queries.
+`sqlite` writes through these connections, `sqlite_readers` reads through them, and `offline` uses the queries.
 """
 
 from __future__ import annotations
 
 import os
 import sqlite3
+import threading
 import zlib
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
@@ -26,6 +27,8 @@ that earlier software would misread, or delete as garbage. Formats 7 and 9 add t
 """
 APPLICATION_ID = 0x41544F4C  # "ATOL", in the file's header
 PAGE_BYTES = 4096
+BUSY_MS = 5000
+"""How long a statement waits for a lock: the default of `sqlite3`."""
 
 MULTI_ROWS = 64
 """Most rows that one statement writes. The statement for each number of rows is prepared once, when first needed."""
@@ -48,6 +51,8 @@ class SqliteOptions:
     wal_least_bytes: int = 1 << 20  # ... or earlier, down to this, as free space becomes scarce
     wal_rest_bytes: int = 2 << 20  # so little is left that the writer copies it itself, in some milliseconds
     wal_hard_bytes: int = 256 << 20  # the bound of the log: the writer waits for the checkpoint
+    readers_wait_s: float = 10.0  # ... and so long for the reads that still use the log
+    rebuild_bytes: int = 64 << 20  # a database that holds more is not rebuilt
 
 
 GET = {t: f"select v from {t} where k = ?" for t in TABLES}
@@ -166,6 +171,7 @@ class Writer:
         self._db = connect(path, options.cache_bytes, 2 * MULTI_ROWS * len(TABLES) + 16)
         try:
             self._set_up(path, options, created)
+            self.measure()
             # Closing any descriptor of the file drops the locks that SQLite holds on it, so this one stays open until
             # all connections are closed.
             self.file = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
@@ -179,6 +185,9 @@ class Writer:
         Corrupt, sqlite3.Error, OSError."""
         db = self._db
         db.execute(f"pragma page_size = {PAGE_BYTES}")
+        if self.pages() == 0:
+            db.execute("pragma auto_vacuum = incremental")
+        self.moves_pages: bool = db.execute("pragma auto_vacuum").fetchone()[0] != 0
         mode = db.execute("pragma journal_mode = wal").fetchone()[0]
         if mode != b"wal":
             raise StartupError(
@@ -295,6 +304,55 @@ class Writer:
         of the log is copied; the next write can then restart the log. Raises sqlite3.Error."""
         busy, frames, copied = self._db.execute("pragma wal_checkpoint(passive)").fetchone()
         self.wal_bytes = 0 if not busy and frames == copied else frames * PAGE_BYTES
+
+    def release_log(self, *, truncate: bool = False) -> None:
+        """As `finish_checkpoint`, but `wal_bytes` is 0 only if no read uses the log, so that the next write is certain to
+        restart it. `truncate` also empties its file then. Does not wait. Raises sqlite3.Error."""
+        self._db.execute("pragma busy_timeout = 0")
+        try:
+            mode = "truncate" if truncate else "restart"
+            busy, frames, _ = self._db.execute(f"pragma wal_checkpoint({mode})").fetchone()
+        finally:
+            self._db.execute(f"pragma busy_timeout = {BUSY_MS}")
+        self.wal_bytes = max(frames, 1) * PAGE_BYTES if busy else 0
+
+    def spare_log_bytes(self) -> int:
+        """About how much the log can grow within its file."""
+        return max(0, written_files(self._path)[0].stat().st_size - self.wal_bytes)
+
+    def measure(self) -> None:
+        """Update the bytes of the pages that hold rows, and of the free ones. Raises sqlite3.Error."""
+        self.unused_bytes: int = self._db.execute("pragma freelist_count").fetchone()[0] * PAGE_BYTES
+        self.used_bytes = max(0, self.pages() * PAGE_BYTES - self.unused_bytes)
+
+    def drop_pages(self, count: int) -> None:
+        """Commit a database that is shorter by up to so many free pages. Needs `moves_pages`. Raises as `write`."""
+        self._db.executescript(f"pragma incremental_vacuum({count})")  # `execute` would stop after a page
+        self.wal_bytes += (2 * count + 2) * PAGE_BYTES
+
+    def rebuild(self, within_s: float) -> bool:
+        """Commit a copy of the database that has no free pages, and `moves_pages`. Return False if that was interrupted
+        for taking too long. Raises as `write`."""
+        if not self.moves_pages:
+            self._db.execute("pragma auto_vacuum = incremental")
+        timer = threading.Timer(within_s, self._db.interrupt)
+        timer.start()
+        try:
+            self._db.execute("vacuum")
+        except sqlite3.OperationalError as error:
+            if error.sqlite_errorcode != sqlite3.SQLITE_INTERRUPT:
+                raise
+            return False
+        finally:
+            timer.cancel()
+            timer.join()
+            self.wal_bytes += self.used_bytes
+        self.moves_pages = True
+        return True
+
+    def excess_bytes(self) -> int:
+        """Bytes by which the database file will shrink when all of the log is copied."""
+        return max(0, os.fstat(self.file).st_size - self.pages() * PAGE_BYTES)
 
     def growth_bytes(self) -> int:
         """Bytes by which the database file will grow when the log is copied."""

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import re
+import sqlite3
 import subprocess
 import threading
 from collections.abc import Awaitable, Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -75,6 +76,12 @@ def settle(files: ChunkFiles) -> None:
             files._execute(operation)
         if not under_way:
             return
+
+
+def without_auto_vacuum(database: Path) -> None:
+    """Make a closed database like those that Atoll created up to 0.17."""
+    with closing(sqlite3.connect(database)) as connection:
+        connection.executescript("pragma auto_vacuum = none; vacuum")
 
 
 def limit_growth(rows: SqliteRows, pages: int | None) -> None:

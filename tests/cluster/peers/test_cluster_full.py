@@ -3,7 +3,11 @@
 from __future__ import annotations
 
 import os
+import shutil
+import subprocess
+import sys
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
@@ -11,6 +15,7 @@ import pytest
 
 from tests.support.cluster_tools import MIB, content
 from tests.support.cluster_world import Answer, ClusterWorld
+from tests.support.earlier import earlier_code
 from tests.support.waiting import wait_until
 from tools.dev.layout import DevError
 from tools.dev.rot import fill_disk
@@ -24,6 +29,8 @@ REFUSALS = {("InsufficientStorage", 507), ("ServiceUnavailable", 503), ("Outcome
 """OutcomeUnknown: the disk was found full only at the commit, and another owner may have accepted the row."""
 
 
+BEFORE_SHRINKING = "8821981941ff9c3fa172ec4750408ee457b80b7f"
+"""Version 0.17.0, whose databases never shrink."""
 IN_DOUBT = {"in-doubt"}
 
 
@@ -154,6 +161,64 @@ def test_a_full_disk_refuses_puts_serves_reads_and_recovers_when_space_is_freed(
         assert_reads(world, stored)
         wait_for_flags(world, disk, [])
         world.wait_ready(0)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("case", ["plain", "versions", "filled by 0.17"])
+def test_the_space_of_small_objects_shows_as_used_and_comes_back_for_large_ones(
+    tmp_path: Path, case: str
+) -> None:
+    code = earlier_code(tmp_path / "old", BEFORE_SHRINKING) if case == "filled by 0.17" else None
+    with disk_or_skip(tmp_path) as disk, ClusterWorld(disk, 1, replicas=1, code=code) as world:
+
+        def atoll(*words: str) -> subprocess.CompletedProcess[str]:
+            place = world.place(0)
+            where = ["--endpoint", place.api_url, "--credentials-file", str(place.directory / "root.json")]
+            return subprocess.run(
+                [sys.executable, "-m", "atoll", *words, *where], capture_output=True, text=True
+            )
+
+        def store(client: int) -> int:
+            """Store each key three times if the bucket keeps versions, until a put is refused."""
+            count, repeats = 0, 3 if case == "versions" else 1
+            while put(world, f"{client}-{count // repeats}", bytes(24_000)).status == 200:
+                count += 1
+            return count * 24_000
+
+        def used() -> int:
+            return world.json_of("/v1/cluster")["nodes"][0]["used_bytes"]
+
+        assert world.call("PUT", "/v1/buckets/disk", b'{"shards": 4}').status == 201
+        if case == "versions":
+            assert atoll("bucket", "versioning", "disk", "--enable").returncode == 0
+        with (disk / "somebody-elses").open("wb") as file:
+            os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(disk).free - 160 * MIB)
+        with ThreadPoolExecutor(8) as clients:
+            stored = sum(clients.map(store, range(8)))
+        assert stored > 64 * MIB
+        if code is None:
+            wait_until(lambda: stored <= used() < 1.5 * stored, "status counts the small objects")
+        if case == "versions":
+            refused = delete(world, "0-0")
+            assert refused.status == 507 and "--versions" in refused.message
+            assert "remove versions" in " ".join(atoll("status").stdout.split())
+        removal = atoll("rm", "-r", "--versions", "--yes", "disk")
+        assert removal.returncode == 0, removal.stderr
+        if code is not None:
+            assert put(world, "small", b"1").status == 507
+            world.code = None
+            world.stop(0)
+            world.start(0)
+            world.wait_ready(0)
+        wait_until(lambda: shutil.disk_usage(disk).free > 140 * MIB, "the space is back")
+        wait_until(lambda: verdict(world) == ("healthy", []) and used() < 8 * MIB, "status says so")
+        objects = {"small": b"1", "large": content(1, 48 * MIB)}
+        for key, body in objects.items():
+            wait_until(lambda key=key, body=body: put(world, key, body).status == 200, "it fits")
+        if code is not None:
+            world.code = code  # the way back stays open
+            world.restart(0)
+        assert_reads(world, objects)
 
 
 def wait_for_flags(world: ClusterWorld, disk: Path, flags: list[str]) -> None:

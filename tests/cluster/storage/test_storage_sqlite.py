@@ -26,6 +26,7 @@ from peer.storage.sqlite_connections import (
     APPLICATION_ID,
     FORMATS,
     PAGE_BYTES,
+    Snapshot,
     SqliteOptions,
     Writer,
     absent_tables,
@@ -108,6 +109,49 @@ def test_the_wal_stays_bounded_and_is_gone_after_a_close(tmp_path: Path) -> None
 
     run(tmp_path, body, options=options)
     assert not (tmp_path / "atoll.db-wal").exists(), "a proper close leaves everything in the database"
+
+
+def test_the_wal_stays_bounded_while_reads_overlap_without_a_pause(tmp_path: Path) -> None:
+    options = SqliteOptions(wal_soft_bytes=256 << 10, wal_hard_bytes=1 << 20, readers_wait_s=120)
+    ended = threading.Event()
+
+    def read_in_turns() -> None:
+        path = tmp_path / "atoll.db"
+        with closing(Snapshot(path, options)) as first, closing(Snapshot(path, options)) as second:
+            while not ended.wait(0.02):  # as long as a read from a hard disk
+                second.begin()
+                first.end()
+                first, second = second, first
+
+    async def body(rows: SqliteRows) -> None:
+        readers = asyncio.create_task(asyncio.to_thread(read_in_turns))
+        try:
+            for n in range(80):
+                assert await committed(rows, [("side", n, bytes(128 << 10))]) is None
+                assert (tmp_path / "atoll.db-wal").stat().st_size < 2 << 20
+        finally:
+            ended.set()
+            await readers
+
+    run(tmp_path, body, options=options)
+
+
+def test_a_read_that_never_ends_is_logged_and_does_not_delay_every_commit(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    options = SqliteOptions(wal_soft_bytes=1 << 20, wal_hard_bytes=1 << 20, readers_wait_s=0.01)
+
+    async def body(rows: SqliteRows) -> None:
+        with closing(Snapshot(tmp_path / "atoll.db", options)) as other:
+            other.begin()
+            for n in range(28):
+                assert await committed(rows, [("side", n, bytes(128 << 10))]) is None
+        assert 1 <= caplog.text.count("a read does not end") <= 4
+        for n in range(3):
+            assert await committed(rows, [("side", n, None)]) is None
+        assert (tmp_path / "atoll.db-wal").stat().st_size <= 1 << 20
+
+    run(tmp_path, body, options=options)
 
 
 def log_began(directory: Path) -> int:

@@ -1,0 +1,117 @@
+"""The database gives the space of deleted rows back, also on a full disk, and also if Atoll 0.17 created it."""
+
+from __future__ import annotations
+
+import asyncio
+import sqlite3
+from collections.abc import Callable
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from peer.storage import sqlite_shrinking
+from peer.storage.ballast import Ballast
+from peer.storage.sqlite import SqliteRows
+from peer.storage.sqlite_connections import SqliteOptions, Writer
+from tests.support.storage_tools import committed, run, small_tmpfs, without_auto_vacuum
+
+MIB = 1 << 20
+
+
+def value(number: int) -> bytes:
+    return number.to_bytes(4, "big") * 5000
+
+
+async def tidy_until(rows: SqliteRows, condition: Callable[[], object]) -> None:
+    async with asyncio.timeout(60):
+        while not condition():
+            rows.tidy()
+            await asyncio.sleep(0.01)
+
+
+def create(directory: Path, count: int, *, earlier: bool) -> Path:
+    path = directory / "atoll.db"
+    with closing(Writer(path, SqliteOptions())) as writer:
+        writer.write([[("side", number, value(number)) for number in range(count)]])
+    if earlier:
+        without_auto_vacuum(path)
+    return path
+
+
+@pytest.mark.parametrize("earlier", [False, True])
+def test_a_full_disk_gets_the_space_of_deleted_rows_back(tmp_path: Path, earlier: bool) -> None:
+    """An earlier database that is too large to be rebuilt takes new rows at once, and shrinks when little is left."""
+    with small_tmpfs(tmp_path, "32m") as mount:
+        path, ballast = create(mount, 0, earlier=earlier), Ballast(mount / "ballast", 4 * MIB)
+        assert ballast.take()
+
+        async def body(rows: SqliteRows) -> None:
+            count = 0
+            while rows.roomy:
+                assert await committed(rows, [("side", count, value(count))]) is None
+                count += 1
+            await tidy_until(rows, lambda: rows.used_bytes > count * 20_000 - MIB)
+            for number in range(1, count, 2):
+                assert await committed(rows, [("side", number, None)]) is None
+            await tidy_until(rows, lambda: rows.roomy and rows.stranded_bytes + ballast.measure() > 9 * MIB)
+            assert bool(rows.stranded_bytes) == earlier
+            assert rows.scan("side", 0, count, count) == [(n, value(n)) for n in range(0, count, 2)]
+
+            for number in range(2, count, 2):
+                assert await committed(rows, [("side", number, None)]) is None
+            sequence = rows.sequence
+            await tidy_until(rows, lambda: ballast.measure() > 26 * MIB)
+            assert (rows.used_bytes, rows.stranded_bytes, rows.sequence) == (0, 0, sequence)
+            assert rows.get("side", 0) == await asyncio.to_thread(rows.get, "side", 0) == value(0)
+            assert ballast.held
+
+        run(mount, body, space=ballast, options=SqliteOptions(rebuild_bytes=MIB))
+        with closing(sqlite3.connect(path)) as database:
+            assert database.execute("pragma integrity_check").fetchall() == [("ok",)]
+
+
+def test_a_rebuild_that_takes_too_long_is_repeated_between_commits(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(sqlite_shrinking, "REBUILD_S", 0.001)
+    create(tmp_path, 400, earlier=True)
+
+    async def body(rows: SqliteRows) -> None:
+        count = 400
+        async with asyncio.timeout(60):
+            while not rows._writer.moves_pages:
+                rows.tidy()
+                assert await committed(rows, [("side", count, value(count))]) is None
+                count += 1
+        assert rows.scan("side", 0, count, count) == [(n, value(n)) for n in range(count)]
+
+    run(tmp_path, body)
+
+
+def test_a_file_that_a_crash_kept_from_shrinking_shrinks_after_the_start(tmp_path: Path) -> None:
+    with small_tmpfs(tmp_path, "32m") as mount:
+        with closing(Writer(create(tmp_path, 400, earlier=False), SqliteOptions())) as writer:
+            writer.write([[("side", number, None) for number in range(400)]])
+            writer.drop_pages(10_000)
+            for name in ("atoll.db", "atoll.db-wal"):
+                (mount / name).write_bytes((tmp_path / name).read_bytes())
+
+        async def body(rows: SqliteRows) -> None:
+            await tidy_until(rows, lambda: (mount / "atoll.db").stat().st_size < MIB)
+
+        run(mount, body, space=Ballast(mount / "ballast", MIB))
+
+
+def test_damage_that_only_a_rebuild_meets_stops_no_commit(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    with create(tmp_path, 100, earlier=True).open("r+b") as file:
+        file.seek(MIB)
+        file.write(b"\xff" * 65536)
+
+    async def body(rows: SqliteRows) -> None:
+        await tidy_until(rows, lambda: "tried again in an hour" in caplog.text)
+        assert await committed(rows, [("rows", b"key", b"value")]) is None
+
+    run(tmp_path, body)
