@@ -32,6 +32,7 @@ from peer.access.policy import (
     Pattern,
     PolicyError,
     Statement,
+    check_json,
     malformed,
     written_conditions,
 )
@@ -90,6 +91,7 @@ def check_policy(text: str, *, session: bool = False, new: bool = True) -> None:
     most = MAX_SESSION_BYTES if session else MAX_BYTES
     if (size := len(text.encode(errors="replace"))) > most:
         raise malformed(f"the policy has {size} bytes, and may have {most}")
+    check_json(text)
     statements, places = read(text, "name"), _Places(text)
     if not new:
         return
@@ -284,7 +286,7 @@ def account_denials(text: str, name: str, *, strict: bool = False) -> tuple[Numb
 
     Earlier versions stored such statements with any conditions. Unless `strict`, a Deny holds without those that
     cannot be judged."""
-    found = []
+    found, places = [], _Places(text)
     for number, one in enumerate(_written(text), 1):
         resources = one.get("Resource")
         everywhere = "*" in (resources if isinstance(resources, list) else [resources])
@@ -297,7 +299,7 @@ def account_denials(text: str, name: str, *, strict: bool = False) -> tuple[Numb
         if not any(map(statement.names, _DENIABLE)):
             continue
         try:
-            with _Places(text).at(number, "Condition"):
+            with places.at(number, "Condition"):
                 statement = replace(statement, conditions=_conditions(one, name))
         except PolicyError as error:
             if strict:
@@ -330,28 +332,22 @@ def _not_obeyed(error: PolicyError) -> PolicyError:
 
 
 class _Places:
-    """The lines of the fields of a JSON object. Statement 0 is the document itself. Refuses a field that is given twice,
-    since JSON would drop the first without a word."""
+    """The lines of the fields of a JSON object. Statement 0 is the document itself."""
 
     def __init__(self, text: str) -> None:
         self._text = text
         self._offsets: dict[tuple[int, str], int] = {}
-        number, within = 0, list[set[str]]()
+        number = depth = 0
         for token in _TOKEN.finditer(text):
             if token[0] == "{":
-                within.append(set())
-                if len(within) == 2:
+                depth += 1
+                if depth == 2:
                     number += 1
                     self._offsets[number, ""] = token.start()
             elif token[0] == "}":
-                within.pop()
-            elif token[2]:
-                field, place = json.loads(token[1]), number if len(within) > 1 else 0
-                if field in within[-1]:
-                    raise self._error(token.start(), place, field, "is given twice")
-                within[-1].add(field)
-                if len(within) <= 2:
-                    self._offsets[place, field] = token.start()
+                depth -= 1
+            elif token[2] and depth <= 2:
+                self._offsets[number if depth == 2 else 0, json.loads(token[1])] = token.start()
 
     @contextmanager
     def at(self, number: int, field: str) -> Iterator[None]:

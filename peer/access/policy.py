@@ -22,6 +22,7 @@ from typing import Any, Final, NamedTuple
 from urllib.parse import quote, unquote_to_bytes
 
 from peer.access.vocabulary import ACTION, DENIABLE, KEY, LACKING, OF_SENDER, WORKS, names, row_of
+from peer.base.documents import BadDocument, parse_json
 from peer.errors import Invalid
 
 ALLOW: Final = "Allow"
@@ -93,7 +94,7 @@ class Pattern:
     def __init__(self, text: str, flags: int = re.DOTALL) -> None:
         """Compile the pattern `text`. `flags`: those of `re`, such as IGNORECASE."""
         self.text = text
-        parts = text.split("*")
+        parts = re.split(r"\*+", text)
         self._parts = [
             re.compile("(?s:.)".join(map(re.escape, part.split("?"))).translate(_UNQUOTED), flags)
             for part in parts
@@ -153,6 +154,11 @@ def spelled(source: str) -> str:
 def _pattern(text: str) -> Pattern:
     """The case-sensitive Pattern for `text`, cached."""
     return Pattern(text)
+
+
+@lru_cache(2000)
+def _actions_like(text: str) -> tuple[str, ...]:
+    return tuple(filter(Pattern(text, re.IGNORECASE).matches, ACTIONS))
 
 
 Test = Callable[[str, str], bool]
@@ -359,7 +365,7 @@ class Statement:
 
     def named_actions(self) -> dict[str, set[str]]:
         """Each action as it is written, or NotAction -> those of ACTIONS that it stands for."""
-        named = {one.text: set(filter(one.matches, ACTIONS)) for one in self.actions}
+        named = {one.text: set(_actions_like(one.text)) for one in self.actions}
         return {"NotAction": set(ACTIONS).difference(*named.values())} if self.other_actions else named
 
     def reaches_objects(self) -> bool:
@@ -414,6 +420,15 @@ class Policy:
         return first
 
 
+def check_json(text: str) -> None:
+    """Raise PolicyError if the reader of documents refuses a new policy. Its syntax is left to the policy's parser."""
+    try:
+        parse_json(text.removeprefix("\ufeff"), "The policy")
+    except BadDocument as error:
+        if not isinstance(error.syntax, json.JSONDecodeError):
+            raise malformed(str(error)) from None
+
+
 def names_in(text: str) -> set[str]:
     """Return the principals in a policy, except `*`. Raises PolicyError."""
     return {name for one in _statements(_document(text)) for name in _principals(one)[0]} - {EVERYBODY}
@@ -456,7 +471,7 @@ def check_actions(text: str) -> None:
     `Policy.parse`. Only new policies are checked, so that older ones keep working."""
     for one in _statements(json.loads(text)):
         for action in _field_or_negation(one, "Action")[0]:
-            if action.lower() not in ACTIONS and not any(map(Pattern(action.lower()).matches, ACTIONS)):
+            if action.lower() not in ACTIONS and not _actions_like(action):
                 raise malformed(f"Policy has invalid action: S3 has no {action[:80]}")
 
 

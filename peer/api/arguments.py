@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import inspect
-import json
 import re
 from contextlib import suppress
 from dataclasses import replace
@@ -17,6 +16,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType, structs
 from msgspec import inspect as types
 
 from peer.api.context import Call
+from peer.base.documents import parse_json
 from peer.errors import Invalid, UnknownArgument
 from peer.http.bodies import Body
 from peer.http.context import SLOW_BODY_S, need_same
@@ -26,7 +26,7 @@ from peer.objects.callers import NOBODY
 
 async def read_body(call: Call, most: int) -> bytes:
     """Return the whole body. Raises Invalid if it has more than `most` bytes, or if the client disconnects or stalls."""
-    data = b""
+    data = bytearray()
     with Body(call.request, call.context.transfers) as body:
         while piece := await body.read():
             data += piece
@@ -34,7 +34,7 @@ async def read_body(call: Call, most: int) -> bytes:
                 raise Invalid(
                     f"the body is too long; it may have {most} bytes here", code="EntityTooLarge", status=413
                 )
-    return data
+    return bytes(data)
 
 
 async def check_again_if_slow(call: Call, began_s: float) -> None:
@@ -55,10 +55,7 @@ async def read_json(call: Call, most: int = 0) -> dict[str, Any]:
     await check_again_if_slow(call, began_s)
     if not data.strip():
         return {}
-    try:
-        parsed = json.loads(data)
-    except (ValueError, RecursionError) as error:
-        raise Invalid(f"the body is not JSON: {error}", code="MalformedJSON") from None
+    parsed = parse_json(data, "the body")
     if not isinstance(parsed, dict):
         raise Invalid("the body must be a JSON object, as in {}", code="MalformedJSON")
     return parsed
@@ -78,6 +75,8 @@ def decode(value: Any, kind: Any, what: str, name: str = "") -> Any:
     Structs refuse unknown fields, and take null as a missing field unless its default is UNSET. They are walked here
     because msgspec's errors name neither the known fields nor the wrong value. A whole body may be a union of Structs:
     it is the first one whose first field is given, or else the last.
+
+    A list of Structs needs a `max_length`, which is checked before the walk. `extra={"too_long": CODE}` is its error code.
     """
     inner, notes = bare(kind)
     if isinstance(inner, type) and issubclass(inner, Struct):
@@ -135,7 +134,13 @@ def _convert(value: Any, kind: Any, what: str, name: str) -> Any:
     except (msgspec.ValidationError, UnicodeError, OverflowError):
         called = _called(types.type_info(kind))
         subject = f"{what}: {name}" if name else what
-        raise Invalid(f"{subject} is {called}, not {str(value)[:80]!r}", code="InvalidArgument") from None
+        codes = [note.extra["too_long"] for note in bare(kind)[1] if note.extra and _exceeds(value, note)]
+        code = codes[0] if codes else "InvalidArgument"
+        raise Invalid(f"{subject} is {called}, not {str(value)[:80]!r}", code=code) from None
+
+
+def _exceeds(value: Any, note: Meta) -> bool:
+    return type(value) is list and len(value) > (note.max_length or 0)
 
 
 def _called(kind: types.Type) -> str:

@@ -15,11 +15,14 @@ from peer.api.encryption import need_masters
 from peer.backup.restore.catalog import CatalogRestore
 from peer.backup.restore.steps import Entry, Outcome, Outcomes, Step
 from peer.backup.states import saved_of
+from peer.base.documents import parse_json
 from peer.errors import Invalid, NotFound
 from peer.http.bodies import Body
 from peer.objects.names import check_bucket_name, check_key
 from peer.objects.versions.from_backup import Content, Saved
 
+MAX_STEP_VALUES: Final = 1_000_000
+"""A step may describe many objects of 10,000 parts each."""
 LINE_MOST: Final = 8 * 1024 * 1024
 KEYS_AT_ONCE: Final = 16
 READ_BYTES: Final = 1 << 30
@@ -145,10 +148,10 @@ class _Rest:
                     code="EntityTooLarge",
                     status=413,
                 )
+        parsed = parse_json(bytes(line), "the first line", max_values=MAX_STEP_VALUES)
         try:
-            parsed = json.loads(line)
             json.dumps(parsed, ensure_ascii=False).encode()  # halves of surrogate pairs cannot be stored
-        except (ValueError, RecursionError) as error:
+        except ValueError as error:
             raise Invalid(f"the first line is not JSON: {error}", code="MalformedJSON") from None
         step: Step = decode(parsed, Step, "the step")
         return step

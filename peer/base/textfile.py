@@ -10,6 +10,7 @@ from pathlib import Path
 
 from peer.errors import Invalid
 
+MAX_BYTES = 16 << 20
 _MARKS = (
     (b"\xff\xfe\0\0", "UTF-32"),
     (b"\0\0\xfe\xff", "UTF-32"),
@@ -21,8 +22,12 @@ _MARK = b"\xef\xbb\xbf"
 
 
 def read_text(path: Path) -> str:
-    """The text of a file, its lines ending in `\\n`. Raises OSError, and Invalid for an encoding that is not UTF-8."""
-    return text_of(path.read_bytes(), str(path))
+    """The text of a file, its lines ending in `\\n`. Raises OSError, and Invalid for another encoding or over MAX_BYTES."""
+    with path.open("rb") as file:
+        content = file.read(MAX_BYTES + 1)
+    if len(content) > MAX_BYTES:
+        raise Invalid(f"{path} is too large; it may have {MAX_BYTES >> 20} MiB")
+    return text_of(content, str(path))
 
 
 def text_of(content: bytes, name: str) -> str:

@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import json
-import re
 from functools import lru_cache
 from typing import Annotated, Final
 
-from msgspec import Struct, field
+from msgspec import Meta, Struct, field
 
-from peer.access.policy import Pattern
 from peer.base.shapes import about
 from peer.bucketsettings.setting import Change
 from peer.errors import Invalid
@@ -39,7 +37,7 @@ class CorsRule(Struct, kw_only=True, omit_defaults=True):
         return (
             method in self.methods
             and _matches(self.origins, origin)
-            and all(_matches(self.headers, name) for name in headers)
+            and all(_matches(self.headers, name) for name in set(headers))
         )
 
 
@@ -49,7 +47,9 @@ class Cors(Struct):
     The first rule that matches decides. Rules give no rights.
     """
 
-    rules: Annotated[list[CorsRule], about(minItems=1, maxItems=MOST)]
+    rules: Annotated[
+        list[CorsRule], about(minItems=1), Meta(max_length=MOST, extra={"too_long": "InvalidCors"})
+    ]
 
 
 _STORED: Final = ("id", "origins", "methods", "headers", "exposed", "max_age_s")
@@ -89,7 +89,14 @@ def _check(rule: CorsRule) -> None:
 
 
 def _matches(patterns: list[str], text: str) -> bool:
-    return any(Pattern(pattern, re.IGNORECASE).matches(text) for pattern in patterns)
+    """Compiles nothing: a bucket may have thousands of patterns, and each request with an Origin comes here."""
+    text = text.lower()
+    for pattern in patterns:
+        head, star, tail = pattern.lower().partition("*")
+        wanted = head + text[len(head) : len(text) - len(tail)] + tail if star else head
+        if len(wanted) == len(text) and all(a in ("?", b) for a, b in zip(wanted, text, strict=True)):
+            return True
+    return False
 
 
 def _wrong(why: str) -> Invalid:

@@ -9,7 +9,7 @@ from msgspec import Struct
 from peer.access.gate import need_to_open
 from peer.access.identity import need_level
 from peer.access.layers import opened_by
-from peer.access.policy import Policy, check_actions, malformed, names_in
+from peer.access.policy import Policy, check_actions, check_json, malformed, names_in
 from peer.access.rules import BLOCK_POLICY, blocks, owner_of, read_policy
 from peer.bucketsettings.setting import Change, Parts
 from peer.errors import Denied, Invalid, NotFound
@@ -25,6 +25,7 @@ class BucketPolicy(Struct):
 async def check(wanted: BucketPolicy, change: Change) -> tuple[str, str]:
     """Return the policy's text, and the ids of its principals as JSON. Under BlockPublicPolicy a public one is refused."""
     text, bucket = wanted.policy, change.bucket.name
+    check_json(text)
     principals = json.dumps({name: await _id_of(change.parts, name) for name in sorted(names_in(text))})
     policy = checked(text, bucket, principals)
     need_level(change.parts.replica.epoch, text)

@@ -7,7 +7,7 @@ from functools import lru_cache
 from typing import Annotated, Final
 
 import msgspec
-from msgspec import Struct, field
+from msgspec import Meta, Struct, field
 
 from peer.base.shapes import about
 from peer.base.words import is_one_line
@@ -20,6 +20,7 @@ NAME: Final = "website"
 RULES_MOST: Final = 50
 BYTES_MOST: Final = 128 << 10
 PROTOCOLS: Final = ("http", "https")
+_FEW: Final = Meta(max_length=RULES_MOST, extra={"too_long": "InvalidRequest"})
 _HOST: Final = re.compile(r"([A-Za-z0-9._-]+|\[[0-9A-Fa-f:.]+\])(:[0-9]{1,5})?(/[A-Za-z0-9._~%/-]*)?")
 
 
@@ -55,7 +56,7 @@ class Website(Struct, kw_only=True, omit_defaults=True):
     """The name of the object that stands for its folder, such as index.html."""
     error: str | None = None
     """The key of the object that is sent with 403 and 404."""
-    rules: Annotated[list[RoutingRule], about(maxItems=RULES_MOST)] = field(default_factory=list)
+    rules: Annotated[list[RoutingRule], _FEW] = field(default_factory=list)
     """The first one that matches decides."""
     redirect_all: OtherSite | None = None
     """Instead of all other fields."""

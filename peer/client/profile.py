@@ -16,11 +16,11 @@ only reads the file; tools/clikit/profiles.py writes it.
 from __future__ import annotations
 
 import os
-import tomllib
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from peer.base.documents import BadDocument, parse_toml
 from peer.base.textfile import read_text
 from peer.errors import Invalid, NotFound
 
@@ -109,11 +109,9 @@ def parse_config(path: Path, text: str) -> dict[str, Any]:
     """Parse the TOML in `text`; `path` is only for messages. Raises Invalid if it is malformed, or has a `default` that
     is not a str or a `profiles` that is not a table. The profiles themselves are not checked."""
     try:
-        content = tomllib.loads(text)
-    except tomllib.TOMLDecodeError as problem:
-        raise Invalid(
-            f"{path} is not valid TOML: {problem}; mend it by hand", code="InvalidProfile"
-        ) from None
+        content = parse_toml(text, str(path))
+    except BadDocument as problem:
+        raise Invalid(f"{problem}; mend it by hand", code="InvalidProfile") from None
     if not isinstance(content.get("profiles", {}), dict) or not isinstance(
         content.get("default"), str | None
     ):

@@ -105,7 +105,13 @@ def parse(told: object) -> list[Rule]:
         raise _wrong(
             'they are an object like {"rules": [{"target": "NAME", "events": ["s3:ObjectCreated:*"]}]}'
         )
+    _check_count(told["rules"])
     return [_rule(number, one) for number, one in enumerate(told["rules"], 1)]
+
+
+def _check_count(rules: Sequence[object]) -> None:
+    if len(rules) > MOST:
+        raise _wrong(f"there are {len(rules)} rules; a bucket has at most {MOST}")
 
 
 def _rule(number: int, told: object) -> Rule:
@@ -133,8 +139,7 @@ def id_of(rule: Rule) -> str:
 def check(rules: Sequence[Rule]) -> None:
     """Raises Invalid if these rules are malformed, too many or too long, share an id, or overlap. Whether their targets
     exist is not checked."""
-    if len(rules) > MOST:
-        raise _wrong(f"there are {len(rules)} rules; a bucket has at most {MOST}")
+    _check_count(rules)
     for rule in rules:
         _check(rule)
     if len({rule.id for rule in rules}) < len(rules):

@@ -76,6 +76,7 @@ async def _asked(call: S3Call) -> str:
     if HEADER in call.headers:
         return canned(call)
     asked = await call.read_xml("AccessControlPolicy")
+    asked.one("Owner")  # ignored, but not twice
     listed = asked.one("AccessControlList")
     if listed is None:
         raise malformed("AccessControlPolicy lacks AccessControlList")

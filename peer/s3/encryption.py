@@ -47,6 +47,7 @@ async def put(call: S3Call) -> web.StreamResponse:
     if (rule := asked.one("Rule")) is None:
         raise malformed("it has one Rule")
     rule.only("ApplyServerSideEncryptionByDefault", "BucketKeyEnabled", "BlockedEncryptionTypes")
+    rule.one("BucketKeyEnabled")  # ignored, but not twice
     usual, blocked = rule.one("ApplyServerSideEncryptionByDefault"), _blocked_in(rule)
     if usual is None and blocked is None:
         raise malformed("its Rule has ApplyServerSideEncryptionByDefault or BlockedEncryptionTypes")

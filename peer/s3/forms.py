@@ -20,6 +20,7 @@ from multidict import CIMultiDict
 
 from peer.access.actions import Action
 from peer.accounts.principal import STRANGER
+from peer.base.documents import BadDocument, parse_json
 from peer.http.bodies import BODY_ERRORS, Body
 from peer.http.dispositions import names_in
 from peer.http.formparts import FormPart
@@ -103,7 +104,11 @@ async def _fields(reader: MultipartReader, body: Body) -> tuple[dict[str, str], 
             left -= len(piece)
             if left < 0:
                 raise S3Error("MaxPostPreDataLengthExceeded")
-        fields[name.lower()] = value.decode()
+        name, text = name.lower(), value.decode()
+        if fields.setdefault(name, text) != text and not name.startswith("x-ignore-"):
+            raise S3Error(
+                "InvalidArgument", f"The form has the field {name[:80]!r} twice, with different values."
+            )
     raise S3Error("MaxPostPreDataLengthExceeded")
 
 
@@ -279,10 +284,12 @@ def _policy(text: str) -> tuple[float, list[Any]]:
     """Decode a policy from base64 JSON. Return its expiration, in seconds since 1970, and its unchecked conditions.
     Raises S3Error if it is malformed."""
     try:
-        told = json.loads(base64.b64decode(text, validate=True))
+        told = parse_json(base64.b64decode(text, validate=True), "the policy")
         if _DATE.fullmatch(told["expiration"]) and isinstance(told["conditions"], list):
             return datetime.fromisoformat(told["expiration"]).timestamp(), told["conditions"]
-    except (ValueError, KeyError, TypeError, RecursionError):
+    except BadDocument as error:
+        raise S3Error("InvalidPolicyDocument", f"Invalid Policy: {error}.") from None
+    except (ValueError, KeyError, TypeError):
         pass
     raise _malformed()
 

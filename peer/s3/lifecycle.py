@@ -145,6 +145,8 @@ def _conditions(node: Node) -> dict[str, Any]:
     found: dict[str, Any] = _numbers(node, _SIZES)
     if prefix := node.get("Prefix"):
         found["prefix"] = prefix
+    for tag in node.all("Tag"):
+        tag.only("Key", "Value")
     if tags := {tag.need("Key"): tag.need("Value") for tag in node.all("Tag")}:
         if len(tags) < len(node.all("Tag")):
             raise S3Error("InvalidRequest", "Duplicate Tag Keys are not allowed.")

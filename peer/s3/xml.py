@@ -16,7 +16,9 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from xml.etree import ElementTree
+from xml.parsers import expat
 
+from peer.base.documents import MAX_DEPTH
 from peer.errors import Invalid
 
 XML_TYPE = "application/xml"
@@ -26,6 +28,8 @@ MAX_BYTES = 2 << 20
 MAX_TAGS = 200_000
 """The most tags in it. Ten thousand parts with their checksums have half as many. Reading this many takes a tenth of a
 second."""
+MAX_CHILDREN = 10_000
+"""The most elements directly within another: the parts of an upload."""
 
 # --- writing
 
@@ -89,7 +93,7 @@ def document(name: str, *content: str | int | bool | None, namespace: str = NAME
 
 def read(body: bytes, root: str) -> Node:
     """Parse the XML of a request, and return its root element. Raises Invalid (MalformedXML), also if the root is not
-    named `root`, or if the XML exceeds MAX_BYTES or MAX_TAGS.
+    named `root`, or if the XML exceeds MAX_BYTES, MAX_TAGS, MAX_CHILDREN or MAX_DEPTH.
 
     It must be UTF-8 without a document type, so only the five entities of XML exist. Namespaces are ignored, because half
     of the clients send none.
@@ -98,17 +102,35 @@ def read(body: bytes, root: str) -> Node:
         text = body.decode()
     except UnicodeDecodeError:
         raise malformed("it is not UTF-8") from None
+    if "\0" in text:  # expat would read it as UTF-16, in which the checks below find nothing
+        raise malformed("it is not UTF-8")
     if "<!DOCTYPE" in text:
         raise malformed("it must not have a document type")
     if len(body) > MAX_BYTES or text.count("<") > MAX_TAGS:
         raise malformed(f"it is too long; {MAX_BYTES} bytes and {MAX_TAGS} tags are read")
-    try:
-        found = Node(ElementTree.fromstring(text))
-    except (ElementTree.ParseError, ValueError, LookupError) as error:
-        raise malformed(f"{error}") from None
+    found = Node(_tree(text))
     if found.name != root:
         raise malformed(f"its root must be {root}, not {found.name[:80]}")
     return found
+
+
+def _tree(text: str) -> ElementTree.Element:
+    # ElementTree's own parser copies the namespace, which may have a megabyte, into the name of every element.
+    builder, parser = ElementTree.TreeBuilder(), expat.ParserCreate()
+    parser.buffer_text = True
+    parser.StartElementHandler, parser.EndElementHandler = builder.start, builder.end
+    parser.CharacterDataHandler = builder.data
+    try:
+        parser.Parse(text, True)
+    except (expat.ExpatError, ValueError, LookupError) as error:
+        raise malformed(f"{error}") from None
+    level = [root := builder.close()]
+    for _ in range(MAX_DEPTH):
+        if len(widest := max(level, key=len)) > MAX_CHILDREN:
+            raise malformed(f"{_local(widest)[:80]} has more than {MAX_CHILDREN} elements")
+        if not (level := [child for parent in level for child in parent]):
+            return root
+    raise malformed(f"it is nested too deeply; it may have {MAX_DEPTH} levels")
 
 
 def malformed(why: str) -> Invalid:
@@ -119,10 +141,13 @@ def malformed(why: str) -> Invalid:
 class Node:
     """An element of a request's XML. Its methods raise Invalid (MalformedXML) if the element is not as they expect."""
 
-    __slots__ = ("_element",)
+    __slots__ = ("_children", "_element")
 
     def __init__(self, found: ElementTree.Element) -> None:
         self._element = found
+        self._children: dict[str, list[ElementTree.Element]] = {}
+        for child in found:
+            self._children.setdefault(_local(child), []).append(child)
 
     @property
     def name(self) -> str:
@@ -137,14 +162,17 @@ class Node:
         return self._element.text or ""
 
     def only(self, *names: str) -> None:
-        """Raise Invalid if the element has a child whose name is not among these."""
-        for child in self._element:
-            if _local(child) not in names:
-                raise malformed(f"{self.name[:80]} must not have an element {_local(child)[:80]}")
+        """Raise Invalid if the element has a child whose name is not among these, or text beside its children.
+        `<Filter>logs/</Filter>` must not pass for an empty filter, which matches everything."""
+        if any(text and text.strip() for text in (self._element.text, *(one.tail for one in self._element))):
+            raise malformed(f"{self.name[:80]} must not have text; it takes {', '.join(names)}")
+        for name in self._children:
+            if name not in names:
+                raise malformed(f"{self.name[:80]} must not have an element {name[:80]}")
 
     def all(self, name: str) -> list[Node]:
         """The direct children with this name, in their order."""
-        return [Node(child) for child in self._element if _local(child) == name]
+        return [Node(child) for child in self._children.get(name, ())]
 
     def one(self, name: str) -> Node | None:
         """The only child with this name; None if there is none. Raises Invalid if there are several."""
@@ -169,4 +197,4 @@ class Node:
 
 def _local(found: ElementTree.Element) -> str:
     """The name of an element without its namespace."""
-    return found.tag.rpartition("}")[2]
+    return found.tag.rpartition("}")[2].rpartition(":")[2]

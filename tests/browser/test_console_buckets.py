@@ -460,6 +460,25 @@ def test_quotas_of_people_and_what_an_earlier_peer_cannot_tell(
         page.get_by_role("link", name=name).wait_for()
 
 
+def test_forms_name_a_repeated_key_and_a_rule_for_everything(signed_in: tuple[Page, Owner]) -> None:
+    page, owner = signed_in
+    bucket = new_bucket(owner)
+    put(owner, f"{bucket}/lifecycle", {"rules": [{"filter": {"prefix": None}, "expire": {"days": 1}}]})
+    visit(page, f"~buckets/{bucket}", "In the whole bucket: files are deleted 1 day after")
+    text = """{"Statement": [{"Sid": "\\"}", "Effect": "Deny", "Principal": "*", "Action": "s3:GetObject",
+        "Resource": "arn:aws:s3:::*", "\\u0045ffect": "Allow"}]}"""
+    press(page, "Change: Policy").get_by_label("Policy in the JSON of S3").fill(text)
+    until(page, "has the key “Effect” twice", "dialog")
+    assert page.locator("dialog [type=submit]").is_disabled()
+    stored = f"**/v1/buckets/{bucket}/policy*"  # as an earlier version has accepted it
+    page.route(stored, lambda route: route.fulfill(json={"policy": text}))
+    page.reload()
+    until(page, "has the key “Effect” twice")
+    assert press(page, "Change: Policy").get_by_label("Policy in the JSON of S3").input_value() == text
+    page.unroute(stored)
+    page.reload()
+
+
 def test_a_block_of_sse_c_is_shown(signed_in: tuple[Page, Owner]) -> None:
     page, owner = signed_in
     bucket = new_bucket(owner)

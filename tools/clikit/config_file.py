@@ -15,7 +15,6 @@ command knows is an error, so that a misspelt option is not silently ignored.
 
 from __future__ import annotations
 
-import tomllib
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -23,6 +22,7 @@ from typing import Any
 
 import click
 
+from peer.base.documents import parse_toml
 from peer.base.textfile import read_text
 from peer.errors import Invalid
 
@@ -38,13 +38,11 @@ class ConfigFile:
 def read_config(path: Path) -> ConfigFile:
     """Read a config file. Raises click.UsageError with its path and what is wrong."""
     try:
-        return ConfigFile(path, tomllib.loads(read_text(path)))
+        return ConfigFile(path, parse_toml(read_text(path), str(path)))
     except OSError as problem:
         raise click.UsageError(f"--config {path}: {problem.strerror}") from None
     except Invalid as problem:
         raise click.UsageError(f"--config {problem}") from None
-    except tomllib.TOMLDecodeError as problem:
-        raise click.UsageError(f"--config {path} is not valid TOML: {problem}") from None
 
 
 def option_keys(command: click.Command) -> dict[str, click.Option]:
@@ -76,6 +74,11 @@ def defaults_for(
         steps = ["peer"]  # without its `join`, an empty disk would found a second cluster
     for depth in range(len(steps) + 1):
         here = {key.replace("-", "_"): value for key, value in table.items() if not isinstance(value, dict)}
+        for key, value in table.items():
+            if not isinstance(value, dict) and str(here[key.replace("-", "_")]) != str(value):
+                raise click.UsageError(
+                    f"--config {config.path}: {key} is given twice, with - and with _; remove one"
+                )
         strangers = [key for key in here if key not in known]
         if depth == len(steps) and depth and strangers:
             raise _unknown(config, ".".join(steps), strangers[0], known)

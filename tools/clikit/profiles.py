@@ -12,12 +12,12 @@ import json
 import os
 import re
 import tempfile
-import tomllib
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
+from peer.base.documents import BadDocument, parse_toml
 from peer.client.peers import normal_url
 from peer.client.profile import config_path, parse_config, text_of_config
 from peer.errors import Invalid, NotFound
@@ -187,8 +187,8 @@ def _with_default(text: str, name: str | None) -> str:
 def _replace(path: Path, text: str, wanted: dict[str, Any]) -> None:
     """Replace the file atomically with `text`, if that parses as TOML to `wanted`. Raises Invalid otherwise."""
     try:
-        meant = tomllib.loads(text)
-    except tomllib.TOMLDecodeError:
+        meant = parse_toml(text, str(path))
+    except BadDocument:
         meant = {}
     if meant != wanted:
         raise Invalid(f"{path} is laid out in a way that cannot be edited safely; change it by hand")

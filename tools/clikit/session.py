@@ -14,6 +14,7 @@ from urllib.parse import urlsplit
 
 import click
 
+from peer.base.documents import BadDocument, parse_json
 from peer.base.textfile import read_text, text_of
 from peer.base.uncoded import MISSING_BUCKET
 from peer.client.attempts import PATIENCE_S
@@ -224,13 +225,13 @@ def _credentials_in(path: Path) -> tuple[str, str, str]:
     """The two keys, and the region or "". The file is read once, as it may be a pipe."""
     wanted = "it should hold access_key and secret_key, like a peer's root.json"
     try:
-        keys = json.loads(read_text(path))
+        keys = parse_json(read_text(path), str(path))
     except OSError as problem:
         raise Invalid(f"{path} cannot be read: {problem.strerror}") from None
-    except json.JSONDecodeError as problem:
+    except BadDocument as error:
+        if not isinstance(problem := error.syntax, json.JSONDecodeError):
+            raise
         raise Invalid(f"{path}, line {problem.lineno}, is not JSON ({problem.msg}); {wanted}") from None
-    except RecursionError:
-        keys = None
     access_key, secret_key = (_text(keys, name) for name in ("access_key", "secret_key"))
     if not access_key or not secret_key:
         missing = "secret_key" if access_key else "access_key"

@@ -76,7 +76,7 @@ def may(who: Principal, action: Action, key: str = "", prefix: str | None = None
     [
         ('{\n"Statement": [,]}', "line 2, column 15: no valid JSON"),
         ("[]", "line 1: a policy is a JSON object"),
-        ("[" * 9000, "no valid JSON"),
+        ("[" * 9000, "nested too deeply"),
         ('{"Version": "2020",\n"Statement": []}', "line 1, Version: unknown version"),
         ('{"Id": "{",\n"Statement": []}', "line 2, Statement: must be a list"),
         (text_of(ALL, ALL | {"Effect": "allow"}), "line 15, statement 2, Effect: must be Allow or Deny"),
@@ -91,7 +91,7 @@ def may(who: Principal, action: Action, key: str = "", prefix: str | None = None
         (text_of(says("Allow", on="box/${aws:username")), "Resource: unknown variable"),
         (text_of(says("Deny", Bool={"aws:MultiFactorAuthPresent": False})), "Condition: Atoll does not implement"),
         (text_of(says("Deny", IpAddress={"aws:SourceIp": "here"})), "Condition: Invalid value"),
-        ('{"Statement": {"Effect": "Deny",\n"Effect": "Allow"}}', "line 2, statement 1, Effect: is given twice"),
+        ('{"Statement": {"Effect": "Deny",\n"Effect": "Allow"}}', "line 2: the key 'Effect' is given twice"),
         (text_of(*[ALL] * 200), "and may have 20480"),
     ],
     ids=lambda text: text[:20],

@@ -52,7 +52,7 @@ def test_a_mistake_is_shown_with_its_line_in_the_file(tmp_path: Path, form: str)
     [
         (b"", "is empty"),
         (b"[]", "holds no policy"),
-        (b"[" * 100_000, "holds no policy"),
+        (b"[" * 100_000, "nested too deeply"),
         (b" " * (2 << 20), "too large"),
         (TEXT.encode("latin-1"), "line 6: byte 0xFC is not UTF-8"),
         (TEXT.replace('*"', '*",').encode(), "a comma before"),

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 from urllib.parse import unquote
 
+from peer.base.documents import BadDocument, parse_json
 from peer.base.textfile import text_of
 from peer.base.uncoded import POLICY_LINE
 from peer.errors import AtollError, Invalid
@@ -118,8 +119,10 @@ def _span(text: str, inner: dict[str, Any]) -> tuple[int, int]:
 
 def _parsed(text: str, source: str) -> dict[str, Any]:
     try:
-        found = json.loads(text)
-    except json.JSONDecodeError as problem:
+        found = parse_json(text, source)
+    except BadDocument as error:
+        if not isinstance(problem := error.syntax, json.JSONDecodeError):
+            raise
         rest = text[problem.pos :]
         cause = next((f"; {why}" for pattern, why in _CAUSES.items() if re.match(pattern, rest)), "")
         # Another kind of file may hold a secret.
@@ -127,8 +130,6 @@ def _parsed(text: str, source: str) -> dict[str, Any]:
         raise Invalid(
             f"{source}: line {problem.lineno}, column {problem.colno}, is not JSON ({problem.msg}){cause}{line}"
         ) from None
-    except (ValueError, RecursionError):
-        found = None
     if not isinstance(found, dict):
         raise Invalid(f'{source} holds no policy, which begins as in {{"Statement": [')
     return found

@@ -23,18 +23,28 @@ from peer.accounts.names import folded
 from peer.accounts.records import ACTIVE, DISABLED, FOUNDERS, NARROWING, NEW, OPERATOR
 from peer.accounts.tables import IDENTITY_LEVEL
 from peer.bucketsettings import policies
-from peer.bucketsettings.table import BLOCK, COMPRESSION, ENCRYPTION, LOCK, NOTIFICATIONS, POLICY, VERSIONING
+from peer.bucketsettings.table import (
+    BLOCK,
+    COMPRESSION,
+    ENCRYPTION,
+    LIFECYCLE,
+    LOCK,
+    NOTIFICATIONS,
+    POLICY,
+    VERSIONING,
+)
 from peer.client.model import BucketInfo
 from peer.client.people import GivenKey, TenantInfo, UserInfo
 from peer.client.sync import Client
-from peer.errors import AtollError, Conflict, Denied, NotFound, Unavailable, UnknownArgument
+from peer.errors import AtollError, Conflict, Denied, Invalid, NotFound, Unavailable, UnknownArgument
 from peer.objects.levels import need
 from tools.cli.apply.providers import FIELDS
 from tools.cli.apply.rights import Rights, found_by
-from tools.cli.apply.settings import DOCUMENTS
+from tools.cli.apply.settings import DOCUMENTS, Ambiguous
 from tools.cli.apply.tables import about, heading
 from tools.cli.apply.wishes import BUCKETS, GROUPS, KEYS, POLICIES, PROVIDERS, TENANTS, USERS, Wish, Wishes
 from tools.cli.data.aws_forms import Json
+from tools.cli.data.lifecycle_words import deletions
 from tools.clikit.output import size_text
 
 PAUSES_S: Final = (0.1, 0.2, 0.4, 0.8, 1.6, 3.2)
@@ -50,7 +60,7 @@ _LONG_AGO: Final = datetime.fromtimestamp(0, UTC)
 
 
 class Change(NamedTuple):
-    """One difference, and the request that ends it. Without `make`, a warning about something that stays."""
+    """One difference, and the request that ends it. Without `make`, a warning."""
 
     text: str
     make: Callable[[], object] | None = None
@@ -291,13 +301,23 @@ class Comparison:
         blocks = (values.get(BLOCK.name) or {}).get("block_public_policy")
         last = [POLICY.name, BLOCK.name] if blocks else [BLOCK.name, POLICY.name]
         for setting in [*(one for one in DOCUMENTS if one not in last), *last]:
-            if setting in values and _plain(present(setting)) != _plain(wanted := values[setting]):
+            if setting not in values:
+                continue
+            differs = _plain(present(setting)) != _plain(wanted := values[setting])
+            if isinstance(wanted, Ambiguous):
+                if differs:
+                    raise Invalid(f"{setting}: {wanted.problem}")
+                yield Change(f"{setting}: {wanted.problem}. Only the last one is in force")
+            elif differs:
                 if setting == NOTIFICATIONS.name:
                     self._check_targets(wanted)
                 elif setting == POLICY.name and wanted:
                     policies.checked(wanted["policy"], name)
                 verb = "removed" if _plain(wanted) is None else "set"
                 yield Change(f"{setting} {verb}", partial(put, setting, wanted))
+                if setting == LIFECYCLE.name and wanted:
+                    versioned = values.get(VERSIONING.name, found.versioning == "enabled")
+                    yield from map(Change, deletions(wanted, versioned))
 
     def _check_owner(self, found: BucketInfo, tenant: str | None) -> None:
         if tenant is None:

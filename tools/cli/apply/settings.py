@@ -10,6 +10,7 @@ from typing import Any, Final, NoReturn, cast
 import msgspec
 
 from peer.api.arguments import decode
+from peer.base.documents import RepeatedKey, parse_json
 from peer.bucketsettings import policies
 from peer.bucketsettings.setting import Change, Setting
 from peer.bucketsettings.table import (
@@ -45,6 +46,15 @@ _FROM_AWS: Final[Mapping[str, tuple[str, Callable[[Json], Json]]]] = {
     CORS.name: ("CORSRules", cors_from_aws),
 }
 _NOT_PREFIXES: Final = ("", "true", "false", "yes", "no", "on", "off", "read", "all")
+
+
+class Ambiguous(dict[str, Any]):
+    """A document with a repeated key, as earlier versions read it. It is never set, but a machine whose cluster has it
+    already still starts (NAMES-3)."""
+
+    def __init__(self, document: Json, problem: str) -> None:
+        super().__init__(document)
+        self.problem = problem
 
 
 def settings_in(table: Table, bucket: str) -> dict[str, Any]:
@@ -124,10 +134,13 @@ def _document(setting: Setting[Any], given: Any, bucket: str) -> Json | None:
         if setting.delete is not None:
             return None
         given = {"rules": []}
+    text, repeat = given if isinstance(given, str) else json.dumps(given, default=str), ""
     try:
-        given = json.loads(given if isinstance(given, str) else json.dumps(given, default=str))
-    except (ValueError, RecursionError) as problem:
-        raise Invalid(f"this text is not JSON ({problem})") from None
+        given = parse_json(text, "this text")
+        if setting is POLICY and isinstance(given, dict) and isinstance(given.get("policy"), str):
+            parse_json(given["policy"], "the policy")
+    except RepeatedKey as error:
+        given, repeat = json.loads(text), str(error)
     if not isinstance(given, dict):
         raise Invalid(f"give a table, a text with a JSON object, or false to remove it, not {called(given)}")
     if setting.name in _FROM_AWS and _FROM_AWS[setting.name][0] in given:
@@ -137,7 +150,7 @@ def _document(setting: Setting[Any], given: Any, bucket: str) -> Json | None:
     value = setting.json.parse(given) if setting.json else decode(given, setting.type, "the document")
     _check(setting, value, bucket)
     shown: Json = setting.json.show(value) if setting.json else msgspec.to_builtins(value)
-    return shown
+    return Ambiguous(shown, repeat) if repeat else shown
 
 
 class _NeedsCluster(Exception):

@@ -5,7 +5,6 @@ from __future__ import annotations
 import difflib
 import os
 import re
-import tomllib
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
@@ -13,6 +12,7 @@ from typing import Any
 
 import click
 
+from peer.base.documents import BadDocument, parse_toml
 from peer.base.textfile import read_text
 from peer.base.uncoded import TOML_LINE, TOML_TWICE
 from peer.errors import AtollError, Invalid
@@ -37,17 +37,15 @@ def read_toml(path: Path) -> dict[str, Any]:
     except OSError as problem:
         raise Invalid(f"{path} cannot be read: {problem.strerror}") from None
     try:
-        return tomllib.loads(text)
-    except RecursionError:
-        raise Invalid(f"{path} is nested too deeply") from None
-    except ValueError as problem:
+        return parse_toml(text, str(path))
+    except BadDocument as error:
+        if (problem := error.syntax) is None or TOML_TWICE.search(str(problem)):
+            raise Invalid(str(error)) from None
         place = TOML_LINE.search(str(problem))
         lines = text.split("\n")
         line = lines[int(place[1]) - 1] if place else lines[-1]
         cause = next((f"; {why}" for pattern, why in _LOOKALIKES.items() if re.search(pattern, line)), "")
-        if TOML_TWICE.search(str(problem)):
-            cause = "; the file has this name already"
-        raise Invalid(f"{path} is not valid TOML: {problem}{cause}") from None
+        raise Invalid(f"{error}{cause}") from None
 
 
 def suggestion(word: str, known: Iterable[str]) -> str:

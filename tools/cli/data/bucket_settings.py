@@ -10,10 +10,13 @@ from dataclasses import replace
 import click
 from click.core import ParameterSource
 
+from peer.base.documents import BadDocument, parse_json
+from peer.base.textfile import MAX_BYTES
 from peer.client.profile import Profile
 from peer.client.sync import Client
 from peer.errors import AtollError, Denied, Invalid, NotFound
 from tools.cli.data.aws_forms import Json, cors_from_aws, cors_to_aws, lifecycle_from_aws
+from tools.cli.data.lifecycle_words import conditions, deletions
 from tools.cli.env_command import s3_access, s3_addresses
 from tools.clikit.candidates import buckets, targets, tenants
 from tools.clikit.common_options import connects, current, lists
@@ -26,7 +29,6 @@ from tools.clikit.output import (
     emit_done,
     emit_one,
     json_text,
-    size_text,
     write,
 )
 from tools.clikit.rules import COMMAND, excludes, needs
@@ -60,6 +62,8 @@ def lifecycle(name: str, source: str | None, remove: bool) -> None:
         if remove or rules is not None:
             client.set_lifecycle(name, rules)
             note(f"the lifecycle rules of {name} were {'removed' if remove else 'set'}")
+            if rules is not None:
+                _note_deletions(client, name, rules)
             if current().output == "table":
                 return
         found = {"rules": []} if remove else client.lifecycle(name)
@@ -69,7 +73,7 @@ def lifecycle(name: str, source: str | None, remove: bool) -> None:
     columns = [
         Column("RULE", lambda rule: str(rule.get("id"))),
         Column("ON", lambda rule: "yes" if rule.get("enabled") else "no"),
-        Column("ABOUT", lambda rule: " and ".join(_about(rule.get("filter") or {})) or "everything"),
+        Column("ABOUT", lambda rule: " and ".join(conditions(rule.get("filter") or {})) or "everything"),
         Column("DOES", lambda rule: "; ".join(_does(rule))),
     ]
     emit(found["rules"], columns, lambda rule: str(rule.get("id")))
@@ -165,7 +169,8 @@ def policy(name: str, public: str | None, source: str | None, remove: bool) -> N
     """
     profile = resolve(current())
     if public is None and source is None and not remove:
-        write(_shown(profile, name, "policy")["policy"])
+        write(text := _shown(profile, name, "policy")["policy"])
+        _note_repeat(name, text)
         return
     address = ""
     if public is not None:
@@ -291,7 +296,9 @@ def _publish(client: Client, name: str, documents: dict[str, str | None]) -> Non
             f"the public access block of {name} shuts out visitors;"
             f" `atoll bucket setting {name} public-access-block --remove` lifts it"
         )
-    policy = json.loads(_present(client, name, "policy").get("policy") or json.dumps(public))
+    policy = parse_json(
+        _present(client, name, "policy").get("policy") or json.dumps(public), f"the policy of {name}"
+    )
     statements = _statements(policy)
     policy["Statement"] = statements + [one for one in public["Statement"] if one not in statements]
     site = {"index": "index.html", "error": "404.html", **former, "redirect_all": None}
@@ -345,6 +352,8 @@ def setting(name: str, called: str, source: str | None, remove: bool) -> None:
                 write(json_text(client.bucket_setting(name, called), indent=2))
                 return
             client.set_bucket_setting(name, called, value)
+            if called == "lifecycle" and value is not None:
+                _note_deletions(client, name, value)
         emit_done()
     except Invalid as error:
         if error.code == "NoSuchPath":
@@ -580,25 +589,30 @@ def _read(source: str, example: str) -> Json:
     the message."""
     try:
         with click.open_file(source, "rb") as file:
-            rules = json.loads(file.read())
+            rules = parse_json(file.read(MAX_BYTES + 1), f"--set {source}")
     except OSError as problem:
         raise click.UsageError(f"--set {source}: {problem.strerror}") from None
-    except (ValueError, RecursionError) as problem:
-        raise click.UsageError(f"--set {source}: this is not JSON ({problem})") from None
+    except BadDocument as problem:
+        raise click.UsageError(str(problem)) from None
     if not isinstance(rules, dict):
         raise click.UsageError(f"--set {source}: give an object, as in {example}")
     return rules
 
 
-def _about(rule: Json) -> Iterator[str]:
-    """The conditions of a lifecycle filter, each as text. `rule` is the filter, not the whole rule."""
-    if "prefix" in rule:
-        yield f"keys that begin with {rule['prefix']}"
-    yield from (f"tag {name}={value}" for name, value in rule.get("tags", {}).items())
-    if "larger_than" in rule:
-        yield f"larger than {size_text(rule['larger_than'])}"
-    if "smaller_than" in rule:
-        yield f"smaller than {size_text(rule['smaller_than'])}"
+def _note_deletions(client: Client, name: str, rules: Json) -> None:
+    versioned = None
+    with suppress(AtollError):  # the rules are set, also if the sender may not see the bucket
+        versioned = client.bucket(name).versioning == "enabled"
+    for sentence in deletions(rules, versioned):
+        note(sentence)
+
+
+def _note_repeat(name: str, policy: str) -> None:
+    """Earlier versions stored policies with a repeated key."""
+    try:
+        parse_json(policy, f"the policy of {name}")
+    except BadDocument as error:
+        note(f"warning: {error}")
 
 
 def _does(rule: Json) -> Iterator[str]:

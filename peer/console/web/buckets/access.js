@@ -15,6 +15,7 @@ import {
   publicPrefixes,
   statementsOf,
   statementWords,
+  storedRepeat,
   SWITCHES,
 } from "./policy.js";
 
@@ -62,7 +63,8 @@ function editPublic(shown) {
 /** @param {Shown} shown */
 function editPolicy(shown) {
   const opened = documentOf(shown.known.value);
-  const text = signal(opened ? JSON.stringify(opened, null, 2) : "");
+  const laidOut = opened ? JSON.stringify(opened, null, 2) : "";
+  const text = signal(storedRepeat(shown.known.value) ? shown.known.value.set.policy.policy : laidOut);
   const props = { rows: 12, class: "json", autofocus: true, placeholder: '{"Version": "2012-10-17", "Statement": []}' };
   const form = [area("Policy in the JSON of S3", text, props, "Leave it empty to have none.")];
   return change(shown, "policy", { title: "Policy", form }, (known) => planPolicy(known, text.value, opened));
@@ -106,7 +108,7 @@ export const ACCESS = [
   {
     title: "Policy",
     settings: ["policy"],
-    state: (known) => (known.set.policy ? "" : "None."),
+    state: (known) => (known.set.policy ? storedRepeat(known) : "None."),
     items: (known) =>
       statementsOf(known).map((one) => ({ words: statementWords(one, known.bucket.name), name: one.Sid })),
     edit: editPolicy,

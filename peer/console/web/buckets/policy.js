@@ -19,6 +19,27 @@ export const documentOf = ({ set }) => (set.policy ? JSON.parse(set.policy.polic
 /** @param {Known} known @returns {Statement[]} */
 export const statementsOf = (known) => many(documentOf(known)?.Statement);
 
+/** Names the first key that an object of valid JSON has twice, which parsing would drop; "" if there is none.
+ * @param {string} text */
+export function repeatIn(text) {
+  /** @type {Set<string>[]} */
+  const within = [];
+  for (const [token, quoted, colon] of text.matchAll(/("[^"\\]*(?:\\.[^"\\]*)*")(\s*:)?|[{}]/g)) {
+    if (token === "{") within.push(new Set());
+    if (token === "}") within.pop();
+    if (!quoted || !colon) continue;
+    const key = JSON.parse(quoted);
+    if (within.at(-1)?.has(key)) {
+      return `The policy has the key “${key}” twice, and only the last one counts. Merge the two, or remove one.`;
+    }
+    within.at(-1)?.add(key);
+  }
+  return "";
+}
+
+/** The same for the bucket's policy, which an earlier version may have accepted. @param {Known} known */
+export const storedRepeat = ({ set }) => repeatIn(set.policy?.policy ?? "");
+
 /** @param {any} principal */
 const namesIn = (principal) => (typeof principal === "string" ? [principal] : Object.values(principal ?? {}).flat());
 /** @param {Statement} one */
@@ -71,6 +92,7 @@ export function planPublic(known, typed, s3) {
     ? [`The bucket is also opened by ${listed(still)}, which this form leaves alone. “Block public access” closes it.`]
     : [];
   if (!added.length && !gone.length) return rest[0] ? { wrong: rest[0] } : NOTHING;
+  if (added.length && storedRepeat(known)) return { wrong: `${storedRepeat(known)} Do that first, under “Policy”.` };
   if (added.some((one) => /[*?]|\$\{/.test(one))) {
     return { wrong: "In a policy *, ? and ${ stand for other characters. Write such a pattern under “Policy”." };
   }
@@ -151,11 +173,13 @@ export function planPolicy(known, text, opened) {
   } catch (error) {
     return { wrong: `This is not JSON yet: ${/** @type {Error} */ (error).message}` };
   }
+  const repeat = repeatIn(text);
+  if (repeat) return { wrong: repeat };
   const statements = many(document?.Statement);
   if (text.trim() && !(statements.length && statements.every((one) => one && typeof one === "object"))) {
     return { wrong: 'A policy is an object with a list of statements: {"Statement": [...]}.' };
   }
-  if (same(document, documentOf(known))) return NOTHING;
+  if (same(document, documentOf(known)) && !storedRepeat(known)) return NOTHING;
   for (const [at, one] of statements.entries()) {
     const lacks = ["Effect", "Principal", "Action", "Resource"].filter((part) => !(part in one || `Not${part}` in one));
     if (lacks.length) return { wrong: `Statement ${at + 1} still needs ${listed(lacks)}.` };

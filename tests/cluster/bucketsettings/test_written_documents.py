@@ -1,0 +1,123 @@
+"""Goal: no way in drops a part of a document without a word, and whoever sets a lifecycle rule reads what it deletes."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import httpx
+import pytest
+from botocore.exceptions import ClientError
+
+from tests.support.cli_runner import Atoll, Ran
+from tests.support.cluster_world import PATIENCE_S, ClusterWorld
+from tests.support.earlier import BEFORE_CONTENT, earlier_code, replace_code
+from tests.support.s3_world import boto
+from tools.cli.apply.command import apply_at_start, wishes
+
+TWICE = """{"Statement": [{"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::*",
+"Condition": {"StringLike": {"aws:Referer": "a*"}, "StringLike": {"aws:UserAgent": "*"}}}]}"""
+NAMED = "line 2: the key 'StringLike' is given twice"
+
+
+@pytest.fixture(scope="module")
+def peer(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterWorld]:
+    with ClusterWorld(tmp_path_factory.mktemp("documents"), 1, replicas=1) as world:
+        yield world
+
+
+@pytest.fixture
+def atoll(peer: ClusterWorld, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Atoll:
+    atoll = Atoll(tmp_path, monkeypatch)
+    atoll.use_real(peer, 0)
+    return atoll
+
+
+@pytest.fixture
+def bucket(peer: ClusterWorld) -> str:
+    name = f"b-{secrets.token_hex(4)}"
+    assert peer.call("PUT", f"/v1/buckets/{name}", b'{"shards": 1}').status == 201
+    return name
+
+
+def apply(atoll: Atoll, bucket: str, setting: str, text: str, *options: str) -> Ran:
+    (file := atoll.home / "store.toml").write_text(f"[buckets.{bucket}]\n{setting} = '''{text}'''")
+    return atoll("apply", str(file), *options)
+
+
+def test_a_repeated_key_is_refused_all_ways(peer: ClusterWorld, atoll: Atoll, bucket: str) -> None:
+    with pytest.raises(ClientError, match=f"MalformedPolicy.*{NAMED}"):
+        boto(peer).put_bucket_policy(Bucket=bucket, Policy=TWICE)
+    answer = peer.call("PUT", f"/v1/buckets/{bucket}/tagging", b'{"tags": {"a": "1", "a": "2"}}')
+    assert answer.status == 400 and "'a' is given twice" in answer.message
+    for ran in (
+        atoll("bucket", "policy", bucket, "--set", "-", stdin=TWICE.encode()),
+        apply(atoll, bucket, "policy", TWICE),
+        apply(atoll, bucket, "policy.policy", TWICE),
+        apply(atoll, "never-made", "policy", TWICE),
+    ):
+        assert ran.code == 2 and NAMED in ran.err
+    for path in (f"{bucket}/policy", f"{bucket}/tagging", "never-made"):
+        assert peer.call("GET", f"/v1/buckets/{path}").status == 404
+
+
+def test_a_form_with_a_field_twice_is_refused(peer: ClusterWorld, bucket: str) -> None:
+    form = boto(peer).generate_presigned_post(bucket, "b")
+    for keys, status in ((["a", "b"], 400), (["b", "b"], 204)):
+        fields = form["fields"] | {"key": keys}
+        answer = httpx.post(
+            form["url"], data=fields, files={"file": b"x"}, trust_env=False, timeout=PATIENCE_S
+        )
+        assert answer.status_code == status, answer.text
+
+
+def test_text_in_place_of_a_filter_does_not_become_a_rule_for_everything(
+    peer: ClusterWorld, bucket: str
+) -> None:
+    def without_prefix(params: Any, **_: Any) -> None:
+        params["body"] = params["body"].replace(b"<Prefix>logs/</Prefix>", b"logs/")
+
+    s3 = boto(peer)
+    s3.meta.events.register_first("before-call.s3.PutBucketLifecycleConfiguration", without_prefix)
+    rule = {"Status": "Enabled", "Filter": {"Prefix": "logs/"}, "Expiration": {"Days": 1}}
+    with pytest.raises(ClientError, match="Filter must not have text"):
+        s3.put_bucket_lifecycle_configuration(Bucket=bucket, LifecycleConfiguration={"Rules": [rule]})
+
+
+def test_commands_say_what_a_rule_will_delete(atoll: Atoll, bucket: str) -> None:
+    rules = '{"rules": [{"filter": {"prefix": null}, "expire": {"days": 1}}]}'
+    for ran in (
+        apply(atoll, bucket, "lifecycle", rules, "--dry-run"),
+        apply(atoll, bucket, "lifecycle", rules),
+        atoll("bucket", "lifecycle", bucket, "--set", "-", stdin=rules.encode()),
+        atoll("bucket", "setting", bucket, "lifecycle", "--set", "-", stdin=rules.encode()),
+    ):
+        assert ran.code == 0
+        assert (
+            "will delete ALL objects in the bucket once they are 1 day old; they cannot be restored"
+            in ran.err
+        )
+
+
+@pytest.mark.slow
+def test_a_stored_policy_with_a_repeated_key_opens_with_a_warning(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    earlier = earlier_code(tmp_path / "earlier", BEFORE_CONTENT)
+    with ClusterWorld(tmp_path / "peers", 1, replicas=1, code=earlier) as world:
+        s3, atoll = boto(world), Atoll(tmp_path, monkeypatch)
+        s3.create_bucket(Bucket="old")
+        s3.put_object(Bucket="old", Key="k", Body=b"x")
+        s3.put_bucket_policy(Bucket="old", Policy=TWICE)
+        replace_code(world, 0, None)
+        atoll.use_real(world, 0)
+        assert (
+            httpx.get(f"{world.place(0).s3_url}/old/k", trust_env=False, timeout=PATIENCE_S).content == b"x"
+        )
+        for ran in (atoll("bucket", "policy", "old"), apply(atoll, "old", "policy", TWICE)):
+            assert ran.code == 0 and "warning" in ran.err and NAMED in ran.err
+        with world.client() as client:
+            apply_at_start(wishes(atoll.home / "store.toml", ""), client)
+        assert s3.get_bucket_policy(Bucket="old")["Policy"] == TWICE

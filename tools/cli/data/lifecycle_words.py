@@ -1,0 +1,38 @@
+"""Says what lifecycle rules will delete, for the commands that set them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from tools.cli.data.aws_forms import Json
+from tools.clikit.output import count_text, size_text
+
+
+def deletions(lifecycle: Json, versioned: bool | None) -> Iterator[str]:
+    """A sentence for each enabled rule of a valid document that deletes objects or old versions. `versioned`: whether the
+    bucket keeps versions; None if that is unknown."""
+    fate = {True: "; they become old versions", False: "; they cannot be restored", None: ""}[versioned]
+    for number, rule in enumerate(lifecycle["rules"], 1):
+        if rule.get("enabled") is False:
+            continue
+        start = f"rule {rule.get('id') or f'rule-{number}'!r} will delete"
+        only = " and ".join(conditions(rule.get("filter") or {}))
+        objects = f"objects ({only})" if only else "ALL objects in the bucket"
+        expire = rule.get("expire") or {}
+        if days := expire.get("days"):
+            yield f"{start} {objects} once they are {count_text(days, 'day')} old{fate}"
+        if date := expire.get("date"):
+            yield f"{start} {objects} from {date} on, new ones too{fate}"
+        if old := rule.get("expire_old"):
+            kept = f", except the newest {old['keep']} of each" if old.get("keep") else ""
+            yield f"{start} old versions of {objects} {count_text(old['days'], 'day')} after they were replaced{kept}"
+
+
+def conditions(given: Json) -> Iterator[str]:
+    """The conditions of a rule's filter. Null and an empty prefix are none."""
+    if prefix := given.get("prefix"):
+        yield f"keys that begin with {prefix}"
+    yield from (f"tag {name}={value}" for name, value in (given.get("tags") or {}).items())
+    for bound in ("larger", "smaller"):
+        if (size := given.get(f"{bound}_than")) is not None:
+            yield f"{bound} than {size_text(size)}"
