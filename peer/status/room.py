@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping
+from dataclasses import replace
 from functools import cache
 from pathlib import Path
 
-from peer.reports.records import Room
+from peer.base.words import names
+from peer.reports.records import Reason, Room
 from peer.reports.report import Report
 from ring.epoch import Epoch
 from ring.space import usable_bytes
@@ -49,13 +51,48 @@ def of_cluster(epoch: Epoch, free: Mapping[str, int]) -> Room | None:
     """How much more fits before the first member is full. `free` is that of `free_bytes`."""
     if not free:
         return None
-    size = coarse(usable_bytes(epoch, free))
+    size = coarse(usable_bytes(replace(epoch, seats=None) if _cannot_code(epoch) else epoch, free))
+    tight = _limiting(epoch, free)
+    limit = tight and f" with {epoch.table.width} copies, limited by {tight}"
     if size < 1 << 20:
-        return {"bytes": 0, "message": "no room for more: a disk is full"}
+        return {"bytes": 0, "message": f"no room for more{limit or ': a disk is full'}"}
+    return {"bytes": size, "message": f"room for about {_in_words(size)} more{limit}"}
+
+
+def _cannot_code(epoch: Epoch) -> bool:
+    """Whether so many seats are vacant that new data is stored as copies."""
+    if epoch.seats is None or not epoch.seats.vacant:
+        return False
+    return not epoch.enough(0, [index for index, holder in enumerate(epoch.seats.rows[0]) if holder])
+
+
+def _limiting(epoch: Epoch, free: Mapping[str, int]) -> str:
+    """The machines that limit the room for copies, if the others have far more; else ""."""
+    table = epoch.table
+    if epoch.seats is not None or table.width < 2:
+        return ""
+    ample = 2 * max(usable_bytes(epoch, free), 1 << 20)
+    shares = {one: table.partitions_of(one.id) / table.partitions for one in epoch.members if one.id in free}
+    tight = {one.zone for one, share in shares.items() if free[one.id] < ample * share}
+    elsewhere = sum(free[one.id] for one, share in shares.items() if share and one.zone not in tight)
+    return names(sorted(tight)) if elsewhere >= ample * table.width else ""
+
+
+def unused(epoch: Epoch, free: Mapping[str, int]) -> list[Reason]:
+    """The note that copies leave most of the free space unused, where a code may not."""
+    if not (len(epoch.members) > epoch.table.width >= 3 and (tight := _limiting(epoch, free))):
+        return []
+    message = (
+        f"The disks have {_in_words(sum(free.values()))} free, but new data lacks a copy when there is no room on {tight}."
+        " See what a code would hold: `atoll ring set-code auto --plan`."
+    )
+    return [{"code": "room_unused", "message": message}]
+
+
+def _in_words(size: int) -> str:
     power = min((size.bit_length() - 1) // 10, 5)
     figure = size / 1024**power
-    words = f"{figure:.{int(figure < 10)}f} {'KMGTP'[power - 1]}iB"
-    return {"bytes": size, "message": f"room for about {words} more"}
+    return f"{figure:.{int(figure < 10)}f} {'KMGTP'[power - 1]}iB"
 
 
 def coarse(size: int) -> int:

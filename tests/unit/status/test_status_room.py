@@ -47,7 +47,8 @@ def test_the_room_is_what_fits_until_the_first_disk_is_full(world: Filled, gib: 
     assert any(f"room for about {gib} GiB more" in line for line in text.summary(told))
     state = State()
     state.cluster = cluster_of(told)
-    assert facts.fact_lines(state, 80, unicode=True)["room"].plain.endswith(f"for about {gib} GiB more")
+    limit = " with 3 copies, limited by m2" * (gib == 12)
+    assert facts.fact_lines(state, 80, unicode=True)["room"].plain.endswith(f"about {gib} GiB more{limit}")
 
 
 def test_a_disk_that_other_files_fill_is_full_however_large_it_is() -> None:
