@@ -32,8 +32,8 @@ class Ready(Struct):
 class Majority(Struct):
     verdict: Literal["healthy", "degraded", "unavailable"]
     safe: bool | UnsetType = UNSET
-    """With maintenance: whether taking that peer or machine down leaves every partition a majority, and is
-    known to leave every chunk k fragments."""
+    """With maintenance: whether, without that peer or machine, every other peer is known to reach a majority of
+    every partition, and k fragments of every chunk."""
 
 
 class NotSafe(Struct):

@@ -20,7 +20,7 @@ from peer.errors import AtollError, Conflict, Corrupt, Invalid, StartupError
 from peer.recovery.disks import Disk
 from peer.replication import meta
 from peer.replication.agreement.epochs import store
-from peer.replication.env import Write
+from peer.replication.env import RowStore, Write
 from peer.storage.datadir import CLUSTER_FILE, DataDir, read_json
 from peer.storage.durable import write_file
 from peer.storage.sqlite import SqliteRows
@@ -28,6 +28,8 @@ from ring.epoch import Epoch
 from ring.members import ACTIVE, Member
 from ring.placement import place
 from ring.seats import reseated
+
+_GIVEN_UP = b"given_up"
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,7 +136,13 @@ def write(disk: Path, override: Override) -> None:
                 write_file(
                     disk / CLUSTER_FILE, json.dumps(known | ring_note(override.new), indent=2).encode()
                 )
-        asyncio.run(write_ring(disk / "rows" / "atoll.db", override.new, [meta.remove(b"paxos")]))
+        lost = meta.write(_GIVEN_UP, " ".join(member.id for member in override.lost).encode())
+        asyncio.run(write_ring(disk / "rows" / "atoll.db", override.new, [meta.remove(b"paxos"), lost]))
+
+
+def given_up(rows: RowStore) -> list[str]:
+    """The ids of the members that the last override on this disk has declared lost."""
+    return (meta.load(rows, _GIVEN_UP) or b"").decode().split()
 
 
 def ring_note(epoch: Epoch) -> dict[str, object]:

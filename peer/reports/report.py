@@ -169,6 +169,10 @@ class Report(TypedDict, total=False):
     """By living member, the part of that member's packets that do not arrive, if it is large."""
     forgetful: list[str]
     """Members that lost their databases and asked to be admitted anew."""
+    rolled_back: list[str]
+    """Members that were started from an old copy of their data."""
+    given_up: list[str]
+    """Former members that an operator has declared lost on its disk."""
     mirrors: bool | None
     """Whether it could go on alone; None unless it and the only other member are disks of one `atoll serve`."""
     arriving: dict[str, str]

@@ -21,6 +21,7 @@ from peer.clusterkey.held import NOTE
 from peer.errors import AtollError, Full, ReadOnly, StartupError
 from peer.membership.service import Membership, Transport
 from peer.objects.callers import as_system
+from peer.recovery.override import given_up
 from peer.replication import meta
 from peer.replication.agreement.epochs import store
 from peer.replication.agreement.identity import Amnesia
@@ -82,6 +83,7 @@ class Peer:
         self._parts = Assembly(config, directory, loop, self._end, self._damaged, shared)
         self._built = True
         self._running = self._parts.running
+        self._running.given_up = given_up(self._parts.rows)
         self._replica = self._parts.replica
         self._twin = None if shared is None else Twin(self._parts, directory, shared)
         self.me = self._parts.me

@@ -50,7 +50,10 @@ def about(sources: Sources) -> Report:
             member: round(view.last_heard_s, 1) for member, view in doubts.items() if view is not None
         },
         "called_at": {member: sources.address_of(member) for member in doubts},
+        "unreached": running.membership.links.unreached() if running.membership is not None else {},
+        "lossy": running.membership.links.lossy() if running.membership is not None else {},
         "forgetful": sorted(running.forgetful),
+        "given_up": running.given_up,
         "mirrors": running.mirrors,
         "arriving": ARRIVALS.expected(),
         "journal": list(sources.journal.newest),

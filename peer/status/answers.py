@@ -233,7 +233,9 @@ def _silences(cluster: ClusterFacts) -> dict[str, float | None]:
 
 def removable(reasons: list[Reason]) -> bool:
     """Whether the cluster can go on without each peer or machine that is down."""
-    return all(one.get("removable") for one in reasons if one["code"] in ("peer_down", *OF_DISKS))
+    return all(
+        one.get("removable") for one in reasons if one["code"] in ("peer_down", "rolled_back", *OF_DISKS)
+    )
 
 
 def _is_down(node: Node) -> bool:
@@ -294,6 +296,8 @@ def _title(cluster: ClusterFacts, work: Look, hangs: Sequence[Reason], refused: 
         return _outage(cluster, refused), ACT
     if "objects_damaged" in codes:
         return "Some data is lost", ACT
+    if "rolled_back" in codes and codes.isdisjoint(("peer_down", *OF_DISKS)):
+        return "Working, after a rollback", MIND
     if down:
         return f"Working, with {_how_many_down(cluster)} {_down_word(cluster)}", MIND
     if "link_down" in codes:
@@ -352,6 +356,8 @@ def _subtitle(cluster: ClusterFacts, hangs: Sequence[Reason]) -> str:
         return f"{_said(cluster, 'link_down')}."
     if majority and (failing := _failing(cluster)):
         return f"{failing[0]['message']}."
+    if rolled_back := _said(cluster, "rolled_back"):
+        return f"{rolled_back}."
     if majority and down:
         left = len(cluster["nodes"]) - len(down)
         others = "the other one" if left == 1 else f"the other {left:,}"

@@ -326,13 +326,15 @@ class ClusterView:
 
     def notes(self) -> list[records.Reason]:
         """What operators should know, although it is no fault. It names buckets of all tenants."""
+        snapshot = self.snapshot()
+        notes = room.unused(snapshot.epoch, room.free_bytes(snapshot.epoch, snapshot.infos))
         if not (buckets := self.widened()):
-            return []
+            return notes
         message = (
             "Since the upgrade, a Deny in the policy of these buckets also binds the API, the page and links:"
             f" {', '.join(buckets)}. Check with `atoll bucket policy NAME`."
         )
-        return [{"code": "deny_widened", "message": message}]
+        return [*notes, {"code": "deny_widened", "message": message}]
 
     def time(self) -> str:
         """The time by this peer's clock, in the format of the API."""
@@ -419,7 +421,11 @@ class ClusterView:
         members = chain(*snapshot.machines.values()) if snapshot.by_machine else in_order(epoch.members)
         free = room.free_bytes(epoch, snapshot.infos)
         nodes = (self._node(snapshot, one, moving, placed, weights, free.get(one.id)) for one in members)
-        return list(map(standing.judged, nodes))
+        judged = list(map(standing.judged, nodes))
+        for node in judged:
+            if node["id"] in snapshot.rolled_back & snapshot.dead and not standing.ailing(node):
+                node["standing"]["word"] = "rolled back"
+        return judged
 
     def _node(
         self, snapshot: Snapshot, member: Member, moving: bool, placed: int, weights: int, free: int | None

@@ -101,6 +101,9 @@ class Coded:
                 f" hold fragments: {counted(width - holders, 'more is', 'more are')} needed"
             )
             found.append({"code": "seats_vacant", "message": message})
+            if not 3 <= snapshot.epoch.replicas <= holders:
+                more = counted(width - holders, "disk")
+                found[-1]["remedy"] = f"Add {more}. Or go back to copies: `atoll ring set-code off`."
         if moving := self.moving():
             found.append({"code": "fragments_moving", "message": moving})
         return found

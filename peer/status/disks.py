@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Iterable, Mapping
 
 from peer.reports.records import Disk, Reason
 from peer.reports.report import DiskReport, Report
 from peer.status.standing import DISK_CODES, DISKS
 from ring.members import Member
+
+WITHOUT = "restart `atoll serve` without this path."
 
 
 class Disks:
@@ -22,6 +25,7 @@ class Disks:
         """The members that a living supervisor has a disk for."""
         self.others: dict[tuple[str, str], Disk] = {}
         """By machine and path, the disks that hold no member of the ring."""
+        given_up = {member for info in infos.values() for member in info.get("given_up", ())}
         for teller in sorted(self._members.values(), key=lambda member: member.id not in answering):
             for told in infos.get(teller.id, {}).get("disks", ()):
                 member, current = told["member"], teller.id in answering
@@ -34,7 +38,8 @@ class Disks:
                         member, disk | {"word": "in use"} if disk["state"] == "member" else disk
                     )
                 elif current:
-                    self.others.setdefault((teller.zone, told["path"]), _disk(told))
+                    disk = _disk(_given_up(told) if member in given_up else told)
+                    self.others.setdefault((teller.zone, told["path"]), disk)
 
     def ails(self, member: str) -> bool:
         return member in self.of_member and self.of_member[member]["state"] in DISK_CODES
@@ -61,6 +66,15 @@ def _fine(told: DiskReport) -> DiskReport:
     return told | {"state": "member", "problem": "", "remedy": ""}
 
 
+def _given_up(told: DiskReport) -> DiskReport:
+    """A disk that the operator has declared lost. Its supervisor does not know that, and advises mounting it."""
+    if "mount " not in told["remedy"]:
+        return told
+    consent = None if told["state"] == "failed" else re.search(r"`[^`]*touch [^`]*`", told["remedy"])
+    how = f"use this directory in its place: {consent[0]}" if consent else "mount a new, empty disk there"
+    return told | {"remedy": f"its disk was declared lost, so {how}. Or {WITHOUT}"}
+
+
 def _disk(told: DiskReport) -> Disk:
     state = told["state"]
     return {
@@ -75,9 +89,9 @@ def _disk(told: DiskReport) -> Disk:
 
 def _dispensable(disk: Disk) -> Disk:
     """A lost disk that the ring does not need, with the other way to end its warning."""
-    if disk["state"] == "waiting" or not disk["remedy"]:
+    if disk["state"] == "waiting" or not disk["remedy"] or WITHOUT in disk["remedy"]:
         return disk
-    other = "If it is gone for good, restart `atoll serve` without this path."
+    other = f"If it is gone for good, {WITHOUT}"
     return disk | {"remedy": f"{disk['remedy'].rstrip('.')}. {other}"}
 
 

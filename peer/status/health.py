@@ -199,7 +199,9 @@ def _wait_for_joining(snapshot: Snapshot, reasons: list[Reason], warnings: list[
 
 def _reasons(snapshot: Snapshot, coded: Coded | None, lost: int, majority: bool) -> list[Reason]:
     """`lost` partitions have no majority of owners. `majority`: none is unavailable, for that or any cause."""
-    reasons = _disks(snapshot, majority) + _down(snapshot, majority) + _outdated(snapshot)
+    reasons = (
+        _rolled_back(snapshot) + _disks(snapshot, majority) + _down(snapshot, majority) + _outdated(snapshot)
+    )
     if lost:
         reasons.append(_no_quorum(snapshot, lost))
     reasons += coded.reasons() if coded else []
@@ -240,9 +242,16 @@ def _disks(snapshot: Snapshot, majority: bool) -> list[Reason]:
     return found
 
 
+def _rolled_back(snapshot: Snapshot) -> list[Reason]:
+    if not (subjects := snapshot.subjects(snapshot.rolled_back)):
+        return []
+    message = f"{with_verb(subjects, 'was', 'were')} rolled back: started from a snapshot or an old copy of the data"
+    return [{"code": "rolled_back", "message": message, "remedy": remedy("rolled_back", subjects)}]
+
+
 def _down(snapshot: Snapshot, majority: bool) -> list[Reason]:
-    """Reasons for members that are dead, have left, or are unknown to gossip, unless `_disks` says why. One for a
-    machine of which no member lives. `majority`: whether every partition has one."""
+    """Reasons for members that are dead, have left, or are unknown to gossip, unless another reason says why. One
+    for a machine of which no member lives. `majority`: whether every partition has one."""
     outlook = _outlook(snapshot, majority)
     me = next((member.name for member in snapshot.epoch.members if member.id == snapshot.me), "this peer")
     found: list[Reason] = []
@@ -250,6 +259,8 @@ def _down(snapshot: Snapshot, majority: bool) -> list[Reason]:
         state, own = snapshot.state(member.id), snapshot.machines[member.zone]
         whole = snapshot.by_machine and not any(snapshot.lives(one.id) for one in own)
         if state in LIVING or snapshot.disks.ails(member.id) or (whole and member is not own[0]):
+            continue
+        if member.id in snapshot.rolled_back:
             continue
         unheard = state == "unknown"
         words = f"has not been seen since {me} started" if unheard else f"is {DOWN.get(state, state)}"
@@ -265,6 +276,8 @@ def _down(snapshot: Snapshot, majority: bool) -> list[Reason]:
             else ""
         ):
             message += f"; it exited with: {problem}"
+        if member in snapshot.forgetful:
+            message += "; it has lost its database, and has asked to join again"
         if place := snapshot.called_at(member.id):
             message += f"{CALLED_AT} {address_text(*place)}"
         reason: Reason = {"code": "peer_down", "node": member.name, "message": message}
@@ -299,6 +312,8 @@ def _no_quorum(snapshot: Snapshot, partitions: int) -> Reason:
     message = f"{which} majority" + ("" if todo and snapshot.by_machine else f"; {START}")
     if forgetful := [member.name for member in snapshot.forgetful]:
         databases = "have lost their databases" if forgetful[1:] else "has lost its database"
+        if any(member.id in snapshot.rolled_back for member in snapshot.forgetful):
+            databases = "cannot join again without one"
         message += f". {' and '.join(forgetful)} {databases}. {LOST}"
     reason: Reason = {"code": "no_quorum", "message": message}
     return reason | {"remedy": todo} if todo else reason

@@ -212,6 +212,11 @@ def regain(snapshot: Snapshot) -> str:
     missing = [one for one in snapshot.epoch.members if one.id in gone]
     if not missing:
         return ""
+    if gone & snapshot.rolled_back:
+        others = (
+            f"Bring back {snapshot.named(rest)}, or" if (rest := gone - snapshot.rolled_back) else "To go on,"
+        )
+        return f'A peer that was rolled back does not vote. {others} see "A lost majority" in docs/troubleshoot.md.'
     verb = "Bring back" if snapshot.by_machine else "Start"
     back = f"{verb} {snapshot.named({one.id for one in missing})}."
     if _one_is_enough(snapshot, missing):
@@ -302,6 +307,8 @@ def _few_copies(snapshot: Snapshot, disks: int) -> Reason:
     if copies == 1:
         which = "this" if disks == 1 else "a"
         message = f"nothing has a second copy: if {which} disk fails, its data is lost"
+    elif snapshot.coded:
+        message = "metadata has two copies, and both are needed to answer"
     elif disks == 2:
         message = "either of the two disks holds everything, but both are needed to answer"
     else:

@@ -153,6 +153,13 @@ class Snapshot:
         return tuple(member for member in self.epoch.members if member.id in told & self.dead)
 
     @cached_property
+    def rolled_back(self) -> frozenset[str]:
+        """Members that were started from an old copy of their data, and their successors until these have joined."""
+        told = {member for one in self.answering for member in self.info(one.id).get("rolled_back", ())}
+        called = {one.name for one in self.epoch.everybody if one.id in told & self.dead}
+        return frozenset(one.id for one in self.epoch.members if one.name in called)
+
+    @cached_property
     def behind(self) -> frozenset[str]:
         """Living members that may lack what was written while they were away, or that are silent."""
         return frozenset(m.id for m in self.living if m.id in self.silent or self.healing(m.id).get("behind"))

@@ -63,6 +63,8 @@ class Running:
     old_seals: Callable[[], bool] = bool
     forgetful: set[str] = field(default_factory=set)
     """Members that lost their databases and asked to be admitted anew."""
+    given_up: list[str] = field(default_factory=list)
+    """As in `Report`."""
     mirrors: bool | None = None
     """As in `Report`."""
     service: Service = field(default_factory=Service)
