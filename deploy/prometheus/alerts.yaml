@@ -24,6 +24,14 @@ groups:
           summary: One more failure would make part of the cluster unavailable
           description: For ten minutes some partition has had no copy or fragment to spare. `atoll status` says why.
           runbook: docs/troubleshoot.md#health-codes
+      - alert: AtollLinkBroken
+        expr: max by (job, code) (atoll_cluster_conditions{code=~"link_down|link_lossy"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A link between peers is cut, or loses packets
+          description: Requests are slow, and fewer machines may fail. `atoll status` names the link.
+          runbook: docs/troubleshoot.md#health-codes
       - alert: AtollNoMachineMayFail
         expr: max by (job) (atoll_cluster_conditions{code="no_machine_may_fail"}) > 0
         for: 10m

@@ -1,0 +1,135 @@
+"""Status judges by who reaches whom (REACH-1, REACH-2)."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection
+from itertools import combinations, permutations
+from typing import Any
+
+import msgspec
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from peer.alerts.faults import faults_in
+from peer.reports.records import Cluster
+from ring.changes import drained, joint_of
+from tests.support.effort import examples
+from tests.support.status_machines import Machines
+
+RINGS = [
+    ((1, 1, 1), 3, ""),
+    ((2, 2), 3, ""),
+    ((2, 2, 2), 3, ""),
+    ((2, 2, 2), 3, "4+2"),
+    ((2, 1, 2, 1), 3, ""),
+    ((1, 1, 1, 1), 3, "2+2"),
+    ((1, 1, 1, 1, 1), 5, ""),
+    ((1, 1, 1, 1, 1, 1), 5, "4+2"),
+    ((1, 1, 1, 1, 1, 1), 5, "2+2"),
+]
+BOTH_WAYS = {("m1", "m3"), ("m3", "m1")}
+
+
+def all_serve(world: Machines, stopped: Collection[str]) -> bool:
+    """By brute force: whether every peer that remains can serve every partition."""
+    epoch = world.epoch
+    left = [one.id for one in epoch.members if {one.zone, one.name}.isdisjoint({*stopped, *world.dead})]
+    tables = (table for table in (epoch.table, epoch.previous) if table)
+    needs = {(frozenset(row), len(row) // 2 + 1) for table in tables for row in table.all_owners}
+    if epoch.seats:
+        needs |= {(frozenset(row), epoch.seats.code.k) for row in epoch.seats.rows}
+    reached = [{target for target in left if world.reaches(source, target)} for source in left]
+    return bool(left) and all(len(row & some) >= least for some in reached for row, least in needs)
+
+
+def said(told: Any, code: str) -> list[str]:
+    return [one["message"] for one in (*told["reasons"], *told["warnings"]) if one["code"] == code]
+
+
+def cut(cuts: set[tuple[str, str]], asked: str = "m2-1") -> Machines:
+    world = Machines(2, 2, 2)
+    world.cuts, world.me = cuts, world.member(asked).id
+    return world
+
+
+@settings(max_examples=examples(400), deadline=None)
+@given(st.sampled_from(RINGS), st.data())
+def test_a_machine_may_stop_only_if_all_that_remain_can_serve(ring: Any, data: st.DataObject) -> None:
+    world = Machines(*ring[0], replicas=ring[1], code=ring[2])
+    members = world.epoch.members
+    zones, peers = sorted({one.zone for one in members}), sorted(one.name for one in members)
+    if not ring[2] and len(peers) > ring[1] and data.draw(st.booleans()):
+        world.epoch = joint_of(world.epoch, drained(world.epoch, members[0].id))
+    me = world.member(data.draw(st.sampled_from(peers)))
+    ports = [(zone, one.name) for zone in zones for one in members if one.zone != zone]
+    world.me = me.id
+    world.cuts = data.draw(st.sets(st.sampled_from([*permutations(zones, 2), *ports]), max_size=4))
+    world.dead = data.draw(st.sets(st.sampled_from(peers), max_size=1)) - {me.name}
+    if data.draw(st.booleans()):
+        world.cuts = {ends for a, b in world.cuts for ends in permutations((a, b.partition("-")[0]))}
+        world.older = data.draw(st.sets(st.sampled_from(zones), max_size=1)) - {me.zone}
+    told = world.told()
+    msgspec.convert(told, Cluster)
+
+    knows_all = not world.view.snapshot().silent
+    answers = [(one["name"], one["may_fail"]) for one in told["machines"]["each"]]
+    for name, may in (*answers, *((name, world.view.safe_without(name)) for name in (*zones, *peers))):
+        truth = all_serve(world, [name])
+        assert may == truth if knows_all else may <= truth, name
+    for units, tolerated in ((zones, told["machines"]["tolerates"]), (peers, told["tolerates"])):
+        assert not tolerated or all(all_serve(world, some) for some in combinations(units, tolerated))
+    assert told["verdict"] != "healthy" or not world.cuts
+    if knows_all:
+        assert (told["summary"]["answers"][0]["answer"] == "Yes") == all_serve(world, [])
+
+
+@pytest.mark.parametrize("asked", ["m1-1", "m2-1", "m3-2"])
+def test_every_machine_names_the_cut_link_and_the_machine_that_is_needed(asked: str) -> None:
+    world = cut(BOTH_WAYS, asked)
+    told = world.told()
+    assert (told["verdict"], told["summary"]["title"]) == ("degraded", "Working, with a broken network link")
+    assert [one["message"] for one in told["reasons"]] == ["m1 and m3 cannot reach each other"]
+    assert [one["may_fail"] for one in told["machines"]["each"]] == [True, False, True]
+    assert "link_down" in faults_in(told, world.view.snapshot(), ())
+    assert world.view.afterwards(world.epoch).startswith("Repair the network first")
+    assert world.view.ready()[0]
+
+
+def test_a_closed_port_is_named() -> None:
+    told = cut({("m1", "m3-2")}).told()
+    assert said(told, "link_down") == ["m1 cannot reach /mnt/disk2 on m3"]
+    assert "10.0.0.3:7402 must be open" in told["summary"]["advice"][0]
+
+
+def test_one_failed_probe_holds_back_a_stop_but_is_no_fault() -> None:
+    world = cut(BOTH_WAYS)
+    world.cut_s = 3.0
+    assert world.told()["summary"]["title"] == "All is well" and not world.view.safe_without("m2")
+
+
+def test_a_machine_that_only_gossip_reaches_is_not_ready() -> None:
+    cuts = {("m1", "m2"), ("m1", "m3")}
+    work = cut(cuts).told()["summary"]["answers"][0]
+    assert work["answer"] == "Partly" and "sent to m1 fail" in work["because"]
+    world = cut(cuts, "m1-1")
+    told = world.told()
+    assert told["summary"]["title"] == "Storage is offline" and not world.view.ready()[0]
+    assert not said(told, "no_quorum"), "its remedy gives up machines that run"
+
+
+def test_a_relayed_report_does_not_let_a_peer_declare_bytes_lost() -> None:
+    for cuts in (set(), BOTH_WAYS):
+        world = cut(cuts, "m1-1")
+        world.healing = {one.name: {"workers": [{"name": "scrub"}]} for one in world.epoch.members}
+        assert asyncio.run(world.view.all_answer()) == (not cuts)
+
+
+def test_a_lossy_link_is_one_warning_for_two_machines() -> None:
+    world = Machines(2, 2, 2)
+    lossy = {"lossy": {world.member("m1-1").id: 0.17, world.member("m1-2").id: 0.25, "removed": 0.9}}
+    world.more = {"m3-1": lossy, "m3-2": lossy}
+    told = world.told()
+    assert told["verdict"] == "healthy"
+    assert said(told, "link_lossy") == ["about 20 % of the packets from m1 to m3 are lost"]
