@@ -58,10 +58,15 @@ def test_an_operator_revokes_the_key_of_another_user(cluster: ClusterWorld, buck
         assert key in until(page, f"everything that {ann} may do", "dialog")
         assert not violations(page)
         page.get_by_role("button", name="Revoke").click()
+        page.get_by_text("shares that were made with it stay").wait_for()
         page.get_by_role("dialog", name="Revoke “Laptop”?").get_by_role("button", name="Revoke").click()
         until(page, f"{ann} has no access keys")
         assert not cluster.json_of(f"/v1/keys?user={ann}")["keys"]
         page.get_by_role("button", name="Done").click()
+        page.get_by_role("button", name=f"What to do with {ann}").click()
+        page.get_by_role("menuitem", name="Delete").click()
+        page.get_by_text("with any home folder of that name").wait_for()
+        page.get_by_role("button", name="Cancel").click()
         until(page, f"{operator} revoked the access key {key} of {ann}", ".audit")
 
         page.evaluate(f"location.hash = '#/~buckets/{bucket}'")

@@ -54,7 +54,7 @@ class Gossip:
 
     def snapshot(self) -> Mock:
         members = self._replica.epoch.members
-        return Mock(answering=members, info=lambda _: {"used_bytes": self.used_bytes}, backups=[])
+        return Mock(answering=members, info=lambda _: {"used_bytes": self.used_bytes}, backups=[], reports=[])
 
     async def refresh(self) -> None:
         return
