@@ -141,6 +141,8 @@ class ObjectInfo:
     """In a listing of an earlier time: the bucket and key that have `version` now, if it was renamed since."""
     needs_key: bool = False
     """Whether it is encrypted with a key of its client (SSE-C), so that `get` raises KeyNeeded. Listings tell it, too."""
+    public: bool = field(default=False, compare=False)
+    """Whether its own ACL lets others read it. Only listings tell it, to those who may read the ACL."""
 
     @classmethod
     def from_json(cls, bucket: str, entry: Mapping[str, Any]) -> ObjectInfo:
@@ -157,6 +159,7 @@ class ObjectInfo:
             cut=entry.get("cut"),
             needs_key=bool(entry.get("needs_key")),
             now=name_in(entry.get("now")),
+            public=bool(entry.get("public")),
         )
 
     @classmethod
@@ -188,6 +191,7 @@ class ObjectInfo:
             cut=headers.get(CUT),
             now=None,
             needs_key=NEEDS_KEY in headers,
+            public=False,
             **described,
         )
 

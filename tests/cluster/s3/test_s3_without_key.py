@@ -301,3 +301,46 @@ def test_the_api_refuses_a_key_instead_of_storing_without_it(
 def test_a_copy_without_the_key_of_its_source_names_the_header(s3: Any, bucket: str) -> None:
     with pytest.raises(ClientError, match="x-amz-copy-source-server-side-encryption-customer-key"):
         s3.copy_object(Bucket=bucket, Key="a", CopySource="box/small", **SSE_C)
+
+
+def test_a_sync_by_checksum_calls_nothing_unchanged_that_it_has_not_compared(
+    atoll: Atoll, s3: Any, bucket: str
+) -> None:
+    """Sizes and times agree, and neither ETag tells the content."""
+    timed = {"Bucket": bucket, "Metadata": {"mtime": "1"}}
+    s3.put_object(**timed, Key="keyed", Body=b"old", **SSE_C)
+    (folder := atoll.home / "src").mkdir()
+    for key in ("changed", "same"):
+        upload = {
+            "Bucket": bucket,
+            "Key": key,
+            "UploadId": s3.create_multipart_upload(**timed, Key=key)["UploadId"],
+        }
+        etag = s3.upload_part(**upload, PartNumber=1, Body=b"old")["ETag"]
+        s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": [{"PartNumber": 1, "ETag": etag}]})
+    for name, content in {"keyed": b"new", "changed": b"new", "same": b"old"}.items():
+        (folder / name).write_bytes(content)
+        os.utime(folder / name, (1, 1))
+    for dry in (["--dry-run"], []):
+        ran = atoll("sync", "--checksum", str(folder), f"s3://{bucket}", "-o", "json", *dry)
+        assert ran.code == 7 and "SSE-C" in ran.err and "1 unchanged" in ran.err, ran.err
+        assert [row["name"] for row in ran.json] == ["changed"]
+    assert s3.get_object(Bucket=bucket, Key="keyed", **SSE_C)["Body"].read() == b"old"
+    os.utime(folder / "keyed", (9, 9))
+    assert "keyed loses its encryption" in atoll("sync", str(folder), f"s3://{bucket}").err
+
+
+def test_a_sync_leaves_unchanged_objects_their_version_and_acl(
+    atoll: Atoll, s3: Any, client: Client, bucket: str
+) -> None:
+    client.set_versioning(bucket, enabled=True)
+    s3.put_object(Bucket=bucket, Key="open", Body=b"old", ACL="public-read")
+    (folder := atoll.home / "src").mkdir()
+    for name in ("open", "other"):
+        (folder / name).write_bytes(b"old")
+        os.utime(folder / name, (1, 1))
+    for _ in range(2):
+        assert atoll("sync", "--checksum", str(folder), f"s3://{bucket}").code == 0
+    assert [one.key for one in client.versions(bucket)] == ["open", "other"]
+    (folder / "open").write_bytes(b"longer")
+    assert "open loses its public ACL" in atoll("sync", str(folder), f"s3://{bucket}").err

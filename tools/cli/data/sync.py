@@ -15,6 +15,8 @@ from typing import Any
 
 import click
 
+from peer.client.model import ObjectInfo
+from peer.errors import AtollError
 from tools.cli.data.places import Below, resolve
 from tools.cli.data.sync_ways import Across, Down, Up, Way
 from tools.clikit.audience import Audience
@@ -84,7 +86,7 @@ def _matches(path: str, pattern: str) -> bool:
 @click.option(
     "--checksum",
     is_flag=True,
-    help="Compare contents even if size and time are the same, where the object's ETag allows it.",
+    help="Compare contents even if size and time are the same. Reads objects whose ETag does not tell.",
 )
 @click.option(
     "--exclude",
@@ -323,18 +325,27 @@ class _Sync:
             self._transfers.unchanged()
             return False
         self._way.move(step.new, self._transfers)
+        self._warn_of_replaced(step)
         return True
 
+    def _warn_of_replaced(self, step: _Step) -> None:
+        new, old = (entry and entry.origin for entry in (step.new, step.old))
+        if isinstance(old, ObjectInfo):
+            if old.needs_key and not (isinstance(new, ObjectInfo) and new.needs_key):
+                self._transfers.say(f"warning: {step.name} loses its encryption with a client's key (SSE-C)")
+            if old.public:
+                self._transfers.say(f"warning: {step.name} loses its public ACL")
+
     def _is_same(self, step: _Step) -> bool:
-        """Whether a step needs no transfer after all. Entries of equal size are compared by content, or by time if that
-        is not possible. If the contents are equal, `Way.adopt` is called to update the target's time, except in a dry
-        run."""
+        """Whether a step needs no transfer after all. Entries of equal size are compared by content, or without
+        --checksum by time if the ETag does not tell. If only the times differ, a real run calls `Way.adopt`."""
         if step.sure or step.new is None or step.old is None:
             return False
-        same = self._way.same_bytes(step.new, step.old)
-        if same and not self._manner.dry_run:
+        same = self._way.same_bytes(step.new, step.old, download=self._manner.checksum)
+        in_time = same_time(step.new.modified_ns, step.old.modified_ns)
+        if same and not in_time and not self._manner.dry_run:
             self._way.adopt(step.new, step.old)
-        return same if same is not None else same_time(step.new.modified_ns, step.old.modified_ns)
+        return same if same is not None else in_time
 
     def _delete(self) -> None:
         """Delete from the target what the source does not have, many entries with each request. If the tally gives up, the
@@ -371,12 +382,19 @@ class _Sync:
         """Print what would be done, ordered by name, and return the exit code."""
         files = size = 0
         for step in self._steps():
+            try:
+                is_same = self._is_same(step)
+            except AtollError as error:
+                if not self._tally.count(step.name, error):
+                    break
+                continue
             if step.new is None:
                 self._record("delete", step)
-            elif self._is_same(step):
+            elif is_same:
                 self._transfers.unchanged()
             else:
                 files, size = files + 1, size + step.size
+                self._warn_of_replaced(step)
                 self._record(self._way.action, step)
         self._records.end()
         steps = [f"{self._way.action} {count_text(files, 'object')}, {size_text(size)}"] * (files > 0)
@@ -384,7 +402,7 @@ class _Sync:
         same = f"; {self._transfers.same:,} unchanged" if self._transfers.same else ""
         failed = f"; {count_text(self._unmapped, 'name')} cannot exist there" if self._unmapped else ""
         self._transfers.say(f"dry run: would {' and '.join(steps) or 'change nothing'}{same}{failed}")
-        return PARTLY if self._unmapped else 0
+        return PARTLY if self._unmapped or self._tally.failed else 0
 
     def _record(self, action: str, step: _Step) -> None:
         """Print one step in the form that `-o` asks for. With `-o table`, print it only in a dry run."""

@@ -68,16 +68,20 @@ class Way(ABC, Generic[From, To]):
         sides = self.origin, self.destination
         return _is_mark(mark) and any(isinstance(side, Path) and is_dir(side / mark.name) for side in sides)
 
-    def same_bytes(self, new: Entry, old: Entry) -> bool | None:
-        """Whether both have the same content; None if that cannot be told without transferring it. Between buckets,
-        different ETags count as different content."""
+    def same_bytes(self, new: Entry, old: Entry, *, download: bool = False) -> bool | None:
+        """Whether both have the same content. If the ETag cannot tell, the result is None, or with `download` the object
+        is read, which may raise KeyNeeded. Between buckets, different ETags count as different content."""
         other, stored = (
             (new.origin, old.origin) if isinstance(old.origin, ObjectInfo) else (old.origin, new.origin)
         )
         assert isinstance(stored, ObjectInfo), "at most one side is a folder"
-        if isinstance(other, LocalFile):
-            return self._client.same_bytes(other.path, stored)
-        return other.etag == stored.etag  # if the ETags differ, a copy is cheap enough
+        if not isinstance(other, LocalFile):
+            return other.etag == stored.etag  # if the ETags differ, a copy is cheap enough
+        same = self._client.same_bytes(other.path, stored)
+        if same is not None or not download:
+            return same
+        with other.path.open("rb") as file, self._client.get(stored.bucket, stored.key) as blocks:
+            return all(file.read(len(block)) == block for block in blocks) and not file.read(1)
 
     def adopt(self, new: Entry, old: Entry) -> None:
         """Give the target's entry `old` the modification time of the source's entry `new`, as both have the same
@@ -152,8 +156,10 @@ class Up(_IntoBucket[Path]):
     def adopt(self, new: Entry, old: Entry) -> None:
         """Copy the object `old` onto itself with the time of the file `new` in its metadata. The next run then need not
         compare the contents. In a bucket that keeps versions, this adds one. The copy has neither the object's ACL nor
-        its lock. Failures are ignored."""
+        its lock, so a public object is left alone. Failures are ignored."""
         assert isinstance(old.origin, ObjectInfo)
+        if old.origin.public:
+            return
         here = self.destination.bucket, old.origin.key
         kept = {name: value for name, value in old.origin.metadata.items() if name != MTIME}
         metadata = with_time(kept, new.modified_ns)
