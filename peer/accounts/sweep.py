@@ -144,9 +144,8 @@ class Sweep(PassWorker):
         """Examine the next records, and remove those that have expired or lost their owner. Do nothing unless a pass is
         due, the ring is not changing, and its format level allows accounts. Return whether to go on at once."""
         epoch = self._replica.epoch
-        if not self._is_due or epoch.previous is not None or epoch.format_level < LEVEL:
+        if epoch.previous is not None or epoch.format_level < LEVEL or not self._enter_pass():
             return False  # while owners change, a new one may not have its rows yet
-        self._under_way = True
         if self._rule == len(self._rules):
             self._end()
             return False

@@ -12,6 +12,8 @@ WORK-4  Clients have priority (`throttle`). Together the workers move at most `b
     wait, any client is enough for that, and each worker does one thing at a time.
 WORK-5  While nothing changes and nothing is due, no worker but scrub writes, or reads rows of objects or chunks. So the
     disk can spin down.
+WORK-6  `start` is answered by a pass that begins after it. One that is under way may be past what the caller wants done,
+    so another follows it at once, and only one, however many starts came.
 """
 
 from __future__ import annotations
@@ -111,6 +113,7 @@ class Worker(ABC):
         self.pace = Pace()
         self._wake: asyncio.Future[Any] | None = None
         self._woken = False
+        self._requested = False
         self._rate = 0.0
         self._rated_s = self._did_s = env.now()
         self._busy_since_s = env.now()  # when `_rate` began to build up
@@ -120,9 +123,14 @@ class Worker(ABC):
         """Do one short piece of work (WORK-1). Return True if there is more to do at once."""
 
     def start(self) -> None:
-        """Begin now what would begin by itself later. Called at an operator's request. By default it only wakes the
-        worker."""
+        """Begin now what would begin by itself later (WORK-6)."""
+        self._requested = True
         self.wake()
+
+    def _take_request(self) -> bool:
+        """Whether `start` was called since the last call. Call it only where a pass can begin (WORK-6)."""
+        requested, self._requested = self._requested, False
+        return requested
 
     def queue(self) -> int:
         """The number of known items that wait."""
@@ -213,31 +221,30 @@ class PassWorker(Worker):
     every_s = 0.5
     rest_most_s = 60.0
 
-    def __init__(self, env: Env, pass_every_s: float) -> None:
-        """The first pass is due at once."""
+    def __init__(self, env: Env, pass_every_s: float, *, resumes: bool = False) -> None:
+        """The first pass is due at once. `resumes`: it is the rest of one that a restart has interrupted."""
         super().__init__(env)
         self._pass_every_s = pass_every_s
         self._next_s = env.now()
         self._failures = 0
-        self._under_way = False  # `step` sets it
-        self._follows = False  # whether another pass is to follow the present one at once
+        self._under_way = resumes
         self.detail["passes"] = 0
-
-    def start(self) -> None:
-        """Make the next pass due now, and wake the worker. A pass that is under way may be past what the caller wants
-        done, so another one follows it at once."""
-        self._follows = self._under_way
-        self._next_s = self.env.now()
-        self.wake()
 
     def due_s(self) -> float:
         """The time of the next pass, on the clock of `env.now()`."""
-        return self._next_s
+        return self.env.now() if self._requested or self._under_way else self._next_s
 
-    @property
-    def _is_due(self) -> bool:
-        """Whether a pass is due or under way, and the time is known (CLOCK-2)."""
-        return self.env.clocks.known and self.env.now() >= self._next_s
+    def _enter_pass(self) -> bool:
+        """Begin a pass if one is due. Return whether one is under way, and the time is known (CLOCK-2)."""
+        if not self.env.clocks.known:
+            return False
+        if not self._under_way and (self._take_request() or self.env.now() >= self._next_s):
+            self._under_way = True
+            self._begin_pass()
+        return self._under_way
+
+    def _begin_pass(self) -> None:
+        """For subclasses; not called for a pass that `resumes`."""
 
     async def _do(self, job: Job) -> None:
         """Do one job that a pass has found. Conflict and NotFound are ignored. Other AtollErrors go to `_failed`, and
@@ -258,8 +265,8 @@ class PassWorker(Worker):
         """Count the pass, and set the time of the next one. Clear `last_error` if nothing failed in this pass."""
         self.detail["passes"] += 1
         pause_s = min(self._pass_every_s, PASS_AGAIN_S) if self._failures else self._pass_every_s
-        self._next_s = self.env.now() + (0.0 if self._follows else pause_s)
-        self._under_way = self._follows = False
+        self._next_s = self.env.now() + pause_s
+        self._under_way = False
         if not self._failures:
             self.last_error = ""
         self._failures = 0

@@ -200,12 +200,7 @@ class DamageSearch(Worker):
         if len(self._suspects) < SUSPECTS_MOST:
             self._suspects[back, holder, chunk] = None
         else:
-            self._walk_wanted = True
-        self.wake()
-
-    def start(self) -> None:
-        """Begin a walk."""
-        self._walk_wanted = True
+            self.start()
         self.wake()
 
     def queue(self) -> int:
@@ -306,10 +301,11 @@ class DamageSearch(Worker):
     def _walk_mark(self) -> object:
         """None also while this peer may lack heads."""
         replica = self._replica
-        due = self._walk_wanted or self._walked < replica.epoch.generation
+        due = self._requested or self._walk_wanted or self._walked < replica.epoch.generation
         return replica.tag if due and not replica.recovering and replica.epoch.previous is None else None
 
     async def _walk_jobs(self) -> AsyncIterator[Iterable[Job]]:
+        self._walk_wanted |= self._take_request()  # until a walk has decided everything
         async for page in self._pages("rows", bytes((OBJECT,)), bytes((HISTORY + 1,)), JOBS_A_STEP):
             mine = ((row, intact_payload(row, stored)) for row, stored in page if self._own.is_mine(row))
             found = (read_row(row, payload) for row, payload in mine if payload is not None)

@@ -161,15 +161,15 @@ class Upkeep(PassWorker):
         pass_every_s: float = PASS_EVERY_S, day_s: float = DAY_S,
     ) -> None:  # fmt: skip
         """Load the stored position, so that an interrupted pass goes on. `rows`: this peer's own copies of rows."""
-        super().__init__(replica.env, pass_every_s)
+        self._notes = meta.Notes(replica.env, rows)
+        self._at = PassPosition(*self._notes.load(_WALK, ()))
+        resumes = self._at != PassPosition()
+        super().__init__(replica.env, pass_every_s, resumes=resumes)
         self._replica = replica
         self._rows = rows
         self._own = OwnRows(replica, rows)
         self._objects = objects
         self._day_s = day_s
-        self._notes = meta.Notes(self.env, rows)
-        self._at = PassPosition(*self._notes.load(_WALK, ()))
-        self._under_way = self._at != PassPosition()
         self._buckets: deque[Bucket] = deque()
         self._list_after: str | None = self._at.done
         """The name after which the next page of buckets begins; None once all are listed."""
@@ -194,9 +194,9 @@ class Upkeep(PassWorker):
         self._encrypted: set[bytes] = set()  # the ids of the encrypted buckets that this pass has opened
         self._tag = -1  # of the ring under which this pass began
         self._unsure = False  # whether this pass may leave plain versions
-        if self._under_way:
+        if resumes:
             self._recheck()
-        self._partition = 1 << 16 if self._under_way else 0
+        self._partition = 1 << 16 if resumes else 0
         """The next partition to search for rows of deleted buckets. A pass that a restart interrupted has no complete
         listing of the buckets, so it does not search."""
         self._strays: dict[bytes, int] = {}
@@ -249,15 +249,16 @@ class Upkeep(PassWorker):
         self._patient_until_s = self.env.now()
         super().start()
 
+    def _begin_pass(self) -> None:
+        self._tag = self._replica.tag
+
     async def step(self) -> bool:
         """If a pass is due, do its next step, and return whether to go on at once. A pass searches for rows of deleted
         buckets, then examines the rows of each bucket and does the jobs that they need. Does nothing while the ring
         changes, or the time is not known."""
         epoch = self._replica.epoch
-        if not self._is_due or epoch.previous is not None:
+        if epoch.previous is not None or not self._enter_pass():
             return False  # while owners change, a new one may lack rows
-        if not self._under_way:
-            self._under_way, self._tag = True, self._replica.tag
         if self._partition < 1 << epoch.partition_power:
             await warm_rows(self.env, self._rows, partial(self._touch_strays, self._partition))
             self._find_strays()
@@ -553,7 +554,7 @@ class Upkeep(PassWorker):
         self.detail["plain"] = max(self.detail["plain"], self._plain)
         if await self._objects.rewriting.encrypt(bucket, key, head.version):
             self._did("encrypted")
-            self._follows = True  # only the next pass can tell that nothing is left
+            super().start()  # only the next pass can tell that nothing is left
         self._plain -= 1
 
     async def _abort(self, bucket: Bucket, key: bytes, upload: bytes) -> None:

@@ -144,7 +144,6 @@ class Garbage(Worker):
         self._table, self._cursor = position
         self._page_at_s = env.now()
         self._unsure = False
-        self._requested = False  # by `start`: the next pass is not left out
         self._began: bytes | None = None
         """The survey when the last pass over all rows began; None if the next pass must read them all."""
         self._settled_s = min(SETTLED_S, pass_every_s / 2)
@@ -283,9 +282,9 @@ class Garbage(Worker):
         )
 
     def start(self) -> None:
-        """Make the walk's next page due now, and wake the worker. Between two passes, this begins the next one."""
-        self._page_at_s, self._requested = self.env.now(), True
-        self.wake()
+        """Make the walk's next page due now, and have the next pass read all rows."""
+        self._page_at_s = self.env.now()
+        super().start()
 
     def forget(self) -> None:
         """Have the next pass of the walk read all rows."""
@@ -492,8 +491,7 @@ class Garbage(Worker):
             return False
         self._page_at_s = now + PAGE_EVERY_S
         if (self._table, self._cursor) == (0, b"") and await self._is_needless():
-            self.detail["passes"] += 1
-            self._page_at_s = now + self.pass_every_s
+            self._end_pass(now + self.pass_every_s)
             for table, key in reversed(self._again):
                 self._note(table, key, 0.0)
             return bool(self._noted)
@@ -508,15 +506,17 @@ class Garbage(Worker):
         else:
             self._table, self._cursor = (self._table + 1) % max(len(self._tables), self._table + 1), b""
             if self._table == 0:
-                self.detail["passes"] += 1
-                self._page_at_s = now + min(
-                    self.pass_every_s, UNSURE_S if self._unsure else self.pass_every_s
-                )
+                self._end_pass(now + min(self.pass_every_s, UNSURE_S if self._unsure else math.inf))
                 self._unsure = False
         if self._cursor or self._stored:  # a pass of one page a table is not worth a write
             self._stored = (self._table, self._cursor) != (0, b"")
             await self._notes.keep_position(_WALK, [self._table, self._cursor])
         return False
+
+    def _end_pass(self, next_s: float) -> None:
+        self.detail["passes"] += 1
+        if not self._requested:  # WORK-6
+            self._page_at_s = next_s
 
     @property
     def _tables(self) -> tuple[str, ...]:
@@ -524,7 +524,7 @@ class Garbage(Worker):
 
     async def _is_needless(self) -> bool:
         """Whether the pass that is due need not read all rows (GARBAGE-3). If it must, note on what it begins."""
-        requested, self._requested = self._requested, False
+        requested = self._take_request()
         if await read_rows(
             self.env, self._rows, lambda: all(self._rows.last(one) is None for one in self._tables)
         ):

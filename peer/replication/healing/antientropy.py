@@ -91,6 +91,7 @@ class AntiEntropy(Worker):
         self._comparisons_at_first = 0
         self._tasks: deque[_Task] = deque()
         self._doing: _Task | None = None
+        self._owed: set[str] = set()  # members with which another pass follows the present one (WORK-6)
         self._soon: dict[tuple[str, int, int], float] = {}  # (member, dataset, partition) -> since when
         self._began_s = self._beat_s = float("-inf")
         self._doubted_s = float("inf")
@@ -185,11 +186,6 @@ class AntiEntropy(Worker):
 
     # --- Worker
 
-    def start(self) -> None:
-        """Make a pass due now, and wake the worker. Members whose last pass has not ended are left out."""
-        self._began_s = float("-inf")
-        self.wake()
-
     def queue(self) -> int:
         """How many comparisons are waiting, each of one dataset in one partition with one member."""
         return sum(len(task.partitions) for task in self._tasks) + len(self._soon)
@@ -218,7 +214,7 @@ class AntiEntropy(Worker):
         if self._soon:
             await self._pull_soon()
             return True
-        if now - self._began_s >= PASS_EVERY_S:
+        if self._requested or now - self._began_s >= PASS_EVERY_S:
             self._begin(epoch)
         task = self._next(now)
         if task is None:
@@ -254,6 +250,9 @@ class AntiEntropy(Worker):
             self._postpone(task, epoch, RETRY.first_s)
         if not task.former and not any(t.member == task.member and not t.former for t in self._tasks):
             self._note_compared(task.member, task.since_s)
+            if task.member in self._owed:
+                self._owed.remove(task.member)
+                self._tasks.extend(self._tasks_with(task.member))
 
     def _postpone(self, task: _Task, epoch: Epoch, after_s: float) -> None:
         """Queue a task again, unless the ring has changed. Queued tasks of its member wait for `after_s` seconds,
@@ -400,6 +399,7 @@ class AntiEntropy(Worker):
         first = self.detail["passes"] == 0
         self.detail["passes"] += 1
         waiting = {task.member for task in self._tasks if not (task.former or task.gained)}
+        self._owed = waiting if self._take_request() else self._owed & waiting
         for member in epoch.members:
             if member.id != self._me and member.id not in waiting:
                 tasks = self._tasks_with(member.id)

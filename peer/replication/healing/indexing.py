@@ -58,10 +58,6 @@ class Indexing(Worker):
         self._done_before = 0
         self.detail = {"mended": 0, "passes": 0}
 
-    def start(self) -> None:
-        """Check the index now."""
-        self._index.check()
-
     def queue(self) -> int:
         """The rows that the present pass has yet to read, roughly."""
         if not self._index.kept or self._index.cursor is None:
@@ -71,6 +67,8 @@ class Indexing(Worker):
     async def step(self) -> bool:
         """Find the next shards that have rows; when all are known, compare the next rows with their entries."""
         index = self._index
+        if index.cursor is None and self._take_request():
+            index.check()
         if not index.kept or index.cursor is None:
             return False
         if index.rotten:

@@ -129,7 +129,6 @@ class Scrub(Worker):
         position: tuple[int, bytes, int] = stored or nothing
         self._phase, self._cursor, self._began_us = position
         self._new = fresh and not stored
-        self._requested = False  # by `start`: the next pass does not wait for its time
         self._not_before_s = env.now()
         self.detail = dict.fromkeys(
             ("chunks", "bad_chunks", "rebuilt", "rows", "bad_rows", "references", "bad_references", "strays", "passes"),
@@ -176,9 +175,8 @@ class Scrub(Worker):
 
     def start(self) -> None:
         """Begin the next pass now. A pass in progress is continued, and the next one follows at once."""
-        self._requested = True
         self._retries.clear()
-        self.wake()
+        super().start()
 
     async def step(self) -> bool:
         """Try to repair some registers known to be damaged. Then go on with the pass, or begin one if it is due, as far
@@ -194,9 +192,9 @@ class Scrub(Worker):
             return False
         if self._between_passes:
             since_s = (self.env.wall_us() - self._began_us) / 1e6
-            if 0 <= since_s < self.pass_every_s and not self._requested:
+            if not self._take_request() and 0 <= since_s < self.pass_every_s:
                 return False
-            self._began_us, self._requested = self.env.wall_us(), False
+            self._began_us = self.env.wall_us()
             self._cursor = b"\0"  # below all keys; the pass has begun, even if its first page fails
         phase = _PHASES[self._phase]
         if phase == "segments":
