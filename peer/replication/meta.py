@@ -28,6 +28,7 @@ _PAGE = 256
 _WHAT = {
     b"member": "the member id",
     b"boot": "its own starts",
+    b"boot-ends": "the last commits of its own starts",
     b"boots": "the starts it has seen of others",
     b"amnesiac": "whether it may vote",
     b"bound": "the bound of its promises",

@@ -399,6 +399,10 @@ class Peer:
         parts.reporter.process("stopping", "the process stops")
         parts.events.close()  # before the API waits for its requests, because these streams do not end by themselves
         await asyncio.gather(parts.s3.stop(), parts.api.stop())  # together they have `drain_s`
+        if self._replica.identity.confirmed and self.fatal is None:
+            await self._replica.identity.report_stop(
+                list(filter(self._replica.may_be_alive, self._replica.epoch.voters()))
+            )
         if membership is not None:
             await membership.stop(leave=not membership.superseded)
         await parts.listener.close()

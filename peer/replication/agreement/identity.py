@@ -25,7 +25,7 @@ ID-8  Storing what a peer has seen is a commit, which it reports in turn. So tha
 
 One gap remains. A peer counts itself towards the majority. So in a ring of three an old copy passes if the only peer
 that knows of a later start is down while the copy starts. To ask for two other peers instead would keep two restarted
-peers of three from serving.
+peers of three from serving. The copy is found out when that peer returns, and says that it has voted.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ from peer.replication.messages import BOOTS, OK, status_of
 from peer.replication.quorum import Poll, Send
 from ring.epoch import Epoch
 
-GRACE_S = 1.0  # how long `confirm` waits for all answers
+GRACE_S = 1.0  # how long `confirm` and `report_stop` wait for all answers
 ASK_S = 2.0  # how long a report waits for answers
 RETRY_S = 0.25  # average pause between two attempts of `confirm`
 REPORT_EVERY_S = 5.0
@@ -51,6 +51,7 @@ PERSIST_EVERY_S = 60.0  # new starts are stored at once, higher commit sequences
 MEMBERS_KEPT = 4096  # the most peers whose starts are kept
 OTHERS_ASKED = 16  # members asked besides the voters: any of them may know that this is an old copy
 _BOOT = b"boot"
+_ENDS = b"boot-ends"
 _SEEN = b"boots"
 _AMNESIAC = b"amnesiac"
 LINEAGE_KEPT = 64  # the most own starts in the lineage
@@ -84,6 +85,9 @@ class Identity:
         )
         last_boot = self._lineage[-1][0] if self._lineage else 0
         self._before = rows.sequence if stored else 0
+        ends = msgpack.unpackb(meta.load(rows, _ENDS) or b"\x90")
+        self._ends: dict[int, int] = dict([*ends[1 - LINEAGE_KEPT :], (last_boot, self._before)])
+        """Boot -> its last commit. Later commits of an old copy do not make up for those that it lacks."""
         self.boot = last_boot + 1
         self._nonce = env.rng.getrandbits(63)
         self._lineage = [*self._lineage[1 - LINEAGE_KEPT :], (self.boot, self._nonce)]
@@ -107,7 +111,8 @@ class Identity:
         """Make this start's boot counter durable. Call this before anything is sent. Raises AtollError if the disk does not
         store it."""
         write = meta.write(_BOOT, bytes(msgpack.packb(self._lineage)))
-        await durable(self._env, partial(self._rows.commit, [write]))
+        ends = meta.write(_ENDS, bytes(msgpack.packb(list(self._ends.items()))))
+        await durable(self._env, partial(self._rows.commit, [write, ends]))
 
     async def confirm(self, ring: Callable[[], Epoch]) -> None:
         """Wait until a majority of the voters of the present ring, this peer counted if it is one, have recorded this
@@ -150,20 +155,29 @@ class Identity:
             for member, boot, sequence, nonce in reply[1]:
                 if member != self.me:
                     self._note(member, boot, sequence, nonce)
-                elif not _continues((boot, nonce), sequence, self._before, self._lineage):
+                elif not self._remembers((boot, nonce), sequence):
                     raise await self._record_amnesia(boot, sequence)
+
+    def _remembers(self, start: Start, sequence: int) -> bool:
+        if start == self._lineage[-1]:  # a snapshot of a machine may include its memory
+            return sequence <= self._rows.sequence
+        return _continues(start, sequence, self._ends.get(start[0], self._before), self._lineage)
 
     async def _record_amnesia(self, boot: int, sequence: int) -> Amnesia:
         """Stop this peer from voting, try to store durably that its data is an old copy, and return the error to raise.
         `boot` and `sequence` are what the cluster has seen of it."""
         self.amnesiac = True
-        self.confirmed = False  # it may have been confirmed before this was known
+        has_voted, self.confirmed = self.confirmed, False
         with suppress(AtollError):  # this peer stops in any case
             await durable(self._env, partial(self._rows.commit, [meta.write(_AMNESIAC, b"1")]))
         known = f"start {self._lineage[-2][0] if len(self._lineage) > 1 else 0}, commit {self._before}"
-        return self._amnesia(
-            f"it remembers {known}, the cluster has seen start {boot}, commit {sequence} of it"
-        )
+        why = f"it remembers {known}, the cluster has seen start {boot}, commit {sequence} of it"
+        if has_voted:
+            why += (
+                "; it has served before this was known, so clients may have read older contents, and overwritten"
+                " newer ones: check what was written since the copy was made"
+            )
+        return self._amnesia(why)
 
     @staticmethod
     def _amnesia(why: str) -> Amnesia:
@@ -292,6 +306,15 @@ class Identity:
     async def report_start(self, voters: list[str]) -> None:
         """Report this start to those of the voters that have not answered a BOOTS message of this process (ID-6)."""
         await self.report_to([voter for voter in voters if voter not in self._reported])
+
+    async def report_stop(self, voters: list[str]) -> None:
+        """Report the last commits, so that no copy from before them passes at the next start."""
+        unaware = [
+            voter for voter in voters if voter != self.me and self._reported.get(voter) != self._rows.sequence
+        ]
+        if unaware:
+            with suppress(Amnesia):  # it is stored for the next start
+                await self._exchange(unaware, GRACE_S)
 
     async def report_to(self, members: list[str]) -> None:
         """Report this peer's start and commit sequence to these members, and wait up to ASK_S for their answers.

@@ -172,6 +172,60 @@ def test_a_copy_from_the_same_start_never_votes() -> None:
     simulate(scenario)
 
 
+@pytest.mark.parametrize("restarts", [0, 1])
+def test_a_copy_that_has_voted_says_so_when_the_only_peer_that_knows_returns(restarts: int) -> None:
+    """Also if the copy has by then more commits than its original had."""
+
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+        await reports(world)
+        world.isolate(c)
+        copy = a.disk.copy()
+        await a.put(b"only on a and b")
+        await reports(world)
+        a.crash()
+        world.join_up()
+        world.isolate(b)
+        await start(a, copy)
+        for number in range(20):
+            await a.put(b"%d" % number)
+        for _ in range(restarts):
+            a.crash()
+            await start(a, copy)
+        errors: list[Amnesia] = []
+        a.replica.identity._on_amnesia = errors.append
+        world.join_up()
+        await reports(world)
+        assert not await votes(a) and "clients may have read older contents" in str(errors[0])
+
+    simulate(scenario)
+
+
+def test_a_process_that_is_resumed_from_a_snapshot_stops_voting_at_its_next_report() -> None:
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+        sequence = a.rows.sequence
+        for number in range(20):
+            await a.put(b"%d" % number)
+        await reports(world)
+        a.rows.sequence = a.disk.sequence = sequence
+        await reports(world)
+        assert not await votes(a)
+
+    simulate(scenario)
+
+
+def test_a_copy_from_just_before_an_orderly_stop_never_votes() -> None:
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+        copy = a.disk.copy()
+        await a.put(b"last")
+        await until(lambda: a.holds() == b"last")
+        await a.replica.identity.report_stop([a.id, b.id, c.id])
+        a.crash()
+        error = await error_of(start(a, copy))
+        assert isinstance(error, Amnesia) and "has served" not in str(error)
+
+    simulate(scenario)
+
+
 def test_a_peer_that_restarts_on_its_own_disk_is_never_refused() -> None:
     """Goal: a peer that restarts on its own disk is always confirmed, whenever it crashed."""
 

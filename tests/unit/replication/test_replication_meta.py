@@ -23,6 +23,7 @@ from tools.lab.sim.machine.story import Story
 KINDS = (
     b"amnesiac",
     b"boot",
+    b"boot-ends",
     b"boots",
     b"bound",
     b"epoch",
