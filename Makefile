@@ -39,8 +39,11 @@ test-outside: $(DEV) clients containers
 
 # These two run at their full size, or with `SMALL=1` just far enough to show that they work.
 SIZE = TEST_FULL=$(if $(SMALL),,1)
+# Each soak draws fresh seeds; `SEED=` repeats one.
+SEED := $(or $(SEED),$(strip $(shell od -An -N4 -tu4 /dev/urandom)))
 test-soak: $(DEV)
-	$(SIZE) TEST_SEEDS=$(SEEDS) TEST_MINUTES=$(MINUTES) $(BIN)/python -m pytest -m soak $(ONLY)
+	@echo "Seeds from $(SEED) on. To repeat them: make test-soak SEED=$(SEED)"
+	$(SIZE) TEST_SEED=$(SEED) TEST_SEEDS=$(SEEDS) TEST_MINUTES=$(MINUTES) $(BIN)/python -m pytest -m soak $(ONLY)
 
 test-figures: $(DEV) clients
 	$(SIZE) $(BIN)/python -m pytest -m figures $(ONLY)

@@ -12,7 +12,7 @@ from functools import partial
 import pytest
 from click.testing import CliRunner
 
-from tests.support.effort import few, seconds
+from tests.support.effort import SEED, few, seconds
 from tools.lab.churn.command import ring_churn, summary
 from tools.lab.churn.faults import Pace
 from tools.lab.churn.machine import HASTY
@@ -38,7 +38,8 @@ def test_an_hour_of_faults_among_40_members_removes_no_living_one_and_ends_in_ag
     """Goal: over an hour with 40 members, real periods and every kind of fault, no living member is removed, and in the end
     all members agree."""
     result = run_seed(
-        3, Options(members=few(16, 40), seconds=seconds(1200, 3600), pace=replace(Pace(), away_long_s=800.0))
+        SEED + 3,
+        Options(members=few(16, 40), seconds=seconds(1200, 3600), pace=replace(Pace(), away_long_s=800.0)),
     )
     sound(result)
     if seconds(1200, 3600) >= 3600:
@@ -115,7 +116,7 @@ def test_the_command_prints_the_events_and_the_verdict() -> None:
 def test_two_hours_of_churn_of_200_members_remove_no_living_one_and_end_in_agreement() -> None:
     """Goal: over two hours no living member is removed, every kind of fault occurs, and in the end all members agree."""
     options = Options(members=few(30, 200), seconds=seconds(300, 7200))
-    result = run_seed(1, options)
+    result = run_seed(SEED + 1, options)
     sound(result)
     assert result.missing() == [] or options.seconds < 7200
 
@@ -123,4 +124,4 @@ def test_two_hours_of_churn_of_200_members_remove_no_living_one_and_end_in_agree
 @pytest.mark.soak
 def test_a_day_of_churn_of_200_members_removes_no_living_one_and_ends_in_agreement() -> None:
     """Goal: over a virtual day with 200 members no living member is removed, and in the end all members agree."""
-    sound(run_seed(2, Options(members=few(20, 200), seconds=seconds(600, 86_400))))
+    sound(run_seed(SEED + 2, Options(members=few(20, 200), seconds=seconds(600, 86_400))))

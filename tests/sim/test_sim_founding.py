@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from click.testing import CliRunner
 
-from tests.support.effort import few
+from tests.support.effort import few, seeds
 from tests.support.sim_repeats import digests_elsewhere
 from tools.lab.sim.batch import run_seeds
 from tools.lab.sim.command import sim
@@ -53,3 +53,9 @@ def test_the_command_reports_foundings_and_a_missing_rule() -> None:
     assert result.exit_code == 0 and "every promise held" in result.output, result.output
     result = CliRunner().invoke(sim, ["founding", "--unsafe", "any_list"])
     assert result.exit_code == 0 and "any_list: caught by seed" in result.output, result.output
+
+
+@pytest.mark.soak
+def test_thousands_of_seeds_pass() -> None:
+    for result in run_seeds(seeds(20, 5_000), run_machine_seed, None):
+        assert not result.problems, f"seed {result.seed}: {result.problems}"

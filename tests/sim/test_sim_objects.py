@@ -9,7 +9,7 @@ import pytest
 from click.testing import CliRunner
 
 from peer.errors import Corrupt
-from tests.support.effort import few, only, seconds, seeds
+from tests.support.effort import SEED, few, only, seconds, seeds
 from tests.support.sim_repeats import digests_elsewhere
 from tools.lab.sim.batch import Totals, run_seeds
 from tools.lab.sim.command import sim
@@ -123,7 +123,7 @@ def test_the_same_seed_gives_the_same_run_in_another_process() -> None:
 def test_eight_peers_lose_no_object_and_leave_no_garbage_in_half_a_virtual_hour() -> None:
     """Goal: over half an hour with real periods no acknowledged object is lost, and no garbage is left."""
     faulty_s = seconds(180, 1800)
-    result = run_object_seed(0, long_options(faulty_s / 3600, 8))
+    result = run_object_seed(SEED, long_options(faulty_s / 3600, 8))
     assert not result.problems, result.problems[:3]
     assert result.operations > 500 * faulty_s / 1800 and result.virtual_s > faulty_s
 
@@ -152,7 +152,7 @@ def test_hundreds_of_seeds_pass_and_exercise_every_fault_and_safeguard() -> None
 def test_twelve_peers_lose_no_object_in_a_virtual_day() -> None:
     """Goal: over a virtual day 12 peers lose no acknowledged object."""
     faulty_s = seconds(180, 86_400)
-    result = run_object_seed(1, long_options(faulty_s / 3600))
+    result = run_object_seed(SEED + 1, long_options(faulty_s / 3600))
     assert not result.problems, result.problems[:3]
     assert result.virtual_s > faulty_s and result.operations > 20_000 * faulty_s / 86_400
 

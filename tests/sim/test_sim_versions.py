@@ -8,7 +8,7 @@ from unittest.mock import Mock
 import pytest
 from click.testing import CliRunner
 
-from tests.support.effort import few
+from tests.support.effort import few, seeds
 from tests.support.sim_repeats import digests_elsewhere
 from tools.lab.sim.batch import run_seeds
 from tools.lab.sim.command import sim
@@ -133,3 +133,9 @@ def test_an_undecided_history_is_a_problem_but_catches_no_missing_rule(
     monkeypatch.setattr("tools.lab.sim.versions.world.check", Mock(side_effect=Undecided("no verdict")))
     assert run_version_seed(7).problems == ["undecided: no verdict"]
     assert replace(VERSION_CONTROLS["order"], seeds=2).hunt() is None
+
+
+@pytest.mark.soak
+def test_thousands_of_seeds_pass() -> None:
+    for result in run_seeds(seeds(200, 50_000), run_version_seed, VersionOptions()):
+        assert not result.problems, f"seed {result.seed}: {result.problems}"

@@ -9,6 +9,8 @@ from typing import Any
 import pytest
 
 FULL = bool(os.environ.get("TEST_FULL"))
+SEED = int(os.environ.get("TEST_SEED") or 0)
+"""Added to the seeds of soak tests. `make test-soak` draws it."""
 
 
 def few(small: int, full: int) -> int:
@@ -23,7 +25,7 @@ def examples(full: int) -> int:
 
 def seeds(small: int, full: int, first: int = 0) -> range:
     """The seeds of a soak test."""
-    return range(first, first + int(os.environ.get("TEST_SEEDS") or few(small, full)))
+    return range(SEED + first, SEED + first + int(os.environ.get("TEST_SEEDS") or few(small, full)))
 
 
 def seconds(small: int, full: int) -> float:
