@@ -128,3 +128,11 @@ def _mode(path: Path) -> int:
         if error.errno in (errno.ENOENT, errno.ENOTDIR, errno.ELOOP):
             return 0
         raise
+
+
+def boot_id() -> str:
+    """What tells this boot of the machine from others; "" if it is hidden."""
+    try:
+        return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
+    except OSError:
+        return ""

@@ -9,6 +9,7 @@ import asyncio
 import logging
 import socket
 from abc import ABC, abstractmethod
+from contextlib import suppress
 from email.utils import formatdate
 from functools import partial
 from time import perf_counter
@@ -162,12 +163,16 @@ class Server(ABC, Generic[ContextT]):
             call.request = self.context.proxies.seen_through(request)
             call.forwarded = call.request is not request
             ADDRESS.set(call.request.remote or "")
-        if self.context.replica.env.clocks.corrects:  # browsers and SDKs set their time by it
+        clocks = self.context.replica.env.clocks
+        if clocks.corrects:  # browsers and SDKs set their time by it
             call.extra_headers[hdrs.DATE] = formatdate(self.context.replica.env.wall_us() / 1e6, usegmt=True)
         code, ended = GONE, OK
         try:
             if hdrs.TRANSFER_ENCODING in request.headers:
                 _check_codings(", ".join(request.headers.getall(hdrs.TRANSFER_ENCODING)))
+            if clocks.is_held_back and not clocks.corrects:  # the clock has jumped since the last comparison
+                with suppress(AtollError):  # only a write must not go on without
+                    await clocks.confirm()
             response = await self.answer(call)
             code = response.status
         except ConnectionError:

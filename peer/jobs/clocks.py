@@ -9,20 +9,24 @@ CLOCK-2  **The cautious time** is for whatever destroys or unlocks. It is that o
 CLOCK-3  The only machine of a ring does not follow a leap of more than LEAP_S ahead of its last cautious time, whether it
     ran or was off, until it has run for DOUBT_S since. A further leap then begins a doubt of its own. One that is cut off
     from the others follows no leap at all, because it has a majority again before it has read their clocks.
+CLOCK-8  Only readings taken since a request began may date its version earlier than the own clock. Older ones are all behind
+    if this machine has slept since.
 
 Every clock is kept as its offset from the monotonic one. So readings stay true when the own clock is set, and a leap counts
-from the moment at which it happens.
+from the moment at which it happens. CLOCK_BOOTTIME would not do: it misses the pause of a virtual machine, and takes the
+length of a suspend from the very clock that is in doubt.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from statistics import median_low
 from typing import Final, NamedTuple
 
+from peer.jobs.setbacks import DOUBT_S, Kept, Setback, Setbacks
+
 AGREE_S: Final = 5.0
 LEAP_S: Final = 7 * 86_400.0
-DOUBT_S: Final = 86_400.0
 
 
 class Trusted(NamedTuple):
@@ -59,12 +63,15 @@ class Clocks:
         """Whether the time was not the own clock at the last comparison."""
         self.known = True
         """False while a starting peer has not compared its clock."""
+        self.setbacks = Setbacks(now)
+        self.read_anew: Callable[[], Awaitable[None]] | None = None
 
-    def begin(self, kept: Trusted | None) -> None:
+    def begin(self, kept: Trusted | None, setbacks: Kept | None = None, *, rebooted: bool = False) -> None:
         """Be cautious from now on, beginning with what the last process has kept."""
         self._begun, self.known = True, False
         if kept is not None:
             self._trusted = self.offset(kept.time_us)
+            self.setbacks.begin(self._trusted, setbacks or Kept(), rebooted=rebooted)
             if kept.doubted_us:
                 self._doubt = self.offset(kept.doubted_us), self._now() - kept.doubted_for_s
 
@@ -79,6 +86,12 @@ class Clocks:
         self._most = _majority(others, of=len(others) + 1)
         self.corrects = abs(self.time_us() - self._own_us()) > AGREE_S * 1e6
 
+    def none_is_set_back(self) -> None:
+        """No other machine of the last comparison is behind its floor (CLOCK-6)."""
+        votes = [self.offset(self._own_us()), *self._others]
+        if self._others and (most := _majority(votes, of=len(votes))) is not None:
+            self.setbacks.overrule(most)
+
     def vouched(self, trusted_us: int) -> None:
         """A peer of the same machine trusts this time. It may have run while this one was away, or had no disk yet."""
         offset = self.offset(trusted_us)
@@ -91,6 +104,28 @@ class Clocks:
             return own_us
         return self._shown_us(most)
 
+    @property
+    def is_held_back(self) -> bool:
+        """Whether readings make the time earlier than the own clock."""
+        return self._most is not None and self.offset(self._own_us()) - self._most > AGREE_S
+
+    async def confirm(self) -> None:
+        """CLOCK-8. Raises Unavailable."""
+        if self.is_held_back and self.read_anew is not None:
+            await self.read_anew()
+
+    async def stamp_us(self) -> int:
+        """The date of a new version (CLOCK-6, CLOCK-8). Raises Unavailable."""
+        await self.confirm()
+        time_us = self.time_us()
+        if behind_s := self.setbacks.behind_s(self.offset(time_us)):
+            self.cautious_us()  # notes the setback, however short it is
+        return time_us + round(behind_s * 1e6)
+
+    def setback(self) -> Setback | None:
+        self.cautious_us()
+        return self.setbacks.setback(self.offset(self.time_us()))
+
     def cautious_us(self) -> int:
         """CLOCK-2."""
         own_us = self._own_us()
@@ -100,6 +135,8 @@ class Clocks:
             return 0
         own = self.offset(own_us)
         cautious = self._judge(own)
+        assert self._trusted is not None
+        self.setbacks.follow(self._trusted)
         return own_us if abs(own - cautious) <= AGREE_S else self._shown_us(cautious)
 
     def trusted(self) -> Trusted | None:
@@ -138,7 +175,7 @@ class Clocks:
             return self._trusted
         if self._doubt is not None and self._now() - self._doubt[1] >= DOUBT_S:
             trusted, self._doubt = max(trusted, self._doubt[0]), None
-        if own - trusted <= LEAP_S:
+        if own - trusted - self.setbacks.behind_s(trusted) <= LEAP_S:
             trusted, self._doubt = own, None
         elif self._doubt is None:
             self._doubt = own, self._now()

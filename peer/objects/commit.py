@@ -162,7 +162,7 @@ class Commit:
         """Propose the head until it is accepted, or the operation turns out to be done already. Between two proposals,
         do what the judge says must happen first."""
         versions = History(self._replica, known, self._key, self._garbage)
-        head = self._with_flags(known, attempts)
+        head = await self._with_flags(known, attempts)
         if head is not None and self._referred is not None and self._referred.id != known.id:
             head = await self._renew(head, known, NONE, attempts)  # the bucket was deleted and created again
         kept: bytes | None = None
@@ -259,7 +259,7 @@ class Commit:
             return Keep
         return wanted
 
-    def _with_flags(self, known: Bucket, attempts: contextlib.ExitStack) -> Head | None:
+    async def _with_flags(self, known: Bucket, attempts: contextlib.ExitStack) -> Head | None:
         """Return the head with the flags and the lock that it gets in this bucket. For a deletion return a delete
         marker, or None in a bucket that never kept versions. A marker gets a new attempt in `attempts`. Raises Invalid
         for a lock in a bucket without locks."""
@@ -274,8 +274,8 @@ class Commit:
             return head if head.flags == null else head._replace(flags=null)
         if known.versioning == NEVER:
             return None
+        now_us = await self._replica.env.clocks.stamp_us()
         attempt = attempts.enter_context(self._replica.attempts.one())
-        now_us = self._replica.env.wall_us()
         more: dict[str, Any] | None = {BATCH: change.batch} if change.batch else None
         if change.moves:
             more = {MOVED: True} if change.went is None else {MOVED: True, WENT: list(change.went)}

@@ -122,7 +122,8 @@ class Copies:
             if not (replaces and source.bucket_id == known.id and known.versioning == NEVER):
                 await allowance.need(source.head.size, 1)
             attempt = attempts.enter_context(writes.replica.attempts.one())
-            head = writes.allowed(self._changed(source.head, changes, attempt))
+            now_us = await writes.replica.env.clocks.stamp_us()
+            head = writes.allowed(self._changed(source.head, changes, attempt)._replace(modified_us=now_us))
             old, new, side = KeyId(source.bucket_id, head.key_number), KeyId.of(known), source.inline
             if head.kind == INLINE:
                 if isinstance(source.customer, CustomerKey):  # the copy keeps that key
@@ -193,7 +194,7 @@ class Copies:
 
     def _changed(self, head: Head, changes: Changes, attempt: bytes) -> Head:
         """Return the head of the copy: the source's `head` with `changes`, as a new version that the caller's user
-        stores now. The source's ACL, lock, origin and upload id are left out."""
+        stores, not yet dated. The source's ACL, lock, origin and upload id are left out."""
         metadata = head.metadata if changes.metadata is None else changes.metadata
         tags = head.tags if changes.tags is None else changes.tags
         more = {
@@ -207,7 +208,7 @@ class Copies:
         if changes.envelope:
             more[CUSTOMER] = changes.envelope
         return head._replace(
-            modified_us=self._writes.replica.env.wall_us(), attempt=attempt, flags=NULL_VERSION, upload=b"",
+            attempt=attempt, flags=NULL_VERSION, upload=b"",
             more=stored_by(callers.payer(), changes.lock.into(more | ({ACL: changes.acl} if changes.acl else {}))),
             content_type=head.content_type if changes.content_type is None else changes.content_type,
             metadata=metadata or None, tags=tags or None,

@@ -192,7 +192,8 @@ class Objects:
                 sealed = _NOT_SEALED if seal is None else seal()
                 sealed = sealed if hidden is None else hidden.hide(sealed)
                 head = Head(
-                    stored.size, sealed.etag or stored.etag, self._env.wall_us(), content_type, metadata or None, attempt,
+                    stored.size, sealed.etag or stored.etag, await self._env.clocks.stamp_us(),
+                    content_type, metadata or None, attempt,
                     stored.kind, stored.names, tags=tags or None, key_number=known.key_number, salt=stored.salt,
                     more=self._more(acl, lock, sealed, user, storage_class),
                 )  # fmt: skip

@@ -482,7 +482,8 @@ class Keys(NamedTuple):
 
 
 class Clock(NamedTuple):
-    """Reply: OK, the replier's own clock, the time that it trusts | None; `starting`: the sender has heard no clock yet"""
+    """Reply: OK, the replier's own clock, the time that it trusts | None, is its clock set back?, [Misdated];
+    `starting`: the sender has heard no clock yet, or its own has jumped"""
 
     tag: f.Tag
     starting: f.Flag

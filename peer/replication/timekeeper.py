@@ -4,20 +4,22 @@ A reading is taken as of the arrival of its answer, so a slow answer only makes 
 
 CLOCK-4  A starting peer knows the time once it may vote, and another machine has answered. If none does, it goes on
     without after PATIENCE_S, but never with a new disk, which has nothing to hold its clock against.
-CLOCK-5  The trusted time is written at a start, at a stop, and while the disk writes anyway (WORK-5). After a crash it is
-    as old as the last write, so a machine that was idle for more than a week then doubts its clock.
+CLOCK-5  The trusted time is written at a start, at a stop, at a setback, and while the disk writes anyway (WORK-5). After
+    a crash it is as old as the last write, so a machine that was idle for more than a week then doubts its clock.
 """
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from collections import Counter
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final, NamedTuple
 
-from peer.errors import AtollError
+from peer.errors import AtollError, Unavailable
 from peer.jobs.clocks import AGREE_S, Trusted
+from peer.jobs.setbacks import STEP_S, Kept
 from peer.replication import messages, meta
 from peer.replication.env import Done, Reply, RowStore, Signal
 from peer.replication.messages import CLOCK, FAILED, INFO, OK
@@ -42,19 +44,27 @@ _KEY = b"clock"
 class _Reading(NamedTuple):
     offset: float
     at_s: float
+    is_set_back: bool
 
 
 class Timekeeper:
     """From its construction on, the peer's cautious time is 0 until `run` has compared the clocks."""
 
-    def __init__(self, replica: Replica, rows: RowStore) -> None:
+    def __init__(self, replica: Replica, rows: RowStore, boot_id: str = "") -> None:
         self._replica = replica
         self._env = replica.env
         self._clocks = replica.env.clocks
         self._rows = rows
         self._notes = meta.Notes(self._env, rows)
-        stored = self._notes.load(_KEY, None)
-        self._clocks.begin(Trusted(*stored[:3]) if stored else None)
+        self._boot_id = boot_id
+        stored = self._notes.load(_KEY, ())
+        last_boot_id, setbacks = stored[3:5] or (boot_id, ())
+        trusted = Trusted(*stored[:3]) if stored else None
+        self._clocks.begin(trusted, Kept(*setbacks[:4]), rebooted=last_boot_id != boot_id)
+        self._clocks.read_anew = self._read_anew
+        self._reading = asyncio.Lock()
+        self._rounds = 0  # of `_read_anew`
+        self._own = self._clocks.offset(self._env.own_us())  # at the last comparison
         self._readings: dict[str, _Reading] = {}  # by member, the newest last
         self._older: set[str] = set()  # members that tell their time only in INFO
         self._wake = Signal(self._env)
@@ -64,8 +74,10 @@ class Timekeeper:
 
     def _on_clock(self, message: messages.Clock, reply: Reply) -> None:
         trusted = self._clocks.trusted()
-        reply((OK, self._env.own_us(), trusted and trusted.time_us))
-        if message.starting:  # it is a vote that was missing
+        own_us, setbacks = self._env.own_us(), self._clocks.setbacks
+        is_set_back = bool(setbacks.behind_s(self._clocks.offset(own_us)))
+        reply((OK, own_us, trusted and trusted.time_us, is_set_back, setbacks.misdated))
+        if message.starting:  # it is a vote that was missing, or has changed
             self._wake.set()
 
     async def run(self) -> None:
@@ -87,7 +99,7 @@ class Timekeeper:
         zones = {member.id: member.zone for member in self._replica.epoch.everybody}
         own = zones.pop(self._replica.me, None)
         asked = self._chosen(zones)
-        message = (CLOCK, 0, not self._readings and not self._clocks.known)
+        message = (CLOCK, 0, self._note_step() or not (self._readings or self._clocks.known))
         send = partial(self._send, {member for member in asked if zones[member] == own})
         complete = not asked or await Poll(self._env, send, message, asked, ASK_S).run()
         self._older &= zones.keys()
@@ -100,7 +112,34 @@ class Timekeeper:
         others.pop(own or "", None)
         siblings = [one.offset for member, one in self._readings.items() if zones[member] == own]
         self._clocks.compared(list(others.values()), siblings, lone=set(zones.values()) <= {own})
+        if not any(one.is_set_back for member, one in self._readings.items() if zones[member] != own):
+            self._clocks.none_is_set_back()
         return complete
+
+    def _note_step(self) -> bool:
+        """Whether the own clock has been set since the last call."""
+        before, self._own = self._own, self._clocks.offset(self._env.own_us())
+        if self._own - before > STEP_S and not self._clocks.corrects:
+            log.warning(
+                "this machine's clock has jumped %.1f h ahead; if it was behind, and not asleep, objects stored"
+                " meanwhile may look older than they are (docs/troubleshoot.md, A wrong clock)",
+                (self._own - before) / 3600,
+            )
+        return abs(self._own - before) > AGREE_S
+
+    async def _read_anew(self) -> None:
+        """CLOCK-8. Requests that wait together share a comparison."""
+        rounds, began_s = self._rounds, self._env.now()
+        async with self._reading:
+            if self._rounds == rounds:
+                self._rounds += 1
+                await self.compare()
+        time = self._clocks.offset(self._clocks.time_us())
+        fresh = [one.offset for one in self._readings.values() if one.at_s >= began_s]
+        if self._clocks.is_held_back and all(abs(offset - time) > AGREE_S for offset in fresh):
+            raise Unavailable(
+                "this machine's clock is ahead of the others, and they do not tell the time now; try again"
+            )
 
     def _chosen(self, zones: dict[str, str]) -> list[str]:
         """Living members, taken from the machines in turn."""
@@ -137,9 +176,11 @@ class Timekeeper:
             own_us = own_us["own_us"]
         else:
             own_us = own_us.get("wall_us")
+        is_set_back, misdated = reply[3:5] or (False, ())
+        self._clocks.setbacks.learn(misdated)
         if own_us is not None:
             self._readings.pop(member, None)
-            self._readings[member] = _Reading(self._clocks.offset(own_us), self._env.now())
+            self._readings[member] = _Reading(self._clocks.offset(own_us), self._env.now(), is_set_back)
         if is_sibling and trusted_us is not None:
             self._clocks.vouched(trusted_us)
 
@@ -158,6 +199,8 @@ class Timekeeper:
         said = ""
         if self._clocks.corrects:
             said = "this machine's clock is wrong; the time of most other machines is used instead"
+        elif self._clocks.setback():
+            said = "this machine's clock is behind a time that it has shown before; new objects get the later date"
         elif self._env.own_us() - self._clocks.cautious_us() > AGREE_S * 1e6:
             said = (
                 "this machine's clock may be ahead; lifecycle rules, locks and pruning go by an earlier time"
@@ -168,17 +211,20 @@ class Timekeeper:
 
     async def _keep_if_busy(self) -> None:
         """CLOCK-5."""
-        if self._rows.sequence != self._sequence and self._env.now() >= self._kept_s + KEEP_EVERY_S:
+        is_due = self._rows.sequence != self._sequence and self._env.now() >= self._kept_s + KEEP_EVERY_S
+        if is_due or self._clocks.setbacks.changed:
             await self._keep()
         self._sequence = self._rows.sequence
 
     async def stop(self) -> None:
-        if self._clocks.leap() or self._env.now() >= self._kept_s + KEEP_EVERY_S:
+        has_news = self._clocks.leap() or self._clocks.setback() or self._clocks.setbacks.changed
+        if has_news or self._env.now() >= self._kept_s + KEEP_EVERY_S:
             await self._keep()
 
     async def _keep(self) -> None:
         """A disk that takes no writes keeps an earlier time, which is only more cautious."""
         self._kept_s = self._env.now()
         if self._clocks.known and (trusted := self._clocks.trusted()) is not None:
+            self._clocks.setbacks.changed = False
             with suppress(AtollError):
-                await self._notes.keep(_KEY, trusted)
+                await self._notes.keep(_KEY, (*trusted, self._boot_id, self._clocks.setbacks.kept()))

@@ -20,7 +20,7 @@ from peer.api.server import ApiServer
 from peer.backup.reaching import guarded_store
 from peer.backup.service import Backups
 from peer.backup.setup import Setup
-from peer.base import erasure, logs
+from peer.base import erasure, logs, system
 from peer.base.buffers import BufferPool
 from peer.base.machine import API, S3, Fitness, Shared
 from peer.clusterkey.held import NOTE, ClusterKeys
@@ -178,7 +178,7 @@ class Assembly:
         self.replica.throttle.disk_waits = lambda: (
             self.vitals.rows.waited_for or self.vitals.segments.waited_for
         )
-        self.timekeeper = Timekeeper(self.replica, self.rows)
+        self.timekeeper = Timekeeper(self.replica, self.rows, system.boot_id())
         self.stats = Stats()
         hello, address_of = self.network.hello, self.network.address_of
         self.peers = Peers(

@@ -108,6 +108,8 @@ class Lifecycle:
         self.rules = tuple(rules)
         self.source = source
         self._day_us = max(1, round(day_s * 1e6))
+        self.corrected_us: Callable[[int], int] = lambda date_us: date_us
+        """The time from which the age of something with this date counts (CLOCK-7)."""
 
     # --- as text
 
@@ -231,7 +233,7 @@ class Lifecycle:
 
     def _after(self, since_us: int, days: int) -> int:
         """Return the first midnight that is at least `days` days after `since_us` (LIFE-1)."""
-        return -(-(since_us + days * self._day_us) // self._day_us) * self._day_us
+        return -(-(self.corrected_us(since_us) + days * self._day_us) // self._day_us) * self._day_us
 
 
 class VersionsOfKey:

@@ -354,6 +354,7 @@ class Upkeep(PassWorker):
             self._encrypted.add(bucket.id)
         content = await self._objects.settings.of(bucket, SETTING)
         rules = Lifecycle(()) if content is None else Lifecycle.decode(content, self._day_s)
+        rules.corrected_us = self.env.clocks.setbacks.corrected_us
         visit, mark = ExaminedBucket(bucket, rules), self._mark_of(bucket, content)
         last, heads = self._visited.get(bucket.id), self._take_changed(bucket.id)
         self._changed[bucket.id] = Changed(visit.tables, set())

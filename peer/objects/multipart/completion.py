@@ -343,7 +343,7 @@ class Completion:
                 more = stored_by(record.payer, (record.more or {}) | sums | listed)
                 metadata = with_own(record.metadata, self._own)
                 head = Head(
-                    size, sealed.etag or etag_of_parts([part.etag for part in parts]), self._env.wall_us(),
+                    size, sealed.etag or etag_of_parts([part.etag for part in parts]), await self._env.clocks.stamp_us(),
                     record.content_type, metadata, attempt, kind, names, tags=record.tags, upload=self._upload,
                     key_number=known.key_number, more=more,
                 )  # fmt: skip

@@ -182,6 +182,7 @@ class Multipart:
         if customer is not None:
             need(self._replica.epoch, CONTENT_LEVEL)
             more = (more or {}) | {CUSTOMER: customer.envelope()}
+        await self._env.clocks.confirm()  # the id is its date
         upload = self._replica.registers.clock.next()
         if callers.payer() != callers.user():
             more = (more or {}) | {USER: callers.payer()}

@@ -23,11 +23,11 @@ KEYS = [f"new/{number:02}" for number in range(30)]
 QUICK = {"ATOLL_UPKEEP_EVERY": "300ms"}
 
 
-def machines(home, clock: WrongClock, count: int, **more) -> ClusterWorld:
-    """The last one has the clock."""
+def machines(home, clock: WrongClock, count: int, wrong: int = 1, **more) -> ClusterWorld:
+    """The last `wrong` ones have the clock."""
 
     def under(index):
-        return clock.command if index == count - 1 else []
+        return clock.command if index >= count - wrong else []
 
     class Zoned(ClusterWorld):
         def command(self, index):
@@ -49,7 +49,7 @@ def fill(world: ClusterWorld) -> str:
         return client.put("locked", "deed", b"x").version
 
 
-def assert_nothing_is_destroyed(world: ClusterWorld, peer: int, version: str) -> None:
+def wait_for_two_passes(world: ClusterWorld, peer: int) -> None:
     def passes() -> int:
         workers = world.json_of("/v1/cluster/workers", peer=peer)["workers"]
         own = [one for one in workers if one["node"]["name"] == world.place(peer).name]
@@ -57,6 +57,10 @@ def assert_nothing_is_destroyed(world: ClusterWorld, peer: int, version: str) ->
 
     before = passes()
     wait_until(lambda: passes() >= before + 2, "the rules were carried out")
+
+
+def assert_nothing_is_destroyed(world: ClusterWorld, peer: int, version: str) -> None:
+    wait_for_two_passes(world, peer)
     with world.client(peer, pin=True) as client:
         assert [one.key for one in client.list("year")] == KEYS
         with pytest.raises(AtollError) as refusal:
@@ -182,3 +186,59 @@ def test_a_peer_goes_by_the_clocks_of_peers_that_are_not_upgraded_yet(tmp_path):
         world.wait_ready(2)
         assert_nothing_is_destroyed(world, 2, version)
         assert is_now(parsedate_to_datetime(world.call("GET", "/health", peer=2).headers["date"]))
+
+
+def store_for_a_day(world: ClusterWorld, key: str, peer: int = 0) -> datetime:
+    with world.client(peer, pin=True) as client:
+        client.put("day", key, b"x")
+        return client.stat("day", key).modified
+
+
+def create_bucket_for_a_day(world: ClusterWorld) -> None:
+    with world.client() as client:
+        client.create_bucket("day", shards=1)
+        client.set_lifecycle("day", {"rules": [{"expire": {"days": 1}}]})
+
+
+def keys_left(world: ClusterWorld) -> list[str]:
+    with world.client() as client:
+        return [one.key for one in client.list("day")]
+
+
+@pytest.mark.slow
+def test_what_is_stored_just_after_all_machines_have_slept_does_not_expire(tmp_path):
+    clock = WrongClock(tmp_path)
+    with machines(tmp_path, clock, 3, wrong=3) as world:
+        create_bucket_for_a_day(world)
+        store_for_a_day(world, "old")
+        clock.set(days=3)
+        for number, key in enumerate(KEYS):
+            assert is_now(store_for_a_day(world, key, number % 3) - timedelta(days=3))
+        wait_until(lambda: "old" not in keys_left(world))
+        assert keys_left(world) == KEYS
+
+
+@pytest.mark.slow
+def test_what_a_lone_machine_stores_while_its_clock_is_behind_does_not_expire_early(tmp_path):
+    clock = WrongClock(tmp_path)
+    with machines(tmp_path, clock, 1) as world:
+        create_bucket_for_a_day(world)
+        store_for_a_day(world, "old")
+        clock.set(days=0.5)
+        world.stop(0)
+        world.start(0)
+        world.wait_ready(0)
+        wait_for_two_passes(world, 0)
+        world.stop(0)
+        clock.set(days=-9_000)
+        world.start(0)
+        world.wait_ready(0)
+        assert is_now(store_for_a_day(world, "new") - timedelta(days=0.5))
+        wait_until(lambda: ["behind" in one["message"] for one in clock_warnings(world)] == [True])
+
+        clock.set(days=4)  # so long it was off
+        wait_until(lambda: "old" not in keys_left(world) and not clock_warnings(world))
+        wait_for_two_passes(world, 0)
+        assert keys_left(world) == ["new"]
+        clock.set(days=7)
+        wait_until(lambda: not keys_left(world))

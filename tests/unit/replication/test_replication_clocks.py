@@ -1,4 +1,4 @@
-"""The two times (CLOCK-1 to CLOCK-5): the rules by themselves, then between simulated peers."""
+"""The two times (CLOCK-1 to CLOCK-7): the rules by themselves, then between simulated peers."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 
 from peer.jobs import clocks
 from peer.jobs.clocks import AGREE_S, DOUBT_S, Clocks
+from peer.jobs.setbacks import MAX_SPANS, STEP_S
 from peer.replication import messages
 from peer.replication.messages import FAILED, OK
 from peer.replication.timekeeper import EVERY_S, FORGET_S, KEEP_EVERY_S, PATIENCE_S, Timekeeper
@@ -31,17 +32,28 @@ class Machine:
         self.start()
         self.clocks.compared([self.clocks.offset(int((self.true_s + one) * 1e6)) for one in others])
 
-    def start(self, off_s=0):
+    def start(self, off_s=0, error_s=None):
         kept = self.clocks and self.clocks.trusted()
+        setbacks = self.clocks and self.clocks.setbacks.kept()
+        self.error_s = self.error_s if error_s is None else error_s
         self.true_s += off_s
         began_s = self.true_s
         self.clocks = Clocks(lambda: int((self.true_s + self.error_s) * 1e6), lambda: self.true_s - began_s)
-        self.clocks.begin(kept)
+        self.clocks.begin(kept, setbacks, rebooted=off_s > 0)
         self.clocks.known = True
 
     def run(self, for_s):
         self.clocks.cautious_us()
         self.true_s += for_s
+
+    def stamp(self):
+        """The date that an object gets now, and the true one."""
+        return asyncio.run(self.clocks.stamp_us()), self.true_s
+
+    def error_of(self, stamp):
+        """By how much later than its true date an object begins to age."""
+        self.clocks.cautious_us()
+        return self.clocks.setbacks.corrected_us(stamp[0]) / 1e6 - stamp[1]
 
     @property
     def time(self):
@@ -135,6 +147,57 @@ def test_a_lone_machine_follows_a_leap_of_less_than_a_week():
     machine.run(1)
     machine.start(off_s=6 * DAY_S)
     assert machine.cautious == 0 and machine.clocks.leap() is None
+
+
+@given(st.integers(0, 300), st.lists(st.tuples(st.integers(1, 2 * DAY_S), st.booleans()), max_size=4))
+def test_what_is_stored_while_the_clock_is_far_behind_ages_from_its_true_date(off_days, runs):
+    machine = Machine()
+    before = machine.stamp()
+    machine.run(DAY_S)
+    machine.start(off_days * DAY_S, error_s=-9_000 * DAY_S)
+    stamps = [machine.stamp()]
+    assert stamps[0][0] > before[0] and machine.clocks.setback()
+    for run_s, restarts in runs:
+        machine.run(run_s)
+        stamps.append(machine.stamp())
+        if restarts:
+            machine.start()
+    machine.error_s = 0
+    assert not machine.clocks.setback()
+    machine.run(DOUBT_S + 1)
+    assert all(-1 <= machine.error_of(stamp) <= STEP_S + 1 for stamp in stamps)
+    assert machine.error_of(before) == 0
+
+
+def test_a_clock_that_goes_on_from_where_it_stopped_ages_nothing_when_it_is_set():
+    machine = Machine()
+    for _ in range(MAX_SPANS + 1):
+        machine.run(DAY_S)
+        machine.start(3 * DAY_S, error_s=-3 * DAY_S)
+        machine.run(60)
+        stamp, machine.error_s = machine.stamp(), 0
+        assert 0 <= machine.error_of(stamp) <= STEP_S
+    assert len(machine.clocks.setbacks.misdated) == MAX_SPANS
+
+
+def test_right_clocks_and_leaps_that_are_undone_delay_no_rule():
+    machine = Machine()
+    for error_s in (0, 400 * DAY_S, 0):
+        machine.start(2 * DAY_S)
+        machine.run(60)
+        machine.error_s = error_s
+        machine.run(60)
+        machine.error_s = 0
+        assert not machine.clocks.setback() and not machine.clocks.setbacks.misdated
+
+
+def test_a_clock_that_was_ahead_serves_signatures_at_once_and_dates_after_a_day():
+    machine = Machine(400 * DAY_S)
+    machine.start(error_s=0)
+    assert machine.time == machine.cautious == 0
+    assert machine.clocks.setback() == pytest.approx((400 * DAY_S, DOUBT_S))
+    machine.run(DOUBT_S)
+    assert not machine.clocks.setback() and machine.error_of(machine.stamp()) == 0
 
 
 # --- between peers
