@@ -119,7 +119,9 @@ def test_the_saved_key_restores_and_no_request_holds_it(browser: Browser, tmp_pa
             press(page, "Restore…")
             page.get_by_label("Path").fill("photos/a b.jpg")
             paste(page, "dialog", world, tmp_path)
-            assert world.call("GET", "/v1/buckets/restored/objects/a%20b.jpg").body == b"a picture"
+            bucket = page.get_by_label("Into the bucket").get_attribute("placeholder")
+            assert str(bucket).startswith("photos-restored-")
+            assert world.call("GET", f"/v1/buckets/{bucket}/objects/a%20b.jpg").body == b"a picture"
         assert recipient in str(sent) and identity[16:].lower() not in str(sent).lower()
 
 

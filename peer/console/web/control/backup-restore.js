@@ -1,6 +1,7 @@
 /** The commands that restore from a backup. The page cannot do that itself: the private key must not reach a peer. */
 
 import { h, show } from "../core/dom.js";
+import { random } from "../core/random.js";
 import { quoted } from "../core/shell.js";
 import { scope, signal } from "../core/signal.js";
 import { copyable, dialog, field } from "../ui/dialog.js";
@@ -32,11 +33,22 @@ export const needs = ({ machine, recipient }) =>
 
 /** @param {Backup} backup */
 export function restore(backup) {
-  const [what, path, at, into] = [signal("some"), signal(""), signal(""), signal("restored")];
+  const [what, path, at, where, into] = [signal("some"), signal(""), signal(""), signal("owner"), signal("")];
+  const unique = random(2); // a name that is in use may be another tenant's
+  const proposed = () => {
+    const [bucket = ""] = path.value.trim().replace(/^\w+:\/\//, "").split("/");
+    return `${bucket.slice(0, 49).replace(/\.$/, "") || "BUCKET"}-${
+      where.value === "me" ? "copy" : "restored"
+    }-${unique}`;
+  };
+  const destination = () =>
+    where.value === "back"
+      ? []
+      : ["--into", into.value.trim() || proposed(), ...(where.value === "me" ? ["--tenant", "operators"] : [])];
   const given = (/** @type {string} */ option, /** @type {string} */ text) => text.trim() ? [option, text.trim()] : [];
   const words = () => {
     if (what.value === "test") return ["check", "--all"];
-    const some = what.value === "some" ? [path.value || "BUCKET/PATH", ...given("--into", into.value)] : [];
+    const some = what.value === "some" ? [path.value || "BUCKET/PATH", ...destination()] : [];
     return ["restore", ...some, ...given("--at", at.value)];
   };
   const [done, end] = scope(() => {
@@ -50,9 +62,14 @@ export function restore(backup) {
       ]),
       only(
         () => what.value === "some",
+        oneOf("Where", where, [
+          ["owner", "Into a new bucket of its owner"],
+          ["me", "Into a new bucket of the operators, where you can read it"],
+          ["back", "Back to its place"],
+        ]),
         pair(
           field("Path", path, { ...PLAIN, placeholder: "photos/2026/" }),
-          field("Into the bucket", into, { ...PLAIN, placeholder: "its own place" }),
+          only(() => where.value !== "back", field("Into the bucket", into, { ...PLAIN, placeholder: proposed })),
         ),
       ),
       only(
