@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import json
+from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
 import pytest
 from playwright.sync_api import Browser, Page
 
-from tests.support.browser import CHROMIUM, MISSING, load_rest, page_of, until, violations
+from tests.support.browser import CHROMIUM, MISSING, drop, load_rest, page_of, until, violations
 from tests.support.cluster_world import ClusterWorld
-from tests.support.console_steps import Owner
+from tests.support.console_steps import Owner, upload
 from tests.support.photos import photo
 from tests.support.waiting import wait_until
 
@@ -173,3 +174,56 @@ def test_at_an_older_peer_the_page_says_that_a_link_ends_and_revokes_it(
         press(page, "Delete")
         until(page, "deleted", ".toasts")
         assert not links(owner)
+
+
+@pytest.mark.slow
+def test_an_emptied_shared_folder_stays_in_sight_and_every_way_into_it_says_who_will_see(
+    cluster: ClusterWorld, browser: Browser, tmp_path: Path
+) -> None:
+    (tmp_path / "Inbox").mkdir()
+    (diary := tmp_path / "Inbox/diary.txt").write_text("dear")
+    with page_of(browser, cluster.api_url()) as page, cluster.client() as client:
+        owner = Owner(cluster, page, "links-cem")
+        client.create_user("links-ben")
+        owner.store("Inbox/a.txt", "note.txt")
+        asked = {"bucket": owner.drive, "prefix": "Inbox/", "user": "links-ben"}
+        assert owner.call("POST", NEW_LINK, json.dumps(asked).encode()).status == 201
+        owner.call("DELETE", "/v1/buckets/<drive>/objects/Inbox%2Fa.txt")
+
+        def declined(verb: str) -> None:
+            assert f"what you {verb}" in until(page, "Visible to links-ben.", "dialog")
+            assert not violations(page)
+            press(page, "Cancel")
+            assert not owner.call("GET", "/v1/buckets/<drive>/objects?prefix=Inbox").json["objects"]
+
+        show(page, "Shared")
+        drop(page, diary.parent)
+        declined("upload")
+        row(page, "note.txt").click(button="right")
+        page.get_by_role("menuitem", name="Copy to…").click()
+        page.locator("dialog").get_by_text("Inbox").click()
+        press(page, "Copy")
+        page.get_by_role("heading", name="Others will see").wait_for()
+        declined("copy")
+        page.get_by_role("link", name="Deleted").click()
+        page.get_by_role("button", name="Restore").first.click()
+        declined("restore")
+
+        page.go_back()
+        row(page, "Inbox").dblclick()
+        until(page, "What you put here is visible to links-ben.")
+        upload(page, diary)
+        until(page, "What you upload is visible to links-ben.", ".toasts")
+        row(page, "diary.txt").click()
+        page.keyboard.press("Delete")
+        until(page, "deleted", ".toasts")
+        until(page, "What you put here is visible to links-ben.")
+
+        page.locator(".crumbs a").first.click()
+        row(page, "Inbox").click()
+        page.keyboard.press("Delete")
+        until(page, "Sharing “Inbox” with links-ben ends.", "dialog")
+        press(page, "Delete")
+        until(page, "“Inbox” deleted", ".toasts")
+        row(page, "Inbox").wait_for(state="detached")
+        assert owner.call("GET", "/v1/shares?people=true").json["shares"][0]["files_gone"]

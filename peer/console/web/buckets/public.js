@@ -2,7 +2,7 @@
 
 /** @typedef {{read: string[], closed: string[], lists: boolean, writes: boolean}} Public */
 /** What the list of buckets says of one. `public` is missing if the peer cannot tell, as those before 0.11.0.
- * @typedef {{public?: Public | null, encrypted: boolean, lock: {mode: string, days: number, years: number} | null}} Facts */
+ * @typedef {{public?: Public | null, granted?: Record<string, Public>, encrypted: boolean, lock: {mode: string, days: number, years: number} | null}} Facts */
 
 /** Whether a pattern of a policy matches the text. With `begun`: whether it matches some text that begins so.
  * @param {string} pattern @param {string} text */

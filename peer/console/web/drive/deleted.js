@@ -11,6 +11,7 @@ import { toast } from "../ui/toast.js";
 import { changed } from "./changes.js";
 import { Deletions, holds, isFolder } from "./deletions.js";
 import { drives } from "./drives.js";
+import { beforeStoring } from "./following.js";
 import { kindOf } from "./kinds.js";
 import { matcher } from "./matcher.js";
 import { folderAround } from "./names.js";
@@ -64,6 +65,7 @@ function acts(one, what, page) {
   /** @param {import("./purge.js").Removal | null} done */
   const over = (done) => page.over(one, Boolean(done?.removed && !done.refused && !done.spared));
   const restore = async () => {
+    if (!(await beforeStoring(scope.bucket, [one.key], "restore"))) return;
     const refusal = () => `Not all of ${what} could be restored`;
     const work = removing(`Restoring ${what}`, (removal) => removal.restore(scope, wanted), refusal);
     changed(scope.bucket, {}, work);

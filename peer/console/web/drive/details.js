@@ -7,10 +7,12 @@ import { ended, signal } from "../core/signal.js";
 import { menuButton } from "../ui/menu.js";
 import { fail } from "../ui/toast.js";
 import { download } from "./download.js";
+import { driveNamed } from "./drives.js";
 import { address, factsOf, forDevelopers } from "./facts.js";
 import { preview } from "./later.js";
 import { folderAround, folderOf } from "./names.js";
 import { isForeign } from "./received.js";
+import { stays } from "./retention.js";
 import { share, sharedNote } from "./share.js";
 import { versions } from "./versions.js";
 import { weigh, weights } from "./weights.js";
@@ -18,6 +20,8 @@ import { weigh, weights } from "./weights.js";
 /** @typedef {import("./names.js").Entry} Entry */
 /** @typedef {import("./organise.js").Here} Here */
 
+/** By the reading of an open folder, so that its drive's rules are read once. @type {WeakMap<object, () => string>} */
+const fates = new WeakMap();
 const MINUTE_MS = 60_000;
 /** By their icons. @type {Record<string, string>} */
 const KINDS = {
@@ -124,12 +128,24 @@ function kinds(entries) {
  * @param {string} bucket @param {string} prefix @param {import("./reading.js").Reading} reading */
 export function aboutFolder(bucket, prefix, reading) {
   const entry = folderOf(prefix, folderAround(prefix));
+  const drive = driveNamed(bucket);
+  if (drive && !fates.has(reading)) fates.set(reading, fate(drive));
   const listed = () => (reading.state.value.busy ? [] : kinds(reading.state.value.entries));
   return h(
     "div",
     { class: "soon" },
+    drive ? h("p", { class: "soft" }, fates.get(reading) ?? "") : "",
     prefix ? [buttons(bucket, entry, () => void share(bucket, entry).catch(fail)), sharedNote(bucket, entry)] : "",
     show(h("div", { class: "by-kind" }), listed),
     forDevelopers(address(bucket, prefix)),
   );
+}
+
+/** What becomes of a deleted file, in words. For a drive that keeps versions they are "…" until its rules are read.
+ * @param {import("./drives.js").Drive} drive */
+function fate({ name, versions, suspended }) {
+  const otherwise = suspended ? ", unless it was stored while old versions were kept" : "; old versions are not kept";
+  const words = signal(versions ? "…" : `is gone forever${otherwise}`);
+  if (versions) stays(name).then((long) => (words.value = `stays ${long}`));
+  return () => `A deleted file ${words.value}.`;
 }

@@ -6,7 +6,7 @@ import { counted, size } from "../core/format.js";
 import { icon } from "../core/icons.js";
 import { isTyping, shortcut } from "../core/keys.js";
 import { go, to } from "../core/route.js";
-import { derived, ended, signal, untracked } from "../core/signal.js";
+import { derived, ended, untracked } from "../core/signal.js";
 import { menu } from "../ui/menu.js";
 import { palette } from "../ui/palette.js";
 import { toStorage } from "../ui/to-storage.js";
@@ -21,13 +21,12 @@ import { drives } from "./drives.js";
 import { narrow } from "./files.js";
 import { searchField } from "./find.js";
 import { typeOf } from "./kinds.js";
-import { aboutFolder, driveItems, marks, newFolder, place, upload } from "./later.js";
+import { aboutFolder, driveItems, marks, newFolder, place, seenBy, upload } from "./later.js";
 import { layoutButton } from "./layout.js";
 import { openFolder } from "./listing.js";
 import { entryOf, folderAround, folderOf } from "./names.js";
 import { listPage } from "./page.js";
 import { isForeign, mayEdit, rootOf } from "./received.js";
-import { stays } from "./retention.js";
 import { learnUsage, usage, whyFull } from "./usage.js";
 
 /** @typedef {import("./names.js").Entry} Entry */
@@ -126,8 +125,8 @@ function path({ bucket, prefix, root, title, name }) {
   ];
 }
 
-/** Shown in an empty folder. @param {string} bucket @param {(event: Event) => void} pick */
-function nothing(bucket, pick) {
+/** Shown in an empty folder. @param {Place} here @param {(event: Event) => void} pick */
+function nothing({ bucket, prefix }, pick) {
   const why = () => whyFull(bucket);
   return h(
     "div",
@@ -135,6 +134,7 @@ function nothing(bucket, pick) {
     icon("upload"),
     h("h2", {}, narrow.matches ? "Nothing here yet" : "Drop files here"),
     h("p", { class: "soft" }, narrow.matches ? "" : "Folders, too. Or paste, or choose them."),
+    seenBy(bucket, prefix),
     h("button", { class: "main", disabled: () => Boolean(why()), "aria-haspopup": "menu", onclick: pick }, "Upload"),
     h("p", { class: "wrong", hidden: () => !why() }, () => `${why()}. `, toStorage()),
   );
@@ -159,18 +159,9 @@ const missing = ({ bucket, prefix, root, title, name }) =>
     h("button", { onclick: () => go(bucket, ...root.split("/")) }, `To ${title}`),
   );
 
-/** What becomes of a deleted file, in words. For a drive that keeps versions they are "…" until its rules are read.
- * @param {import("./drives.js").Drive} drive */
-function fate({ name, versions, suspended }) {
-  const otherwise = suspended ? ", unless it was stored while old versions were kept" : "; old versions are not kept";
-  const words = signal(versions ? "…" : `is gone forever${otherwise}`);
-  if (versions) stays(name).then((long) => (words.value = `stays ${long}`));
-  return () => `A deleted file ${words.value}.`;
-}
-
 /** Facts about the folder, beside the list.
- * @param {Reading} reading @param {Place} here @param {{value: boolean}} isMissing @param {() => string} [deleted] What becomes of a deleted file, if that is known. */
-function about(reading, { bucket, prefix, name }, isMissing, deleted) {
+ * @param {Reading} reading @param {Place} here @param {{value: boolean}} isMissing */
+function about(reading, { bucket, prefix, name }, isMissing) {
   const used = () => usage.value?.buckets.find((one) => one.name === bucket);
   const inside = () => {
     const { entries, as_of } = reading.state.value;
@@ -194,7 +185,6 @@ function about(reading, { bucket, prefix, name }, isMissing, deleted) {
   return [
     h("h2", { class: "title" }, name),
     h("dl", {}, fact("Here", inside), !isForeign(bucket) && fact("Drive", held)),
-    deleted ? h("p", { class: "soft" }, deleted) : "",
     show(
       h("div", { class: "soon" }),
       () => (isMissing.value ? "" : untracked(() => aboutFolder(bucket, prefix, reading))),
@@ -210,7 +200,6 @@ export function folderPage(bucket, prefix) {
   const name = prefix ? (prefix.split("/").at(-2) || "(no name)") : title;
   const place = { bucket, prefix, root, title, name };
   const here = { bucket, prefix, changed: () => reading.again() };
-  const deleted = drive && fate(drive);
   const { reading, close } = openFolder(bucket, prefix, order.value);
   const isMissing = derived(() => {
     const { as_of, looked, entries } = reading.state.value;
@@ -305,8 +294,8 @@ export function folderPage(bucket, prefix) {
       from,
       bar,
       button,
-      nothing: () => (isMissing.value ? missing(place) : !edits ? bare() : nothing(bucket, open(uploads))),
-      about: () => about(reading, place, isMissing, deleted),
+      nothing: () => (isMissing.value ? missing(place) : !edits ? bare() : nothing(place, open(uploads))),
+      about: () => about(reading, place, isMissing),
       ground: async (at) => menu(at, await all()),
       area: dropTarget(place, put),
     })

@@ -1,16 +1,18 @@
-/** Links and shares through a move or deletion: what the user is asked before, and what the peers are told. The peers decide
+/** Links and shares through an upload, move or deletion: what the user is asked before, and what the peers are told. The peers decide
  * where each link leads (GUEST-5). */
 
 import { publicPart } from "../buckets/public.js";
 import { h } from "../core/dom.js";
 import { count, counted } from "../core/format.js";
 import { icon } from "../core/icons.js";
-import { ask, Problem } from "../link/api.js";
+import { ask, at, Problem } from "../link/api.js";
 import { cannot, isOlder } from "../link/older.js";
 import { dialog } from "../ui/dialog.js";
-import { driveNamed } from "./drives.js";
+import { toast } from "../ui/toast.js";
+import { driveNamed, driveOf } from "./drives.js";
 import { audience, called, opens, targetOf } from "./reach.js";
 import { nameAt, reload } from "./shared.js";
+import { lookAgain, viewers, visibleTo } from "./viewers.js";
 
 /** Without `to`, it is deleted. `public`: by its own ACL.
  * @typedef {{key: string, to?: string, public?: boolean}} Step */
@@ -73,6 +75,7 @@ const endings = (bucket, links) =>
 async function crossings(bucket, to_bucket, steps) {
   const here = await reload(bucket);
   const there = to_bucket === bucket ? here : await reload(to_bucket);
+  const drive = driveOf(await ask(at(to_bucket)));
   /** @type {Map<string, Line[0]>} */
   const lines = new Map();
   const what = steps.length === 1 ? named(bucket, steps[0]?.key ?? "") : "what you move";
@@ -91,11 +94,17 @@ async function crossings(bucket, to_bucket, steps) {
     }
     const [was, will] = [
       publicPart(driveNamed(bucket)?.public, step.key),
-      publicPart(driveNamed(to_bucket)?.public, to),
+      publicPart(drive.public, to),
     ];
-    if (will && was !== "all" && was !== will) {
+    if (will && was !== "all") {
       lines.set(`The new place is ${will === "all" ? "" : "partly "}public: anyone can read ${what} there.`, "globe");
     } else if (was && was !== will) lines.set(`The public addresses of ${what} stop working.`, "globe");
+    for (const [who, open] of Object.entries(drive.granted ?? {})) {
+      if (publicPart(open, to) && publicPart(driveNamed(bucket)?.granted?.[who], step.key) !== "all") {
+        lines.set(`The drive's policy lets ${who} read ${what} there.`, "globe");
+      }
+    }
+    if (to_bucket !== bucket && drive.public?.lists && !will) lines.set("Anyone can list the names there.", "globe");
     if (step.public && !will) {
       lines.set(`${named(bucket, step.key)} is no longer public afterwards, also if you move it back.`, "globe");
     }
@@ -129,6 +138,23 @@ export async function beforeMove(bucket, to_bucket, steps) {
   const title = ending.length ? `${counted(ending.length, kind)} cannot follow` : "This changes who can see it";
   const more = ending.length ? `Moving the files back does not bring a ${kind} back.` : "";
   return await agreed(title, [...ending, ...crossed], more, { does: "Continue" });
+}
+
+/** Says who will see these files and folders. Asks first if they include others than those who see all of the place
+ * `known`, as the page has marked it.
+ * @param {string} bucket @param {string[]} keys @param {"upload" | "copy" | "restore"} verb
+ * @param {{bucket: string, prefix: string}} [known] */
+export async function beforeStoring(bucket, keys, verb, known) {
+  const expected = known && viewers(known.bucket, [known.prefix], { whole: true });
+  const drive = await lookAgain(bucket);
+  const found = viewers(bucket, keys, { drive, restored: verb === "restore" });
+  if (!drive) toast("Cannot check now with whom this place is shared.");
+  if ([...found.keys()].every((who) => expected?.has(who))) {
+    if (found.size) toast(visibleTo(`What you ${verb}`, found));
+    return true;
+  }
+  const lines = [...found].map(([who, sign]) => /** @type {Line} */ ([sign, `Visible to ${who}.`]));
+  return await agreed(`Others will see what you ${verb}`, lines, "", { does: "Continue" });
 }
 
 /** Asks whether to delete, if links end by that. @param {string} bucket @param {Step[]} items */

@@ -10,7 +10,7 @@ const EVERY_MS = 60_000;
 export function learnDrive(bucket) {
   const [now, known] = [driveOf(bucket), driveNamed(bucket.name)];
   const facts = (/** @type {any} */ one) =>
-    JSON.stringify([one?.given, one?.versioning, one?.lock, one?.encrypted, one?.public]);
+    JSON.stringify([one?.given, one?.versioning, one?.lock, one?.encrypted, one?.public, one?.granted]);
   if (drives.value && facts(now) !== facts(known)) loadDrives(true).catch(() => {});
   return now;
 }

@@ -100,6 +100,8 @@ export const details = (...given) => facts.view((its) => its.details(...given));
 export const aboutFolder = (...given) => facts.beside((its) => its.aboutFolder(...given));
 /** @param {Parameters<typeof import("./marks.js").marks>} given */
 export const marks = (...given) => marking.beside((its) => its.marks(...given));
+/** @param {Parameters<typeof import("./marks.js").seenBy>} given */
+export const seenBy = (...given) => marking.beside((its) => its.seenBy(...given));
 export const tray = () => uploads.beside((its) => its.tray());
 
 /** @param {() => void} make */

@@ -19,6 +19,10 @@ effect(() => {
   if (!user.value) known.clear();
 });
 
+/** The shared folders of a drive, which are listed also while nothing is in them. `shared.js` tells them once it is loaded.
+ * @type {{of: (bucket: string) => string[]}} */
+export const sharedFolders = { of: () => [] };
+
 /** All objects below a prefix, in pages. @param {string} bucket @param {string} prefix @param {AbortSignal} [ended] */
 export async function* everything(bucket, prefix, ended) {
   let from = "";
@@ -39,8 +43,8 @@ export async function objectPage(bucket, below, from, ended) {
 }
 
 /** Returns a function that reads one page of a folder's names.
- * @param {string} bucket @param {string} prefix @returns {import("./reading.js").Read} */
-export const folderPages = (bucket, prefix) => async (after, ended) => {
+ * @param {string} bucket @param {string} prefix @param {Set<string>} [seen] The folders of earlier pages. @returns {import("./reading.js").Read} */
+export const folderPages = (bucket, prefix, seen = new Set()) => async (after, ended) => {
   const inner = within(bucket, prefix).filter((one) => one !== prefix);
   if (inner.length) { // a policy refuses this folder, and allows some below it
     const keys = new Set(inner.map((one) => one.slice(0, one.indexOf("/", prefix.length) + 1)));
@@ -48,11 +52,21 @@ export const folderPages = (bucket, prefix) => async (after, ended) => {
   }
   const path = at(bucket, "objects") + query({ prefix, delimiter: "/", after, limit: PAGE });
   const { prefixes, objects, next } = await ask(path, { signal: ended });
+  const shared = next ? [] : sharedFolders.of(bucket).filter((key) => key.startsWith(prefix));
+  if (!after) seen.clear();
+  for (const key of prefixes) seen.add(key);
+  for (const key of new Set(shared.map((one) => one.slice(0, one.indexOf("/", prefix.length) + 1)))) {
+    if (key && !seen.has(key)) prefixes.push(key);
+  }
   const folders = prefixes.map((/** @type {string} */ key) => folderOf(key, prefix));
   const files = objects
     .filter((/** @type {any} */ one) => one.key !== prefix || one.size) // some clients store bytes under the name of a folder
     .map((/** @type {any} */ one) => entryOf(one, prefix));
-  return { entries: [...folders, ...files], next: next ?? "", looked: prefixes.length + objects.length };
+  return {
+    entries: [...folders, ...files],
+    next: next ?? "",
+    looked: prefixes.length + objects.length || shared.length,
+  };
 };
 
 /** Opens a folder. Call `close` when its page closes.

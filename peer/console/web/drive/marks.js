@@ -8,6 +8,7 @@ import { driveNamed, drives } from "./drives.js";
 import { folderAround } from "./names.js";
 import { opens, recipient, targetOf } from "./reach.js";
 import { linksInto } from "./shared.js";
+import { viewers, visibleTo } from "./viewers.js";
 
 /** With more drives, the links into one are not asked for until it is opened. */
 export const DRIVES_MOST = 12;
@@ -20,6 +21,10 @@ const mark = (kind, own, word, title, sign = "globe") =>
     icon(sign),
     h("span", {}, word),
   );
+
+/** Says in an empty folder who will see its files. @param {string} bucket @param {string} prefix */
+export const seenBy = (bucket, prefix) =>
+  h("p", {}, () => visibleTo("What you put here", viewers(bucket, [prefix], { whole: true })));
 
 /** `key`: "" for the whole drive. A mark that comes from a folder above is `inherited`; lists show only its icon.
  * @param {string} bucket @param {string} key @param {boolean} [by_acl] Whether the file's own ACL opens it. */
@@ -34,7 +39,10 @@ export function marks(bucket, key, by_acl) {
     const rules = driveNamed(bucket)?.public;
     const open = by_acl ? "all" : publicPart(rules, key);
     const is_top = !key || publicPart(rules, folderAround(key)) !== "all";
+    const granted = Object.entries(driveNamed(bucket)?.granted ?? {}).filter(([, rule]) => publicPart(rule, key));
+    const by_policy = `The drive's policy admits ${listed(granted.map(([who]) => who))}`;
     return [
+      granted.length && !links.length ? mark("shared", !key, "Shared", by_policy, "people") : "",
       links.length ? mark("shared", own.length > 0, "Shared", title, sign) : "",
       open === "all" && mark("public", is_top, "Public", "Anyone can read this"),
       open === "some" && mark("public", true, "Partly public", "Anyone can use some of this"),

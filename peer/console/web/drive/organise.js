@@ -15,7 +15,7 @@ import { folderTree } from "./choose-folder.js";
 import { clash } from "./clash.js";
 import { described } from "./described.js";
 import { drives } from "./drives.js";
-import { beforeDelete, beforeMove, follow } from "./following.js";
+import { beforeDelete, beforeMove, beforeStoring, follow } from "./following.js";
 import { freshDrive } from "./fresh.js";
 import { checkLocks, reversed, run } from "./moves.js";
 import { checked, folderAround, folderOf } from "./names.js";
@@ -244,6 +244,9 @@ export async function place(carried, to) {
   const named = told(steps.map((one) => one.from));
   if (way === "move") return await move(bucket, to.bucket, steps, `${named} moved`);
   const made = steps.map((one) => one.next);
+  const [prefix = "", other] = new Set(entries.map((one) => folderAround(one.key)));
+  const from = other === undefined ? { bucket, prefix } : undefined;
+  if (!(await beforeStoring(to.bucket, made.map((one) => one.key), "copy", from))) return;
   const work = progress(
     `Copying ${named}`,
     (tell, ended) => carry(bucket, to.bucket, stepsOf(steps), way, tell, ended),

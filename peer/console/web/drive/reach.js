@@ -36,7 +36,9 @@ export const targetOf = (link) => link.key ?? link.prefix ?? "";
 
 /** Whether a link shows what has this key now, or all that is below it. @param {Link} link @param {string} key */
 export const opens = (link, key) =>
-  link.prefix === undefined ? link.key === key && !link.version : !link.receive && key.startsWith(link.prefix);
+  link.prefix === undefined
+    ? link.key === key && (link.version ?? "null") === "null"
+    : !link.receive && key.startsWith(link.prefix);
 
 /** "bob", "the group family", or in another tenant "the group cousins/kids". @param {Recipient} to */
 export function recipient({ user, group = "" }) {

@@ -27,6 +27,8 @@ export class Audience {
   /** By bucket and key. @type {Map<string, Map<string, Shared>>} */
   #shared = new Map();
   #public = 0;
+  /** Principals of policies who can read what comes. @type {Set<string>} */
+  #granted = new Set();
 
   get #all() {
     return [...this.#shared.values()].flatMap((one) => [...one.values()]);
@@ -55,6 +57,9 @@ export class Audience {
         if (one) one[change === "goes" ? "go" : "come"] += 1;
       }
       if (change !== "goes" && publicPart(driveNamed(bucket)?.public, key) === "all") this.#public += 1;
+      for (const [who, open] of Object.entries(driveNamed(bucket)?.granted ?? {})) {
+        if (change !== "goes" && publicPart(open, key)) this.#granted.add(who);
+      }
     }
   }
 
@@ -68,6 +73,7 @@ export class Audience {
     /** @type {import("./following.js").Line[]} */
     const lines = [];
     if (this.#public) lines.push(["globe", `Anyone can read ${counted(this.#public, "earlier file")} afterwards.`]);
+    for (const who of this.#granted) lines.push(["globe", `The drive's policy lets ${who} read earlier files.`]);
     for (const { bucket, key, links, come, ends } of this.#all.sort((a, b) => +b.ends - +a.ends)) {
       const name = `“${nameAt(bucket, key)}”`;
       const texts = [

@@ -3,14 +3,15 @@
 import { signal, untracked } from "../core/signal.js";
 import { ask, peersNow, query, user } from "../link/api.js";
 import { isOlder } from "../link/older.js";
-import { follow } from "./changes.js";
+import { changed, follow } from "./changes.js";
 import { driveNamed } from "./drives.js";
+import { sharedFolders } from "./listing.js";
 import { whyEnded } from "./reach.js";
 import { isForeign } from "./received.js";
 
 /** @typedef {import("./reach.js").Link} Link */
-/** `sleeps`: a link has ended with its files, and wakes if they are restored.
- * @typedef {{links: import("../core/signal.js").Signal<Link[]>, asked_ms: number, turn: number, sleeps: boolean}} Known */
+/** `sleeping`: the links that have ended with their files, and wake if they are restored.
+ * @typedef {{links: import("../core/signal.js").Signal<Link[]>, asked_ms: number, turn: number, sleeping: Link[]}} Known */
 
 const FRESH_MS = 30_000;
 /** @type {Map<string, Known>} */
@@ -22,7 +23,7 @@ export const nameAt = (bucket, key) => key.replace(/\/$/, "").split("/").at(-1) 
 /** @param {string} bucket */
 function of(bucket) {
   const whose = `${untracked(() => user.value)?.name}/${bucket}`;
-  const its = known.get(whose) ?? { links: signal(/** @type {Link[]} */ ([])), asked_ms: 0, turn: 0, sleeps: false };
+  const its = known.get(whose) ?? { links: signal(/** @type {Link[]} */ ([])), asked_ms: 0, turn: 0, sleeping: [] };
   known.set(whose, its);
   return its;
 }
@@ -65,10 +66,19 @@ export async function reload(bucket) {
   its.asked_ms = Date.now();
   const { shares } = await list(bucket);
   const links = shares.filter((one) => one.bucket === bucket && !whyEnded(one, peersNow()));
-  its.sleeps = shares.some((one) => one.files_gone);
-  if (turn === its.turn && JSON.stringify(links) !== JSON.stringify(its.links.value)) its.links.value = links;
+  its.sleeping = shares.filter((one) => one.files_gone);
+  if (turn === its.turn && JSON.stringify(links) !== JSON.stringify(its.links.value)) {
+    const before = JSON.stringify(sharedFolders.of(bucket));
+    its.links.value = links;
+    if (before !== JSON.stringify(sharedFolders.of(bucket))) changed(bucket, {});
+  }
   return links;
 }
+
+sharedFolders.of = (bucket) => untracked(() => of(bucket).links.value).flatMap((link) => link.prefix || []);
+
+/** @param {string} bucket */
+export const sleeping = (bucket) => of(bucket).sleeping;
 
 /** The working links into a drive, as a signal's value. If `asks`, they are read unless they are fresh.
  * @param {string} bucket */
@@ -79,5 +89,5 @@ export function linksInto(bucket, asks = true) {
 }
 
 follow((bucket, _, work) => {
-  if (of(bucket).sleeps) work.then(() => reload(bucket)).catch(() => {});
+  if (sleeping(bucket).length) work.then(() => reload(bucket)).catch(() => {});
 });

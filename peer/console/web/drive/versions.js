@@ -10,6 +10,7 @@ import { menuButton } from "../ui/menu.js";
 import { fail, toast } from "../ui/toast.js";
 import { download } from "./download.js";
 import { olderVersions } from "./earlier.js";
+import { beforeStoring } from "./following.js";
 import { removeVersions } from "./purge.js";
 import { isForeign } from "./received.js";
 
@@ -34,6 +35,7 @@ async function list({ bucket, key, version }, limit) {
 /** Makes an old version the current one by copying it, so no version is lost.
  * @param {Here} here @param {Entry} entry @param {Older} one */
 async function restore(here, entry, { bucket, key, version }) {
+  if (!(await beforeStoring(here.bucket, [entry.key], "restore"))) return;
   await ask(at(bucket, "copy"), { method: "POST", json: { key, version, to_bucket: here.bucket, to_key: entry.key } });
   toast(`The old version of “${entry.name}” is restored`);
   here.changed();

@@ -6,6 +6,7 @@ import { count, counted, size, when } from "../core/format.js";
 import { go } from "../core/route.js";
 import { signal } from "../core/signal.js";
 import { beside, clash } from "../drive/clash.js";
+import { beforeStoring } from "../drive/following.js";
 import { isForeign } from "../drive/received.js";
 import { ask, at, Problem, query } from "../link/api.js";
 import { forget } from "../link/kept.js";
@@ -58,6 +59,8 @@ export async function upload(bucket, prefix, picked, { resumed = false, replace 
     wanted = await fit(wanted, room);
     if (!wanted.length) return;
   }
+  const keys = wanted.map((one) => prefix + one.path);
+  if (keys.length && !(await beforeStoring(bucket, keys, "upload", { bucket, prefix }))) return;
   if (follows) forget(follows);
   if (wanted.length) add(bucket, prefix, wanted, replace, note);
 }
