@@ -23,8 +23,10 @@ const mark = (kind, own, word, title, sign = "globe") =>
   );
 
 /** Says in an empty folder who will see its files. @param {string} bucket @param {string} prefix */
-export const seenBy = (bucket, prefix) =>
-  h("p", {}, () => visibleTo("What you put here", viewers(bucket, [prefix], { whole: true })));
+export function seenBy(bucket, prefix) {
+  const words = () => visibleTo("What you put here", viewers(bucket, [prefix], { whole: true }));
+  return h("p", { hidden: () => !words() }, words);
+}
 
 /** `key`: "" for the whole drive. A mark that comes from a folder above is `inherited`; lists show only its icon.
  * @param {string} bucket @param {string} key @param {boolean} [by_acl] Whether the file's own ACL opens it. */
