@@ -165,10 +165,18 @@ def backed_up(world: ClusterWorld, peer: int = 0, *, beyond_s: float = 0.0) -> d
 
 
 def claimed_at_target(world: ClusterWorld, target: Target) -> None:
-    """Wait until a folder itself says that it has all that was written until now."""
+    """Wait until a folder itself says that it has all that was written until now. It asks for that claim, as `status --wait`
+    does: if the last change has been claimed already, the next one is due only in a day."""
     now, claims = f"{datetime.now(UTC):%Y-%m-%dT%H-%M-%S.%f}", Path(target.address, ".atoll/complete")
+
+    def is_claimed() -> bool:
+        if any(claim.name > now for claim in claims.iterdir()):
+            return True
+        world.call("GET", "/v1/backups?at_target=true")
+        return False
+
     backed_up(world)
-    wait_until(lambda: any(claim.name > now for claim in claims.iterdir()), "the target has a claim", 120)
+    wait_until(is_claimed, "the target has a claim", 120)
 
 
 @dataclass(frozen=True)
