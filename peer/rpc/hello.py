@@ -33,7 +33,7 @@ KINDS: Final = ("calls", "bulk", "gossip")
 MEMBER_ID_DIGITS: Final = 16
 RING_NUMBER_BYTES: Final = 8
 RING_BYTES: Final = 12
-WIRE_LEVEL: Final = 11
+WIRE_LEVEL: Final = 12
 """The highest level of the peer port's protocol that this version reads. From level REQUEST_IDS on, requests may carry
 the id of a client's request. From 3 on, a peer can be in a ring of the format level one lower, and reads all messages of
 that level. A peer sends only what the receiver's level includes, and refuses peers below `Hello.least_level`."""

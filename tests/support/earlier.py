@@ -38,6 +38,8 @@ BEFORE_SHARES = "a97c73f1794aa82e9790e08b122b9d5f90b72c9b"
 """Version 0.15.0, the last one of format level 8."""
 BEFORE_CONTENT = "9b613be8291115e7db08ae38d33c25ea8e97221c"
 """Version 0.16.0, the last one of format level 9."""
+BEFORE_SERIALS = "8821981941ff9c3fa172ec4750408ee457b80b7f"
+"""Version 0.17.0, the last one of format level 10."""
 BEFORE_RELEASE = "ccb484d3d04211d1cbdab27499bd5e0459b2eca8"
 """A version before the first release. It heals data, but has no TLS, journals or views."""
 VERSION = re.compile(r'^__version__ = "([^"]+)"$', re.MULTILINE)

@@ -19,6 +19,7 @@ stored or sent that needs a higher level than the epoch's.
 | 9 | shares with people, and links that receive files: earlier software takes them for links that show files |
 | 10 | objects under keys of clients, compressed chunks, websites, storage classes: earlier software serves ciphertext as
       the object, and takes compressed chunks for garbage |
+| 11 | a serial for every claim of a backup: earlier software claims without one, and writes to a backup that is held |
 """
 
 from __future__ import annotations
@@ -51,6 +52,7 @@ NEEDS: Final = {
     8: Needs(database=10, wire=9),
     9: Needs(database=11, wire=10),
     10: Needs(database=12, wire=11),
+    11: Needs(database=13, wire=12),
 }
 READS: Final = max(NEEDS)
 """The highest level that this software reads. New clusters have it."""

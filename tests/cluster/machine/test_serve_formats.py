@@ -9,7 +9,8 @@ tests/data/level-6.tar.xz is one disk of 0.12.0. LIMITED was applied to it, "ann
 was replaced by "second" with the secret GIVEN.
 
 `tests.support.level_fixture` describes and makes tests/data/level-7.tar.xz, `tests.support.key_fixture` level-8.tar.xz,
-`tests.support.share_fixture` level-9.tar.xz, and `tests.support.content_fixture` level-10.tar.xz.
+`tests.support.share_fixture` level-9.tar.xz, `tests.support.content_fixture` level-10.tar.xz, and
+`tests.support.serial_fixture` level-11.tar.xz.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ from peer.storage.datadir import KEY_FILE
 from peer.storage.offline import OfflineSegments
 from peer.storage.records import sums_fit
 from tests import FIXTURES
-from tests.support import content_fixture, key_fixture, level_fixture, share_fixture
+from tests.support import content_fixture, key_fixture, level_fixture, serial_fixture, share_fixture
 from tests.support.cluster_tools import listing
 from tests.support.cluster_world import PATIENCE_S
 from tests.support.customer_keys import SSE_C, seen
@@ -201,3 +202,15 @@ def test_a_disk_of_format_level_10_keeps_keys_of_clients_compression_classes_and
             assert visitor.getresponse().read() == content_fixture.PAGE
             visitor.request("GET", "/old", headers={"Host": "home.site.localhost"})
             assert visitor.getresponse().headers["Location"].endswith("/new/")
+
+
+@pytest.mark.slow
+def test_a_disk_of_format_level_11_tells_its_own_backup_from_a_newer_one(tmp_path: Path) -> None:
+    with MachineWorld(tmp_path, disks=1, start=False) as world:
+        with tarfile.open(serial_fixture.FIXTURE) as archive:
+            archive.extractall(fixture := tmp_path / "fixture", filter="data")
+        (fixture / "disk").rename(world.machines[0].disks[0])
+        world.machines[0].start().wait_ready()
+        assert "usb: held" in serial_fixture.back_up(world, fixture / "newer")
+        assert world.atoll("backup", "remove", "usb", "--yes").returncode == 0
+        assert "usb: copied up to" in serial_fixture.back_up(world, fixture / "same")

@@ -26,6 +26,7 @@ from tests.support.earlier import (
     BEFORE_INVENTORIES,
     BEFORE_ROTATION,
     BEFORE_SEEKS,
+    BEFORE_SERIALS,
     BEFORE_SERVE,
     BEFORE_SHARES,
     RELEASED,
@@ -70,8 +71,9 @@ def refuses_new_content(world: ClusterWorld) -> None:
         pytest.param(BEFORE_ROTATION, 7, marks=pytest.mark.slow),
         pytest.param(BEFORE_SHARES, 8, marks=pytest.mark.slow),
         pytest.param(BEFORE_CONTENT, 9, marks=pytest.mark.slow),
+        pytest.param(BEFORE_SERIALS, 10, marks=pytest.mark.slow),
     ],
-    ids=["0.2.0", "0.8.0", "0.9.0", "0.11.0", "0.12.0", "0.13.0", "0.14.0", "0.15.0", "0.16.0"],
+    ids=["0.2.0", "0.8.0", "0.9.0", "0.11.0", "0.12.0", "0.13.0", "0.14.0", "0.15.0", "0.16.0", "0.17.0"],
 )
 def test_an_earlier_version_can_join_only_until_the_ring_is_upgraded(
     tmp_path: Path, commit: str, level: int
