@@ -62,7 +62,7 @@ def faults_in(cluster: Cluster, snapshot: Snapshot, told: Collection[str]) -> se
     if cluster["verdict"] == "unavailable":  # backups and requests fail for the same cause
         return found | {fault for fault in told if fault.partition(" ")[0] not in ("down", "disk")}
     found |= OF_REASONS.intersection(one["code"] for one in cluster["reasons"])
-    found |= {f"{one['code']} {backup.name}" for backup in snapshot.backups for one in backup.warnings()}
+    found |= {f"{one['code']} {backup.name}" for backup in snapshot.backups for one in backup.troubles()}
     # Status does not call a backup late while it stands still, but it has not caught up.
     stopped = (backup for backup in snapshot.backups if backup.state in ("failing", "held"))
     found |= {f"backup_late {backup.name}" for backup in stopped}.intersection(told)

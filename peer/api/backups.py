@@ -120,6 +120,7 @@ def _whole(backup: Backup, standing: Standing, infos: list[Report], at_target: b
         "remedy": standing.remedy,
         "pruning_refused": report["pruning_refused"],
         "target_versions": (backup.more or {}).get(TARGET_VERSIONS, False),
+        "same_disk": standing.same_disk,
         "waiting": report["waiting"],
         "oldest": report["oldest"] or None,
         "sent_bytes": sum(one["sent_bytes"] for one in every),

@@ -12,6 +12,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
+from pathlib import Path
 from typing import Any, Final, cast
 
 from peer.accounts.sealing import Sealer
@@ -25,6 +26,7 @@ from peer.backup.leader.rounds import Host
 from peer.backup.leader.troubles import failure_of
 from peer.backup.options import DEFAULT, Options
 from peer.backup.records import Backup, BackupTable, Progress, is_backup_row, unseal
+from peer.backup.target.folder_store import FolderStore
 from peer.backup.target.store import Address, Credentials, Store
 from peer.backup.worker import BackupWorker
 from peer.errors import AtollError, Unavailable
@@ -40,6 +42,7 @@ from peer.reports.backups import BackupReport, CheckReport
 log = logging.getLogger(__name__)
 
 WAKE_S: Final = 2.0
+LOCATE_S: Final = 10.0
 
 OpenStore = Callable[[Address, Credentials | None, bool], Store]
 """Gets address, credentials, and whether the address may be a local one."""
@@ -61,6 +64,9 @@ class _Part:
     """Why this peer cannot take the lead."""
     greeted: str = ""
     """The member that it takes for the leader."""
+    same_disk: bool = False
+    located_us: int | None = None
+    """`Progress.compared_us` when `same_disk` was found out."""
 
 
 class Backups:
@@ -68,13 +74,14 @@ class Backups:
 
     def __init__(
         self, replica: Replica, rows: RowStore, objects: Objects, sealer: Sealer, open_store: OpenStore,
-        options: Options = DEFAULT,
+        options: Options = DEFAULT, on_data_disk: Callable[[Path], bool] = lambda _: False,
     ) -> None:  # fmt: skip
         self._replica, self._env = replica, replica.env
         self._rows = rows
         self._objects = objects
         self._sealer = sealer
         self._open_store = open_store
+        self._on_data_disk = on_data_disk
         self._options = options
         self.table = BackupTable(replica)
         self.known: dict[str, Backup] = {}
@@ -175,7 +182,7 @@ class Backups:
             comparing=running[0].report.copy() if running else None, compared_us=stored.compared_us,
             pruning_refused=leader.pruning_refused if leader else "", asked_us=stored.asked_us,
             asked_all=stored.asked_all, checking=checks[0].copy() if checks else None,
-            checked=cast(CheckReport | None, stored.checked),
+            checked=cast(CheckReport | None, stored.checked), same_disk=part.same_disk,
         )  # fmt: skip
 
     def _waiting(self) -> int:
@@ -261,9 +268,25 @@ class Backups:
                 self._follow(found, stored)
                 for name, leader in leaders.items():
                     leader.register.follow(stored.get(name, Progress()))
+                for name, backup in found.items():
+                    await self._locate(backup, self._parts[name])
         except AtollError:
             self._outdated.set()
             raise
+
+    async def _locate(self, backup: Backup, part: _Part) -> None:
+        """Find out whether a folder shares this peer's disk. Again after each comparison, when its disk is awake anyway."""
+        me = self._replica.epoch.member(self._replica.me)
+        if (
+            backup.machine
+            and me
+            and me.zone == backup.machine
+            and part.located_us != part.progress.compared_us
+        ):
+            part.located_us = part.progress.compared_us
+            with suppress(AtollError, TimeoutError):
+                async with asyncio.timeout(LOCATE_S):
+                    part.same_disk = await FolderStore(backup.address).examine(self._on_data_disk)
 
     def _follow(self, found: dict[str, Backup], stored: dict[str, Progress]) -> None:
         for name, before in self.known.items():

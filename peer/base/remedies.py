@@ -36,6 +36,7 @@ REMEDIES: Final[Mapping[str, str]] = {
     "backup_held": "Restore what the cluster has lost, then run `atoll backup add NAME --confirm`.",
     "backup_damaged": "Check the target, then run `atoll backup check NAME --all`.",
     "backup_late": "See in `atoll backup status` what it waits for. Raise its --limit, or speed up the link.",
+    "backup_same_disk": "Add a backup on another disk, then remove this one.",
     "tls_certificate": "Renew the certificate of {peers}, or correct its files.",
     "cluster_key": "Run `atoll ring rotate-key` again, unless it is still running.",
     "target_refusing": "Test the webhook with `atoll target test`. Events wait for it for three days.",

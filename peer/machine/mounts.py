@@ -6,6 +6,7 @@ import contextlib
 import ctypes
 import os
 import re
+from collections.abc import Iterable
 from pathlib import Path
 from typing import NamedTuple
 
@@ -17,6 +18,7 @@ EMPTY_BYTES = 64 << 20
 EMPTY_PART = 0.03
 """The most that a file system without files uses. XFS counts a part of its size as used; btrfs counts no inodes."""
 _AT_FDCWD, _MNT_ID, _UNIQUE, _STX_MNT_ID = -100, 0x1000, 0x4000, 0x90
+BLOCK_DEVICES = Path("/sys/dev/block")
 FSTAB = Path("/etc/fstab")
 
 
@@ -102,6 +104,19 @@ def place_of(path: Path) -> Place:
     )
 
 
+def shares_disk(folder: Path, directories: Iterable[Path]) -> bool:
+    """Whether the folder is known to lie on a disk of one of the directories. Raises OSError."""
+    disks = _disks_below(place_of(folder).pool)
+    return any(disks & _disks_below(place_of(directory).pool) for directory in directories)
+
+
+def _disks_below(device: str) -> set[str]:
+    """Through partitions, LVM, LUKS and RAID."""
+    disk = _whole(device)
+    lower = [file.read_text().strip() for file in (BLOCK_DEVICES / disk / "slaves").glob("*/dev")]
+    return {disk}.union(*map(_disks_below, lower))
+
+
 def parse_mounts(text: bytes) -> list[Mount]:
     """The lines of a mountinfo file, as proc(5) describes them."""
     mounts = []
@@ -161,7 +176,7 @@ def _listed_mount(real: Path) -> str:
 
 def _whole(device: str) -> str:
     """The disk of which `device` is a partition; otherwise `device`."""
-    block = Path("/sys/dev/block", device)
+    block = BLOCK_DEVICES / device
     with contextlib.suppress(OSError):
         if exists(block / "partition"):
             return (block.resolve().parent / "dev").read_text().strip()

@@ -1,6 +1,6 @@
 """What a peer knows of a backup. The report of its leader is fresh; the others repeat what was last stored."""
 
-from typing import TypedDict
+from typing import NotRequired, TypedDict
 
 
 class CheckReport(TypedDict):
@@ -62,6 +62,8 @@ class BackupReport(TypedDict):
     failing_since_us: int
     held: bool
     """Deletions and pruning wait for an operator, after `recover epoch` (BACKUP-3); or all does, by the cause newer."""
+    same_disk: NotRequired[bool]
+    """Whether its folder is on a disk of this peer's data."""
     waiting: int
     """Keys that wait to be copied."""
     oldest: str

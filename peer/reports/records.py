@@ -329,7 +329,7 @@ class Health(TypedDict):
     notifications (target_refusing), a certificate that expires or cannot be replaced (tls_certificate), that no
     further peer (no_failures_tolerated) or no machine (no_machine_may_fail) may fail, a disk without a member that
     needs an operator (disk_failed, disk_not_mounted, disk_waiting), or a backup that does (backup_failing,
-    backup_late, backup_held, backup_damaged)."""
+    backup_late, backup_held, backup_damaged, backup_same_disk)."""
     tolerates: Count
     """Peers that may fail now without any partition losing its majority, or k of its holders. 0 also if
     `coding.survives_disks` is null."""
@@ -495,6 +495,8 @@ class Backup(BackupSummary):
     """By the answering peers, since they started."""
     pruning_refused: str
     """Why the target does not delete what is older than `keep_s`. That is no failure."""
+    same_disk: NotRequired[bool]
+    """Whether its folder is on the disk of a data directory, and would be lost with it."""
     target_versions: NotRequired[bool]
     """Whether the target kept versions of its files when it was last tried. Then only its own rules free room there."""
     comparison: BackupComparison | None

@@ -31,6 +31,7 @@ from peer.http.accounting import AllPorts, Requests
 from peer.http.proxies import Proxies
 from peer.http.sharing import Seat, SharedPort
 from peer.jobs.workers import Worker
+from peer.machine.mounts import shares_disk
 from peer.metrics.page import Metrics
 from peer.notifications.sender import Sender
 from peer.notifications.targets import Targets
@@ -357,7 +358,12 @@ class Assembly:
         self.system_workers: list[Worker] = [self.upkeep, sweep, sender, damage_search]
         """They start when the peer may vote, and may use every bucket."""
         open_store = partial(guarded_store, spool=config.data, clock_us=self.env.wall_us)
-        self.backups = Backups(self.replica, self.rows, objects, self.accounts.sealer, open_store)
+        on_data_disk = partial(
+            shares_disk, directories=(self._directory.rows_path, self._directory.segments_path)
+        )
+        self.backups = Backups(
+            self.replica, self.rows, objects, self.accounts.sealer, open_store, on_data_disk=on_data_disk
+        )
         self.running.backups = self.backups.reports
         note = partial(self.reporter.process, "client_hidden", level=WARNING)
         proxies = Proxies(parse_networks(config.trusted_proxies), note, self.env.now)

@@ -83,6 +83,7 @@ _LATE: Final = (
     f" Speed up the link, or lift its limit: {_AGAIN} --limit none`."
 )
 _HELD: Final = "it records no deletions since `atoll recover epoch`"
+_SAME_DISK: Final = "is on the disk of a data directory, and would be lost with it"
 _NEWER: Final = (
     "it copies nothing, as it is newer than this cluster, which was started from a snapshot or has a clone",
     "Stop any clone. If you have the newer disks, start from them. Otherwise bring back what you need with"
@@ -99,6 +100,7 @@ class Standing:
         self.behind_s = self._since(report["complete_us"] or self._unclaimed_us())
         self._was_us = 0 if report["complete_us"] else report.get("was_complete_us", 0)
         self.problem, self._cause = report["problem"], report["cause"]
+        self.same_disk = report.get("same_disk", False)
         machine = report["machine"]
         self._orphaned = bool(machine and machines) and machine not in machines
         if self._orphaned:
@@ -162,9 +164,19 @@ class Standing:
 
     @property
     def remedy(self) -> str:
-        return " ".join(dict.fromkeys(todo for _, todo in self._faults.values()))
+        todos = [todo for _, todo in self._faults.values()] + [remedy("backup_same_disk")] * self.same_disk
+        return " ".join(dict.fromkeys(todos))
 
     def warnings(self) -> list[Reason]:
+        warnings, code = self.troubles(), "backup_same_disk"
+        if self.same_disk:
+            warnings.append(
+                {"code": code, "message": f"the backup {self.name} {_SAME_DISK}", "remedy": remedy(code)}
+            )
+        return warnings
+
+    def troubles(self) -> list[Reason]:
+        """The warnings that raise alerts."""
         report = self.report
         since_us = report["failing_since_us"] or report["complete_us"] or report["created_us"]
         return [
@@ -181,7 +193,7 @@ class Standing:
     def summary(self) -> BackupSummary:
         report, state = self.report, self.state
         checked_us = report["checked"]["ended_us"] if report["checked"] else 0
-        look: Look = FINE if state == "complete" else ACT if self.warnings() else MIND
+        look: Look = FINE if state == "complete" and not self.same_disk else ACT if self.troubles() else MIND
         told = self._faults[state][0] if self._faults else _WELL[state]
         ago = f"up to {_age(self.behind_s)} ago"
         message = {
@@ -190,6 +202,8 @@ class Standing:
             "damaged": f"damaged: {told}",
             "copying": "copying: the target does not have everything yet",
         }.get(state, f"{state}: {told}; {self._extent()}")
+        if self.same_disk:
+            told, message = f"{told}. It {_SAME_DISK}", f"{message}; it {_SAME_DISK}"
         return {
             "name": self.name,
             "state": state,
@@ -224,7 +238,10 @@ def standings(infos: Iterable[Report], machines: Collection[str] = ()) -> list[S
     for info in infos:
         for report in info.get("backups", ()):
             told.setdefault(report["name"], []).append(Standing(report, info["wall_us"], machines))
-    return [max(told[name], key=_weight) for name in sorted(told)]
+    chosen = [max(told[name], key=_weight) for name in sorted(told)]
+    for standing in chosen:  # each peer knows only its own disk
+        standing.same_disk = any(other.same_disk for other in told[standing.name])
+    return chosen
 
 
 def _weight(one: Standing) -> tuple[int, bool, int]:

@@ -112,15 +112,13 @@ class HealthJournal:
         """Write one entry when a warning about a backup begins, and one when the backup has none left."""
         before, self._troubled = self._troubled, {}
         for backup in snapshot.backups:
-            warnings, known = backup.warnings(), before.get(backup.name, [])
+            warnings, known = backup.troubles(), before.get(backup.name, [])
             self._troubled[backup.name] = [one["code"] for one in warnings]
             for one in warnings:
                 if one["code"] not in known:
                     self._journal.note(WARNING, REPAIR, one["code"], one["message"])
             if known and not warnings:
-                self._journal.note(
-                    INFO, REPAIR, "backup_works", f"the backup {backup.name} has no warning any more"
-                )
+                self._journal.note(INFO, REPAIR, "backup_works", f"the backup {backup.name} works again")
 
     def _clocks(self, snapshot: Snapshot) -> None:
         """Write one entry when a clock's skew begins to exceed SKEW_S, and one when it is measured within SKEW_S again."""

@@ -19,6 +19,7 @@ from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Generator, Iterator
 from concurrent.futures import Future
 from contextlib import ExitStack, asynccontextmanager, closing, suppress
+from pathlib import Path
 from typing import Any, BinaryIO, Final, TypeVar
 
 from peer.backup.target.store import Entry, TargetError, gather, parts_of, whole
@@ -236,6 +237,16 @@ class FolderStore:
 
         async with self._errand("read", "") as errand:
             return await errand.do_all(touch)
+
+    async def examine(self, look: Callable[[Path], T]) -> T:
+        """Call a blocking function with the folder. Raises TargetError also if its disk is not mounted."""
+
+        def step(held: ExitStack) -> T:
+            self._descend(held, [OWN])
+            return look(Path(self._shown))
+
+        async with self._errand("read", "") as errand:
+            return await errand.do_all(step)
 
     async def probe(self) -> None:
         async with self._errand("write", "") as errand:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import shutil
 import socket
+import tempfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -74,6 +75,23 @@ def files(folder: Path, pattern: str = "*") -> set[Path]:
 def keys_file(path: Path, access: str, secret: str) -> tuple[str, ...]:
     path.write_text("\ufeff" + json.dumps({"access_key": access, "secret_key": secret}) + "\r\n")
     return "--to-credentials-file", str(path)
+
+
+def test_a_folder_on_the_disk_of_a_data_directory_is_warned_of(atoll: Atoll, backup: Run, disk: Path) -> None:
+    """Goal: also through a link from another file system, and by a peer of another machine. It still counts as complete."""
+    warning = "is on the disk of a data directory"
+    with tempfile.TemporaryDirectory(dir="/dev/shm") as memory:
+        (apart := Path(memory, "apart")).mkdir()
+        (link := Path(memory, "link")).symlink_to(disk)
+        assert warning in backup("add", "near", "--to", f"nas-1:{link}", *SEALED).err
+        assert warning in backup("status", "--wait").out
+        assert backup("status", "-o", "json").json[0]["look"] == "mind"
+        wait_until(lambda: "(backup_same_disk)" in atoll("status").out, "status warns")
+        backup("remove", "near", "--yes")
+        if apart.stat().st_dev != disk.stat().st_dev:
+            assert warning not in backup("add", "apart", "--to", apart, *SEALED).err
+            assert warning not in backup("status", "--wait").out + atoll("status").out
+            backup("remove", "apart", "--yes")
 
 
 def test_a_folder_is_added_changed_removed_and_taken_up_again(
@@ -229,9 +247,12 @@ def test_a_check_reports_damage_until_one_finds_none(site: ClusterWorld, backup:
     (content,) = files(disk / "notes", "*_content_*")
     content.write_bytes(bytes(content.stat().st_size))
     assert "notes/a.txt" in backup("check", "usb", "--all", code=10).out
-    assert "usb: damaged" in backup("status", code=10).out and warnings() == ["backup_damaged"]
+    assert "usb: damaged" in backup("status", code=10).out and warnings() == [
+        "backup_damaged",
+        "backup_same_disk",
+    ]
     check(site.call("GET", "/v1/backups"), "GET", "/v1/backups")
-    assert "nothing wrong" in backup("check", "usb", "--all").out and warnings() == []
+    assert "nothing wrong" in backup("check", "usb", "--all").out and warnings() == ["backup_same_disk"]
 
 
 def test_a_wait_does_not_end_before_a_disk_that_went_back_has_everything(
@@ -334,7 +355,7 @@ def test_after_recover_epoch_only_confirm_ends_the_hold(tmp_path: Path, disk: Pa
         run(*add)
         assert "usb: held" in run("backup", "status", code=10)
         run("backup", "add", "usb", "--confirm")
-        assert "usb: complete" in run("backup", "status", "--wait") and "backup_" not in run("status")
+        assert "usb: complete" in run("backup", "status", "--wait") and "backup_held" not in run("status")
 
 
 @pytest.mark.slow

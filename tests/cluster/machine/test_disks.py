@@ -12,6 +12,7 @@ from typing import Any
 
 import pytest
 
+from peer.machine import mounts
 from peer.machine.mounts import is_alone, place_of
 from tests.support.cluster_world import ClusterWorld
 from tests.support.earlier import BEFORE_SERVE, RELEASED, earlier_code
@@ -248,3 +249,20 @@ def test_real_mounts_are_told_apart(tmp_path: Path, shelf: Shelf) -> None:
     finally:
         subprocess.run(["umount", "-l", bound], check=True)
     assert not place_of(disk).stamp.follows(first.stamp)
+
+
+def test_volumes_on_partitions_of_one_disk_share_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Goal: in a tree like sysfs, 253:0 lies on the first partition of sda."""
+    devices = {"8:0": "sda", "8:1": "sda/sda1", "8:2": "sda/sda2", "8:16": "sdb", "253:0": "dm-0"}
+    for device, name in devices.items():
+        (tmp_path / name / "slaves").mkdir(parents=True)
+        (tmp_path / name / "dev").write_text(f"{device}\n")
+        (tmp_path / device).symlink_to(name)
+        if "/" in name:
+            (tmp_path / name / "partition").touch()
+    (tmp_path / "dm-0/slaves/sda1").symlink_to(tmp_path / "sda/sda1")
+    place = mounts.place_of(tmp_path)
+    monkeypatch.setattr(mounts, "BLOCK_DEVICES", tmp_path)
+    monkeypatch.setattr(mounts, "place_of", lambda path: place._replace(pool=path.name))
+    assert mounts.shares_disk(Path("253:0"), [Path("8:16"), Path("8:2")])
+    assert not mounts.shares_disk(Path("253:0"), [Path("8:16"), Path("zfs tank")])

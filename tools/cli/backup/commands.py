@@ -160,6 +160,12 @@ def add(
             bytes_per_s=limit, local=local, confirm=confirmed,
         )  # fmt: skip
     emit_one(made.raw, made.name, backup_text.settings(_told(made)))
+    if made.raw.get("same_disk"):
+        note(
+            clean(
+                f"warning: {made.to} is on the disk of a data directory, and would be lost with it; use another disk"
+            )
+        )
     if current().output == "table":
         note(f"`atoll backup status {made.name} --wait` waits until all is copied")
         if encrypt_to:
