@@ -43,6 +43,7 @@ class Changes:
         self._peers = peers
         self._events = events
         self._reporter = reporter
+        self._replica.identity.on_old_copy = reporter.old_copy
 
     def epoch(self, epoch: Epoch) -> None:
         """Pass the epoch that is now in force to the address book, healing, status and gossip. Members that it no

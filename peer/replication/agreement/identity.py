@@ -95,6 +95,9 @@ class Identity:
         self.confirmed = False
         self.amnesiac = meta.load(rows, _AMNESIAC) is not None
         self._on_amnesia = on_amnesia
+        self.old_copies: set[str] = set()
+        """Members whose last report of a start came from an old copy of their data."""
+        self.on_old_copy: Callable[[str], None] = lambda member: None
         self._reported: dict[str, int] = {}
         """Member that has answered since this start -> the last commit sequence reported to it."""
         self._strangers: set[str] = set()  # known peers that were not members when the ring last changed
@@ -204,7 +207,11 @@ class Identity:
         sender = table[0][0]
         known = self._seen.get(sender, {})
         if not all(_continues(start, seq, sender_before, lineage) for start, seq in known.items()):
+            if sender not in self.old_copies:
+                self.old_copies.add(sender)
+                self.on_old_copy(sender)
             return reply((OK, before))  # the sender is an old copy: keep the evidence (ID-4)
+        self.old_copies.discard(sender)
         for member, *seen in table:
             if member != self.me:
                 self._note(member, *seen)
@@ -249,6 +256,7 @@ class Identity:
     def ring_changed(self, everybody: frozenset[str]) -> None:
         """Forget peers that are not members now and were not at the last change (ID-7). `everybody`: the ids of the new
         ring's members; in a joint epoch also of its previous ones."""
+        self.old_copies &= everybody
         strangers = self._seen.keys() - everybody
         for member in strangers & self._strangers:
             del self._seen[member]
