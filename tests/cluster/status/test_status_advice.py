@@ -4,6 +4,7 @@ and ends healthy. A health code without a drill needs a reason."""
 from __future__ import annotations
 
 import os
+import re
 import secrets
 import shutil
 import signal
@@ -33,6 +34,10 @@ ELSEWHERE = {
     "old_version": "such a peer refuses to start on an upgraded directory, so gossip shows it only in a race",
     "not_ready": "the advice is to wait, and the state ends before a command has started",
     "clock_skew": "the tests of clocks follow its advice",
+    "link_down": "the tests of links follow its advice",
+    "link_lossy": "the tests of links follow its advice",
+    "cut_off": "the tests of links follow its advice",
+    "backup_same_disk": "the tests of the backup follow its advice",
     "cluster_key": "the tests of the cluster key follow its advice",
     "chunks_missing": "the tests of damage follow its advice",
     "objects_damaged": "the tests of damage follow its advice",
@@ -140,6 +145,52 @@ def one_of_two_machines_is_lost_for_good(you: Operator) -> None:
     you.obey(advice, "atoll recover epoch")
     first.start()
     you.obey(you.advice("backup_held", "--confirm"), "atoll backup add")
+
+
+@drill("rolled_back")
+def one_of_three_machines_starts_from_a_snapshot(you: Operator) -> None:
+    world = you.machines(3, 2)
+    machine, snapshot = world.machines[2], you.home / "snapshot"
+    assert machine.stop() == 0
+    shutil.copytree(machine.place, snapshot, ignore=shutil.ignore_patterns("ballast"))
+    machine.start()
+    world.wait_healthy()
+    you.run("repair", "pause", "transition")
+    machine.kill()
+    shutil.rmtree(machine.place)
+    snapshot.rename(machine.place)
+    machine.start()
+    you.advice("rolled_back", "Keep m3 running")
+    printed = you.run("status")
+    assert "m3 was rolled back" in printed and not re.search("dead|peer_down|node remove", printed), printed
+    you.run("repair", "resume")
+    world.wait_healthy()
+    assert "m3-disk1 was rolled back" in str(world.machines[0].json_of("/v1/cluster/log"))
+
+
+@drill("seats_vacant", "disk_not_mounted")
+def two_of_four_disks_with_a_code_are_declared_lost(you: Operator) -> None:
+    world, shelf = on_disks(you, 4)
+    machine = world.machines[0]
+    you.run("ring", "set-code", "2+2", "--yes")
+    you.sees(lambda told: told["verdict"] == "healthy" and told["coding"]["done"], "all is coded")
+    machine.kill()
+    for disk in machine.disks[2:]:
+        shelf.unmount(disk)
+    lost = ("--lost", "m1-disk3", "--lost", "m1-disk4", "--accept-data-loss")
+    you.run("recover", "epoch", "--data", machine.disks[0], *lost)
+    machine.start()
+    you.advice("disk_not_mounted", "declared lost, so mount a new, empty disk there")
+    told = you.sees(
+        lambda told: [one["code"] for one in told["reasons"]] == ["seats_vacant"], "it has merged"
+    )
+    assert told["room"]["bytes"] <= shutil.disk_usage(machine.disks[0]).total, "new data takes two copies"
+    assert not re.search("mount it|set-code auto|holds everything", you.run("status"))
+    you.obey(you.advice("seats_vacant", "set-code off"), "atoll ring")
+    healthy(you)
+    for disk in machine.disks[2:]:
+        shelf.new(disk)
+    world.wait_healthy()
 
 
 @drill("recovering")
@@ -282,6 +333,22 @@ def a_code_has_lost_a_peer(you: Operator) -> None:
     you.advised.discard("peer_down")
 
 
+@drill()
+def the_third_machine_is_tiny(you: Operator) -> None:
+    world = you.world = you.enter_context(MachineWorld(you.home, 3, 2, start=False))
+    del world.machines[2].disks[1]
+    for machine, capacity in zip(world.machines, ("2GiB", "2GiB", "64MiB"), strict=True):
+        machine.start("--capacity", capacity)
+    world.wait_healthy()
+    you.store()
+    room = healthy(you)["room"]
+    assert room["bytes"] <= 64 * MIB and "with 3 copies, limited by m3" in room["message"]
+    you.obey(you.run("status", "--plain").replace(" --plan", ""), "atoll ring")
+    you.sees(
+        lambda told: told["room"]["bytes"] > 1000 * MIB and told["machines"]["tolerates"], "there is room"
+    )
+
+
 @drill("copies_waiting")
 def a_small_disk_joins(you: Operator) -> None:
     world = you.machines(3, running=2)
@@ -323,7 +390,7 @@ def a_peer_is_at_its_capacity(you: Operator) -> None:
         world.call("PUT", f"/v1/buckets/kept/objects/{secrets.token_hex(4)}", os.urandom(MIB)).status == 200
     ):
         pass
-    you.advice("disk_full", "raise its --capacity")
+    you.advice("disk_full", "raise --capacity")
     for index in range(3):
         world.stop(index)
         world.start(index, "--capacity", "1GiB")

@@ -1,0 +1,140 @@
+"""Three machines in network namespaces, whose firewalls drop packets of one link."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from peer.runtime.settings import DEFAULT_PORT
+from tests.support.advised import BODY, Operator
+from tests.support.cluster_world import FEW
+from tests.support.earlier import earlier_code
+from tests.support.machine_world import Machine, MachineWorld
+from tests.support.waiting import wait_until
+from tools.container import may_stop
+from tools.lab.chaos.ailments import NotAllowed, run_program
+from tools.lab.chaos.network import Network
+
+pytestmark = pytest.mark.slow
+
+BEFORE_LINKS = "8821981941ff9c3fa172ec4750408ee457b80b7f"
+"""Version 0.17.0."""
+
+
+class Wired(Operator):
+    def start(self, disks: int = 1, third_code: Path | None = None) -> list[Machine]:
+        try:
+            self.network = self.enter_context(Network(3))
+            self.repair()
+        except NotAllowed as error:
+            pytest.skip(f"no network namespaces with a firewall: {error}")
+        world = self.world = self.enter_context(MachineWorld(self.home, 3, 0, start=False))
+        hosts = [self.network.address(number) for number in range(3)]
+        for number, before in enumerate(world.machines):
+            machine = Machine(before.place, DEFAULT_PORT, disks, before.environment, hosts[number])
+            machine.within = self.network.words(number)
+            machine.options += [*FEW, "--join", ",".join(hosts), "--insecure"]
+            machine.options += ["--cluster-key-file", str(world.key_file)]
+            world.machines[number] = machine
+        own = [(dict(one.environment), list(one.within)) for one in world.machines]
+        for machine in world.machines:
+            if third_code:  # the older version founds the cluster, at its own format level
+                machine.environment["PYTHONPATH"] = str(third_code)
+                machine.within += ["env", "-C", str(third_code)]
+            machine.start()
+        world.wait_healthy()
+        for machine, current in zip(world.machines[:2] if third_code else (), own, strict=False):
+            assert machine.stop() == 0
+            machine.environment, machine.within = current
+            machine.start()
+        world.wait_healthy()
+        self.store()
+        return world.machines
+
+    def drop(self, which: str = "") -> None:
+        """The third machine drops these packets of the first."""
+        rule = f"ip saddr {self.network.address(0)} {which} drop"
+        chain = f"chain arriving {{ type filter hook input priority 0; {rule}; }}"
+        run_program(*self.network.words(2), "nft", f"table ip faults {{ {chain}; }}")
+
+    def repair(self) -> None:
+        run_program(*self.network.words(2), "nft", "flush ruleset")
+
+
+@pytest.fixture
+def you(tmp_path: Path) -> Iterator[Wired]:
+    if not shutil.which("nft"):
+        pytest.skip("nft is missing: make test-deps")
+    with Wired(tmp_path) as operator:
+        yield operator
+
+
+def wait_for_judgement(machine: Machine, message: str) -> None:
+    def is_right() -> bool:
+        told = machine.json_of("/v1/cluster")
+        asked = [machine.call("GET", f"/health/cluster?maintenance=m{n}").status for n in (1, 2, 3)]
+        return (
+            [one["message"] for one in told["reasons"]] == [message]
+            and [one["may_fail"] for one in told["machines"]["each"]] == [True, False, True]
+            and asked == [200, 412, 200]
+        )
+
+    wait_until(is_right, f"{machine.name} says that {message}, and that only m2 is needed")
+
+
+@pytest.mark.parametrize(
+    ("disks", "dropped", "message"),
+    [(2, "", "m1 and m3 cannot reach each other"), (1, "tcp flags == syn", "m1 cannot reach m3")],
+    ids=["all packets", "new connections"],
+)
+def test_the_machine_between_the_ends_of_a_cut_link_must_not_stop(
+    you: Wired, monkeypatch: pytest.MonkeyPatch, disks: int, dropped: str, message: str
+) -> None:
+    first, second, third = machines = you.start(disks)
+    you.drop(dropped)
+    for machine in machines:
+        wait_for_judgement(machine, message)
+    you.advice("link_down", "firewalls between m1 and m3")
+    assert "m2: alive; it must not fail now" in you.world.atoll("status", "--plain", machine=1).stdout
+    monkeypatch.setenv("ATOLL_ENDPOINT", second.url)
+    assert may_stop.is_needed("m2")
+
+    assert third.stop() == 0
+    for number in (0, 1):
+        with you.world.client(number, pin=True) as client:
+            client.put("kept", "b", BODY)
+    you.repair()
+    third.start()
+    you.ends_healthy()
+    wait_until(lambda: first.call("GET", "/health/cluster?maintenance=m2").status == 200, "m2 may stop")
+
+
+def test_a_machine_that_cannot_connect_to_a_majority_turns_clients_away(you: Wired) -> None:
+    first, second, third = you.start()
+    you.drop("tcp flags == syn")
+    assert second.stop() == 0
+    you.advice("cut_off", "send clients to machines that reach the others")
+    assert not first.is_ready() and third.is_ready()
+    you.repair()
+    first.wait_ready()
+
+
+def test_a_lossy_link_is_named_until_it_is_repaired(you: Wired) -> None:
+    you.start()
+    you.drop("numgen random mod 5 == 0")
+    you.advice("link_lossy", "between m1 and m3")
+    you.sees(lambda told: "packets from m1 to m3 are lost" in str(told["warnings"]), "the direction is named")
+    you.repair()
+    you.ends_healthy()
+
+
+def test_a_cut_link_to_an_older_version_is_judged_by_its_other_end(you: Wired) -> None:
+    first, second, _ = you.start(third_code=earlier_code(you.home / "code", BEFORE_LINKS))
+    you.drop()
+    for machine in (first, second):
+        wait_for_judgement(machine, "m1 cannot reach m3")
+    you.repair()
+    you.world.wait_healthy()
