@@ -110,7 +110,7 @@ class Accept(NamedTuple):
 
 
 class Read(NamedTuple):
-    """Reply: OK, accepted ballot, value, inline bytes | None"""
+    """Reply: OK, accepted ballot, value, inline bytes | None, and if it is known the ballot replaced last (REG-5)"""
 
     tag: f.Tag
     key: f.RowKey
