@@ -1,0 +1,69 @@
+"""The six laws hold across features: the model test of `tests/support/model`."""
+
+from __future__ import annotations
+
+import random
+import time
+
+import pytest
+
+from peer.api.routes import ROUTES
+from peer.s3.routes import BUCKET, OBJECT, READS
+from tests import FIXTURES
+from tests.support.effort import only, seconds
+from tests.support.model import routes
+from tests.support.model.machine import FEATURES, model_in
+from tests.support.model.steps import STEPS
+
+_TEXTS = (FIXTURES / "model-stories.txt").read_text().strip().split("\n\n")
+STORIES = {title.removeprefix("# "): lines for title, *lines in map(str.splitlines, _TEXTS)}
+
+
+@pytest.fixture(scope="module")
+def model(tmp_path_factory):
+    with model_in(tmp_path_factory.mktemp("model")) as model:
+        yield model
+
+
+@pytest.mark.parametrize("title", STORIES)
+def test_a_story_that_once_failed(model, title):
+    model.replay(STORIES[title])
+    assert model.story == STORIES[title], "a step was not possible"
+
+
+@pytest.mark.parametrize("seed", only(range(6), range(6, 30)))
+def test_a_fixed_seed(model, seed):
+    """Goal: the first six together have every feature."""
+    model.explore(seed, FEATURES[seed::6] if seed < 6 else ())
+    assert len(model.story) > 20
+
+
+@pytest.mark.slow
+def test_three_peers_of_which_one_dies(tmp_path):
+    with model_in(tmp_path, peers=3) as model:
+        for seed in range(3):
+            model.explore(seed)
+        assert model.taken["gateway_dies"]
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("peers", [1, 3])
+def test_fresh_seeds(tmp_path, peers, record_property):
+    first = seed = random.SystemRandom().randrange(10**9)
+    end_s = time.monotonic() + seconds(10, 1800)
+    with model_in(tmp_path, peers) as model:
+        while time.monotonic() < end_s:
+            model.explore(seed)
+            seed += 1
+    record_property("seeds", f"{first} to {seed - 1}, with {model.taken.total()} steps")
+
+
+def test_every_route_that_changes_something_has_a_step_or_a_reason():
+    served = [
+        f"{method} {path}".replace("/v1/buckets/{bucket}", "~") for path in ROUTES for method in ROUTES[path]
+    ]
+    for kind, table in (("bucket", BUCKET), ("object", OBJECT)):
+        served += [" ".join([one.method, kind, *sorted(one.needs)]) for one in table]
+    listed = ",".join([*routes.STEPS_OF.values(), *routes.WITHOUT_STEP.values()]).split(",")
+    assert sorted(map(str.strip, listed)) == sorted(one for one in served if not one.startswith(READS))
+    assert routes.STEPS_OF.keys() <= STEPS.keys()

@@ -1,0 +1,182 @@
+"""Compares the cluster with its reference. Each failure begins with the name of the law that it breaks."""
+
+from __future__ import annotations
+
+import re
+
+from tests.support.model import sight
+from tests.support.model.cluster import CLIENT_KEY
+from tests.support.model.reference import Bucket, Share, Version
+from tests.support.model.run import Moment, Run, judge
+from tests.support.model.steps.backup import back_up
+from tests.support.model.steps.buckets import empty_bucket
+from tests.support.model.steps.objects import end_upload
+from tests.support.waiting import wait_until
+
+
+def after_step(run: Run, number: int) -> None:
+    """Cheap: reads only new versions, and tries one way in."""
+    if run.ref.day and any(one.lifecycle != "none" for one in run.ref.buckets.values()):
+        if not run.cluster.is_whole:
+            run.cluster.start_again()
+        run.cluster.run_worker("upkeep")
+        run.ref.apply_lifecycle()
+    _check_buckets(run)
+    for bucket in run.ref.buckets.values():
+        run.keys_used.update(bucket.keys)
+        _check_versions(run, bucket)
+        _check_openness(run, bucket)
+    sight.check(run, [sight.WAYS[number % len(sight.WAYS)]])
+    run.history.append(run.moment())
+
+
+def at_rest(run: Run) -> None:
+    if run.backed_up:
+        back_up(run)
+    for bucket in run.ref.buckets.values():
+        for key, version in bucket.versions():
+            _check_content(run, bucket, key, version)
+        _check_listings(run, bucket)
+    _check_usage(run)
+    sight.check(run, sight.WAYS)
+    for moment in run.backed_up:
+        _check_past(run, moment)
+    _check_space_returns(run)
+
+
+def _check_buckets(run: Run) -> None:
+    rows = run.operate("GET", "/v1/buckets", all="true")["buckets"]
+    listed = {row["name"]: (row["tenant"], row["versioning"], row["encrypted"]) for row in rows}
+    expected = {
+        name: (run.ref.tenant_name(one.tenant), one.versioning, one.encrypted)
+        for name, one in run.ref.buckets.items()
+    }
+    assert listed == expected, f"success: the buckets are {listed}, not {expected}"
+
+
+def _check_versions(run: Run, bucket: Bucket) -> None:
+    listed = run.listed(bucket)
+    for key in sorted({*listed, *bucket.keys}):
+        real, expected = listed.get(key, []), bucket.keys.get(key, [])
+        problem = f"keeping: {bucket.name}/{key} has {real}, not {expected}"
+        assert [one.content for one in real] == [one.content for one in expected], problem
+        for stored, version in zip(real, expected, strict=True):
+            is_new = version.id is None
+            assert stored.id != "null" if is_new else stored.id == version.id, problem
+            version.id = stored.id
+            if is_new and version.content:
+                _check_content(run, bucket, key, version)
+
+
+def _check_content(run: Run, bucket: Bucket, key: str, version: Version) -> None:
+    name, headers = f"/{bucket.name}/{key}", CLIENT_KEY if version.content.needs_key else {}
+    answer = run.s3(run.ref.clerks[bucket.tenant], "GET", name, headers=headers, versionId=version.id)
+    assert answer.body == version.content.body, f"keeping: {name} {version} reads as {answer.body[:400]}"
+    labels = run.labels(bucket, key, version)
+    assert labels.items() <= vars(version).items(), f"success: {name} has {labels}, not {version}"
+
+
+def _check_openness(run: Run, bucket: Bucket) -> None:
+    """What the page marks as shared and public."""
+    ref = run.ref
+    if bucket.policy == "public" and not bucket.blocks_public:
+        assert run.as_clerk(bucket, "GET", "")["public"], f"openness: {bucket.name} is not shown as public"
+    lasting = [one for one in ref.shares if one.bucket == bucket.id and ref.lasts(one)]
+    if not lasting:
+        return
+    rows = {}
+    for name in [name for name, one in ref.buckets.items() if one.tenant == bucket.tenant]:
+        answer = run.api(ref.clerks[bucket.tenant], "GET", "/v1/shares", bucket=name, people="true")
+        rows |= {row["id"]: row for row in answer.json["shares"]}
+    for share in lasting:
+        assert share.id in rows, f"openness: the owners of {bucket.name} are not shown {share}"
+        _check_share(run, bucket, share, rows[share.id])
+
+
+def _check_share(run: Run, bucket: Bucket, share: Share, row: dict) -> None:
+    place, has_ended = (
+        (run.ref.buckets[row["bucket"]].id, row.get("key", row.get("prefix"))),
+        "files_gone" in row,
+    )
+    if place in share.undecided and not share.ended:
+        (share.bucket, share.name), share.ended = place, has_ended
+    elif share.ended and not has_ended:
+        files = {(key, one.content) for key, one in bucket.objects(share.name).items()}
+        assert files and files <= share.files, f"sight: {share} works again, for other files: {files}"
+        share.ended = False
+    assert (place, has_ended) == ((share.bucket, share.name), share.ended), (
+        f"openness: {share} is shown as {row}"
+    )
+
+
+def _check_listings(run: Run, bucket: Bucket) -> None:
+    clerk = run.ref.clerks[bucket.tenant]
+    sizes = {key: one.content.size for key, one in bucket.objects().items()}
+    by_api = {row["key"]: row["size"] for row in run.as_clerk(bucket, "GET", "/objects")["objects"]}
+    by_s3 = re.findall("<Key>(.*?)<", run.s3(clerk, "GET", f"/{bucket.name}").body.decode())
+    assert (by_api, by_s3) == (sizes, list(sizes)), (
+        f"books: {bucket.name} lists {by_api} and {by_s3}, not {sizes}"
+    )
+    folders = run.as_clerk(bucket, "GET", "/objects", delimiter="/")["prefixes"]
+    assert set(folders) == {key.split("/")[0] + "/" for key in sizes if "/" in key}, (
+        f"books: folders {folders}"
+    )
+    total = run.cli(clerk, "du", bucket.name, "-o", "json").json[-1]
+    counted = total["size"], total["size"] + (total.get("old_size") or 0)
+    assert counted == (sum(sizes.values()), _bytes(bucket)), f"books: du says {total}"
+
+
+def _bytes(bucket: Bucket) -> int:
+    return sum(one.content.size for _, one in bucket.versions())
+
+
+def _check_usage(run: Run) -> None:
+    upload, used = run.ref.upload, {}
+    expected = {
+        name: (
+            _bytes(one) + (upload.content.size if upload and upload.bucket is one else 0),
+            len(one.versions()),
+        )
+        for name, one in run.ref.buckets.items()
+    }
+
+    def agrees() -> bool:
+        rows = run.operate("GET", "/v1/usage", all="true")["buckets"]
+        used.update({row["name"]: (row["bytes"], row["objects"]) for row in rows})
+        return used == expected
+
+    try:
+        wait_until(agrees, deadline_s=30 * len(run.cluster.peers))
+    except AssertionError:
+        raise AssertionError(f"books: usage is {used}, not {expected}") from None
+
+
+def _check_space_returns(run: Run) -> None:
+    if run.ref.upload:
+        end_upload(run, "abort")
+    for bucket in run.ref.buckets.values():
+        empty_bucket(run, bucket)
+    _check_usage(run)
+    if any(bucket.versions() for bucket in run.ref.buckets.values()) or len(run.cluster.peers) > 1:
+        return
+
+    def has_no_chunks() -> bool:
+        run.operate("POST", "/v1/cluster/workers/garbage/start")
+        return bool(
+            re.search(rb"^atoll_segments_chunks\S* 0", run.api(run.root, "GET", "/metrics").body, re.M)
+        )
+
+    wait_until(has_no_chunks, "books: all is deleted, and the chunks are gone", 60)
+
+
+def _check_past(run: Run, moment: Moment) -> None:
+    """By a dry run, which leaves the cluster as it is. The steps of the backup restore for real."""
+    source = "--from", run.cluster.target, "--identity", run.cluster.identity, "--at", moment.time
+    for name, bucket in moment.state.buckets.items():
+        ran = run.cli(run.root, "backup", "restore", name, *source, "--into", "elsewhere", "-n", "-o", "json")
+        if judge(ran, None if run.is_backup_disturbed or not bucket.versions() else True):
+            given = sorted((row["key"], row["size"], row["current"]) for row in ran.json if not row["marker"])
+            then = sorted(
+                (key, one.content.size, one is bucket.current(key)) for key, one in bucket.versions()
+            )
+            assert given == then, f"past: at {moment.time} {name} had {then}; a restore gives {given}"

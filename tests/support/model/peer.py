@@ -1,0 +1,19 @@
+"""`python -m tests.support.model.peer SECONDS ...` is `atoll ...` with the wall clock shifted, and a quick backup."""
+
+import runpy
+import sys
+import time
+from dataclasses import replace
+from functools import partial
+
+from peer.backup.options import DEFAULT
+from peer.backup.service import Backups
+from peer.runtime import assembly
+
+if __name__ == "__main__":
+    # In Python, because a process with a preloaded library (`wrong_clock`) takes a second longer to start.
+    shift_ns, real_ns = int(sys.argv.pop(1)) * 10**9, time.time_ns
+    time.time_ns = lambda: real_ns() + shift_ns
+    time.time = lambda: time.time_ns() / 1e9
+    assembly.Backups = partial(Backups, options=replace(DEFAULT, round_s=0.1, absent_s=2.0, retry_most_s=2.0))
+    runpy.run_module("tools.cli", run_name="__main__", alter_sys=True)

@@ -1,0 +1,172 @@
+"""Steps of the backup: claims, restores, and clusters that are older than their backup."""
+
+import shutil
+from copy import deepcopy
+from dataclasses import replace
+from datetime import datetime
+from typing import Literal
+
+from tests.support.model.reference import OPERATORS, Bucket, is_folder, new_id
+from tests.support.model.run import Moment, Run, judge, need, succeeded
+from tests.support.model.steps import step
+from tests.support.waiting import wait_until
+
+When = Literal["last", "first"]
+
+
+def _add(run: Run, *, confirm: bool):
+    cluster = run.cluster
+    cluster.target.mkdir(exist_ok=True)
+    fields = {"to": str(cluster.target), "encrypt_to": cluster.recipient, "confirm": confirm}
+    return run.api(run.root, "PUT", "/v1/backups/usb", fields)
+
+
+def _restore(run: Run, moment: Moment, *words: str):
+    source = "--from", run.cluster.target, "--identity", run.cluster.identity, "--at", moment.time
+    return run.cli(run.root, "backup", "restore", *words, *source)
+
+
+def _moment(run: Run, when: When) -> Moment:
+    return need(run.backed_up)[-1 if when == "last" else 0]
+
+
+@step(backup=3, rollback=4, disaster=3)
+def back_up(run: Run):
+    """Adds the backup if it is missing, and waits as `atoll backup status --wait` does."""
+    if not run.operate("GET", "/v1/backups")["backups"] and not judge(_add(run, confirm=False), None):
+        assert run.is_behind_backup, "success: the backup cannot be added"
+        return
+    goal, backup = run.cluster.now(), {}
+
+    def has_settled() -> bool:
+        backup.update(*run.operate("GET", "/v1/backups", at_target="true")["backups"])
+        up_to = backup["copied_up_to"]
+        return backup["state"] == "held" or (up_to and datetime.fromisoformat(up_to) >= goal)
+
+    try:
+        wait_until(has_settled, deadline_s=90)
+    except AssertionError:
+        raise AssertionError(f"past: the backup is neither complete nor held: {backup}") from None
+    if backup["state"] == "held":
+        assert run.is_behind_backup, f"past: the backup is held without a rollback: {backup}"
+    else:
+        run.backed_up.append(Moment(backup["copied_up_to"], deepcopy(run.ref)))
+
+
+@step(backup=1, rollback=1, disaster=1)
+def check_backup(run: Run):
+    """Nothing has damaged the target, so a check must find nothing."""
+    need(run.operate("GET", "/v1/backups")["backups"])
+    judge(run.cli(run.root, "backup", "check", "usb"), None if run.is_behind_backup else True)
+
+
+@step(backup=1, rollback=1)
+def remove_backup(run: Run):
+    need(run.operate("GET", "/v1/backups")["backups"])
+    run.operate("DELETE", "/v1/backups/usb")
+    run.is_backup_disturbed = True
+
+
+@step(rollback=1)
+def copy_disks(run: Run):
+    run.cluster.save("snapshot")
+    run.snapshot = deepcopy(run.ref)
+    run.cluster.start_again()
+
+
+@step(rollback=2)
+def start_from_copy(run: Run, then: Literal["wait", "go_on"]):
+    """This rolls the reference back, but not its backup."""
+    need(run.snapshot)
+    run.cluster.load("snapshot")
+    run.go_back_to(run.snapshot)
+    run.is_behind_backup = True
+    if then == "wait":
+        back_up(run)
+
+
+@step(rollback=3)
+def confirm_backup(run: Run):
+    need(run.is_behind_backup)
+    back_up(run)
+    judge(_add(run, confirm=True))
+    run.is_behind_backup = False
+    back_up(run)
+
+
+@step(disaster=2)
+def lose_everything(run: Run, when: When):
+    """A new cluster restores everything, and takes the backup over."""
+    moment, cluster = _moment(run, when), run.cluster
+    cluster.close()
+    shutil.rmtree(cluster.layout.data)
+    cluster.start_all()
+    run.go_back_to(moment.state)
+    run.snapshot = run.ref.upload = None
+    run.ref.senders.pop("temporary", None)
+    judge(_restore(run, moment, "-y"), None if run.is_backup_disturbed else True)
+    cluster.start_again()
+    judge(_add(run, confirm=True))
+    run.is_behind_backup = False
+
+
+@step(backup=7)
+def restore(
+    run: Run,
+    source: Literal["one", "two"],
+    name: Literal["", "apple/", "apple/xenon", "berry/"],
+    into: Literal["", "one", "two", "three", "one/apple/"],
+    when: When,
+    answer: Literal["-y", "--no-input"],
+):
+    ref, moment = run.ref, _moment(run, when)
+    then = need(moment.state.buckets.get(source))
+    files = need(then.objects(name))
+    target_name, _, folder = (into or source).partition("/")
+    need(not folder or (name and is_folder(name)))
+    before = deepcopy(ref)
+    ran = _restore(run, moment, f"{source}/{name}", answer, *(["--into", into] if into else []))
+    run.history.clear()  # restored versions keep their times, and so change what a rewind finds
+    target = ref.buckets.get(target_name) or _created(run, then, target_name)
+    if not target:
+        judge(ran, False)
+        return
+    origins = {(folder + key.removeprefix(name) if folder else key): key for key in then.keys}
+    now = next((one for one in before.buckets.values() if one.id == then.id), None)
+    for key, version in run.adopt(target, folder or name):
+        origin = origins.get(key)
+        assert version.content in [one.content for one in then.keys.get(origin, [])], (
+            f"past: a restore gave {key} {version}"
+        )
+        assert target.tenant in (then.tenant, now and now.tenant, OPERATORS), (
+            f"sight: another tenant got {key}: {ran}"
+        )
+        if answer != "-y" and version is target.current(key):
+            entitled = moment.state.readers(then, origin) | (before.readers(now, origin) if now else set())
+            entitled |= ref.readers(then, origin)
+            wider = ref.readers(target, key) - entitled
+            assert not wider or None in entitled, f"sight: unasked, a restore lets {wider} read {key}: {ran}"
+    if answer != "-y" and target_name in before.buckets:
+        for key, version in before.buckets[target_name].objects().items():
+            kept = target.current(key)
+            assert kept and kept.content == version.content, (
+                f"keeping: unasked, a restore replaced {key}: {ran}"
+            )
+    if succeeded(ran):
+        for key, version in files.items():
+            restored = target.current(folder + key.removeprefix(name) if folder else key)
+            assert restored and restored.content == version.content, (
+                f"past: {key} is {restored}, not {version}: {ran}"
+            )
+
+
+def _created(run: Run, then: Bucket, name: str) -> Bucket | None:
+    """The bucket that a restore has made. Under another name or tenant it lacks the rules of the former one."""
+    rows = run.operate("GET", "/v1/buckets", all="true")["buckets"]
+    for row in [row for row in rows if row["name"] == name]:
+        bucket = run.ref.buckets[name] = replace(
+            then, name=name, tenant=run.ref.tenants[row["tenant"]], id=new_id(), keys={}
+        )
+        if (name, bucket.tenant) != (then.name, then.tenant):
+            bucket.policy = bucket.lifecycle = "none"
+    return run.ref.buckets.get(name)
