@@ -30,7 +30,7 @@ from peer.base.times import SECOND_US
 from peer.errors import Denied, NotFound, Unavailable
 from peer.objects import listing
 from peer.objects.callers import Caller
-from peer.objects.heads import Bucket, Head
+from peer.objects.heads import RESTORED, Bucket, Head
 from peer.objects.names import MAX_KEY_BYTES
 from peer.replication.replica import Replica
 
@@ -82,7 +82,7 @@ class Follower:
             stays = to is None and link.version != "null"
             if stays or not here or here[0][1].version != link.version:
                 return None
-        since_us = max([self._now_us(), *(head.modified_us for _, head in here or ())])
+        since_us = max([self._now_us(), *(_stored_us(head) for _, head in here or ())])
         moving = Moving(since_us, here[0][0] if here else link.key)
         if to is None:
             return moving, "deleted"
@@ -139,21 +139,21 @@ class Follower:
             return True
         link = self.link
         found = await self._objects(link.bucket, link.bucket_id, link.key, version=link.version)
-        return None if found is None else any(head.modified_us <= moving.since_us for _, head in found)
+        return None if found is None else any(_stored_us(head) <= moving.since_us for _, head in found)
 
     async def _is_restored(self, moving: Moving) -> bool:
         link = self.link
         if not await self._has_first(moving):  # asked first, because a deleted folder is slow to list
             return False
         found = await self._objects(link.bucket, link.bucket_id, link.key, version=link.version)
-        return found is not None and all(head.modified_us <= moving.since_us for _, head in found)
+        return found is not None and all(_stored_us(head) <= moving.since_us for _, head in found)
 
     async def _has_first(self, moving: Moving) -> bool:
         link = self.link
         found = await self._objects(
             link.bucket, link.bucket_id, moving.first, alone=True, version=link.version
         )
-        return any(head.modified_us <= moving.since_us for _, head in found or ())
+        return any(_stored_us(head) <= moving.since_us for _, head in found or ())
 
     async def _arrived(self, moving: Moving) -> bool:
         """Whether the first that was stored at the new name came from the old one (GUEST-6); after a stop, all."""
@@ -253,6 +253,12 @@ def taken_by(names: Collection[bytes], link: Link) -> bytes | None:
         return link.key
     ends = [0, *(at + 1 for at, byte in enumerate(link.key) if byte == ord("/"))]
     return next((link.key[:end] for end in ends if link.key[:end] in names), None)
+
+
+def _stored_us(head: Head) -> int:
+    """When an object got its name. One from a backup keeps its old time, and may have had another name then."""
+    restored_us: int = (head.more or {}).get(RESTORED, 0)
+    return max(head.modified_us, restored_us)
 
 
 async def _apart(work: Coroutine[Any, Any, T]) -> T:
