@@ -27,6 +27,7 @@ from peer.replication.agreement.levels import READS
 from peer.replication.agreement.removal import admit_all
 from peer.replication.env import Reply
 from peer.replication.messages import EPOCH_GET, FAILED, JOIN, OK, Join
+from peer.replication.quorum import Poll
 from peer.replication.replica import Replica
 from peer.rpc.peers import Peers
 from peer.runtime.settings import PeerConfig
@@ -218,12 +219,15 @@ async def ask(
     return Unavailable(str(reply[2]), code=reply[1])
 
 
-async def check_seeds(config: PeerConfig, cluster_id: str, peers: Peers) -> None:
+async def check_seeds(
+    config: PeerConfig, cluster_id: str, peers: Peers, may_lag: Sequence[tuple[str, int]] = ()
+) -> None:
     """Check that a restarted peer's `--join` does not point to another cluster. The seeds are asked in turn, and the
     first answer is enough.
 
     Raises StartupError if a seed refuses this peer and no other seed answers. Seeds that do not answer, are busy, or
-    are this peer itself, do not prevent a start.
+    are this peer itself, do not prevent a start. Nor does a rejection of the key by one of `may_lag`: members that may
+    have been away when the key was replaced (`watch_key`).
     """
     refused = ""
     other = "start it without --join to go on in its own cluster, or give an empty directory to join the other one"
@@ -232,7 +236,7 @@ async def check_seeds(config: PeerConfig, cluster_id: str, peers: Peers) -> None
             await peers.call_address(host, port, (EPOCH_GET, 0), SEED_CALL_S)
             return
         except Refused as error:
-            if error.code in ("Self", "Busy"):
+            if error.code in ("Self", "Busy") or (error.code == _WRONG_KEY and (host, port) in may_lag):
                 continue
             seed = address_text(host, port)
             if error.code == _WRONG_KEY:
@@ -243,6 +247,31 @@ async def check_seeds(config: PeerConfig, cluster_id: str, peers: Peers) -> None
             continue
     if refused:
         raise StartupError(f"{config.data} belongs to cluster {cluster_id}, and {refused}")
+
+
+async def watch_key(config: PeerConfig, replica: Replica, end: Callable[[AtollError], None]) -> None:
+    """Until this peer is confirmed, look for voters that reject its cluster key: they may start later than it did.
+
+    Logs the way back. If the other voters are no majority, a peer with seeds ends, as in `check_seeds`.
+    """
+    warned = False
+    while True:
+        await replica.env.sleep(SEED_CALL_S)
+        if replica.identity.confirmed:
+            return
+        epoch = replica.epoch
+        poll = Poll(replica.env, replica.send, (EPOCH_GET, 0), epoch.voters(), SEED_CALL_S)
+        await poll.run()
+        rejecting = {member for member, error in poll.silent if error.code == _WRONG_KEY}
+        if not rejecting:
+            continue
+        advice = _key_rejected(min(one.name for one in epoch.everybody if one.id in rejecting), config)
+        if config.join and 2 * len(rejecting) >= len(epoch.voters()):
+            end(StartupError(advice))
+            return
+        if not warned:
+            log.warning("%s", advice)
+        warned = True
 
 
 def _key_rejected(seed: str, config: PeerConfig | None = None) -> str:

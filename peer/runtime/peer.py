@@ -128,7 +128,8 @@ class Peer:
             await self._replica.identity.confirm(lambda: self._replica.epoch)
             await parts.keys.set_policy(True)
         if before is not None:
-            await join.check_seeds(config, before.cluster_id, parts.peers)
+            may_lag = parts.book.latest() if before.key_record else []
+            await join.check_seeds(config, before.cluster_id, parts.peers, may_lag)
         if error := parts.cluster_keys.missing():
             raise error
         write_files(self._directory, config, self.me, self._replica.epoch)
@@ -243,6 +244,7 @@ class Peer:
         self._ran = True
         spawn_loop, pools = parts.env.spawn_loop, parts.sources.pools
         spawn_loop(self._confirm, "identity")
+        spawn_loop(partial(join.watch_key, self._config, self._replica, self._end), "cluster key")
         spawn_loop(partial(parts.census.run, self._replica.throttle), "census")
         spawn_loop(
             partial(do_housekeeping, directory, parts.rows, parts.files, pools, self._full), "housekeeping"

@@ -313,6 +313,41 @@ def test_a_stopped_disk_and_a_removed_one_come_back_as_they_are_told(tmp_path: P
         assert [read_cluster_keys(disk / KEY_FILE) for disk in (stopped, removed)] == [[new]] * 2
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("seeds", [False, True], ids=["without seeds", "with seeds"])
+def test_a_peer_with_the_old_key_that_starts_first_is_told_and_hinders_nobody(
+    tmp_path: Path, seeds: bool
+) -> None:
+    with ClusterWorld(tmp_path, 3) as world:
+        for peer in (1, 2):
+            world.restart(peer)
+        healthy(world)
+        world.stop(2)
+        write_above(files_of(world, 0, 1), new := os.urandom(32))
+        wait_until(lambda: world.atoll(*ROTATE).returncode == 7, "the key is replaced")
+        world.kill_all()
+        join = [f"--join=127.0.0.1:{world.place(peer).peer_port}" for peer in range(3) if seeds]
+
+        def start(peer: int) -> None:
+            log = world.place(peer).log
+            log.write_text("")
+            world.start(peer, *join)
+            wait_until(lambda: "answers on" in log.read_text() or not world.running(peer), "it has started")
+            assert world.running(peer), log.read_text()
+
+        for peer in (2, 0, 1):
+            start(peer)
+        (file,) = files_of(world, 2)
+        wait_until(lambda: f"at the top of {file}" in world.place(2).log.read_text(), "it is told")
+        if seeds:
+            wait_until(lambda: not world.running(2), "it ends, so that its supervisor starts it again")
+        else:
+            world.stop(2)
+        write_above([file], new)
+        start(2)
+        healthy(world)
+
+
 def _last(maker: KeyMaker) -> KeyMaker:
     """A copy with the newest keys, which the thread does not change."""
     copy = KeyMaker(maker._client)
