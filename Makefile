@@ -7,6 +7,7 @@ VENV   := .venv
 BIN    := $(VENV)/bin
 STAMP  := $(VENV)/.installed
 DEV    := $(VENV)/.installed-dev
+FUZZ   := $(VENV)/.installed-fuzz
 TESTS  := -m pytest -n 6 --dist loadgroup --no-loadscope-reorder --max-worker-restart 0
 CONDA  := micromamba create --yes --quiet --channel conda-forge --prefix
 # Where this is set, every peer and every command of the tests would compile all of Atoll anew, half of a start's work.
@@ -41,7 +42,7 @@ test-outside: $(DEV) clients containers
 SIZE = TEST_FULL=$(if $(SMALL),,1)
 # Each soak draws fresh seeds; `SEED=` repeats one.
 SEED := $(or $(SEED),$(strip $(shell od -An -N4 -tu4 /dev/urandom)))
-test-soak: $(DEV)
+test-soak: $(DEV) $(FUZZ)
 	@echo "Seeds from $(SEED) on. To repeat them: make test-soak SEED=$(SEED)"
 	$(SIZE) TEST_SEED=$(SEED) TEST_SEEDS=$(SEEDS) TEST_MINUTES=$(MINUTES) $(BIN)/python -m pytest -m soak $(ONLY)
 
@@ -49,7 +50,7 @@ test-figures: $(DEV) clients
 	$(SIZE) $(BIN)/python -m pytest -m figures $(ONLY)
 
 # All five kinds, one test at a time, each at its full size.
-test-full: $(DEV) lint types clients containers
+test-full: $(DEV) $(FUZZ) lint types clients containers
 	$(SIZE) $(BIN)/python -m pytest -m ""
 
 # The suite with the newest and the oldest versions that pyproject.toml allows, instead of the locked ones.
@@ -138,6 +139,7 @@ lock: $(DEV)
 	$(BIN)/$(COMPILE) pyproject.toml --group build --extra dev --output-file requirements-dev.txt
 	$(BIN)/$(COMPILE) pyproject.toml --group build --constraint requirements-dev.txt --output-file requirements.txt
 	$(BIN)/$(COMPILE) --group clients --output-file requirements-clients.txt
+	$(BIN)/$(COMPILE) --group fuzz --output-file requirements-fuzz.txt
 
 $(VENV)/bin/python:
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || { \
@@ -157,6 +159,10 @@ $(DEV): $(VENV)/bin/python pyproject.toml requirements-dev.txt
 	$(INSTALL) --require-hashes --requirement requirements-dev.txt
 	$(PROJECT)
 	@touch $@ $(STAMP)
+
+$(FUZZ): requirements-fuzz.txt | $(DEV)
+	$(INSTALL) --require-hashes --requirement requirements-fuzz.txt
+	@touch $@
 
 # Made anew each time: what is newest changes without any file here changing.
 .PHONY: .venv-newest/.installed .venv-oldest/.installed

@@ -36,6 +36,8 @@ BATCH_BYTES = 512 * 1024
 """This much is hashed at a time, in a thread, while the next bytes are received."""
 INLINE_BYTES = 128 * 1024
 """The rest at the end is hashed on the event loop if it is not larger than this, because a thread would cost more."""
+INLINE_ITEMS = 1000
+"""The same for pieces and signatures: a chunk may have a single byte."""
 MAX_LINE_BYTES = 1024
 """The longest line before a chunk."""
 MAX_TRAILER_BYTES = 16 * 1024
@@ -67,7 +69,7 @@ class Trailer(NamedTuple):
 class Chunks:
     """Decodes a body of chunks. It does no I/O, and does not check signatures."""
 
-    _LINE = re.compile(rb"([0-9a-fA-F]{1,16})(?:;chunk-signature=([0-9a-f]{64}))?[^\r\n]*")
+    _LINE = re.compile(rb"([0-9a-fA-F]{1,16})(?:;chunk-signature=([0-9a-f]{64}))?[ \t]*(?:;[^\r\n]*)?")
 
     def __init__(self, signed: bool) -> None:
         """`signed`: whether each chunk must have a signature."""
@@ -150,7 +152,9 @@ class Chunks:
             if name.lower() == b"x-amz-trailer-signature":
                 signature = value.strip().decode()
             else:
-                headers[name.decode().strip().lower()] = value.strip().decode()
+                text = value.strip().decode()
+                if headers.setdefault(name.decode().strip().lower(), text) != text:
+                    raise S3Error("MalformedTrailerError", f"The trailer has {name.decode()[:80]} twice.")
                 signed += b"%s:%s\n" % (name.strip().lower(), value.strip())
         return Trailer(headers, signed, signature)
 
@@ -218,7 +222,7 @@ class _Digests:
         """Hash what is still queued, and wait until all is hashed. Raises S3Error if the signature of a chunk was
         wrong."""
         await self._settle()
-        if self._queued_bytes > INLINE_BYTES:
+        if self._queued_bytes > INLINE_BYTES or len(self._queue) > INLINE_ITEMS:
             self._start()
         else:
             self._hash(self._take())

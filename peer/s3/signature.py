@@ -196,6 +196,8 @@ class _Claim:
         if end != "aws4_request":
             raise ValueError(f'incorrect terminal "{end}". This endpoint uses "aws4_request".')
         names = tuple(signed_headers.split(";"))
+        if len(set(map(str.lower, names))) < len(names):  # each would be copied into the canonical request
+            raise ValueError("SignedHeaders names a header twice.")
         scope = f"{day}/{region}/{service}/aws4_request"
         return _Claim(
             access_key, day, region, service, signed_headers, names, scope, USUAL_HEADERS.union(names)

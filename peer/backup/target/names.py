@@ -180,7 +180,9 @@ def is_folder(folder: str) -> bool:
         area, key, whole = key_of(folder)
     except UnicodeError:  # a file system's name that is not UTF-8
         return False
-    return folder_of(area, key) == folder if whole else folder.startswith(prefix_of(area, key))
+    if whole:
+        return folder_of(area, key) == folder
+    return folder[: folder.rfind("/", 0, -1) + 1] == prefix_of(area, key)
 
 
 def parse(name: str) -> Content | Record | Gone | None:
@@ -199,6 +201,8 @@ def parse_in(folder: str, file: str) -> Content | Record | Gone | None:
     if found.re is _GONE:
         return Gone(folder, time_us, found[3], found[2] == "deleted")
     _, kind, version, digest, modified, nonce, size, sent, own_size, own, suffix = found.groups()
+    if modified and int(modified, 16) >= LAST_US + SECOND_US:
+        return None
     record = Record(
         folder,
         time_us,

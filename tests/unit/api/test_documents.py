@@ -5,11 +5,14 @@ from __future__ import annotations
 import base64
 import json
 from collections.abc import Iterator
+from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Any, get_args, get_origin
 
 import click
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 from msgspec import Struct, structs
 
 from peer.access.identity import check_policy
@@ -17,7 +20,7 @@ from peer.api import arguments, routes
 from peer.api.declare import DECLARED
 from peer.base.documents import MAX_DEPTH, MAX_VALUES, BadDocument, parse_json, parse_toml
 from peer.base.textfile import MAX_BYTES, read_text
-from peer.bucketsettings.cors import Cors
+from peer.bucketsettings.cors import Cors, CorsRule
 from peer.bucketsettings.website import Website
 from peer.errors import AtollError, Invalid
 from peer.objects import notifications
@@ -140,6 +143,14 @@ def test_xml_is_refused_with_the_reason(body: bytes, words: str) -> None:
 def test_a_namespace_is_not_copied_into_each_element() -> None:
     root = xml.read(b'<a xmlns="%s" xmlns:s="s"><b/><s:b/></a>' % (b"u" * 1000), "a")
     assert [node._element.tag for node in root.all("b")] == ["b", "s:b"]
+
+
+@given(
+    st.lists(st.text("aB?.", max_size=3), min_size=1, max_size=2).map("*".join), st.text("Ab.", max_size=5)
+)
+def test_origins_match_as_wildcards_do(pattern: str, origin: str) -> None:
+    rule = CorsRule(origins=[pattern], methods=["GET"])
+    assert rule.fits(origin, "GET", []) == fnmatchcase(origin.lower(), pattern.lower())
 
 
 def test_only_rules_that_delete_data_are_put_into_words() -> None:
