@@ -364,6 +364,19 @@ def test_the_encryption_key_of_a_deleted_bucket_is_erased_from_the_disks(
     simulate(scenario)
 
 
+def test_a_leap_of_the_clock_deletes_no_key_whose_bucket_may_yet_appear() -> None:
+    async def scenario(it: Encrypted) -> None:
+        it.b.buckets._keys = None  # leaves a key without a bucket, as in the middle of a creation
+        await it.b.buckets.delete("other")
+        it.stores[0].peer.world.leap()
+        for one, objects in zip(it.stores, it.all, strict=True):
+            worker = Upkeep(one.peer.replica, one.peer.rows, objects)
+            await complete(worker)
+            assert worker.detail["strays"] == 0
+
+    simulate(scenario)
+
+
 def test_many_settings_do_not_hide_a_leftover_key(monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal: upkeep deletes the key of a deleted bucket, although each peer has more settings than a pass examines."""
 

@@ -60,6 +60,24 @@ def test_matching_objects_expire_after_the_days_of_their_rule() -> None:
     simulate(scenario)
 
 
+def test_a_leap_of_the_clock_lets_no_object_version_or_upload_expire() -> None:
+    """Goal (CLOCK-2): also not a version that is old enough by its own date, but was only just replaced."""
+
+    async def scenario(cluster: Cluster) -> None:
+        await cluster.set_rules(
+            {"expire": {"days": 1}, "expire_old": {"days": 1}, "abort_uploads": {"days": 1}}
+        )
+        await cluster.put(b"key")
+        await asyncio.sleep(3 * DAY_S)
+        await cluster.put(b"key")
+        await cluster.begin(b"upload")
+        cluster.world.leap()
+        await cluster.run()
+        assert cluster.count("expired") == 0
+
+    simulate(scenario, ENABLED)
+
+
 def test_an_object_replaced_just_before_its_expiry_is_not_deleted() -> None:
     """Goal (UPKEEP-1): an object that a client replaces between upkeep's decision and the deletion is not deleted."""
 

@@ -11,7 +11,7 @@ import pytest
 from peer.errors import UnknownOutcome
 from peer.jobs.workers import Workers
 from peer.replication.agreement.proposals import RingRefused
-from peer.replication.ballot import NONE
+from peer.replication.ballot import NONE, counter_of
 from peer.replication.env import durable
 from peer.replication.garbage import purge as module
 from peer.replication.healing.merging import Merging
@@ -363,5 +363,18 @@ def test_tombstones_from_the_future_are_purged_again_and_again(crowded: bool, mo
             for number in range(11):
                 await a.put(None, SPACE.row_key(b"%02d" % number))
             await until(lambda: rows_of(a, b, c) == 0, 3 * 30.0 + 10)
+
+    simulate(scenario)
+
+
+def test_a_leap_of_the_clock_moves_no_floor_into_the_future() -> None:
+    """Goal: CLOCK-2."""
+
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+        await a.put(None)
+        world.leap()
+        purging(world, a, b, c)
+        await until(lambda: rows_of(a, b, c) == 0, 300)
+        assert counter_of(a.replica.acceptor.floors.floor_of(partition_in(KEY))) < a.env.wall_us() - 86_400e6
 
     simulate(scenario)
