@@ -52,6 +52,8 @@ from peer.replication.ballot import NONE
 from peer.replication.registers.coordinator import Assign, Current, Keep
 from peer.replication.replica import Replica
 
+MAX_SEARCHED = 32
+"""Rows of history; more than the operations that a register remembers."""
 RENEWALS_MOST = 3
 """How often the chunks of one object get new references because other requests change the key meanwhile."""
 SETTLE, RENEW, KEEP, ANNOUNCE = "settle", "renew", "keep", "announce"
@@ -111,7 +113,7 @@ class Done:
 
     head: Head | None
     """The accepted head, which may be a delete marker; None for a deletion that leaves none. If `accepted` is False,
-    the head that this request had prepared."""
+    the version that an earlier request has made, if history has it, or else the head that this one had prepared."""
     found: Head | None
     """The object that was current before, if any. None also if the operation was done before, or if it is not certain
     what it replaced."""
@@ -174,7 +176,7 @@ class Commit:
                 above = max(above, await self._announcement.announce(head))
             stands = await self._change(versions, known, head, kept, above)
             if stands.done:
-                return self._done(stands, head, kept)
+                return await self._done(versions, stands, head, kept)
             first, read = self._first
             if first == ANNOUNCE:
                 continue
@@ -299,7 +301,7 @@ class Commit:
             self._head = self._head._replace(attempt=attempt)
         return head._replace(attempt=attempt)
 
-    def _done(self, stands: Current, head: Head | None, kept: bytes | None) -> Done:
+    async def _done(self, versions: History, stands: Current, head: Head | None, kept: bytes | None) -> Done:
         """Return the result of an operation that is done. `stands`: the register's value afterwards. The replaced
         version, if it is known, is reported as garbage, unless history keeps it or the new head has its chunks. If an
         earlier request did the operation, the event of this one is dropped."""
@@ -308,10 +310,12 @@ class Commit:
         if stands.payload != (None if head is None else head.encode()):
             # done by an earlier request, or replaced while this request did not know the outcome
             now = None if self._sent else decoded(stands)
-            if isinstance(now, Head) and head is not None and now.size == head.size:
-                same_bytes = self._head_change.same_bytes
-                if now.etag == head.etag if same_bytes is None else same_bytes(now):
-                    return Done(now, None)
+            if isinstance(now, Head) and head is not None and self._has_same_bytes(now, head):
+                return Done(now, None)
+            if head is not None and not (self._sent or head.is_null or head.upload):
+                # The id of the prepared head is that of no version.
+                recent = [old for old in await versions.recent(MAX_SEARCHED) if not old.is_null]
+                head = next((old for old in recent if self._has_same_bytes(old, head)), head)
             return Done(head, None, accepted=False)
         old = None if stands.replaced is None else decode_head(stands.replaced)
         if not isinstance(old, Head):
@@ -320,6 +324,12 @@ class Commit:
         if not old.flags & KEPT and stands.replaced != kept and not same_chunks:
             tell_replaced(self._garbage, old)
         return Done(head, None if old.is_marker else old)
+
+    def _has_same_bytes(self, stored: Head, head: Head) -> bool:
+        same_bytes = self._head_change.same_bytes
+        if (stored.size, stored.is_marker) != (head.size, head.is_marker):
+            return False
+        return stored.etag == head.etag if same_bytes is None else same_bytes(stored)
 
 
 def _is_newer(head: Head, current: Current) -> bool:

@@ -70,7 +70,6 @@ from peer.objects.upload import REFERRED_AT_ONCE, Sealed, Uploads
 from peer.objects.writes import Writes
 from peer.replication.ballot import counter_of
 from peer.replication.env import Env
-from peer.replication.keys import escaped, prefix_end
 from peer.replication.registers.coordinator import Assign, Current, Keep
 from peer.replication.replica import Replica
 
@@ -307,9 +306,9 @@ class Completion:
 
     async def _make(self, known: Bucket, chosen: Sequence[tuple[int, PartRecord]]) -> Head:
         """Add references to the chunks of the parts, commit the head, and return it. If another request has completed
-        the upload, return the head that it made, or, if `made_by` no longer finds that, the one prepared here. Raises
-        Invalid if the object would be too large, Denied (QuotaExceeded), Cancelled, and what `seal` and the commit
-        raise."""
+        the upload, return the head that it made, or, if that is gone, the one prepared here without its `upload`.
+        Raises Invalid if the object would be too large, Denied (QuotaExceeded), Cancelled, and what `seal` and the
+        commit raise."""
         writes, chunk_bytes = self._writes, self._uploads.chunk_bytes
         parts = [Part.of(number, record).opened(self._customer) for number, record in chosen]
         sealed = Sealed() if self._seal is None else self._seal(self._record, parts)
@@ -361,7 +360,7 @@ class Completion:
         made = await writes.in_bucket(
             self._bucket, lambda known: made_by(writes, known, self._key, self._upload)
         )
-        return made or done.head or head
+        return made or (done.head or head)._replace(upload=b"")
 
     def _compresses(self, known: Bucket) -> bool:
         return self._uploads.compresses(known, needs_key=bool(envelope_in(self._record.more)))
@@ -490,9 +489,4 @@ async def made_by(writes: Writes, known: Bucket, key: bytes, upload: bytes) -> H
         return current.head
     if known.versioning == NEVER:
         return None
-    space, start = known.history(writes.power), escaped(key)
-    page = await writes.replica.scans.page(
-        space, start, prefix_end(start), HISTORY_MOST, known.generation, shard=space.shard_of(key)
-    )
-    heads = [Head.decode(payload) for _, payload in page.entries]
-    return next((head for head in heads if head.upload == upload), None)
+    return next((head for head in await versions.recent(HISTORY_MOST) if head.upload == upload), None)

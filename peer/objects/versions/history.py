@@ -192,6 +192,14 @@ class History:
             start = None if page.bound is None else page.bound + b"\0"  # perhaps only tombstones
         return max(found, key=lambda head: head.place, default=None)
 
+    async def recent(self, limit: int) -> list[Head]:
+        """The versions in the first `limit` rows of history: the null version, then the others from the newest on."""
+        prefix, shard = escaped(self._key), self._space.shard_of(self._key)
+        page = await self._replica.scans.page(
+            self._space, prefix, prefix_end(prefix), limit, self._known.generation, shard=shard
+        )
+        return [Head.decode(payload) for _, payload in page.entries]
+
     async def _would_be_current(self, mark: Unsettled) -> tuple[Version | None, bool]:
         """Predict how the unsettled head `mark` will be settled, for reads while the disks are too full to do that.
         Return (version, valid). The version is None if none remains, or if the newest is a delete marker. `valid` is

@@ -195,7 +195,13 @@ class VersionClients:
         answer.outcome, answer.result, answer.error = await self._world.outcome(
             client, "several peers", key, put
         )
-        if answer.result is not None:
+        if answer.result is not None and not answer.result.upload:
+            # The answer says that one of the attempts has made a version, and that this is gone.
+            self._perhaps(replace(answer, outcome=linear.UNKNOWN), Write(Version("", value)))
+            afterwards = replace(answer, start_s=self._world.loop.time())
+            for attempt in answer.issued:
+                self._record(afterwards, Read(version_at(place_of(attempt)), None))
+        elif answer.result is not None:
             # A repeated completion returns the object with tags that other clients have set since.
             self._record(answer, Write(self._seen(key, answer.result)._replace(tags=_text_of(None))))
         else:
