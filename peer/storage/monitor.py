@@ -43,6 +43,8 @@ SILENT_S = 5.0
 """If operations are running and none has ended for this long, the disk hangs or its file system is frozen."""
 SEEK_S, SEEK_BYTES = 0.02, 1 << 20
 """The most that a healthy hard disk takes for a read of up to so many bytes."""
+MIN_SEEK_S = 0.001
+"""A faster read has kept no write waiting. It may have come from a cache (`counts_cached_reads`)."""
 WAITS_S, WAITS_FOR_S = 0.004, 2.0
 """If a read takes WAITS_S for each seek, the disk is a hard disk or overloaded. It then counts as `waited_for` for
 WAITS_FOR_S."""
@@ -61,8 +63,18 @@ REFUSES_WRITES = (errno.EROFS, errno.EPERM, errno.EACCES)
 
 
 def bytes_read() -> int:
-    """How much this thread has read from disks; what the kernel had cached does not count."""
+    """How much this thread has read from disks; what the kernel had cached does not count, but see `counts_cached_reads`."""
     return resource.getrusage(resource.RUSAGE_THREAD).ru_inblock * 512
+
+
+def counts_cached_reads(file: int) -> bool:
+    """Whether `bytes_read` also grows with reads of this file that a cache answers, as on ZFS."""
+    counts = set()
+    with suppress(OSError):
+        for _ in range(4):
+            os.pread(file, PAGE_BYTES, 0)
+            counts.add(bytes_read())
+    return len(counts) == 4
 
 
 def _bytes_read_by(thread: int) -> int:
@@ -143,9 +155,10 @@ class DiskMonitor:
             yield
         finally:
             if seeks := -((before - bytes_read()) // seek_bytes):
+                took_s = self._now() - begun_s
                 with self._lock:
-                    self._seeks += seeks
-                    if self._now() - begun_s >= seeks * WAITS_S:
+                    self._seeks += seeks if took_s >= MIN_SEEK_S else 0
+                    if took_s >= seeks * WAITS_S:
                         self._waited_s = self._now()
 
     @property

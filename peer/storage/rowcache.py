@@ -5,6 +5,8 @@ thread has read from a disk, the rows count as **cold**. Callers on the loop the
 (`fetch`), and read again themselves. The thread's result is dropped, so a read and the decision on it stay in one turn of
 the loop. Only the read that finds the rows cold waits on the loop.
 
+ZFS also counts what its cache answers as read from a disk. There only the time tells, without the time spent computing.
+
 A walk over all rows, as after a crash, meets the pages in no order: a hard disk needs minutes for what it reads in seconds
 from end to end. So once misses have cost as much as that would, the file is **read through**, if the memory can hold it.
 """
@@ -18,12 +20,12 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
-from time import monotonic
+from time import monotonic, process_time, thread_time
 from typing import TypeVar
 
 from peer.base.lanes import Cold, Lane
 from peer.errors import AtollError, Unavailable
-from peer.storage.monitor import bytes_read
+from peer.storage.monitor import bytes_read, counts_cached_reads
 from peer.storage.sqlite_connections import PAGE_BYTES
 
 T = TypeVar("T")
@@ -69,6 +71,13 @@ class PageCache:
         self._checked_s = self._missed_s = 0.0
         self._hits = 0
         self._file = file
+        self.clock: Callable[[], float] = monotonic
+        """Times the reads on the loop."""
+        self._fetch_clock = self.clock
+        if file is not None and counts_cached_reads(file):
+            self.clock = lambda: monotonic() - thread_time()
+            # A thread also waits for the interpreter, while others compute.
+            self._fetch_clock = lambda: monotonic() - process_time()
         self._missed_pages = 0  # by fetches, since the file was last read through
         self._reading_through = threading.Lock()
 
@@ -83,7 +92,7 @@ class PageCache:
 
     def impatiently(self, read: Callable[[], T]) -> T:
         outer, self.impatient = self.impatient, True
-        self._checked_s, self._bytes = monotonic(), bytes_read()
+        self._checked_s, self._bytes = self.clock(), bytes_read()
         try:
             return read()
         finally:
@@ -91,7 +100,7 @@ class PageCache:
 
     def check(self) -> None:
         """Raise Cold if the read of `impatiently` has waited for the disk."""
-        now = monotonic()
+        now = self.clock()
         if now - self._checked_s >= WAITED_S:
             self._checked_s = now
             if self.took_long():
@@ -110,10 +119,10 @@ class PageCache:
         return None
 
     def _read(self, read: Callable[[], object], lane: Lane, done: Callable[[None], None]) -> None:
-        begun_s, before = monotonic(), bytes_read()
+        begun_s, before = self._fetch_clock(), bytes_read()
         with suppress(Exception):  # the read on the loop meets it again
             read()
-        pages = (bytes_read() - before) // PAGE_BYTES if monotonic() - begun_s >= WAITED_S else 0
+        pages = (bytes_read() - before) // PAGE_BYTES if self._fetch_clock() - begun_s >= WAITED_S else 0
         with suppress(RuntimeError):  # the loop is closed
             self._loop.call_soon_threadsafe(self._fetched, lane, pages > 0, done)
         self._missed_pages += pages

@@ -17,7 +17,6 @@ from collections.abc import Callable
 from contextlib import closing, suppress
 from dataclasses import replace
 from pathlib import Path
-from time import monotonic
 from typing import Any
 
 from peer.errors import Corrupt, Unavailable
@@ -157,9 +156,9 @@ class Readers:
                     if self._shown is not None:
                         if self._cache.impatient:
                             return self._in_parts(self._shown, sql, parameters)
-                        begun_s = monotonic()
+                        begun_s = self._cache.clock()
                         rows = self._shown.execute(sql, parameters).fetchall()
-                        if monotonic() - begun_s >= WAITED_S:
+                        if self._cache.clock() - begun_s >= WAITED_S:
                             self._cache.took_long()
                         return rows
             try:

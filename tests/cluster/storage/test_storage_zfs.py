@@ -1,8 +1,10 @@
-"""Segments and the ballast on a file system that behaves as ZFS is documented to, by a shim over the system calls."""
+"""Segments, rows and the ballast on a file system that behaves as ZFS is documented to, by a shim over the system calls."""
 
 from __future__ import annotations
 
+import asyncio
 import errno
+import itertools
 import os
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
@@ -13,11 +15,13 @@ import pytest
 from blake3 import blake3
 
 from peer.base.buffers import Buffer
-from peer.storage import ballast, segmentdir
+from peer.base.lanes import Lane
+from peer.storage import ballast, monitor, rowcache, segmentdir
 from peer.storage.chunkfiles import ChunkFiles, ChunkOptions
 from peer.storage.records import Extent
 from peer.storage.segments import MIB, Limits
-from tests.support.storage_tools import unexpected
+from peer.storage.sqlite import SqliteRows
+from tests.support.storage_tools import run, unexpected
 from tests.support.waiting import wait_until
 
 BLOCK = 128 * 1024
@@ -96,3 +100,34 @@ def test_the_ballast_takes_its_space(tmp_path: Path) -> None:
         file.truncate(MIB)
     assert ballast.Ballast(path, MIB).take()
     assert path.stat().st_blocks * 512 >= MIB == path.stat().st_size
+
+
+def test_rows_become_warm_although_hits_of_the_cache_count_as_reads(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    seconds = {"computed": 0.0, "waited": 0.0}
+    for module in (monitor, rowcache):
+        monkeypatch.setattr(module, "bytes_read", itertools.count(step=4096).__next__)
+    monkeypatch.setattr(rowcache, "monotonic", lambda: sum(seconds.values()))
+    for name in ("thread_time", "process_time"):
+        monkeypatch.setattr(rowcache, name, lambda: seconds["computed"], raising=False)
+
+    def spend(how: str) -> None:
+        seconds[how] += 0.02
+
+    async def body(rows: SqliteRows) -> None:
+        async def fetch(how: str) -> None:
+            done = asyncio.get_running_loop().create_future()
+            rows.cache.fetch(lambda: spend(how), Lane.KEY, done.set_result)
+            await done
+
+        await fetch("waited")
+        assert rows.cache.cold
+        for _ in range(rowcache.WARM_AFTER):
+            await fetch("computed")
+        assert not rows.cache.cold
+        rows.cache.impatiently(lambda: (spend("computed"), rows.get("rows", b"key")))
+        with pytest.raises(rowcache.Cold):
+            rows.cache.impatiently(lambda: (spend("waited"), rows.get("rows", b"key")))
+
+    run(tmp_path, body)

@@ -65,6 +65,19 @@ def test_a_disk_that_serves_reads_meanwhile_is_busy_and_not_slow(
     assert monitor.waited_for is (reads_per_s > 0 and not own)
 
 
+def test_hits_of_a_cache_that_count_as_reads_excuse_no_slow_write(monkeypatch: pytest.MonkeyPatch) -> None:
+    clock, monitor = measured()
+    read = 0
+    monkeypatch.setattr(monitor_module, "bytes_read", lambda: read)
+    with monitor.timed("fsync"):
+        for _ in range(1000):
+            with monitor.reading():
+                read = 4096
+            read = 0  # of the syncing thread
+        clock.now_s += 4
+    assert monitor.slow() is not None
+
+
 def test_reads_do_not_excuse_a_write_that_never_ends(monkeypatch: pytest.MonkeyPatch) -> None:
     clock, monitor = measured()
     monkeypatch.setattr(monitor_module, "bytes_read", lambda: int(clock.now_s * 120) * 4096)
