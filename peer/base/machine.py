@@ -70,6 +70,8 @@ class Notice(NamedTuple):
 
     waits: tuple[str, ...] = ()
     disks: tuple[DiskNotice, ...] = ()
+    absent: tuple[str, ...] = ()
+    """The members whose path holds something else now, or nothing."""
 
 
 class Board:
@@ -121,7 +123,9 @@ class Board:
         """Replace the notice. Only the supervisor calls this."""
         waits = [text[:TEXT_LETTERS] for text in notice.waits[:SLOTS]]
         disks = [[text[:TEXT_LETTERS] for text in disk] for disk in notice.disks[:SLOTS]]
-        body = json.dumps([waits, disks], ensure_ascii=False).encode(errors="backslashreplace")
+        body = json.dumps([waits, disks, notice.absent[:SLOTS]], ensure_ascii=False).encode(
+            errors="backslashreplace"
+        )
         whole = _HEAD.pack(len(body), zlib.crc32(body)) + body
         self._memory[_NOTICE_AT : _NOTICE_AT + len(whole)] = whole
 
@@ -131,8 +135,9 @@ class Board:
         if head != self._read[0]:
             body = self._memory[_NOTICE_AT + _HEAD.size : _NOTICE_AT + _HEAD.size + head[0]]
             if body and zlib.crc32(body) == head[1]:
-                waits, disks = json.loads(body)
-                self._read = head, Notice(tuple(waits), tuple(DiskNotice(*disk) for disk in disks))
+                waits, disks, absent = json.loads(body)
+                disks = tuple(DiskNotice(*disk) for disk in disks)
+                self._read = head, Notice(tuple(waits), disks, tuple(absent))
         return self._read[1]
 
 

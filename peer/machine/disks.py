@@ -54,6 +54,8 @@ class Disk(NamedTuple):
     remedy: str = ""
     record: Record | None = None
     """What DIR/machine.json is to hold."""
+    absent: bool = False
+    """Whether `member` is at none of the paths, and no process uses this one."""
 
     @property
     def message(self) -> str:
@@ -130,7 +132,8 @@ def plan(
 def _idle(path: Path, idle: Idle, roll: RollCall) -> Disk:
     entry = roll.present.get(path) or roll.missing_at(path)
     remedy = f"{idle.remedy[:1].upper()}{idle.remedy[1:]}."
-    return Disk(path, idle.state, None, entry.member if entry else "", idle.problem, remedy)
+    absent = entry is not None and path not in roll.present and not roll.seen[path].in_use
+    return Disk(path, idle.state, None, entry.member if entry else "", idle.problem, remedy, absent=absent)
 
 
 def prepare(disk: Disk, plan: Plan) -> None:

@@ -347,7 +347,9 @@ class Machine:
         if not (waits or self._started):
             self._started = True
             log.info("ready: %s", serving)
-        notice = Notice(() if self._started else tuple(waits), tuple(map(self._notice_of, self._plan.disks)))
+        disks = tuple(map(self._notice_of, self._plan.disks))
+        absent = tuple(disk.member for disk in self._plan.disks if disk.absent)
+        notice = Notice(() if self._started else tuple(waits), disks, absent)
         if notice != self._notice:
             self._board.post(notice)
             self._notice = notice

@@ -81,7 +81,9 @@ class Twin:
         if (standing := self._board.standing_of(twin)) is not None:
             return standing == Standing.RESIGNED
         states = self._states(twin)
-        return bool(states) and (states <= FAILED or twin in self._parts.running.forgetful)
+        # "waiting" alone is not enough: a peer outside this supervisor may run on that disk.
+        gone = states <= FAILED or twin in self._board.notice().absent
+        return bool(states) and (gone or twin in self._parts.running.forgetful)
 
     def _states(self, member: str) -> set[str]:
         """What the supervisor says of the member's disk; nothing if that is not this machine's."""
