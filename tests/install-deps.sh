@@ -18,6 +18,7 @@ command -v mkfs.ext4 >/dev/null || need+=(e2fsprogs)
 PATH=$PATH:/usr/sbin command -v nginx >/dev/null || need+=(nginx-light)
 PATH=$PATH:/usr/sbin command -v ip >/dev/null || need+=(iproute2)
 PATH=$PATH:/usr/sbin command -v nft >/dev/null || need+=(nftables)
+command -v mergerfs >/dev/null || need+=(mergerfs)
 command -v caddy >/dev/null || need+=(caddy)
 /usr/bin/python3 -c "import ensurepip" 2>/dev/null || need+=(python3-venv)
 if [ "${1:-}" = containers ]; then

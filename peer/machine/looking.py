@@ -57,6 +57,8 @@ class Seen:
     """Its file system holds nothing else. Not looked at for a member."""
     rows: Place | None = None
     """Where its rows lie, or would lie, if not in the directory."""
+    mirrored_rows: bool = False
+    """The operator has created `mirrored` in the directory of `--rows`. Not looked at for a member."""
 
     @property
     def at(self) -> Place:
@@ -190,7 +192,8 @@ def _with_room(seen: Seen, path: Path, machine: MachineConfig) -> Seen:
         return replace(seen, damage=f"a peer has run in {path}, but {datadir.PEER_FILE} is missing; {remedy}")
     if machine.rows is not None and not is_dir(machine.rows) and (machine.join or exists(machine.rows)):
         return replace(seen, refusal=f"--rows {machine.rows} is no directory; mount its disk, or create it")
-    return replace(seen, refusal=_unfit(seen, path))
+    mirrored = machine.rows is not None and exists(machine.rows / datadir.MIRRORED_FILE)
+    return replace(seen, mirrored_rows=mirrored, refusal=_unfit(seen, path))
 
 
 def _unfit(seen: Seen, path: Path) -> str:

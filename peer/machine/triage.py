@@ -14,7 +14,7 @@ from peer.machine.rollcall import LEAST_SIZE, RollCall
 from peer.machine.roster import Entry
 from peer.machine.settings import MachineConfig
 from peer.runtime.cluster_file import left_behind
-from peer.storage.datadir import KEY_FILE, USE_FILE
+from peer.storage.datadir import KEY_FILE, MIRRORED_FILE, USE_FILE
 from ring.wishes import OFF
 
 IdleState = Literal["not_mounted", "failed", "waiting", "left"]
@@ -149,12 +149,26 @@ class Triage:
             self._set_aside(path, "failed", seen.damage)
         elif seen.approved:
             return
+        elif seen.lost_rows:
+            remedy = f"mount their disk; if that is lost, {self._without_rows(path, seen)}"
+            self._set_aside(path, "not_mounted", f"its rows are missing at {seen.lost_rows}", remedy)
         elif seen.marked or (at_failure is not None and _is_unchanged(seen, at_failure)):  # DISK-4
             remedy = f"{_CHECK}; to go on with it as it is: {_approval(path)}"
-            self._set_aside(path, "failed", f"its peer {seen.name} has met an I/O error", remedy)
-        elif seen.lost_rows:
-            remedy = f"mount their disk; if that is lost, let the peer copy them from the others: {_approval(path)}"
-            self._set_aside(path, "not_mounted", f"its rows are missing at {seen.lost_rows}", remedy)
+            where = ""
+            if seen.rows:
+                where = f", here or at its rows in {seen.rows.real.parent}"
+                remedy = f"see in `dmesg` which disk has failed, and mount it again; then {_approval(path)}"
+            self._set_aside(path, "failed", f"its peer {seen.name} has met an I/O error{where}", remedy)
+
+    def _without_rows(self, path: Path, seen: Seen) -> str:
+        """The way on for a member whose rows are lost for good."""
+        ring = seen.known
+        lost = ring.members & {one.member for one in self._roll.seen.values() if one.lost_rows}
+        if lost and lost == ring.members:
+            return "no other disk has the rows, so no object can be read: restore a backup into a new cluster"
+        if len(lost) > 1 and ring.zones < ring.replicas:
+            return 'the other disks may lack some of the rows: see "A lost majority" in docs/troubleshoot.md'
+        return f"let the peer copy them from the others: {_approval(path)}"
 
     def _newer_key(self, seen: Seen) -> Path | None:
         """A disk with the cluster key in use, if `seen` has missed a replacement."""
@@ -252,7 +266,7 @@ class Triage:
             place.disk: path for path, seen in members.items() for place in (seen.place, seen.rows) if place
         }
         for path, seen in [(path, seen) for path, seen in self.served.items() if not seen.member]:
-            disks = [place.disk for place in (seen.place, seen.rows) if place]
+            disks = [place.disk for place in (seen.place, None if seen.mirrored_rows else seen.rows) if place]
             shared = next((disk for disk in disks if disk in users), None)
             outer = [
                 one
@@ -272,6 +286,11 @@ class Triage:
             else:
                 what = "it shares a disk" if shared == disks[0] else "its rows would share a disk"
                 remedy = f"give each its own disk, name {replicas} machines with --join, or accept that with --trial"
+                if shared != disks[0] and machine.rows:
+                    remedy = (
+                        f"if {machine.rows} is a mirror, say so: `touch {shlex.quote(str(machine.rows / MIRRORED_FILE))}`."
+                        " Otherwise its failure can lose every object: leave out --rows, or accept that with --trial"
+                    )
                 self._refuse(
                     path, f"{what} with {users[shared]}, so two copies could be lost at once", remedy
                 )

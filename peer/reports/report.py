@@ -206,6 +206,8 @@ class Report(TypedDict, total=False):
     """The size of the file system of its chunks."""
     file_system: str
     """The same for peers whose chunks lie on one file system; empty if that is not known."""
+    rows_apart: tuple[str, str] | None
+    """File system and directory of its rows, if they lie on another disk than its chunks, and that is no mirror."""
     full: str
     """What its full disk refuses."""
     takes_rows: bool

@@ -14,6 +14,7 @@ from peer.base.failures import FAILURES
 from peer.errors import AtollError
 from peer.storage.chunkfiles import ChunkFiles
 from peer.storage.datadir import DataDir
+from peer.storage.durable import end_process
 from peer.storage.monitor import Watch
 from peer.storage.sqlite import SqliteRows
 
@@ -34,6 +35,8 @@ async def do_housekeeping(
     timeouts, watch = 0, Watch(directory.rows_path.parent, directory.segments_path)
 
     def look() -> bool:
+        if not directory.is_there():
+            end_process(f"the rows or segments in {directory.path} were removed, or their disk is gone")
         if watch.changed():
             with suppress(AtollError):
                 rows.commit([], lambda _: None)

@@ -13,6 +13,7 @@ seatmap          the same for the seats of a code, once for each epoch
 coding           with a code: what may fail by the seats, usable space, and the progress of recoding
 machines         the cluster by machine: how each is doing, and what to say and do about it
 disks            the disks of machines under `atoll serve`, and their faults
+shared_rows      disks that hold the databases of several members
 answers          the cluster's state in words: four questions with answers, and what to do
 partitions       the class of each partition, for maps of the ring
 standing         how one peer is doing, in a word

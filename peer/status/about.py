@@ -25,7 +25,7 @@ def about(sources: Sources) -> Report:
     pending, doubts = sources.healing.pending, not_alive(sources)
     requests, pools = sources.requests, [pool.stats for pool in sources.pools]
     disks = sources.board.notice().disks if sources.board is not None else ()
-    in_rows = rows.used_bytes
+    in_rows, apart = rows.used_bytes, sources.directory.rows_apart
     return {
         **watched(sources),
         "process": _process(running.started_s),
@@ -73,6 +73,7 @@ def about(sources: Sources) -> Report:
         "used_bytes": files.get("live_bytes", 0) + in_rows,
         "disk_bytes": sources.directory.total_bytes,
         "file_system": file_system(sources.directory.segments_path),
+        "rows_apart": None if apart is None else (file_system(apart), str(apart)),
         "full": full_disk(sources.files.full, rows.roomy, rows.stranded_bytes),
         "takes_rows": rows.roomy and not rows.read_only,
         "codec": erasure.loaded(),

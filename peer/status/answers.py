@@ -319,7 +319,8 @@ def _title(cluster: ClusterFacts, work: Look, hangs: Sequence[Reason], refused: 
         return "Working, with a disk out of use", MIND
     if "no_machine_may_fail" in warned:
         return "Working, but no machine may fail", MIND
-    if "machines" in cluster and warned - {"copies_waiting"} == {"no_failures_tolerated"}:
+    few = "machines" in cluster and cluster["replicas"] < 3
+    if few and warned - {"copies_waiting"} == {"no_failures_tolerated"}:
         return f"Working, with {'one copy' if cluster['replicas'] == 1 else 'two copies'} of everything", MIND
     return ("Working, with a warning", MIND) if warned else ("All is well", FINE)
 

@@ -17,7 +17,7 @@ from peer.replication.quorum import Owners
 from peer.reports import records
 from peer.reports.records import Health, Reason, Verdict
 from peer.reports.report import HealingReport
-from peer.status import links, machines
+from peer.status import links, machines, shared_rows
 from peer.status.answers import CALLED_AT, intolerant
 from peer.status.coding import Coded
 from peer.status.losses import losses, with_losses
@@ -146,6 +146,10 @@ def verdict(snapshot: Snapshot, partitions: Partitions, not_ready: Iterable[str]
         )
         if coded and majority and all(one["code"] != "no_machine_may_fail" for one in warnings):
             warnings += coded.exposed(tolerates)
+    shared = shared_rows.of(snapshot) if tolerates else []
+    vital = [one for one in shared if partitions.count(snapshot, one.members, coded)[0]["unavailable"]]
+    if shared:  # a second failure is not promised beside one that takes several members
+        tolerates, warnings = int(not vital), [one.warning() for one in vital] + warnings
     if all(one["code"] != "no_failures_tolerated" for one in warnings):
         warnings += intolerant(word, tolerates)
     _wait_for_joining(snapshot, reasons, warnings)
@@ -161,6 +165,8 @@ def verdict(snapshot: Snapshot, partitions: Partitions, not_ready: Iterable[str]
         heads = None if spread is None else snapshot.reach.margin(spread, snapshot.lacking)
         zones = None if heads is None else max(0, coded.margin(heads).machines)
         told["coding"] = coded.to_map(told["tolerates"], zones)
+        if shared and (survives := told["coding"]["survives_disks"]):
+            told["coding"]["survives_disks"] = min(survives, tolerates)
     return told
 
 

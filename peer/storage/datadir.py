@@ -38,6 +38,8 @@ CA_FILE = "ca.pem"
 MACHINE_FILE = "machine.json"
 FAILED_FILE = "failed"
 USE_FILE = "use-this-disk"
+MIRRORED_FILE = "mirrored"
+"""In the directory of `--rows`: the operator's word that it survives the loss of a disk."""
 
 _OURS = {
     PID_FILE, PEER_FILE, KEY_FILE, ROOT_FILE, CLUSTER_FILE, RETURN_FILE, CA_FILE, "rows", "segments", "ballast",
@@ -60,6 +62,7 @@ START_BYTES = 4 * MIB
 """What a start writes: its pid, the boot counter, the database's shared memory. If less is free, the start removes the
 ballast."""
 FREE_SPACE = "free some space there"
+AVOID_FUSE = "give Atoll a directory on each of the disks themselves, on ext4, XFS or btrfs"
 MIN_FREE_INODES = 64
 MIN_OPEN_FILES = 512
 WANTED_OPEN_FILES = 65536
@@ -92,6 +95,9 @@ class DataDir:
         rows = self.rows_path.parent
         place = path if _same_disk(path, rows) else rows
         self.ballast = Ballast(place / "ballast", min(64 * MIB, floor_bytes(_total_bytes(rows)) // 4))
+        home = rows.resolve().parent if rows.is_symlink() else rows
+        self.rows_apart = None if place == path or exists(home / MIRRORED_FILE) else home
+        """Where the rows lie, if that is a further disk whose loss this peer would not survive."""
 
     @staticmethod
     def open(path: Path) -> DataDir:
@@ -117,7 +123,7 @@ class DataDir:
             for name in ("rows", "segments"):
                 (path / name).mkdir(mode=0o700, exist_ok=True)
             os.fsync(lock)
-            directory = DataDir(path, lock, [one.message for one in concerns])
+            directory = DataDir(path, lock, [f"{one.message}; {one.remedy}" for one in concerns])
             if directory.ballast.measure() < START_BYTES:
                 directory.ballast.release()
             directory._write_pid()
@@ -191,6 +197,12 @@ class DataDir:
     def segments_path(self) -> Path:
         """The directory of segments."""
         return self.path / "segments"
+
+    def is_there(self) -> bool:
+        """False if database or segments are missing. A running peer could go on writing to the removed files."""
+        with suppress(OSError):  # a write shows what else is the matter
+            return exists(self.rows_path) and exists(self.segments_path)
+        return True
 
     # --- small files ---
 
@@ -326,6 +338,12 @@ def _check_disk(path: Path, new: bool, concerns: list[Concern]) -> None:
     if system.kind == "memory":
         lost = f"{path} is on {system.name}: everything stored is lost when this machine stops"
         concerns.append(Concern(lost, "give a directory on a disk"))
+    if system.kind == "fuse":
+        risk = (
+            f"{path} is on FUSE, such as mergerfs: Atoll cannot tell which disks hold its files, or whether fsync reaches"
+            " them, so one dead disk or a power cut can lose several copies"
+        )
+        concerns.append(Concern(risk, AVOID_FUSE))
     if os.statvfs(path).f_flag & os.ST_RDONLY:
         raise StartupError(
             f"{path} is on a file system that is mounted read-only: a peer must write there. If it was not meant to be, the"

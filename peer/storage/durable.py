@@ -27,9 +27,10 @@ def end_process(reason: str) -> NoReturn:
 
 
 def end_if_unreadable(file: Path) -> None:
-    """End the process if reading this small file meets an I/O error."""
+    """End the process if reading the start of this file meets an I/O error."""
     try:
-        file.read_bytes()
+        with file.open("rb") as opened:
+            opened.read(4096)
     except OSError as error:
         if error.errno == errno.EIO:
             end_process(f"the disk of {file.parent} fails: {error}")

@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import os
 import sqlite3
 import threading
 import time
@@ -30,14 +31,15 @@ from peer.base.failures import caught
 from peer.errors import AtollError, Corrupt, Full, ReadOnly, StartupError, Unavailable
 from peer.storage import sqlite_connections as connections
 from peer.storage.ballast import Space, Unlimited
-from peer.storage.durable import end_process
+from peer.storage.datadir import AVOID_FUSE
+from peer.storage.durable import end_if_unreadable, end_process
 from peer.storage.monitor import DiskMonitor
 from peer.storage.rowcache import PageCache
 from peer.storage.rows import Done, Write
 from peer.storage.sqlite_connections import SqliteOptions
 from peer.storage.sqlite_readers import DAMAGE, KEY_TYPE, Readers, code_of
 from peer.storage.sqlite_shrinking import Shrinker
-from peer.storage.syscalls import NO_ROOM_ERRNOS
+from peer.storage.syscalls import NO_ROOM_ERRNOS, file_system
 
 log = logging.getLogger(__name__)
 
@@ -91,7 +93,7 @@ class SqliteRows:
         self._loop_thread = threading.get_ident()
         self._options = options or SqliteOptions()
         self._fatal = fatal
-        self._damaged = damaged
+        self._tell_damaged = damaged
         self._space = space or Unlimited()
         self._monitor = monitor or DiskMonitor()
         self._lock = threading.Lock()
@@ -116,7 +118,7 @@ class SqliteRows:
         self._space.reusable_bytes = self._writer.unused_bytes
         self._shrinker = Shrinker(self._writer, self._options)
         self.cache = PageCache(loop, self._writer.file)
-        self._readers = Readers(path, self._options, damaged, self.cache, self._monitor)
+        self._readers = Readers(path, self._options, self._damaged, self.cache, self._monitor)
         self._readers.absent = connections.absent_tables(self.format)
         self.get, self.scan = self._readers.get, self._readers.scan
         self.heads, self.around, self.last = self._readers.heads, self._readers.around, self._readers.last
@@ -330,6 +332,8 @@ class SqliteRows:
             error = self._attempt(group)
         if isinstance(error, Full) and self._restart_log():
             error = self._attempt(group)
+        if not self._dead and os.fstat(self._writer.file).st_nlink == 0:
+            self._end_process(f"{self._path} was removed, so no commit would survive a restart")
         if self._dead:
             return
         if error is None:
@@ -548,6 +552,11 @@ class SqliteRows:
         else:
             self._end_process(reason)
 
+    def _damaged(self, reason: str) -> None:
+        """SQLite reports EIO of a read as damage, so first try the disk: by the log, in which SQLite holds no locks."""
+        end_if_unreadable(connections.written_files(self._path)[0])
+        self._tell_damaged(reason)
+
     def _end_process(self, reason: str) -> None:
         """End all commits, and the process (`fatal`)."""
         self._dead = True
@@ -642,11 +651,16 @@ def _open_writer(
             if code_of(error) & 0xFF in DAMAGE:
                 raise Corrupt(f"{path} is not a readable database: {error}") from error
             if code_of(error) != sqlite3.SQLITE_FULL and not _without_room(monitor.refusal(path)):
-                raise StartupError(
-                    f"cannot open {path}: {error}; check this user's rights there, and the disk's free space and health"
-                ) from error
+                raise StartupError(f"cannot open {path}: {_why_unopened(path, error)}") from error
             if not space.release():
                 raise Full(f"the disk of {path.parent} is full") from error
+
+
+def _why_unopened(path: Path, error: sqlite3.Error) -> str:
+    """The cause, and the remedy."""
+    if code_of(error) == sqlite3.SQLITE_IOERR_SHMMAP and file_system(path.parent).kind == "fuse":
+        return f"this FUSE file system (such as mergerfs) lacks the shared mmap that the database needs; {AVOID_FUSE}"
+    return f"{error}; check this user's rights there, and the disk's free space and health"
 
 
 def _without_room(why: OSError | None) -> bool:

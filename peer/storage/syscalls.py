@@ -94,7 +94,7 @@ _MAGICS = {
     0xEF53: ("ext4", "local"),
     0x58465342: ("XFS", "local"),
     0x9123683E: ("btrfs", "local"),
-    0x65735546: ("FUSE", "local"),
+    0x65735546: ("FUSE", "fuse"),
     0x794C7630: ("overlayfs", "local"),
     0x2FC12FC1: ("ZFS", "local"),
     0xF2F52010: ("F2FS", "local"),
@@ -103,7 +103,7 @@ _MAGICS = {
 
 @dataclass(frozen=True, slots=True)
 class FileSystem:
-    """A file system's name, and its kind: "local", "network" or "memory"."""
+    """A file system's name, and its kind: "local", "network", "memory" or "fuse"."""
 
     name: str
     kind: str

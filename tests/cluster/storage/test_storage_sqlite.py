@@ -596,6 +596,19 @@ def test_a_reader_that_cannot_be_opened_raises_unavailable_or_corrupt_by_cause(
     run(tmp_path, body)
 
 
+def test_a_commit_to_a_removed_database_is_not_acknowledged(tmp_path: Path) -> None:
+    ended = threading.Event()
+
+    async def body(rows: SqliteRows) -> None:
+        (tmp_path / "atoll.db").unlink()
+        commit = committed(rows, [("rows", b"k", b"v")])
+        commit.add_done_callback(lambda _: ended.set())
+        assert await asyncio.to_thread(ended.wait, 60)
+        assert rows.dead and not commit.done()
+
+    run(tmp_path, body, fatal=lambda _: ended.set())
+
+
 def test_nothing_is_read_after_a_close(tmp_path: Path) -> None:
     """Goal: a read after the close raises Unavailable, and does not create a new database at the old path."""
 
