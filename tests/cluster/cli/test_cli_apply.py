@@ -144,7 +144,9 @@ def test_the_example_of_the_manual_gives_a_program_its_bucket(desk: Desk, cluste
     with pytest.raises(NotFound):
         desk.root.user(desk("monitoring"))
     made = desk.apply(example)
-    assert (made.code, made.err) == (0, "7 changes made\n") and made.lines == planned.lines
+    warning, summary = made.err.splitlines()
+    assert "will delete ALL objects in the bucket once they are 30 days old" in warning
+    assert (made.code, summary) == (0, "7 changes made") and made.lines == planned.lines
     again = desk.apply(example)
     assert (again.code, again.out) == (0, "") and again.err.startswith("nothing to change")
 
