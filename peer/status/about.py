@@ -53,6 +53,7 @@ def about(sources: Sources) -> Report:
         "unreached": running.membership.links.unreached() if running.membership is not None else {},
         "lossy": running.membership.links.lossy() if running.membership is not None else {},
         "forgetful": sorted(running.forgetful),
+        "rolled_back": sorted(replica.identity.old_copies),
         "given_up": running.given_up,
         "mirrors": running.mirrors,
         "arriving": ARRIVALS.expected(),

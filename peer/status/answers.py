@@ -184,7 +184,7 @@ def _remedy(cluster: ClusterFacts, code: str, peers: list[str]) -> str:
     if code == "peer_down" and _may_be_starting(cluster):
         return f"Wait if {with_verb(peers)} starting; otherwise start {'it' if len(peers) == 1 else 'them'}."
     if code == "no_failures_tolerated" and _said(cluster, "link_down"):
-        return "Stop nothing until the network is repaired."
+        return "Repair the network before you stop anything."
     if code == "no_failures_tolerated" and "machines" in cluster:
         return "Stop nothing else until all copies are there again."
     if code == "no_failures_tolerated" and not _down(cluster):
@@ -500,9 +500,8 @@ def _machine(cluster: ClusterFacts, machines: Machines) -> Answer:
         return _answer(question, "No, writes would fail", _no_writes(cluster), MIND)
     owners = [node for node in cluster["nodes"] if node["partitions"]]
     owning = {node["zone"] for node in owners}
-    may = names(
-        [one["name"] for one in each if one["may_fail"] and not one["down"] and one["name"] in owning]
-    )
+    spared = [one["name"] for one in each if one["may_fail"] and not one["down"] and one["name"] in owning]
+    may = f"one of {names(spared)}" if spared[1:] else names(spared)
     if cluster["partitions"]["unavailable"]:
         return _answer(question, "No", "some data is unavailable already", ACT)
     only = f"; only {may} may be stopped" if may else ""
