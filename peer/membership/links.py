@@ -1,7 +1,8 @@
 """Measures this peer's own links to other members. Gossip cannot tell: a member stays alive while anybody reaches it.
 
-Each second one member has its turn. It is probed over a new TCP connection, because a firewall that blocks one direction
-lets existing connections pass, and is sent some numbered datagrams. A member whose probe has failed is probed again at once.
+Each second one member has its turn, and is sent some numbered datagrams. It is also probed now and then, and whenever none
+of its own have come or another link fails. A probe opens a new TCP connection, because a firewall that blocks one direction
+lets existing ones pass. A probe that fails is repeated at once.
 
 LOSSY-1  Loss is counted by the receiver, as gaps in the numbers. No time is measured, so a busy machine loses nothing. An
     outage or an overflowing socket makes one gap, however long it is.
@@ -21,6 +22,8 @@ from gossip.roster import Rng
 EVERY_S: Final = 1.0
 PROBE_S: Final = 3.0
 """As long as a call waits for a connection."""
+PROBE_TURNS: Final = 5
+"""A handshake in every turn would double the CPU time of an idle peer."""
 MAX_PROBES: Final = 32
 BURST: Final = 8
 WINDOW: Final = 100
@@ -32,6 +35,8 @@ LOSSY_GAPS: Final = 8
 class _Link:
     boot: int
     turn: float
+    turns_to_probe: int = 0
+    heard: bool = False
     sent: int = 0
     received: deque[int] = field(default_factory=lambda: deque(maxlen=WINDOW))
     probing: bool = False
@@ -65,6 +70,7 @@ class Links:
     def received(self, member: str, number: int) -> None:
         if link := self._links.get(member):
             link.received.append(number)
+            link.heard = True
 
     def changed(self, member: str, boot: int, *, lives: bool) -> None:
         """Forget what was measured of a process that has ended."""
@@ -81,7 +87,7 @@ class Links:
                     for number in range(link.sent, link.sent + BURST):
                         self._send(member, number)
                     link.sent += BURST
-                    if not link.probing and sum(one.probing for one in self._links.values()) < MAX_PROBES:
+                    if self._takes_probe(link):
                         probes.create_task(self._probe_until_reached(member, link))
         raise AssertionError("unreachable")
 
@@ -89,12 +95,18 @@ class Links:
         """Whose turn it is. The order is random, so that the peers of a machine try different links at one time."""
         first = min((link.turn for link in self._links.values()), default=0.0)
         self._links = {
-            member: self._links.get(member) or _Link(boot, first + self._rng.random())
+            member: self._links.get(member)
+            or _Link(boot, first + self._rng.random(), int(PROBE_TURNS * self._rng.random()))
             for member, boot in boots.items()
         }
         if member := min(self._links, key=lambda member: self._links[member].turn, default=""):
             self._links[member].turn += 1
         return member
+
+    def _takes_probe(self, link: _Link) -> bool:
+        is_due = not (link.heard and link.turns_to_probe) or bool(self.unreached())
+        link.heard, link.turns_to_probe = False, (link.turns_to_probe - 1) % PROBE_TURNS
+        return is_due and not link.probing and sum(one.probing for one in self._links.values()) < MAX_PROBES
 
     async def _probe_until_reached(self, member: str, link: _Link) -> None:
         now = asyncio.get_running_loop().time
