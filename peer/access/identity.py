@@ -48,6 +48,7 @@ from peer.access.vocabulary import (
     names,
     row_of,
 )
+from peer.base.denials import undenied_versions
 from peer.errors import Invalid
 from peer.objects.levels import Leveled, need
 from peer.objects.names import check_bucket_name
@@ -59,11 +60,6 @@ OTHER_SERVICES: Final = frozenset(
 )
 """The services besides S3 that a policy may name below LEVEL."""
 WARNINGS_MOST: Final = 3
-_OF_VERSIONS: Final = {
-    "s3:GetObject": "s3:GetObjectVersion",
-    "s3:DeleteObject": "s3:DeleteObjectVersion",
-    "s3:ListBucket": "s3:ListBucketVersions",
-}
 _OF_NO_BUCKET: Final = frozenset(("s3:listallmybuckets",))
 _WORKING, _DENIABLE = names(ACTION, WORKS), names(ACTION, DENIABLE)
 _EARLIER: Final = names(ACTION, later=False)
@@ -149,20 +145,6 @@ def warning_about(text: str) -> str:
     found += [*_unlisted(statements), *lacks, *undenied_versions(text)]
     more = [f"and {len(found) - WARNINGS_MOST} more"] if len(found) > WARNINGS_MOST else []
     return "; ".join(found[:WARNINGS_MOST] + more)
-
-
-def undenied_versions(text: str) -> Iterator[str]:
-    """For a valid policy, also a bucket's: each Deny that does not stop the same request for a version."""
-    denials = [one for one in _written(text) if one["Effect"] == DENY and "Action" in one]
-
-    def resources(action: str) -> set[str]:
-        wanted = frozenset([action.lower()])
-        naming = [one for one in denials if any(_stands_for(name, wanted) for name in _values(one, "Action"))]
-        return {resource for one in naming for resource in _values(one, "Resource")}
-
-    for action, of_version in _OF_VERSIONS.items():
-        if resources(action) - resources(of_version):
-            yield f"a Deny of {action} does not cover {of_version}: add that action"
 
 
 def _unlisted(statements: tuple[Numbered, ...]) -> Iterator[str]:

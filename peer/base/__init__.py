@@ -11,6 +11,7 @@ authorities          trust in the certificate authorities that an operator names
 machine              the sockets and the memory that the peers of one machine share
 caches, durations    dicts with a limit; histograms
 etag, times, textfile    formats: ETags, times, the files that people write
+denials              warnings about what the Deny statements of a policy leave open
 documents            the reader of the JSON and TOML that people write
 sigv4                the arithmetic of AWS's signatures
 filetimes            a file's own time, in the metadata of its object

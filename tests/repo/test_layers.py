@@ -225,6 +225,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "peer.client",
         "peer.errors",
         "peer.base.backoff",
+        "peer.base.denials",
         "peer.base.documents",
         "peer.base.etag",
         "peer.base.filetimes",

@@ -22,6 +22,7 @@ from peer.accounts.fresh import TRUSTED_S
 from peer.accounts.names import folded
 from peer.accounts.records import ACTIVE, DISABLED, FOUNDERS, NARROWING, NEW, OPERATOR
 from peer.accounts.tables import IDENTITY_LEVEL
+from peer.base.denials import policy_warnings
 from peer.bucketsettings import policies
 from peer.bucketsettings.table import (
     BLOCK,
@@ -303,7 +304,7 @@ class Comparison:
         for setting in [*(one for one in DOCUMENTS if one not in last), *last]:
             if setting not in values:
                 continue
-            differs = _plain(present(setting)) != _plain(wanted := values[setting])
+            differs = _plain(former := present(setting)) != _plain(wanted := values[setting])
             if isinstance(wanted, Ambiguous):
                 if differs:
                     raise Invalid(f"{setting}: {wanted.problem}")
@@ -315,6 +316,8 @@ class Comparison:
                     policies.checked(wanted["policy"], name)
                 verb = "removed" if _plain(wanted) is None else "set"
                 yield Change(f"{setting} {verb}", partial(put, setting, wanted))
+                if setting == POLICY.name and wanted:
+                    yield from map(Change, policy_warnings(former, wanted))
                 if setting == LIFECYCLE.name and wanted:
                     versioned = values.get(VERSIONING.name, found.versioning == "enabled")
                     yield from map(Change, deletions(wanted, versioned))

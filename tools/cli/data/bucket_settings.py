@@ -10,6 +10,7 @@ from dataclasses import replace
 import click
 from click.core import ParameterSource
 
+from peer.base.denials import policy_warnings
 from peer.base.documents import BadDocument, parse_json
 from peer.base.textfile import MAX_BYTES
 from peer.client.profile import Profile
@@ -172,14 +173,17 @@ def policy(name: str, public: str | None, source: str | None, remove: bool) -> N
         write(text := _shown(profile, name, "policy")["policy"])
         _note_repeat(name, text)
         return
-    address = ""
+    address, former = "", None
     if public is not None:
         with client_of(profile, current()) as client:
             address = s3_addresses(client.members(), profile.endpoints)[0]
-        _warn_of_denials(profile, name)
+        with suppress(NotFound, Denied):
+            former = _shown(profile, name, "policy")
     document = public_policy(name, public) if source is None else _read(source, '{"Statement": [...]}')
     _change(profile, name, "policy", None if remove else {"policy": json.dumps(document)})
     emit_done()
+    for warning in policy_warnings(former, {"policy": json.dumps(document)}):
+        note(f"warning: {warning}")
     if public is not None:
         what = f"objects of {name} whose keys begin with {public}" if public else f"all objects of {name}"
         if "*" in public or "?" in public:
@@ -187,24 +191,6 @@ def policy(name: str, public: str | None, source: str | None, remove: bool) -> N
         note(f"everybody may read {what}: {address}/{name}/{public}")
         return
     note(f"the policy of {name} was {'removed' if remove else 'set'}")
-    from peer.access.identity import undenied_versions  # slow to import
-
-    for gap in undenied_versions(json.dumps(document)):
-        note(f"warning: {gap}")
-
-
-def _warn_of_denials(profile: Profile, name: str) -> None:
-    """Print the Deny statements that --public drops, so that they can be put back."""
-    with suppress(NotFound, Denied):
-        former = json.loads(_shown(profile, name, "policy")["policy"].removeprefix("\ufeff"))
-        if denials := [one for one in _statements(former) if one["Effect"] == "Deny"]:
-            note(
-                f"warning: --public replaces the policy, and so lifts {json.dumps(denials)}; to keep that, use --set"
-            )
-
-
-def _statements(policy: Json) -> list[Json]:
-    return policy["Statement"] if isinstance(policy["Statement"], list) else [policy["Statement"]]
 
 
 @bucket.command()
@@ -299,7 +285,7 @@ def _publish(client: Client, name: str, documents: dict[str, str | None]) -> Non
     policy = parse_json(
         _present(client, name, "policy").get("policy") or json.dumps(public), f"the policy of {name}"
     )
-    statements = _statements(policy)
+    statements = policy["Statement"] if isinstance(policy["Statement"], list) else [policy["Statement"]]
     policy["Statement"] = statements + [one for one in public["Statement"] if one not in statements]
     site = {"index": "index.html", "error": "404.html", **former, "redirect_all": None}
     given = {field: value.lstrip("/") for field, value in documents.items() if value is not None}
