@@ -163,7 +163,7 @@ def one_of_three_machines_starts_from_a_snapshot(you: Operator) -> None:
     you.advice("rolled_back", "Keep m3 running")
     printed = you.run("status")
     assert "m3 was rolled back" in printed and not re.search("dead|peer_down|node remove", printed), printed
-    you.run("repair", "resume")
+    you.run("repair", "resume", code=7)  # the second disk still waits to join
     world.wait_healthy()
     assert "m3-disk1 was rolled back" in str(world.machines[0].json_of("/v1/cluster/log"))
 

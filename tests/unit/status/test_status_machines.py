@@ -35,6 +35,41 @@ def ids_of(world: Machines, machine: str) -> list[str]:
     return [one.id for one in world.view.find_all(machine)]
 
 
+@pytest.mark.parametrize(("counts", "todo"), [((2, 2, 2), "Keep m2 running"), ((1, 1), "A lost majority")])
+def test_a_machine_that_was_rolled_back_is_not_called_dead(counts: tuple[int, ...], todo: str) -> None:
+    world = Machines(*counts)
+    world.more["m1-1"] = {"rolled_back": ids_of(world, "m2")}
+    assert world.told()["verdict"] == "healthy", "a copy was started, but the original runs"
+    world.kill("m2")
+    told = world.told()
+    assert told["summary"]["told"].startswith("m2 was rolled back") and "peer_down" not in short(told)[3]
+    assert told["machines"]["each"][1]["word"] == "rolled back" and todo in told["summary"]["advice"][0]
+
+
+@pytest.mark.parametrize(
+    ("state", "remedy", "instead"),
+    [
+        ("not_mounted", "mount it: `mount /mnt/old`", "mount a new, empty disk there"),
+        (
+            "failed",
+            "mount the disk again; to go on with it as it is: `touch x`",
+            "mount a new, empty disk there",
+        ),
+        (
+            "waiting",
+            "mount the disk; if that is lost: `touch x`",
+            "use this directory in its place: `touch x`",
+        ),
+    ],
+)
+def test_a_disk_that_was_declared_lost_is_not_asked_for(state: str, remedy: str, instead: str) -> None:
+    world = Machines(3)
+    world.disk("m1", "/mnt/old", state, "former", "it is away", remedy)
+    assert remedy in world.told()["summary"]["advice"][0]
+    world.more["m1-2"] = {"given_up": ["former"]}
+    assert f"declared lost, so {instead}. Or restart" in world.told()["summary"]["advice"][0]
+
+
 SHAPES = [(4,), (1, 1), (2, 2), (4, 1), (1, 1, 1), (2, 2, 2), (3, 1, 1), (2, 1, 2, 1), (2, 1, 1, 1, 2)]
 
 
