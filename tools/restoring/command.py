@@ -11,6 +11,8 @@ from datetime import datetime
 from urllib.parse import urlsplit
 
 from peer.backup.target.ciphers import Cipher
+from peer.backup.target.records import Described
+from peer.client.backups import BackupInfo
 from peer.client.restoring import EntryResult
 from peer.client.sync import Client
 from peer.errors import AtollError, Invalid, NotFound
@@ -98,13 +100,19 @@ class Command:
         if not (self._plan.everything or self._plan.parts):  # the target has lost all that was named
             _tell(self._warnings())
             return PARTLY
-        if TOO_LATE in self._doubts and self._source.target_at_us is None and self._is_vouched_for(client):
-            self._doubts.remove(TOO_LATE)
+        if self._source.target_at_us is None and (self._at is None or TOO_LATE in self._doubts):
+            self._ask_writer(client)
+        if self._plan.at_us is not None and (span := self._source.interruption_at(self._plan.at_us)):
+            self._doubts.append(
+                f"the backup was interrupted or behind from {when(span.after_us)}, to {when(span.before_us)}, so changes"
+                f" in between may be missing; the state before is {at_option(span.after_us)}"
+            )
         plan, backup_id = self._plan, self._marks.marker.id
         if is_warned := dry_run or not _is_brief(plan):
             _tell(self._warnings())
         if only_current := _only_current(plan, client):
             note(clean(f"warning: {only_current}"))
+        _tell(_expiring(plan, client))
         claimed_us = self._claims.last_us if self._claims else 0
         salt = self._source.salt(self._marks) if plan.everything else b""
         may_replace = current().yes
@@ -166,15 +174,30 @@ class Command:
     def _warnings(self) -> list[str]:
         return [f"warning: {doubt}" for doubt in self._doubts]
 
-    def _is_vouched_for(self, client: Client) -> bool:
-        """Whether this cluster writes the backup and calls it complete up to the time. While nothing changes, it tells the
-        target so only once a day."""
+    def _ask_writer(self, client: Client) -> None:
+        """If this cluster writes the backup, go by what it knows: how far it has written the target, and up to when
+        nothing has changed since, which it tells the target only once a day."""
         address = str(self._source.address)
-        return any(
-            (one.to == address or one.to.endswith(f":{address}"))
-            and one.copied_up_to is not None and self._at is not None and one.copied_up_to >= self._at
-            for one in client.backups()
-        )  # fmt: skip
+
+        def own(*, at_target: bool = False) -> BackupInfo | None:
+            backups = client.backups(at_target=at_target)
+            return next((one for one in backups if one.to == address or one.to.endswith(f":{address}")), None)
+
+        # Asking `at_target` makes the cluster look at the target, so the state is read again after it.
+        if not (self._claims and own() and (at_target := own(at_target=True)) and (backup := own())):
+            return
+        written = at_target.copied_up_to
+        claims = self._source.claims(None)  # last, so that it has all that was written
+        if written is not None and us_of(written) > (claims.last_us if claims else 0):
+            self._doubts.append(
+                f"the target has gone back to an earlier state: this cluster had written it up to {when(us_of(written))}"
+            )
+        elif self._at is None and backup.state in ("copying", "late", "failing"):
+            self._doubts.append(
+                f"the backup is {backup.state}, so the target may lack the newest state; see `atoll backup status`"
+            )
+        elif self._at is not None and backup.copied_up_to is not None and backup.copied_up_to >= self._at:
+            self._doubts.remove(TOO_LATE)
 
     def _about(self) -> Iterator[str]:
         how = "not encrypted" if self._marks.marker.fingerprint == "plain" else "encrypted"
@@ -320,6 +343,23 @@ def _only_current(plan: Plan, client: Client) -> str:
         f"and delete markers ({part.amount.versions - part.amount.objects:,}), enable its versioning, "
         "or restore into a new bucket"
     )
+
+
+def _expiring(plan: Plan, client: Client) -> Iterator[str]:
+    """The warning for buckets that come back with lifecycle rules. The cluster tells of the rules of existing ones."""
+    names = []
+    for part in plan.parts:
+        settings = part.bucket.state.get("settings", ()) if isinstance(part.bucket, Described) else ()
+        if "lifecycle" in settings and not part.scope.into:
+            try:
+                client.bucket(part.scope.bucket)
+            except NotFound:
+                names.append(part.scope.bucket)
+    if names:
+        yield (
+            f"warning: restored versions keep their age, so the lifecycle rules of {listed(names)} may delete them again"
+            " soon; a bucket that --into creates has no rules"
+        )
 
 
 def _fate(plan: Plan, client: Client) -> str:

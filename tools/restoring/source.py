@@ -12,6 +12,7 @@ from typing import TypeVar
 from peer.backup.target import marks, records
 from peer.backup.target.ciphers import PLAIN, Cipher
 from peer.backup.target.folders import Folder, folders_in, read_folder
+from peer.backup.target.interruptions import Interruption, interruption_at
 from peer.backup.target.inventory_check import InventoryCheck, Listed, Loss
 from peer.backup.target.names import Record
 from peer.backup.target.opening import open_to_read
@@ -89,6 +90,9 @@ class Source:
     def claims(self, at_us: int | None) -> marks.Claims | None:
         with self._hinting():
             return self._wait(marks.read_claims(self._store, at_us))
+
+    def interruption_at(self, at_us: int) -> Interruption | None:
+        return self._wait(interruption_at(self._store, at_us))
 
     def hint(self) -> str:
         """What may help against lost or changed files; empty if nothing does."""

@@ -151,9 +151,13 @@ class Claims:
 
     # --- CLAIM-2 and CLAIM-4: the way of a claim
 
+    def claimable(self, open_round: int | None) -> list[Round]:
+        """The counted rounds before the first one whose keys are not all copied."""
+        return [one for one in self._counted if open_round is None or one.number < open_round]
+
     def _begin_claim(self, copied: events.KeysCopied) -> list[Action]:
         self.state = State.IDLE
-        done = [one for one in self._counted if copied.open_round is None or one.number < copied.open_round]
+        done = self.claimable(copied.open_round)
         if not done:
             return []
         last = done[-1]

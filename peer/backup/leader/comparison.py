@@ -23,6 +23,7 @@ from peer.backup.leader.unlisted import Copied, Unlisted
 from peer.backup.options import Options
 from peer.backup.records import Backup, Progress
 from peer.backup.target.folders import Folder, folders_in, read_folder
+from peer.backup.target.interruptions import prune_interruptions
 from peer.backup.target.marks import ROOT, Pruning, thin_claims
 from peer.backup.target.names import BUCKETS, Content, folder_of, key_of, parse
 from peer.backup.target.store import TargetError
@@ -238,6 +239,7 @@ class Comparison:
             await self._add(_order_of(key_of(name)[0], [name]), None, found=False)
         if pruning is not None:
             await thin_claims(target.store, marks.pruned_us, self._lead.witnesses)
+            await prune_interruptions(target.store, marks.pruned_us)
             if pruning.refused:
                 self.pruning_refused = f"the target refused to delete {pruning.refused:,} old files"
         await self._settle(0)

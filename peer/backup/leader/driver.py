@@ -16,6 +16,7 @@ from peer.backup.leader.backlog import Backlog
 from peer.backup.leader.changes import Change, Changes
 from peer.backup.leader.claims import Claims, State
 from peer.backup.leader.comparison import Comparison, Plan, plan_due
+from peer.backup.leader.interruptions import Interruptions
 from peer.backup.leader.register import Deposed, Register, take_lead
 from peer.backup.leader.rounds import Host, Rounds, lacking
 from peer.backup.leader.troubles import Troubles
@@ -54,6 +55,7 @@ class Leader:
         self.troubles = Troubles(self._env, self.backlog, stored.failing)
         self._rounds = Rounds(host, target.scope, self.claims, changes, self._tell, self._order)
         self._watch = Watch(host.replica, host.options, target, stored.witnesses, self._tell)
+        self._interruptions = Interruptions(target, self.claims, host.options.guard_s)
         self.comparisons: dict[Comparison, asyncio.Task[None]] = {}
         """At most one that fills a gap, and one other."""
         self.pruning_refused = ""
@@ -175,17 +177,21 @@ class Leader:
 
     async def _claim(self) -> None:
         if self._host.paused():
+            self._interruptions.has_stopped = True
             return
         troubles = self.troubles
         troubles.note_keys()
         await self._store_setbacks()
         failure = troubles.first()
+        if troubles.lasting or self._target.held:
+            self._interruptions.has_stopped = True
         await self._watch.look(failure.cause if failure else "")
         if troubles.needs_trial():
             await self._target.guard(self._options.guard_s)
             await marks.try_writing(self._target.store)
             troubles.wrote()
         if not self._target.held:  # BACKUP-3
+            await self._interruptions.mark(self.backlog.first_round())
             await self._tell(
                 events.KeysCopied(self.backlog.first_round(), self._env.now(), bool(troubles.lasting))
             )

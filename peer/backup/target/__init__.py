@@ -5,6 +5,7 @@ folders              a key's versions at any time, and what may be pruned
 records              the bytes of records; reading records and contents with every check
 marks                whose backup it is, which cluster writes it, the keep, claims
 serials              how far that cluster has written it
+interruptions        the times of which it may lack states
 inventory            the list of a target's files
 inventory_check      which of them it has lost
 store, opening       what a backup needs of a target; the store for an address

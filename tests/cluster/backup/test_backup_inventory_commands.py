@@ -137,7 +137,7 @@ def test_a_bucket_without_its_record_is_not_called_restored(made: Made, atoll: A
         ran = atoll(*made.target.restore)
         assert ran.code == 7 and "the objects of photos are not restored" in ran.err, ran.err
         client.create_bucket("other")
-        atoll(*made.target.restore, "photos", "--into", "other")
+        atoll(*made.target.restore, "photos", "--into", "other", "--yes")
         assert len(list(client.list("other"))) == len(LOST) + 2
 
 

@@ -15,6 +15,7 @@ from peer.client.people import Grant
 from tests.support.cli_runner import Atoll, Ran
 from tests.support.cluster_world import ClusterWorld
 from tests.support.drills import Target, claimed_at_target, site, succeed
+from tests.support.earlier import BEFORE_CONTENT, earlier_code
 
 Restore = Callable[..., Ran]
 
@@ -154,3 +155,20 @@ def test_limited_users_and_keys_of_the_same_tenant_are_new_readers(made: Made, r
     assert new_readers(restore("ann-files", "--into", "homes/kid")) == "user kid (by a policy)"
     assert key.access_key in new_readers(restore("ann-files", "--into", "homes/app"))
     assert restore("ann-files", "--into", "homes/ann").code == 0
+
+
+@pytest.mark.slow
+def test_at_an_earlier_peer_it_asks_and_refuses_other_tenants(
+    made: Made, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    atoll, line = Atoll(tmp_path, monkeypatch), (*made.target.restore, "ann-files", "--into")
+    code = earlier_code(tmp_path / "code", BEFORE_CONTENT)
+    with ClusterWorld(tmp_path / "old", 1, replicas=1, code=code) as world, world.client() as client:
+        atoll.use_real(world, 0)
+        client.create_tenant("other")
+        client.create_bucket("theirs", tenant="other")
+        assert "upgrade all peers" in atoll(*line, "theirs", "--yes").err
+        assert "cannot name" in new_readers(atoll(*line, "copy"))
+        assert atoll(*line, "copy", "--yes").code == 0 and keys(client, "copy") == ["in/ann"]
+        client.share("copy", prefix="in/")
+        assert "your link" in atoll("put", "-", "copy/in/new").err

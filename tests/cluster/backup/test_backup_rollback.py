@@ -52,8 +52,17 @@ class Site:
     def complete(self) -> str:
         return str(json.loads(self.run("backup", "status", "--wait", "-o", "json"))[0]["copied_up_to"])
 
-    def restored(self, at: str) -> dict[str, bytes]:
-        self.run(*self.target.restore, "docs", "--at", at, "--into", into := secrets.token_hex(4), "--yes")
+    def restored(self, at: str, code: int = 0) -> dict[str, bytes]:
+        self.run(
+            *self.target.restore,
+            "docs",
+            "--at",
+            at,
+            "--into",
+            into := secrets.token_hex(4),
+            "--yes",
+            code=code,
+        )
         return self.read(into)
 
     def files(self) -> set[Path]:
@@ -105,7 +114,7 @@ def test_a_start_from_a_snapshot_holds_the_backup_and_confirm_keeps_its_past(sit
     assert site.restored(times[0]) == NEW and site.files() == files
     site.run("backup", "add", "offsite", "--confirm")
     assert site.restored(site.complete()) == OLD
-    assert [site.restored(at) for at in times] == [NEW, NEW]
+    assert site.restored(times[0]) == site.restored(times[1], code=7) == NEW
 
 
 @pytest.mark.slow
@@ -162,7 +171,7 @@ def test_a_rename_while_the_backup_is_removed_does_not_change_the_past(site: Sit
     site.run("mv", "--rename", "docs/replaced", "docs/renamed")
     site.run(*site.target.add)
     assert "renamed" in site.restored(site.complete())
-    assert [site.restored(at) for at in times] == [OLD, OLD]
+    assert site.restored(times[0]) == site.restored(times[1], code=7) == OLD
 
 
 @pytest.mark.slow

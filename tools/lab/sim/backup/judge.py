@@ -33,7 +33,14 @@ from tools.lab.sim.judges.versioned import (
 
 T = TypeVar("T")
 _REMOVAL = re.compile(r"[^_]+_(?:deleted|removed)_([0-9a-v]{32}|null)")
-_THINNED = (".atoll/complete/", ".atoll/pruned/", ".atoll/trial/", ".atoll/inventory/", ".atoll/serials/")
+_THINNED = (
+    ".atoll/complete/",
+    ".atoll/pruned/",
+    ".atoll/trial/",
+    ".atoll/inventory/",
+    ".atoll/serials/",
+    ".atoll/interruptions/",
+)
 
 
 class Sighting(NamedTuple):
