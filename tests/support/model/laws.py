@@ -24,6 +24,7 @@ def after_step(run: Run, number: int) -> None:
     _check_buckets(run)
     for bucket in run.ref.buckets.values():
         run.keys_used.update(bucket.keys)
+        run.ever_encrypted.update([bucket.id] if bucket.encrypted else [])
         _check_versions(run, bucket)
         _check_openness(run, bucket)
     sight.check(run, [sight.WAYS[number % len(sight.WAYS)]])
@@ -162,9 +163,8 @@ def _check_space_returns(run: Run) -> None:
 
     def has_no_chunks() -> bool:
         run.operate("POST", "/v1/cluster/workers/garbage/start")
-        return bool(
-            re.search(rb"^atoll_segments_chunks\S* 0", run.api(run.root, "GET", "/metrics").body, re.M)
-        )
+        chunks = re.search(rb"\natoll_segments_chunks\S* (\d+)", run.api(run.root, "GET", "/metrics").body)
+        return int(chunks[1]) <= len(run.ever_encrypted)  # the key of a bucket is a chunk
 
     wait_until(has_no_chunks, "books: all is deleted, and the chunks are gone", 60)
 

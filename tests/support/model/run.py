@@ -59,6 +59,7 @@ class Run:
         self.api, self.s3, self.cli = cluster.api, cluster.s3, cluster.cli
         self.contents: dict[int, Content] = {}
         self.keys_used: set[str] = set()
+        self.ever_encrypted: set[int] = set()
         self.history: list[Moment] = []
         """The states to which a rewind can go."""
         self.backed_up: list[Moment] = []

@@ -117,7 +117,7 @@ def restore(
     name: Literal["", "apple/", "apple/xenon", "berry/"],
     into: Literal["", "one", "two", "three", "one/apple/"],
     when: When,
-    answer: Literal["-y", "--no-input"],
+    answer: Literal["-y", "--no-input", "--tenant=red"],
 ):
     ref, moment = run.ref, _moment(run, when)
     then = need(moment.state.buckets.get(source))
@@ -138,12 +138,13 @@ def restore(
         assert version.content in [one.content for one in then.keys.get(origin, [])], (
             f"past: a restore gave {key} {version}"
         )
-        assert target.tenant in (then.tenant, now and now.tenant, OPERATORS), (
+        named = ref.tenants["red"] if answer == "--tenant=red" else None
+        assert target.tenant in (then.tenant, now and now.tenant, OPERATORS, named), (
             f"sight: another tenant got {key}: {ran}"
         )
         if answer != "-y" and version is target.current(key):
             entitled = moment.state.readers(then, origin) | (before.readers(now, origin) if now else set())
-            entitled |= ref.readers(then, origin)
+            entitled |= ref.readers(then, origin) | ref.readers(Bucket(target_name, named), key)
             wider = ref.readers(target, key) - entitled
             assert not wider or None in entitled, f"sight: unasked, a restore lets {wider} read {key}: {ran}"
     if answer != "-y" and target_name in before.buckets:

@@ -14,7 +14,8 @@ def _set(
     run: Run, bucket: Bucket, who: Sender, setting: str, value: dict | None, *, possible: bool = True
 ) -> bool:
     answer = run.api(who, "DELETE" if value is None else "PUT", f"/v1/buckets/{bucket.name}/{setting}", value)
-    return judge(answer, run.ref.allows(who, "manage", bucket) and possible)
+    allowed = run.ref.allows(who, "manage", bucket) or (who is run.root and setting == "policy")
+    return judge(answer, allowed and possible)
 
 
 @step(buckets=5, tenants=3)
