@@ -135,9 +135,18 @@ class Copier:
     """It keeps no state, and any number of them may work on the same key."""
 
     def __init__(
-        self, env: Env, store: Store, cipher: Cipher, salt: bytes, pace: Pace | None = None, since_us: int = 0
+        self,
+        env: Env,
+        store: Store,
+        cipher: Cipher,
+        salt: bytes,
+        pace: Pace | None = None,
+        since_us: int = 0,
+        doubt_us: Callable[[], int] = int,
     ) -> None:
-        """`salt` has 32 bytes. `since_us`: when this peer took the backup up."""
+        """`salt` has 32 bytes. `since_us`: when this peer took the backup up. `doubt_us()`: how far its clock may be
+        behind; a claim that is further ahead was made by a wrong clock."""
+        self._doubt_us = doubt_us
         self._since_us = since_us
         self._env = env
         self._store = store
@@ -393,6 +402,8 @@ class Copier:
             time_us = max(job.after_us + 1, min(self._since_us, self._env.wall_us()))
         if time_us > (now_us := self._env.wall_us()) + SECOND_US:
             time_us = min(time_us, max(now_us, await self._store.now_us()) + SECOND_US)
+            if job.after_us < now_us + self._doubt_us():
+                time_us = max(time_us, job.after_us + 1)
         return max(time_us, _above(folder, slot))
 
     async def _keys_of(self, area: Area, folders: dict[str, Folder]) -> list[bytes]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Final
 
@@ -22,7 +23,9 @@ from peer.backup.target import ciphers
 from peer.backup.target.marks import MARK_BYTES, MARKER, Marks, Writer, read_claimed_us, read_writer
 from peer.backup.target.names import BUCKETS
 from peer.backup.target.store import Store, TargetError
+from peer.base.times import SECOND_US
 from peer.errors import AtollError
+from peer.jobs import setbacks
 from peer.objects.store import Objects
 from peer.replication.replica import Replica
 
@@ -76,20 +79,28 @@ class Target:
         self.store = store
         self.setting, self.scope = setting_of(backup), scope_of(backup)
         self.copier = Copier(
-            replica.env, store, cipher_of(backup), unseal(sealer, backup).salt, self._pace, since_us
+            replica.env,
+            store,
+            cipher_of(backup),
+            unseal(sealer, backup).salt,
+            self._pace,
+            since_us,
+            self._doubt_us,
         )
         self.lineage = Lineage(replica, backup, store)
         self.catalog = Catalog(replica, objects, sealer, plain=not backup.recipient, wanted=backup.buckets)
         self.bytes_per_s = 0
         """This peer's share of the limit, as the leader last told it."""
         self.sent_bytes = 0
-        self._pacing, self._guarding = asyncio.Lock(), asyncio.Lock()
+        self._pacing, self._guarding, self._reading = asyncio.Lock(), asyncio.Lock(), asyncio.Lock()
         self._paid_s = 0.0
         self._guarded_s: float | None = None
         self._refusal: AtollError | None = None
         self._seen: tuple[bytes, Writer | None] | None = None
         self._claimed_us = 0
-        """The target's newest claim when this peer first saw it, or the confirmation if that is later."""
+        """The target's newest claim at the last reading, or the confirmation if that is later."""
+        self._offset_s = math.inf
+        """The wall clock at that reading, less the monotonic one."""
 
     @property
     def held(self) -> bool:
@@ -117,6 +128,8 @@ class Target:
         self, area: Area, key: bytes, by_folder: bool, noted: Mapping[bytes, bytes], distrusted: Sequence[str], after_us: int
     ) -> Synced:  # fmt: skip
         await self.guard(self._options.guard_s)
+        async with self._reading:
+            await self._read_claimed()
         after_us = max(after_us, self._claimed_us)
         may_be_older = self._claimed_us > self.lineage.recorded_us
         if noted or may_be_older:
@@ -164,11 +177,23 @@ class Target:
                 raise
         if seen is None or seen != self._seen:
             await self.marks()
-            now_us = max(self._env.wall_us(), await self.store.now_us())
-            claimed_us = await read_claimed_us(self.store, now_us)
-            self._claimed_us = max(claimed_us, min(self.lineage.confirmed_us, now_us))
+            self._offset_s = math.inf
         self._seen = seen
         await self.lineage.check()
+
+    async def _read_claimed(self) -> None:
+        """At first, and when the clock has stepped or a doubt about it has ended. Otherwise leaders tell the claims."""
+        now_us, doubt_us = self._env.wall_us(), self._doubt_us()
+        offset_s = now_us / SECOND_US - self._env.now()
+        if abs(offset_s - self._offset_s) > 1 or self._claimed_us > now_us + doubt_us:
+            claimed_us = await read_claimed_us(self.store, now_us + doubt_us)
+            self._claimed_us = max(claimed_us, min(self.lineage.confirmed_us, now_us))
+            self._offset_s = offset_s
+
+    def _doubt_us(self) -> int:
+        """CLOCK-6, which does not notice a small step."""
+        setback = self._env.clocks.setback()
+        return round((setbacks.STEP_S + (setback.by_s if setback else 0)) * SECOND_US)
 
     def _is_guarded(self, within_s: float) -> bool:
         return self._guarded_s is not None and self._env.now() - self._guarded_s < within_s
