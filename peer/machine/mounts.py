@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import NamedTuple
 
-from peer.base.system import exists
+from peer.base.system import boot_id, exists
 from peer.storage.datadir import HARMLESS
 
 EMPTY_INODES = 64
@@ -85,7 +85,7 @@ def place_of(path: Path) -> Place:
         mount = Mount(0, f"{os.major(device)}:{os.minor(device)}", Path("/"), Path("/"), "", "")
     pool = f"zfs {mount.source.partition('/')[0]}" if mount.kind == "zfs" else mount.device
     stamp = Stamp(
-        _boot(),
+        boot_id(),
         mount.device,
         mount_id(Path("/"), _MNT_ID | _UNIQUE),
         mount_id(there, _MNT_ID | _UNIQUE) or mount.number,
@@ -181,10 +181,3 @@ def _whole(device: str) -> str:
         if exists(block / "partition"):
             return (block.resolve().parent / "dev").read_text().strip()
     return device
-
-
-def _boot() -> str:
-    try:
-        return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
-    except OSError:
-        return ""

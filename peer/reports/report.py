@@ -184,6 +184,8 @@ class Report(TypedDict, total=False):
     """Its machine's clock, uncorrected."""
     leap: tuple[float, float | None] | None
     """`clocks.Leap`."""
+    setback: tuple[float, float] | None
+    """`setbacks.Setback`."""
     condition: Condition
     network: Network | None
     tls: Certificate | None

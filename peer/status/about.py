@@ -61,6 +61,7 @@ def about(sources: Sources) -> Report:
         "wall_us": replica.env.wall_us(),
         "own_us": replica.env.own_us(),
         "leap": replica.env.clocks.leap(),
+        "setback": replica.env.clocks.setback(),
         "network": interface_of(replica.epoch.member(replica.me)),
         "encryption": running.keys.info() if running.keys is not None else None,
         "notifications": running.notifications(),

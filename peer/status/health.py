@@ -29,6 +29,7 @@ from peer.status.spread import Spread
 from peer.status.standing import DOWN, LIVING, is_skewed
 from ring.epoch import Epoch
 from ring.eviction import duration_text
+from ring.members import Member
 
 START = (
     "start the peers that are down: they find each other, even at new addresses. If they are running, restart this one"
@@ -347,11 +348,18 @@ def moves(snapshot: Snapshot) -> list[Reason]:
 
 
 def _clocks(snapshot: Snapshot) -> list[Reason]:
-    """Warnings about clocks that differ from the median by more than SKEW_S, or have leapt (CLOCK-3)."""
+    """Warnings about clocks that differ from the median by more than SKEW_S, have leapt (CLOCK-3) or gone back (CLOCK-6)."""
     found = _skews(snapshot)
+    skewed = bool(found)
     alone = len({one.zone for one in snapshot.answering}) == 1
     for one in snapshot.answering:
-        if leap := snapshot.info(one.id).get("leap"):
+        if (setback := snapshot.info(one.id).get("setback")) and not skewed:
+            message = (
+                f"{one.name}: its clock is {duration_text(setback[0])} behind a time that it has shown before; for"
+                f" {max(setback[1] / 3600, 1):.0f} h more, new objects and their retention are dated from that time"
+            )
+            found.append(_check_the_date(one, message))
+        elif leap := snapshot.info(one.id).get("leap"):
             by_s, left_s = leap
             when = "once another machine agrees"
             if left_s is not None:
@@ -362,9 +370,13 @@ def _clocks(snapshot: Snapshot) -> list[Reason]:
                 f"{one.name}: its clock has leapt {duration_text(by_s)} ahead, or it was off for that long; lifecycle"
                 f" rules, locks and pruning follow it {when}"
             )
-            remedy = f"Check the date on {one.zone}. If it is wrong, set it now; if it is right, just wait."
-            found.append({"code": "clock_skew", "node": one.name, "message": message, "remedy": remedy})
+            found.append(_check_the_date(one, message))
     return found
+
+
+def _check_the_date(member: Member, message: str) -> Reason:
+    remedy = f"Check the date on {member.zone}. If it is wrong, set it now; if it is right, just wait."
+    return {"code": "clock_skew", "node": member.name, "message": message, "remedy": remedy}
 
 
 def _skews(snapshot: Snapshot) -> list[Reason]:

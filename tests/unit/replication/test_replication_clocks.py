@@ -357,3 +357,15 @@ def test_the_trusted_time_is_written_only_beside_other_writes_and_at_a_stop(days
         assert DOUBT_S - leap.left_s == pytest.approx(5 * KEEP_EVERY_S, abs=3 * EVERY_S) if days else not leap
 
     simulate(scenario, peers=1)
+
+
+@pytest.mark.parametrize("more", [[], ["boot", [None, 0.0, [[0.0, 900.0]], [[9_000, 9_900, 1_800]]]]])
+def test_the_stored_time_of_each_version_is_read(more):
+    async def scenario(world, a):
+        await a.replica.notes.keep(b"clock", [a.env.own_us(), 0, 0.0, *more])
+        keeping(a, -400)
+        await until(lambda: a.env.clocks.setback())
+        assert days_off(world, await a.env.clocks.stamp_us()) == 0
+        assert a.env.clocks.setbacks.corrected_us(9_000 * 10**6) == (10_800 if more else 9_000) * 10**6
+
+    simulate(scenario, peers=1)
