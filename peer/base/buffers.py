@@ -31,6 +31,7 @@ HEADER_BYTES = 64
 PAGE_BYTES = 4096
 """Records start and end at multiples of this, because O_DIRECT requires it of memory address, offset and length."""
 
+_malloc_trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
 _NO_BYTES = memoryview(b"")
 T = TypeVar("T")
 F = TypeVar("F", bound=asyncio.Future[Any])
@@ -41,9 +42,8 @@ def release_heap() -> None:
 
     Takes 1 to 4 ms, during which other threads wait to allocate. Does nothing without glibc.
     """
-    trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
-    if trim is not None:
-        trim(ctypes.c_size_t(0))
+    if _malloc_trim is not None:
+        _malloc_trim(ctypes.c_size_t(0))
 
 
 class Buffer:

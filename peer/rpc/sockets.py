@@ -161,17 +161,17 @@ async def _connect(address: tuple[str, int], where: str) -> socket.socket:
         found = await resolve(*address, socket.SOCK_STREAM)
     except OSError as e:
         raise Unavailable(f"cannot resolve the peer address {where}: {e.strerror or e}") from None
-    last: OSError | None = None
-    for family, _, _, _, target in found:
+    for number, (family, _, _, _, target) in enumerate(found, 1):
         sock = socket.socket(family, socket.SOCK_STREAM)
         try:
             sock.setblocking(False)
             await loop.sock_connect(sock, target)
             return sock
-        except OSError as e:
+        except OSError:
             sock.close()
-            last = e
+            if number == len(found):  # kept in a variable, the error would form a cycle with this frame
+                raise
         except BaseException:
             sock.close()
             raise
-    raise last or ProtocolError(f"the peer address {where} has no network address")
+    raise ProtocolError(f"the peer address {where} has no network address")

@@ -57,6 +57,8 @@ must not cause them continuously."""
 GARBAGE_AFTER = 20_000
 """How many more containers than before exist when Python next looks for cycles. Requests leave none behind, but with the
 default of 700, each burst of requests starts a search."""
+COLLECT_EVERY_S = 600.0
+"""With that threshold, Python may not look for cycles among old objects for days."""
 
 
 def run_peer(config: PeerConfig, shared: Shared | None = None, supervisor: Supervisor | None = None) -> None:
@@ -93,6 +95,12 @@ def _run(config: PeerConfig, life: Life, shares: bool = False, supervisor: Super
         logs.flush()  # before the command prints the reason for the end
 
 
+async def _collect_cycles() -> None:
+    while True:
+        await asyncio.sleep(COLLECT_EVERY_S)
+        gc.collect()
+
+
 async def _serve(
     config: PeerConfig, life: Life, shares: bool = False, supervisor: Supervisor | None = None
 ) -> None:
@@ -119,6 +127,7 @@ async def _serve(
     beside = [
         asyncio.create_task(supervised(supervisor.follow, "supervisor")),
         asyncio.create_task(supervised(partial(faults.simulate, config.data), "simulated faults")),
+        asyncio.create_task(supervised(_collect_cycles, "cycles")),
     ]
     try:
         for warning in directory.warnings:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable
-from functools import cached_property, lru_cache
+from functools import cached_property, lru_cache, partial
 
 from peer.replication.quorum import Owners
 from peer.status import forecast
@@ -23,7 +23,7 @@ class SeatMap:
         for partition, row in enumerate(epoch.seats.rows if epoch.seats else ()):
             self._holders.setdefault(owners_of(partition).sets, Counter())[frozenset(filter(None, row))] += 1
         self.spread = Spread((one for some in self._holders.values() for one in some), self._zones, self.k)
-        self.as_copies = lru_cache(maxsize=2)(self._as_copies)
+        self.as_copies = lru_cache(maxsize=2)(partial(_as_copies, epoch))  # a method would form a cycle
 
     @cached_property
     def copies(self) -> Spread:
@@ -57,12 +57,13 @@ class SeatMap:
         seats = self._epoch.seats
         return 0 if seats is None or self.spread.spare(absent) >= 0 else seats.unreadable(absent)
 
-    def _as_copies(self, refusing: frozenset[str]) -> int:
-        """How many partitions cannot get enough fragments (FRAG-2) without these members."""
-        rows = self._epoch.seats.rows if self._epoch.seats else ()
-        somewhere = {row: partition for partition, row in enumerate(rows)}
-        fails = {
-            row: not self._epoch.enough(at, [i for i, one in enumerate(row) if one and one not in refusing])
-            for row, at in somewhere.items()
-        }
-        return sum(map(fails.__getitem__, rows))
+
+def _as_copies(epoch: Epoch, refusing: frozenset[str]) -> int:
+    """How many partitions cannot get enough fragments (FRAG-2) without these members."""
+    rows = epoch.seats.rows if epoch.seats else ()
+    somewhere = {row: partition for partition, row in enumerate(rows)}
+    fails = {
+        row: not epoch.enough(at, [i for i, one in enumerate(row) if one and one not in refusing])
+        for row, at in somewhere.items()
+    }
+    return sum(map(fails.__getitem__, rows))
