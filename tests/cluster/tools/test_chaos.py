@@ -17,7 +17,7 @@ from unittest.mock import AsyncMock, MagicMock, Mock
 import pytest
 
 from peer.errors import Corrupt, NotFound
-from peer.recovery.audit import audit
+from peer.recovery.audit import Audit, audit
 from tests.support.cluster_steps import command
 from tests.support.cluster_tools import content
 from tests.support.cluster_world import FEW, ClusterWorld
@@ -229,6 +229,18 @@ def test_memory_must_stay_as_after_the_first_minutes_in_a_peer_that_never_restar
     assert len(watched.problems()) == problems
 
 
+@pytest.mark.parametrize(("again", "problems"), [(b"row", 1), (b"another", 0)])
+def test_a_write_under_way_is_no_missing_copy(
+    again: bytes, problems: int, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    audits = [Audit(lacking={("member", row): 1}) for row in (b"row", again)]
+    monkeypatch.setattr("tools.lab.chaos.run.audit", Mock(side_effect=audits))
+    monkeypatch.setattr("tools.lab.chaos.run.CALM_S", 0.0)
+    run = Run(Plan(), tmp_path, lambda _: None)
+    run._audit(Mock(), well=True)
+    assert len(run.outcome.problems) == problems
+
+
 @pytest.mark.parametrize("away", ["silent", "restarted", "restarted after it answered"])
 def test_moved_bytes_exclude_what_peers_received_before_the_fault(
     away: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
@@ -394,6 +406,7 @@ def rot_unread(machines: Machines, peer: int, chance: Random) -> Iterator[None]:
     with machines.client() as client:
         client.put(BUCKET, "unread", content(1, 300_000))
     wait_until(lambda: (found := audit(machines.directories)).coded and not found.uncoded, "it is coded")
+    Backup(machines.directory(peer).parent).complete(machines)  # a later copy would read it, and so repair it
     machines.kill(peer)
     for segment in (machines.directory(peer) / "segments").glob("0*"):
         data = segment.read_bytes()

@@ -297,10 +297,14 @@ class Run:
         done = not outcome.code or seconds_until(lambda: coding_is_done(machines), HEAL_S) is not None
         found = audit(machines.directories, deep=True)
         outcome.coded = found.coded
-        if found.lacking and well:
+        lacking = set(found.lacking)
+        if lacking:  # the backup writes without clients, too, and an audit may meet a write that is under way
+            time.sleep(CALM_S)
+            lacking.intersection_update(audit(machines.directories, deep=True).lacking)
+        if lacking and well:
             what = "copies or fragments" if outcome.code else "copies"
             outcome.problems.append(
-                f"{len(found.lacking)} {what} are missing on the disks, but status reports health"
+                f"{len(lacking)} {what} are missing on the disks, but status reports health"
             )
         if not done:
             outcome.problems.append(f"coding is not done {HEAL_S:g} s after the load has ended")
