@@ -39,9 +39,9 @@ def read_toml(path: Path) -> dict[str, Any]:
     try:
         return parse_toml(text, str(path))
     except BadDocument as error:
-        if (problem := error.syntax) is None or TOML_TWICE.search(str(problem)):
+        if error.syntax is None or TOML_TWICE.search(str(error.syntax)):
             raise Invalid(str(error)) from None
-        place = TOML_LINE.search(str(problem))
+        place = TOML_LINE.search(str(error.syntax))
         lines = text.split("\n")
         line = lines[int(place[1]) - 1] if place else lines[-1]
         cause = next((f"; {why}" for pattern, why in _LOOKALIKES.items() if re.search(pattern, line)), "")
