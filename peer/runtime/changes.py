@@ -43,7 +43,11 @@ class Changes:
         self._peers = peers
         self._events = events
         self._reporter = reporter
-        self._replica.identity.on_old_copy = reporter.old_copy
+        self._replica.identity.on_old_copy = self._old_copy
+
+    def _old_copy(self, member_id: str) -> None:
+        if (epoch := self._replica.epochs.current) is not None and (member := epoch.member(member_id)):
+            self._reporter.old_copy(member.name)
 
     def epoch(self, epoch: Epoch) -> None:
         """Pass the epoch that is now in force to the address book, healing, status and gossip. Members that it no

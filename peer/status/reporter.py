@@ -68,11 +68,10 @@ class Reporter:
         level = LEVELS.get(view.state, WARNING)
         self._journal.note(level, MEMBERSHIP, code, f"{where} {what}", (view.label,))
 
-    def old_copy(self, member_id: str) -> None:
+    def old_copy(self, name: str) -> None:
         """Write an entry that a member was started from an old copy of its data."""
-        if self._epoch is not None and (member := self._epoch.member(member_id)):
-            message = f"{member.name} was rolled back: it started from an old copy of its data, and has to join again"
-            self._journal.note(WARNING, MEMBERSHIP, "peer_rolled_back", message, (member.name,))
+        message = f"{name} was rolled back: it started from an old copy of its data, and has to join again"
+        self._journal.note(WARNING, MEMBERSHIP, "peer_rolled_back", message, (name,))
 
     def epoch(self, epoch: Epoch) -> None:
         """Write an entry that `epoch` is in force. Except at the first call, it lists the `changes` since the previous
