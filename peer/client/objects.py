@@ -332,7 +332,7 @@ class ObjectOperations:
         with users and groups. `received`: instead, what others share with you. `bucket`: those of all users into it.
         With `brief`, the request is tried at most once at each known peer."""
 
-        def parse(answer: Mapping[str, Any]) -> list[ShareInfo]:
+        def parse(answer: Mapping[str, Any]) -> Sequence[ShareInfo]:
             """Read the links from the answer."""
             return [ShareInfo.from_json(entry) for entry in answer.get("shares", ())]
 

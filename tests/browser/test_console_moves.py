@@ -82,6 +82,8 @@ def test_a_renamed_folder_keeps_times_versions_and_its_link_in_a_full_drive(
         assert not violations(page)
         page.get_by_role("button", name="This version").click()
         page.get_by_role("menuitem", name="Restore").click()
+        until(page, "Visible to whoever has the link", "dialog")
+        page.get_by_role("button", name="Continue").click()
         until(page, "is restored", ".toasts")
         assert owner.call("GET", f"{OBJECTS}/Albums/return.txt").body == b"first"
         page.get_by_role("link", name="Deleted").click()

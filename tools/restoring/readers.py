@@ -10,7 +10,7 @@ from peer.backup.target.names import ACCOUNTS, BUCKETS, folder_of
 from peer.backup.target.records import Described
 from peer.client.restoring import Reader
 from peer.client.sync import Client
-from peer.errors import Conflict, Invalid, NotFound
+from peer.errors import Conflict, Invalid, NotFound, UnknownArgument
 from tools.clikit.output import clean
 from tools.clikit.session import note
 from tools.restoring.plan import Part, Plan, listed
@@ -56,7 +56,7 @@ def _readers(plan: Plan, part: Part, client: Client) -> Sequence[Reader]:
     except Invalid as error:
         if error.code in ("NoSuchBucket", "NoSuchPath"):  # the restore fails, too, and says what to do
             return ()
-        if error.code != "InvalidArgument" or "not 'readers'" not in str(error):
+        if error.code != "InvalidArgument" or not _is_older(client):
             raise
         return _at_older_peer(plan, part, client)
     if links := list(_saved_links(plan, outcome.readers)):
@@ -68,6 +68,14 @@ def _saved_links(plan: Plan, readers: Sequence[Reader]) -> Iterator[dict[str, An
     for key in sorted({reader.link for reader in readers if reader.link})[:MAX_LINKS]:
         records = plan.source.folder(folder_of(ACCOUNTS, key.encode())).at(plan.at_us)
         yield from (entry_of(read) for read in plan.source.describe(records) if isinstance(read, Described))
+
+
+def _is_older(client: Client) -> bool:
+    try:
+        client.restore_step("version", [], dry=True, note={"tenant": ""})
+    except UnknownArgument:
+        return True
+    return False
 
 
 def _at_older_peer(plan: Plan, part: Part, client: Client) -> Sequence[Reader]:

@@ -15,7 +15,7 @@ rounds        reads the journals
 changes       turns their entries into keys
 backlog       the keys that wait, and who gets them
 watch         writes claims to the target, and looks for the witnesses
-interruptions marks at the target when the backup was interrupted or behind
+interruptions  marks at the target when the backup was interrupted or behind
 register      stores the claim for the next leader
 troubles      why the claim does not advance
 comparison    compares both sides; prunes; checks

@@ -16,7 +16,7 @@ from peer.access.places import ALL, LISTING, READING, Place, Rule, allowed, gain
 from peer.access.policy import ALLOW, DENY, EVERYBODY
 from peer.access.rules import CANNED, PRINCIPALS, RESTRICT, blocks, obeys_acls, policy_in
 from peer.accounts.principal import Principal
-from peer.accounts.records import ROOT_USER, Link, User, has_policies
+from peer.accounts.records import ROOT_USER, Link, Moving, User, has_policies
 from peer.accounts.service import Accounts
 from peer.accounts.tables import in_batches
 from peer.backup.catalog.accounts import LINKS
@@ -119,7 +119,8 @@ class Readers:
         for link in await self._accounts.links.into(side.bucket, ROOT_USER, fresh=True):
             if link.receives or _working(link).has_expired(self._now_us):
                 continue
-            for end in filter(None, (link, link.moving)):
+            ends: list[Link | Moving] = [link, link.moving] if link.moving else [link]
+            for end in ends:
                 part = side.place.part(end.key.decode(errors="replace"), link.is_prefix)
                 if part and end.bucket_id == side.bucket.id:
                     links.append((link, part))
