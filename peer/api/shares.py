@@ -197,6 +197,8 @@ class Share(Struct, kw_only=True):
     version: str | None
     created: Time
     expires: Time | None
+    expired: bool | UnsetType = UNSET
+    """By the cluster's clock."""
     password: bool
     """Whether one is needed."""
     downloads: int | None
@@ -621,6 +623,7 @@ def _share(call: Call, link: Link, other: str | None = None, to: SharedWith | Un
         version=link.version or None,
         created=iso_time(link.created_us),
         expires=iso_time(link.until_us) if link.until_us else None,
+        expired=link.has_expired(call.context.replica.env.wall_us()) or UNSET,
         password=bool(link.password),
         downloads=link.most or None,
         used=link.used,

@@ -458,8 +458,10 @@ class ShareInfo(Record):
     """With `receive`: the bytes that have arrived."""
     files_gone: bool = False
     """It has ended, because its files were deleted, or went where it could not follow."""
+    expired: bool = False
+    """By the cluster's clock. Peers before version 0.18 do not tell it."""
 
-    _IF_SET = ("to", "edit", "user", "files_gone")
+    _IF_SET = ("to", "edit", "user", "files_gone", "expired")
 
     def to_json(self) -> dict[str, Any]:
         """The fields for JSON, with either `key` or `prefix`. They include the `url` that opens the link."""

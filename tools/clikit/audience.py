@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
-from datetime import UTC, datetime
 from fnmatch import fnmatchcase
 from typing import Any
 
@@ -144,7 +143,7 @@ def _matches(key: str, patterns: list[str]) -> bool:
 
 def _works(share: ShareInfo) -> bool:
     is_used_up = share.downloads is not None and (share.used or 0) >= share.downloads
-    return not is_used_up and (share.expires is None or share.expires > datetime.now(UTC))
+    return not (is_used_up or share.expired)
 
 
 def _name(share: ShareInfo) -> str:
