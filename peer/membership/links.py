@@ -14,10 +14,12 @@ import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import pairwise
 from typing import Final, NoReturn
 
 from gossip.roster import Rng
+from peer.jobs.loops import supervised
 
 EVERY_S: Final = 1.0
 PROBE_S: Final = 3.0
@@ -88,7 +90,9 @@ class Links:
                         self._send(member, number)
                     link.sent += BURST
                     if self._takes_probe(link):
-                        probes.create_task(self._probe_until_reached(member, link))
+                        probes.create_task(
+                            supervised(partial(self._probe_until_reached, member, link), "links")
+                        )
         raise AssertionError("unreachable")
 
     def _next(self, boots: Mapping[str, int]) -> str:

@@ -36,6 +36,7 @@ _WHAT = {
     b"accepted": "the founding to which it has agreed",
     b"founder": "whether encryption has yet to be turned on",
     b"paxos": "its votes on the next ring",
+    b"given_up": "the members that were declared lost",
     b"merged": "the generation whose rows it has merged",
     b"workers/paused": "the paused workers",
     b"workers/rates": "the rates set for workers",

@@ -184,6 +184,7 @@ def test_every_health_code_is_explained() -> None:
         "machines",
         "coding",
         "losses",
+        "links",
     ):
         for node in ast.walk(ast.parse((ROOT / "peer" / "status" / f"{name}.py").read_text())):
             codes |= set(_codes_in(node))
