@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import logging
 import os
+from collections.abc import Callable
 from pathlib import Path
 from typing import NoReturn
 
@@ -26,14 +27,14 @@ def end_process(reason: str) -> NoReturn:
     os._exit(EXIT_IO_ERROR)
 
 
-def end_if_unreadable(file: Path) -> None:
+def end_if_unreadable(file: Path, fatal: Callable[[str], object] = end_process) -> None:
     """End the process if reading the start of this file meets an I/O error."""
     try:
         with file.open("rb") as opened:
             opened.read(4096)
     except OSError as error:
         if error.errno == errno.EIO:
-            end_process(f"the disk of {file.parent} fails: {error}")
+            fatal(f"the disk of {file.parent} fails: {error}")
 
 
 def sync_directory(path: Path) -> None:

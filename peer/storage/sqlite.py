@@ -554,7 +554,7 @@ class SqliteRows:
 
     def _damaged(self, reason: str) -> None:
         """SQLite reports EIO of a read as damage, so first try the disk: by the log, in which SQLite holds no locks."""
-        end_if_unreadable(connections.written_files(self._path)[0])
+        end_if_unreadable(connections.written_files(self._path)[0], self._end_process)
         self._tell_damaged(reason)
 
     def _end_process(self, reason: str) -> None:

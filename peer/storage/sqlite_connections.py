@@ -12,6 +12,7 @@ import zlib
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from time import monotonic
 
 from peer.base.lanes import EVERY_KEY
 from peer.base.system import exists
@@ -323,12 +324,18 @@ class Writer:
     def measure(self) -> None:
         """Update the bytes of the pages that hold rows, and of the free ones. Raises sqlite3.Error."""
         self.unused_bytes: int = self._db.execute("pragma freelist_count").fetchone()[0] * PAGE_BYTES
-        self.used_bytes = max(0, self.pages() * PAGE_BYTES - self.unused_bytes)
+        self.used_bytes: int = max(0, self.pages() * PAGE_BYTES - self.unused_bytes)
 
-    def drop_pages(self, count: int) -> None:
-        """Commit a database that is shorter by up to so many free pages. Needs `moves_pages`. Raises as `write`."""
-        self._db.executescript(f"pragma incremental_vacuum({count})")  # `execute` would stop after a page
+    def drop_pages(self, count: int) -> float:
+        """Commit a database that is shorter by up to so many free pages. Return the seconds that this took before
+        the commit. Needs `moves_pages`. Raises as `write`."""
+        begun_s = monotonic()
+        # `execute` would stop after a page.
+        self._db.executescript(f"begin immediate; pragma incremental_vacuum({count})")
+        took_s = monotonic() - begun_s
+        self._db.execute("commit")
         self.wal_bytes += (2 * count + 2) * PAGE_BYTES
+        return took_s
 
     def rebuild(self, within_s: float) -> bool:
         """Commit a copy of the database that has no free pages, and `moves_pages`. Return False if that was interrupted

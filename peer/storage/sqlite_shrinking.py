@@ -12,9 +12,10 @@ from time import monotonic
 from peer.storage.sqlite_connections import PAGE_BYTES, SqliteOptions, Writer
 
 STEP_S = 0.1
-MIN_STEP_PAGES, MAX_STEP_PAGES = 16, 2048
-REST_FACTOR = 3
-"""After a step, commits have the writer to themselves for so many times its duration."""
+"""Without the sync, which a smaller step would not shorten."""
+MIN_STEP_PAGES, MAX_STEP_PAGES = 64, 2048
+REST_FACTOR, IDLE_REST_FACTOR = 3.0, 0.25
+"""After a step, commits have the writer to themselves for so many times its duration; for less if none came lately."""
 REBUILD_S, MAX_REBUILD_S = 1.0, 8.0
 """A rebuild that takes longer is abandoned. The next one finds more pages cached, and gets more time."""
 RETRY_S = 3600.0
@@ -30,6 +31,7 @@ class Shrinker:
         self.running = False
         self._next_s = self._next_rebuild_s = 0.0
         self._pages = MIN_STEP_PAGES
+        self._sequence = writer.sequence  # at the last step
         self._rebuild_s = REBUILD_S
 
     def due_in_s(self) -> float | None:
@@ -57,12 +59,13 @@ class Shrinker:
                 self._next_rebuild_s = monotonic() + RETRY_S
             self._rebuild_s = REBUILD_S if committed else min(2 * self._rebuild_s, MAX_REBUILD_S)
         elif committed := writer.moves_pages and writer.unused_bytes > 0:
-            writer.drop_pages(max(MIN_STEP_PAGES, min(self._pages, free_bytes // 16 // PAGE_BYTES)))
-            pages = self._pages * 2 if monotonic() - begun_s < STEP_S else self._pages // 2
+            pages = max(MIN_STEP_PAGES, min(self._pages, free_bytes // 16 // PAGE_BYTES))
+            pages = pages * 2 if writer.drop_pages(pages) < STEP_S else pages // 2
             self._pages = min(max(pages, MIN_STEP_PAGES), MAX_STEP_PAGES)
         writer.measure()
         self.running = committed and writer.unused_bytes > MIN_SLACK_BYTES // 2
-        self._next_s = monotonic() + REST_FACTOR * (monotonic() - begun_s)
+        rest = IDLE_REST_FACTOR if writer.sequence == self._sequence else REST_FACTOR
+        self._next_s, self._sequence = monotonic() + rest * (monotonic() - begun_s), writer.sequence
         return committed
 
     def postpone(self) -> None:

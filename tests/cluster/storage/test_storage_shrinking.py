@@ -14,6 +14,7 @@ from peer.storage import sqlite_shrinking
 from peer.storage.ballast import Ballast
 from peer.storage.sqlite import SqliteRows
 from peer.storage.sqlite_connections import SqliteOptions, Writer
+from tests.support.loop_disks import Shelf, cut_off
 from tests.support.storage_tools import committed, run, small_tmpfs, without_auto_vacuum
 
 MIB = 1 << 20
@@ -28,6 +29,11 @@ async def tidy_until(rows: SqliteRows, condition: Callable[[], object]) -> None:
         while not condition():
             rows.tidy()
             await asyncio.sleep(0.01)
+
+
+async def delete(rows: SqliteRows, numbers: range) -> None:
+    for at in range(0, len(numbers), 20):
+        assert await committed(rows, [("side", number, None) for number in numbers[at : at + 20]]) is None
 
 
 def create(directory: Path, count: int, *, earlier: bool) -> Path:
@@ -49,17 +55,15 @@ def test_a_full_disk_gets_the_space_of_deleted_rows_back(tmp_path: Path, earlier
         async def body(rows: SqliteRows) -> None:
             count = 0
             while rows.roomy:
-                assert await committed(rows, [("side", count, value(count))]) is None
-                count += 1
+                assert await committed(rows, [("side", n, value(n)) for n in range(count, count + 8)]) is None
+                count += 8
             await tidy_until(rows, lambda: rows.used_bytes > count * 20_000 - MIB)
-            for number in range(1, count, 2):
-                assert await committed(rows, [("side", number, None)]) is None
+            await delete(rows, range(1, count, 2))
             await tidy_until(rows, lambda: rows.roomy and rows.stranded_bytes + ballast.measure() > 9 * MIB)
             assert bool(rows.stranded_bytes) == earlier
             assert rows.scan("side", 0, count, count) == [(n, value(n)) for n in range(0, count, 2)]
 
-            for number in range(2, count, 2):
-                assert await committed(rows, [("side", number, None)]) is None
+            await delete(rows, range(2, count, 2))
             sequence = rows.sequence
             await tidy_until(rows, lambda: ballast.measure() > 26 * MIB)
             assert (rows.used_bytes, rows.stranded_bytes, rows.sequence) == (0, 0, sequence)
@@ -115,3 +119,29 @@ def test_damage_that_only_a_rebuild_meets_stops_no_commit(
         assert await committed(rows, [("rows", b"key", b"value")]) is None
 
     run(tmp_path, body)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("earlier", [False, True])
+@pytest.mark.parametrize("commits", [1, 8])
+def test_a_power_cut_while_it_shrinks_loses_no_row(tmp_path: Path, earlier: bool, commits: int) -> None:
+    (mount := tmp_path / "disk").mkdir()
+    kept = [*range(0, 1000, 2), *range(1000, 1000 + commits)]
+
+    async def cut(rows: SqliteRows) -> None:
+        await delete(rows, range(1, 1000, 2))
+        rows.tidy()
+        for number in kept[-commits:]:
+            assert await committed(rows, [("side", number, value(number))]) is None
+        cut_off(mount)
+
+    async def check(rows: SqliteRows) -> None:
+        await tidy_until(rows, lambda: path.stat().st_size < 15 * MIB)
+        assert rows.scan("side", 0, 2000, 2000) == [(number, value(number)) for number in kept]
+
+    with Shelf(tmp_path) as shelf:
+        shelf.new(mount, 96 * MIB)
+        path, space = create(mount, 1000, earlier=earlier), Ballast(mount / "ballast", MIB)
+        run(mount, cut, space=space, fatal=lambda _: None)
+        shelf.remount(mount)
+        run(mount, check, space=space)
