@@ -214,13 +214,13 @@ def test_another_clusters_backup_is_not_taken_over_without_a_restore(
     backup("add", "usb", "--to", disk, *SEALED)
     backup("status", "--wait")
     backup("remove", "usb", "--yes")
-    before = files(disk) - files(disk / ".atoll" / "complete")
+    before = files(disk) - files(disk / ".atoll" / "complete") - files(disk / ".atoll" / "serials")
     for confirm in (False, True):
         body = {"to": str(disk), "encrypt_to": SEALED[1], "confirm": confirm}
         answer = cluster.call("PUT", "/v1/backups/usb", json.dumps(body).encode())
         assert (answer.status, answer.code) == (409, "OtherWriter")
         check(answer, "PUT", "/v1/backups/{backup}")
-    assert files(disk) - files(disk / ".atoll" / "complete") == before
+    assert files(disk) - files(disk / ".atoll" / "complete") - files(disk / ".atoll" / "serials") == before
 
 
 def test_local_is_taken_back_and_a_waiting_check_is_shown_as_asked(

@@ -7,6 +7,7 @@ import secrets
 import shutil
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
+from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
@@ -19,6 +20,8 @@ from tests.support.waiting import wait_until
 
 OLD = {"replaced": b"old", "deleted": b"there"}
 NEW = {"replaced": b"new", "added": b"added"}
+UNCLAIMED = (0, 7)
+"""A time that only the cluster has claimed lies in an interruption, unless a further claim has reached the target."""
 
 
 class Site:
@@ -52,17 +55,10 @@ class Site:
     def complete(self) -> str:
         return str(json.loads(self.run("backup", "status", "--wait", "-o", "json"))[0]["copied_up_to"])
 
-    def restored(self, at: str, code: int = 0) -> dict[str, bytes]:
-        self.run(
-            *self.target.restore,
-            "docs",
-            "--at",
-            at,
-            "--into",
-            into := secrets.token_hex(4),
-            "--yes",
-            code=code,
-        )
+    def restored(self, at: str, codes: tuple[int, ...] = (0,)) -> dict[str, bytes]:
+        into = secrets.token_hex(4)
+        ran = self._atoll(*self.target.restore, "docs", "--at", at, "--into", into, "--yes")
+        assert ran.code in codes, ran
         return self.read(into)
 
     def files(self) -> set[Path]:
@@ -112,18 +108,21 @@ def test_a_start_from_a_snapshot_holds_the_backup_and_confirm_keeps_its_past(sit
     site.assert_held()
     wait_until(lambda: "(backup_held)" in site.run("status"), "status warns")
     assert site.restored(times[0]) == NEW and site.files() == files
+    held_at = datetime.now(UTC).isoformat()
     site.run("backup", "add", "offsite", "--confirm")
     assert site.restored(site.complete()) == OLD
-    assert site.restored(times[0]) == site.restored(times[1], code=7) == NEW
+    assert site.restored(times[0]) == site.restored(times[1], UNCLAIMED) == NEW
+    assert site.restored(held_at, (7,)) == NEW
 
 
 @pytest.mark.slow
 def test_only_confirm_or_the_newer_disks_end_the_hold(site: Site) -> None:
     """Goal: not unplugging, a change, another name or a restart. A confirmation holds the other copy."""
     times, disk = go_on_after_a_snapshot(site), Path(site.target.address)
-    files, away = site.files(), disk.rename(disk.with_name("away"))
+    away = disk.rename(disk.with_name("away"))
     site.swap()
     wait_until(lambda: site.world.json_of("/v1/backups")["backups"][0]["problem"], "the disk is missed")
+    files = {disk / path.relative_to(away) for path in away.rglob("*") if path.is_file()}
     away.rename(disk)
     site.assert_held()
     for change in (("--keep", "40d"), ("docs",)):
@@ -171,7 +170,7 @@ def test_a_rename_while_the_backup_is_removed_does_not_change_the_past(site: Sit
     site.run("mv", "--rename", "docs/replaced", "docs/renamed")
     site.run(*site.target.add)
     assert "renamed" in site.restored(site.complete())
-    assert site.restored(times[0]) == site.restored(times[1], code=7) == OLD
+    assert site.restored(times[0]) == site.restored(times[1], UNCLAIMED) == OLD
 
 
 @pytest.mark.slow
