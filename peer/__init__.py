@@ -33,7 +33,7 @@ Start reading at `peer.replication.registers.coordinator`, the one primitive tha
 
 from peer.base import moved
 
-__version__ = "0.17.0"
+__version__ = "0.18.0"
 """Atoll's version; pyproject.toml takes it from here."""
 
 moved.keep(
