@@ -282,6 +282,8 @@ class Reference:
                 versions = bucket.keys[key]
                 if bucket.lifecycle == "expire" and bucket.current(key) and versions[-1].day < self.day:
                     self.delete(bucket, key)
+                elif bucket.lifecycle == "expire" and len(versions) == 1 and versions[0].day < self.day:
+                    versions.clear()  # a delete marker that hides nothing
                 if bucket.lifecycle == "expire_old":
                     for old, successor in list(itertools.pairwise(versions)):
                         if successor.day < self.day and not self.is_locked(old):
