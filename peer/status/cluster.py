@@ -232,7 +232,7 @@ class ClusterView:
         return all(
             self._partitions.count(snapshot, out)[0]["unavailable"] == 0
             and (coded is None or coded.safe_without(out, recoding=recoding))
-            for out in snapshot.reach_after(0).views(silent.union(gone))
+            for out in map(silent.union, snapshot.reach_after(0).views(gone))
         )
 
     def afterwards(self, wanted: Epoch) -> str:

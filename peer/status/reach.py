@@ -2,8 +2,8 @@
 
 REACH-1  A peer asks owners and holders itself; no request is passed on. So members may stop only if every peer that
     remains still reaches a majority of the owners and k holders of every partition.
-REACH-2  A member that reports no links, being silent or of an older version, is taken not to reach those that do not
-    reach it.
+REACH-2  A member of an older version reports no links, and is taken not to reach those that do not reach it. One behind
+    a cut whose report does not arrive may need anybody.
 """
 
 from __future__ import annotations
@@ -41,6 +41,7 @@ class Reach:
             for target in cut_from(report, least_s) & places.keys()
         }
         """The measured ones."""
+        self._hidden = {target for _, target in self.cuts} - reports.keys()
         assumed = {(to, source) for source, to in self.cuts if "unreached" not in reports.get(to, {})}
         self.unreached: dict[Place, set[str]] = {}
         for source, target in self.cuts | assumed:
@@ -49,12 +50,18 @@ class Reach:
     def views(self, gone: Collection[str] = ()) -> set[frozenset[str]]:
         """The sets of members that are out of reach for some remaining peer, once `gone` have stopped."""
         remaining = {place for member, place in self.places.items() if member not in gone}
-        return {frozenset(gone), *(frozenset({*gone, *self.unreached.get(one, ())}) for one in remaining)}
+        worst = frozenset(self.places if self._hidden.difference(gone) else gone)
+        return {
+            frozenset(gone),
+            worst,
+            *(frozenset({*gone, *self.unreached.get(one, ())}) for one in remaining),
+        }
 
     def margin(self, spread: Spread, unusable: Iterable[str]) -> Margin:
         """`Spread.margin` for the peers that would remain (REACH-1). The number may be too low, but never too high."""
         machines, needed = spread.margin(unusable := frozenset(unusable))
-        for place, unreached in self.unreached.items():
+        hidden = {self.places[member]: set(self.places) for member in self._hidden}
+        for place, unreached in (self.unreached | hidden).items():
             own = spread.margin(unusable | unreached)
             machines, needed = min(machines, max(0, own.machines)), needed | (own.needed - {place.zone})
         return Margin(machines, needed)

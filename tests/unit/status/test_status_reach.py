@@ -97,6 +97,13 @@ def test_every_machine_names_the_cut_link_and_the_machine_that_is_needed(asked: 
     assert world.view.ready()[0]
 
 
+def test_a_machine_whose_report_does_not_arrive_may_need_any_other() -> None:
+    world = Machines(1, 1, 1, 1, 1, replicas=5)
+    world.cuts = {(f"m{number}", "m5") for number in range(1, 5)}
+    assert [one["name"] for one in world.told()["machines"]["each"] if one["may_fail"]] == ["m5"]
+    assert world.view.safe_without("m5") and not world.view.safe_without("m2")
+
+
 def test_a_closed_port_is_named() -> None:
     told = cut({("m1", "m3-2")}).told()
     assert said(told, "link_down") == ["m1 cannot reach /mnt/disk2 on m3"]
