@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import random
 import time
 
 import pytest
@@ -10,10 +9,11 @@ import pytest
 from peer.api.routes import ROUTES
 from peer.s3.routes import BUCKET, OBJECT, READS
 from tests import FIXTURES
-from tests.support.effort import only, seconds
+from tests.support.effort import SEED, only, seconds
 from tests.support.model import routes
 from tests.support.model.machine import FEATURES, model_in
 from tests.support.model.steps import STEPS
+from tools.clikit.audience import Audience
 
 _TEXTS = (FIXTURES / "model-stories.txt").read_text().strip().split("\n\n")
 STORIES = {title.removeprefix("# "): lines for title, *lines in map(str.splitlines, _TEXTS)}
@@ -46,10 +46,21 @@ def test_three_peers_of_which_one_dies(tmp_path):
         assert model.taken["gateway_dies"]
 
 
+@pytest.mark.slow
+def test_a_broken_law_is_found_and_its_story_shrunk(model, monkeypatch):
+    """Goal: the negative control. Here `atoll rm` keeps silent about the links that remain."""
+    monkeypatch.setattr(Audience, "tell_remaining", lambda *_, **__: None)
+    with pytest.raises(AssertionError, match="openness") as failure:
+        for seed in range(50):
+            model.explore(seed, ["links"])
+    story = str(failure.value).rpartition("\n\n")[2].splitlines()
+    assert len(story) <= 5 and story[-1].startswith("rm ")
+
+
 @pytest.mark.soak
 @pytest.mark.parametrize("peers", [1, 3])
 def test_fresh_seeds(tmp_path, peers, record_property):
-    first = seed = random.SystemRandom().randrange(10**9)
+    first = seed = SEED
     end_s = time.monotonic() + seconds(10, 1800)
     with model_in(tmp_path, peers) as model:
         while time.monotonic() < end_s:

@@ -40,11 +40,12 @@ class Cluster(ClusterWorld):
     """All requests go to one peer, the gateway, because a change of an account takes seconds to reach the others."""
 
     def __init__(self, atoll: Atoll, peers: int) -> None:
+        self.chunk_bytes = (64 if peers == 1 else 260) << 10  # only chunks above 256 KiB are coded
         super().__init__(
             atoll.home / "disks",
             peers,
             replicas=peers,
-            options=["--chunk-size", "64KiB"],
+            options=["--chunk-size", f"{self.chunk_bytes >> 10}KiB"],
             environment={"ATOLL_ENCRYPTION_KEY": MASTER_KEY, "ATOLL_GARBAGE_AFTER": "500ms"},
         )
         self.home, self._atoll, self.peers = atoll.home, atoll, range(peers)

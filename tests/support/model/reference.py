@@ -31,7 +31,7 @@ class Content(NamedTuple):
 
     @property
     def body(self) -> bytes:
-        return (b"body%dx " % self.size * (self.size // 8))[: self.size]
+        return ((b"body%dx" % self.size).ljust(1024) * (self.size // 1024 + 1))[: self.size]
 
     @property
     def label(self) -> str:

@@ -86,7 +86,8 @@ class Run:
         return answer.json if answer.body else None
 
     def new_content(self, kind: str) -> Content:
-        content = Content(len(self.contents) + (100 if kind == "inline" else 70_000), kind == "client_key")
+        size = 100 + len(self.contents) + (0 if kind == "inline" else self.cluster.chunk_bytes)
+        content = Content(size, kind == "client_key")
         self.contents[content.size] = content
         return content
 

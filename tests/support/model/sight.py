@@ -147,7 +147,7 @@ def _search(what: str, attempt: Attempt, names: set, contents: set) -> None:
     asked, answer, allowed = attempt
     what = f"sight: {what}, asking for {asked!r}, got {answer.status} {answer.body[:600]}"
     assert allowed is None or allowed == (answer.status < 300), what
-    text = " ".join(answer.headers.values()).encode() + b" " + answer.body
+    text = " ".join(answer.headers.values()).encode() + b" " + b" ".join(answer.body.split())
     for name in set(NAME.findall(text)):
         assert any(name.decode() in known for known in (asked, *names)), f"{what}, with the name {name}"
     for kind, size in set(CONTENT.findall(text)):
