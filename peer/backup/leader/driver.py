@@ -275,9 +275,8 @@ class Leader:
                     await self._watch.has_witnesses()
                 await comparison.run()
                 if what == "first" and self._target.lineage.confirmed_us:
-                    await (
-                        self.next_round()
-                    )  # the first claim is to lie after the deletions, which bear the present time
+                    # The first claim is to lie after the deletions, which bear the present time.
+                    await self.next_round()
                 await comparison.abort_uploads(alone=lambda: len(self.comparisons) == 1)
                 async with self.register.lock:
                     await self.register.store(**comparison.stored())
