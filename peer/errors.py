@@ -136,3 +136,13 @@ class ProtocolError(AtollError):
 
 class StartupError(AtollError):
     code = "StartupError"
+
+
+def destination_changed(bucket: str) -> Conflict:
+    """Stops a restore. A peer raises it, or the command in place of a peer before 0.18.0."""
+    return Conflict(
+        f"bucket {bucket!r} was given to another tenant, or created anew, during the restore; check who has what was"
+        " restored so far, and restore with --into ANOTHER-BUCKET",
+        code="DestinationChanged",
+        status=409,
+    )

@@ -117,7 +117,7 @@ async def _version(
     try:
         result = await call.objects.restoring.put(
             entry.area, entry.key.encode(), saved, content, current=entry.current, dry=step.dry, read=read,
-            only_mend=step.step == "mend",
+            only_mend=step.step == "mend", destination=step.note.destination,
         )  # fmt: skip
     except NotFound as error:
         if not step.dry or error.code != "NoSuchBucket":

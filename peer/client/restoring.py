@@ -32,6 +32,8 @@ class EntryResult:
     replaces: bool = False
     """Whether something newer gives way to it."""
     readers: tuple[Reader, ...] = ()
+    destination: str = ""
+    """For the notes of later steps, which then go only into this bucket of this tenant."""
 
 
 def _outcomes(answer: Mapping[str, Any]) -> list[EntryResult]:
@@ -42,6 +44,7 @@ def _outcomes(answer: Mapping[str, Any]) -> list[EntryResult]:
             bool(one.get("wants_content")),
             bool(one.get("replaces")),
             tuple(Reader(each["who"], each["is_new"], each["link"]) for each in one.get("readers", ())),
+            one.get("destination", ""),
         )
         for one in answer["outcomes"]
     ]

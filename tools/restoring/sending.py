@@ -10,11 +10,20 @@ from itertools import groupby
 from typing import Any, NamedTuple
 
 from peer.backup.target.folders import Folder
-from peer.backup.target.names import ACCOUNTS, Record, prefix_of
+from peer.backup.target.names import ACCOUNTS, BUCKETS, Record, prefix_of
 from peer.backup.target.records import Described
+from peer.client.model import BucketInfo
 from peer.client.restoring import EntryResult
 from peer.client.sync import Client
-from peer.errors import AtollError, Conflict, Invalid, NotFound, Unavailable
+from peer.errors import (
+    AtollError,
+    Conflict,
+    Invalid,
+    NotFound,
+    Unavailable,
+    UnknownArgument,
+    destination_changed,
+)
 from tools.clikit.parallel import Tally, run_parallel
 from tools.clikit.progress import Item, Transfers
 from tools.restoring.plan import Part, Plan, Scope, label_of, listed, size_of, unrecorded
@@ -30,6 +39,7 @@ NOTES_MOST, NAMED_MOST = 100, 20
 OVERTAKEN = EntryResult(
     "left", "it was written here during the restore, and stays; run this again to replace it"
 )
+CHANGED = "DestinationChanged"
 ALL_ACCOUNTS_LEVEL = 9
 """From this format level on, a ring takes every kind of account."""
 BEFORE_BUCKETS, AFTER_BUCKETS = (b"1", b"2", b"3"), (b"4",)
@@ -87,6 +97,9 @@ class Restore:
         self._refused = Counter[str]()
         self._if_restored = ""
         """A note on the present bucket that matters only if a version goes into it."""
+        self._opened: BucketInfo | None = None
+        self._destination = ""
+        """The present bucket as it was checked, and the peers' word for that; "" if they have none."""
         self._plan = plan
         self._source = plan.source
         self._client = client
@@ -176,6 +189,7 @@ class Restore:
         if not self._open(part, dry=False):
             progress.expect(-part.amount.versions, -part.amount.size)
             return
+        self._opened = self._client.bucket(part.scope.destination)
 
         def send(versions: list[Version]) -> list[EntryResult | AtollError]:
             return [self._send(one, progress) for one in versions]
@@ -216,7 +230,17 @@ class Restore:
             self._fail(part.scope.bucket, Damaged(f"{part.bucket}; {way}"))
             return False
         self._fail(part.scope.bucket, Damaged(f"its settings are not restored: {part.bucket}"))
+        self._destination = self._destination_without_record(part.scope)
         return True
+
+    def _destination_without_record(self, scope: Scope) -> str:
+        entry = {"area": BUCKETS, "key": scope.destination, "state": {}}
+        try:
+            return self._step("readers", [entry], dry=True, note={"tenant": self._plan.tenant})[0].destination
+        except Invalid as error:
+            if error.code != "InvalidArgument":  # as peers before 0.18.0 answer
+                raise
+            return ""
 
     def _exists(self, bucket: str) -> bool:
         try:
@@ -239,6 +263,7 @@ class Restore:
         if outcome.outcome == "left":
             self._fail(scope.destination, Conflict(outcome.why))
             return False
+        self._destination = outcome.destination
         remark = outcome.why and f"{scope.destination}: {outcome.why}"
         if outcome.outcome == "there" and not dry:
             self._if_restored = remark
@@ -277,6 +302,8 @@ class Restore:
                 item.worked = outcome.outcome == "restored"
                 return outcome
         except AtollError as error:
+            if error.code == CHANGED:
+                raise
             return error
 
     def _count(
@@ -371,7 +398,7 @@ class Restore:
         try:
             outcomes = self._step(step, [one.entry for one in versions], dry=dry) if versions else []
         except Invalid as error:
-            if error.status in (401, 403) or error.code in ("NoSuchBucket", "RestoreNotBegun"):
+            if error.status in (401, 403) or error.code in ("NoSuchBucket", "RestoreNotBegun", CHANGED):
                 raise
             if len(versions) == 1:
                 return [(versions[0], EntryResult("left", str(error)))]
@@ -384,6 +411,8 @@ class Restore:
     def _step(self, step: str, entries: Sequence[dict[str, Any]], **more: Any) -> Sequence[EntryResult]:
         for pause_s in (*PAUSES_S, None):
             try:
+                if self._opened and step in ("version", "bucket-done"):
+                    return self._step_into(self._opened, step, entries, **more)
                 return self._client.restore_step(step, entries, **more)
             except Unavailable:
                 if pause_s is None or self._source.stopped.wait(pause_s):
@@ -395,6 +424,21 @@ class Restore:
                     ) from None
                 raise
         raise AssertionError("the last attempt returns or raises")
+
+    def _step_into(
+        self, opened: BucketInfo, step: str, entries: Sequence[dict[str, Any]], **more: Any
+    ) -> Sequence[EntryResult]:
+        """Take a step only in the bucket that was checked (CATALOG-3). For a peer before 0.18.0, look first."""
+        if destination := self._destination:
+            note = more.get("note", {}) | {"destination": destination}
+            try:
+                return self._client.restore_step(step, entries, **(more | {"note": note}))
+            except UnknownArgument:
+                self._destination = ""
+        now = self._client.bucket(opened.name)
+        if (now.created, now.tenant) != (opened.created, opened.tenant):
+            raise destination_changed(opened.name)
+        return self._client.restore_step(step, entries, **more)
 
     def _fail(self, name: str, error: AtollError) -> None:
         self.damaged += isinstance(error, Damaged)

@@ -24,7 +24,7 @@ from peer.backup.restore.readers import Side
 from peer.backup.restore.steps import Note, Outcome
 from peer.bucketsettings.places import InRecord, InRegister, InRights
 from peer.bucketsettings.table import LIFECYCLE, SETTINGS
-from peer.errors import Conflict, NotFound
+from peer.errors import Conflict, NotFound, destination_changed
 from peer.objects import notifications
 from peer.objects.buckets import MAX_SHARDS, RIGHTS
 from peer.objects.callers import OPERATORS
@@ -34,6 +34,7 @@ from peer.objects.levels import need
 from peer.objects.lifecycle import rules as lifecycle
 from peer.objects.names import check_bucket_name
 from peer.objects.store import Objects
+from peer.objects.versions.from_backup import destination_of
 from peer.objects.versions.locks import LOCK, Default
 from peer.replication.replica import Replica
 
@@ -119,7 +120,8 @@ class BucketsRestore:
             bucket = await self._create(wanted, encrypted)
         await self._check_fit(bucket, wanted, name, tenant)
         if not wanted.has_made(bucket):
-            return Outcome("there", EXPIRES if await self._expires(bucket, prefix.encode()) else "")
+            why = EXPIRES if await self._expires(bucket, prefix.encode()) else ""
+            return Outcome("there", why, destination=destination_of(bucket))
         if not dry:
             await self._set_rights(bucket, _restricting(wanted.rights))
         notes = [wanted.note] if wanted.note else []
@@ -127,15 +129,21 @@ class BucketsRestore:
             notes.append(
                 f"bucket {bucket.name!r} is plain, as in the backup; see `atoll bucket set --encrypt`"
             )
-        return Outcome("restored" if is_new else "there", "; ".join(notes))
+        return Outcome(
+            "restored" if is_new else "there", "; ".join(notes), destination=destination_of(bucket)
+        )
 
-    async def after(self, name: str, state: State, *, into: str, dry: bool, tenant: str = "") -> Outcome:
+    async def after(
+        self, name: str, state: State, *, into: str, dry: bool, tenant: str = "", destination: str = ""
+    ) -> Outcome:
         """Give a bucket that `before` has made the rest of its settings."""
         wanted = await self._wanted(name, state, into, tenant)
         if dry:
             bucket = await self._find(wanted.record.name)
             return Outcome("missing" if bucket is None or wanted.has_made(bucket) else "there")
         bucket = await self._buckets.find(wanted.record.name, fresh=True)
+        if destination not in ("", destination_of(bucket)):
+            raise destination_changed(bucket.name)
         if not wanted.has_made(bucket):
             return Outcome("there")
         for setting, content in wanted.settings.items():

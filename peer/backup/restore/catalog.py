@@ -31,6 +31,7 @@ from peer.objects.callers import OPERATORS
 from peer.objects.heads import bucket_names
 from peer.objects.levels import need
 from peer.objects.store import Objects
+from peer.objects.versions.from_backup import destination_of
 from peer.replication.replica import Replica
 
 AT_ONCE: Final = 8
@@ -79,7 +80,13 @@ class CatalogRestore:
                 tenant=note.tenant,
             )
         else:
-            take = partial(self._buckets.after, into=note.into, dry=step.dry, tenant=note.tenant)
+            take = partial(
+                self._buckets.after,
+                into=note.into,
+                dry=step.dry,
+                tenant=note.tenant,
+                destination=note.destination,
+            )
         outcomes: list[Outcome] = []
         for at in range(0, len(step.entries), AT_ONCE):
             taken = (take(entry.key, entry.state) for entry in step.entries[at : at + AT_ONCE])
@@ -100,9 +107,10 @@ class CatalogRestore:
         sources, destination = await self._buckets.sides(bucket.key, bucket.state, step.note)
         saved = {link.key: link.state for link in links}
         readers = Readers(self._people, sources, destination, saved, self._replica.env.wall_us())
-        return Outcome(
-            "there" if destination.bucket else "missing", readers=await readers.all(step.note.tenant)
-        )
+        found = await readers.all(step.note.tenant)
+        if destination.bucket is None:
+            return Outcome("missing", readers=found)
+        return Outcome("there", readers=found, destination=destination_of(destination.bucket))
 
     async def _begin(
         self, backup_id: str, at_us: int, salt: bytes, encrypted: Sequence[str], dry: bool

@@ -51,6 +51,9 @@ class Note(Struct):
     """readers: the key or folder that `prefix` replaces."""
     tenant: Annotated[str, Meta(max_length=200)] = ""
     """readers, bucket, bucket-done: the name of the tenant that gets the objects, if it is not the one that had them."""
+    destination: Annotated[str, Meta(max_length=200)] = ""
+    """version, bucket-done: that of an earlier outcome. The step is refused with DestinationChanged if the bucket was
+    given to another tenant since, or created anew."""
 
 
 class Step(Struct):
@@ -86,6 +89,8 @@ class Outcome(Struct):
     replaces: bool = False
     """Whether something newer gives way to it."""
     readers: list[Reader] | UnsetType = UNSET
+    destination: str | UnsetType = UNSET
+    """readers, bucket: stands for the bucket and the tenant that were checked, if the bucket exists."""
 
 
 class Outcomes(Struct):

@@ -28,7 +28,7 @@ from typing import Any, Final, NamedTuple
 from blake3 import blake3
 
 from peer.base.times import DAY_US
-from peer.errors import Abstained, AtollError, Conflict, Invalid, Lost, NotFound
+from peer.errors import Abstained, AtollError, Conflict, Invalid, Lost, NotFound, destination_changed
 from peer.objects.commit import HeadChange
 from peer.objects.conditions import Conditions
 from peer.objects.copies import Changes, Copies
@@ -141,6 +141,11 @@ class _Look(NamedTuple):
     """Whether the saved one would be the null version."""
 
 
+def destination_of(bucket: Bucket) -> str:
+    """Differs once the bucket has another tenant, or its name another bucket."""
+    return f"{bucket.id.hex()}-{bucket.tenant.hex()}"
+
+
 class Restoring:
     """One for each peer."""
 
@@ -152,7 +157,7 @@ class Restoring:
 
     async def put(
         self, bucket: str, key: bytes, saved: Saved, content: Content | None, *, current: bool, dry: bool = False,
-        read: bool = True, only_mend: bool = False,
+        read: bool = True, only_mend: bool = False, destination: str = "",
     ) -> Result:  # fmt: skip
         """Restore a version unless it is there. `current`: also make it the key's object, if need be as a new version.
         It may be repeated. It sends no event, adds no default retention and obeys no quota. `content` is read only if
@@ -168,7 +173,15 @@ class Restoring:
             )
         with contextlib.ExitStack() as attempts:
             one = _Restore(self, key, saved, content, attempts, current=current, dry=dry, read=read)
-            return await self.writes.in_bucket(bucket, one.mend if only_mend else one.run)
+
+            async def act(known: Bucket) -> Result:
+                if destination not in ("", destination_of(known)):  # the cached record may be the older one
+                    known = await self.writes.buckets.find(bucket, fresh=True)
+                    if destination != destination_of(known):
+                        raise destination_changed(bucket)
+                return await (one.mend if only_mend else one.run)(known)
+
+            return await self.writes.in_bucket(bucket, act)
 
 
 class _Restore:

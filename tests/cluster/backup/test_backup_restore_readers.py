@@ -6,16 +6,18 @@ import json
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import pytest
 
 from peer.client import Client
 from peer.client.people import Grant
+from peer.errors import UnknownArgument
 from tests.support.cli_runner import Atoll, Ran
 from tests.support.cluster_world import ClusterWorld
 from tests.support.drills import Target, claimed_at_target, site, succeed
 from tests.support.earlier import BEFORE_CONTENT, earlier_code
+from tools.restoring.source import Damaged, Source
 
 Restore = Callable[..., Ran]
 
@@ -172,3 +174,61 @@ def test_at_an_earlier_peer_it_asks_and_refuses_other_tenants(
         assert atoll(*line, "copy", "--yes").code == 0 and keys(client, "copy") == ["in/ann"]
         client.share("copy", prefix="in/")
         assert "your link" in atoll("put", "-", "copy/in/new").err
+        before_content(monkeypatch, lambda: succeed(world, "bucket", "set", "late", "--tenant", "other"))
+        ran = atoll(*line, "late", "--yes")
+        assert ran.code == 6 and "during the restore" in ran.err, ran.err
+
+
+def before_content(monkeypatch: pytest.MonkeyPatch, change: Callable[[], object]) -> None:
+    """Make the change while a version's request is under way."""
+    content = Source.content
+
+    def changing(*args: Any) -> Iterator[bytes]:
+        monkeypatch.setattr(Source, "content", content)
+        blocks = b"".join(content(*args))
+        yield blocks[:1]
+        change()
+        yield blocks[1:]
+
+    monkeypatch.setattr(Source, "content", changing)
+
+
+@pytest.mark.parametrize(
+    "how", ["recreated", *(pytest.param(how, marks=pytest.mark.slow) for how in ("handed", "unrecorded"))]
+)
+def test_it_stops_if_the_bucket_becomes_somebody_elses_meanwhile(
+    made: Made, restore: Restore, monkeypatch: pytest.MonkeyPatch, how: str
+) -> None:
+    bucket, describe = f"midway-{how}", Source.describe
+
+    def change() -> None:
+        if how == "recreated":
+            made.ann.delete_bucket(bucket)
+            made.ben.create_bucket(bucket, shards=1)
+        else:
+            succeed(made.world, "bucket", "set", bucket, "--tenant", "ben")
+
+    def without_buckets(*args: Any) -> list[Any]:
+        return [Damaged("it is lost") if read.area == ".buckets" else read for read in describe(*args)]
+
+    if how == "unrecorded":
+        made.root.create_bucket(bucket, shards=1)
+        monkeypatch.setattr(Source, "describe", without_buckets)
+    before_content(monkeypatch, change)
+    ran = restore("ann-files", "--into", bucket, "--yes")
+    assert not keys(made.ben, bucket)
+    assert ran.code == 6 and "during the restore" in ran.err, ran.err
+
+
+def test_it_goes_on_through_a_peer_that_cannot_check_the_destination(
+    made: Made, restore: Restore, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    step = Client.restore_step
+
+    def older(*args: Any, **more: Any) -> Any:
+        if "destination" in more.get("note", {}):
+            raise UnknownArgument("unknown field", argument="destination")
+        return step(*args, **more)
+
+    monkeypatch.setattr(Client, "restore_step", older)
+    assert restore("ann-files", "--into", "mixed").code == 0 and keys(made.ann, "mixed") == ["in/ann"]
