@@ -94,6 +94,14 @@ def test_another_users_tenant_must_be_named(made: Made, restore: Restore) -> Non
     assert keys(made.ann, "restored") == ["in/ann", "in/ben"]
 
 
+def test_the_environment_names_no_tenant(
+    made: Made, restore: Restore, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("ATOLL_TENANT", "ben")
+    assert restore("ann-files", "--into", "ben-files", "--yes").code == 6
+    assert keys(made.ben, "ben-files") == ["in/ben"]
+
+
 def test_the_peer_refuses_another_tenant_also_to_a_command_that_does_not_ask(
     made: Made, restore: Restore, monkeypatch: pytest.MonkeyPatch
 ) -> None:

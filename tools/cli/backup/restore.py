@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
+from click.core import ParameterSource
 
 from peer.base.textfile import read_text
 from peer.errors import Invalid
@@ -68,6 +69,11 @@ def opened(
         yield source, identities
 
 
+def _only_if_typed(context: click.Context, option: click.Parameter, tenant: str | None) -> str | None:
+    """A tenant in the environment or a config file is meant for other commands, and must not get anybody's files."""
+    return tenant if context.get_parameter_source("tenant") is ParameterSource.COMMANDLINE else None
+
+
 @click.command()
 @excludes("--damaged", "--at", "--into", "--tenant")
 @needs("--into", Case("BUCKET", lambda given: given["wanted"]))
@@ -77,7 +83,10 @@ def opened(
 @click.option("--at", type=PastTime(), help="Restore the state of this time, not the newest.")
 @click.option("--into", metavar="BUCKET[/FOLDER]", help="Restore to another place.")
 @click.option(
-    "--tenant", metavar="NAME", help="Give the objects to this tenant, not to the one that had them."
+    "--tenant",
+    metavar="NAME",
+    callback=_only_if_typed,
+    help="Give the objects to this tenant, not to the one that had them. Only as a flag.",
 )
 @click.option("--damaged", is_flag=True, help="Restore only the objects that `atoll repair damaged` lists.")
 @click.option("-n", "--dry-run", is_flag=True, help="List all that would be restored, and change nothing.")
