@@ -136,6 +136,10 @@ class Setbacks:
         if latest != self.misdated:
             self.misdated, self.changed = latest, True
 
+    def overshoots(self, now_us: int) -> bool:
+        """Whether some dates are corrected into the future, because the step forward was itself wrong."""
+        return any(last_s + by_s > now_us / 1e6 + DOUBT_S for _, last_s, by_s in self.misdated)
+
     def corrected_us(self, date_us: int) -> int:
         """The latest time at which this date may have been given (CLOCK-7)."""
         date_s = date_us // 1_000_000

@@ -205,6 +205,11 @@ class Timekeeper:
             said = (
                 "this machine's clock may be ahead; lifecycle rules, locks and pruning go by an earlier time"
             )
+        elif self._clocks.setbacks.overshoots(self._clocks.time_us()):
+            said = (
+                "a clock was once far ahead, so lifecycle rules are late by as much for the objects that were stored"
+                " between the last reboot before that and the leap; delete those by hand when they are due"
+            )
         if said != self._said:
             log.warning("%s", said or "this machine's clock is trusted again")
             self._said = said

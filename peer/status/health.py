@@ -357,6 +357,7 @@ def _clocks(snapshot: Snapshot) -> list[Reason]:
             message = (
                 f"{one.name}: its clock is {duration_text(setback[0])} behind a time that it has shown before; for"
                 f" {max(setback[1] / 3600, 1):.0f} h more, new objects and their retention are dated from that time"
+                "; if the machine was off for long, extend that retention"
             )
             found.append(_check_the_date(one, message))
         elif leap := snapshot.info(one.id).get("leap"):

@@ -369,3 +369,16 @@ def test_the_stored_time_of_each_version_is_read(more):
         assert a.env.clocks.setbacks.corrected_us(9_000 * 10**6) == (10_800 if more else 9_000) * 10**6
 
     simulate(scenario, peers=1)
+
+
+def test_a_wrong_leap_that_delays_rules_is_logged(caplog):
+    async def scenario(world, a):
+        keeping(a, 0)
+        now_s = a.env.own_us() // 10**6
+        a.env.clocks.setbacks.learn([(now_s - 9 * DAY_S, now_s - 8 * DAY_S, 8 * DAY_S)])
+        await asyncio.sleep(3 * EVERY_S)
+        assert "rules are late" not in caplog.text
+        a.env.clocks.setbacks.learn([(now_s - DAY_S, now_s, 3650 * DAY_S)])
+        await until(lambda: "rules are late" in caplog.text)
+
+    simulate(scenario, peers=1)
