@@ -7,9 +7,11 @@ from unittest.mock import patch
 
 import pytest
 
+from peer.backup.leader.rounds import Rounds
+from peer.backup.target.folders import read_folder
 from peer.backup.target.interruptions import Interruption, interruption_at, prune_interruptions
 from peer.backup.target.store import TargetError
-from tests.support.backup_schedules import put, report, run
+from tests.support.backup_schedules import ask, put, report, run
 from tools.lab.sim.backup.target import MemoryStore
 from tools.lab.sim.backup.world import BackupWorld
 
@@ -52,5 +54,22 @@ def test_a_time_is_marked_only_if_the_backup_did_not_keep_up(trouble: str) -> No
         assert not await interruption_at(world.target, after_us)
         await prune_interruptions(world.target, after_us + 1)
         assert not await interruption_at(world.target, during_us)
+
+    run(schedule)
+
+
+def test_a_removal_without_a_tombstone_is_dated_before_the_claim_that_covers_it() -> None:
+    async def schedule(world: BackupWorld) -> None:
+        await put(world, 0)
+        assert await world.until_complete()
+        with patch.object(Rounds, "read", return_value=None):
+            await ask(world, lambda store: store.objects.delete("extra-a", b"0"))
+            await ask(world, lambda store: store.objects.buckets.delete("extra-a"))
+            deleted_us = world._true_us()
+            await asyncio.sleep(5)
+        await world.nemesis.until(lambda: report(world)["complete_us"] > deleted_us, 60.0)
+        claimed_us = report(world)["complete_us"]
+        assert not (await read_folder(world.target, "extra-a/0@/")).at(claimed_us)
+        await ask(world, lambda store: store.objects.buckets.create("extra-a", shards=4))
 
     run(schedule)

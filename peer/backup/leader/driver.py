@@ -274,8 +274,8 @@ class Leader:
                 if self.claims.was_complete_us:  # an older disk may have come back
                     await self._watch.has_witnesses()
                 await comparison.run()
-                if what == "first" and self._target.lineage.confirmed_us:
-                    # The first claim is to lie after the deletions, which bear the present time.
+                if comparison.plan.fills:
+                    # The claim is to lie after the deletions without a tombstone, which bear the present time.
                     await self.next_round()
                 await comparison.abort_uploads(alone=lambda: len(self.comparisons) == 1)
                 async with self.register.lock:
