@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from itertools import chain
 from typing import cast
 
@@ -217,8 +217,16 @@ class ClusterView:
     def safe_without(self, name: str) -> bool:
         """Whether every other peer still reaches a majority and k fragments of every partition, if the member or machine
         `name` is stopped, too (REACH-1). One failed probe or missing answer counts. `name` and the errors are those of
-        `find_all`."""
-        return self._can_spare(tuple(one.id for one in self.find_all(name)), recoding=False)
+        `find_all`. Nor may the stop leave further partitions without a majority that takes writes."""
+        gone, snapshot = tuple(one.id for one in self.find_all(name)), self.snapshot()
+        stuck = snapshot.read_only | snapshot.full
+
+        def unwritable(out: Iterable[str]) -> int:
+            return self._partitions.count(snapshot, {*stuck, *out})[0]["unavailable"]
+
+        if stuck and max(map(unwritable, snapshot.reach_after(0).views(gone))) > unwritable(()):
+            return False
+        return self._can_spare(gone, recoding=False)
 
     async def can_spare_me(self) -> bool:
         """As `safe_without` for this peer, whose database is damaged. It does not wait for recoding to end, because it

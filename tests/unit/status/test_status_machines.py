@@ -359,6 +359,16 @@ def test_no_removal_is_advised_that_would_be_refused() -> None:
     )
 
 
+def test_no_machine_may_stop_if_writes_would_then_fail() -> None:
+    world = Machines(1, 1, 1)
+    world.full = {"m2-1"}
+    world.told()
+    assert world.view.safe_without("m2") and not world.view.safe_without("m3")
+    world.full = {"m1-1", "m2-1", "m3-1"}
+    world.told()
+    assert world.view.safe_without("m3"), "a full cluster could not get new disks"
+
+
 def test_full_disks_of_one_machine_do_not_stop_writes() -> None:
     world = Machines(2, 2, 2)
     world.full = {"m2-1", "m2-2"}
