@@ -126,7 +126,10 @@ async def _version(
     if result.is_refused:
         return Outcome("left", result.why)
     if result.is_due:
-        return Outcome("missing", result.why, result.wants_content, result.replaces)
+        outcome = Outcome("missing", result.why, result.wants_content, result.replaces)
+        if result.replaces and result.is_older:
+            outcome.is_older = True
+        return outcome
     return Outcome("restored" if result.wrote else "there", result.why, replaces=result.replaces)
 
 

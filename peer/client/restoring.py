@@ -34,6 +34,8 @@ class EntryResult:
     readers: tuple[Reader, ...] = ()
     destination: str = ""
     """For the notes of later steps, which then go only into this bucket of this tenant."""
+    is_older: bool = False
+    """Whether it would replace an object that was stored after it."""
 
 
 def _outcomes(answer: Mapping[str, Any]) -> list[EntryResult]:
@@ -45,6 +47,7 @@ def _outcomes(answer: Mapping[str, Any]) -> list[EntryResult]:
             bool(one.get("replaces")),
             tuple(Reader(each["who"], each["is_new"], each["link"]) for each in one.get("readers", ())),
             one.get("destination", ""),
+            one.get("is_older", False),
         )
         for one in answer["outcomes"]
     ]

@@ -424,13 +424,15 @@ def _work(cluster: ClusterFacts, refused: Refused) -> Answer:
 
 def _lost(cluster: ClusterFacts) -> Answer:
     """The answer about losses: "Yes" if objects are listed as damaged. "Perhaps" if the cluster has the reason
-    `chunks_missing`. "Not known" if a partition has no majority, because a write may have reached only the missing
-    owners. Else "No", even if peers are down."""
+    `chunks_missing` or a held backup. "Not known" if a partition has no majority, because a write may have reached
+    only the missing owners. Else "No", even if peers are down."""
     question, redundancy = "Is anything lost?", cluster["redundancy"]
     if damaged := _damaged(cluster):
         return _answer(question, "Yes", damaged, ACT)
     if "chunks_missing" in _codes(cluster["reasons"]):
         return _answer(question, "Perhaps", "some data is on no peer that answers", ACT)
+    if "backup_held" in _codes(cluster.get("warnings", [])):
+        return _answer(question, "Perhaps", "a held backup may have files that the cluster lacks", MIND)
     if cluster["partitions"]["unavailable"]:
         return _answer(question, "Not known", "some data may be only on peers that do not answer", MIND)
     if "losses" in cluster and cluster["losses"]["checking"]:

@@ -64,6 +64,11 @@ class Command:
         self._plan = Plan(source, at_us, self._claims)
         _tell(self._about())
         self._doubts = doubts_about(self._plan.at_us, self._claims, self._marks.pruned_us)
+        if self._plan.at_us is not None and (span := self._source.interruption_at(self._plan.at_us)):
+            self._doubts.append(
+                f"the backup was interrupted or behind from {when(span.after_us)}, to {when(span.before_us)}, so changes"
+                f" in between may be missing; the state before is {at_option(span.after_us)}"
+            )
         self._at = at
         self._lost = 0
 
@@ -89,6 +94,7 @@ class Command:
                     self._plan.take(*named, into, lambda: steps.advance(1))
                 except NotFound as error:
                     if not self._lost:
+                        _tell(self._warnings())
                         raise
                     self._doubts.append(f"by what is left at the target, {error}")
         if self._claims is not None:
@@ -102,11 +108,6 @@ class Command:
             return PARTLY
         if self._source.target_at_us is None and (self._at is None or TOO_LATE in self._doubts):
             self._ask_writer(client)
-        if self._plan.at_us is not None and (span := self._source.interruption_at(self._plan.at_us)):
-            self._doubts.append(
-                f"the backup was interrupted or behind from {when(span.after_us)}, to {when(span.before_us)}, so changes"
-                f" in between may be missing; the state before is {at_option(span.after_us)}"
-            )
         plan, backup_id = self._plan, self._marks.marker.id
         if is_warned := dry_run or not _is_brief(plan):
             _tell(self._warnings())
@@ -186,6 +187,7 @@ class Command:
         # Asking `at_target` makes the cluster look at the target, so the state is read again after it.
         if not (self._claims and own() and (at_target := own(at_target=True)) and (backup := own())):
             return
+        self._plan.spares_newer = self._at is None and backup.state == "held"
         written = at_target.copied_up_to
         claims = self._source.claims(None)  # last, so that it has all that was written
         if written is not None and us_of(written) > (claims.last_us if claims else 0):

@@ -154,6 +154,8 @@ class Plan:
         self.everything = False
         self.tenant = ""
         """The tenant that gets the objects, if the user has named one."""
+        self.spares_newer = False
+        """Objects that were stored after the backup's stay, because a held backup may not have them."""
         self.accounts = 0
         self.deleted: list[str] = []
         """Buckets that were deleted before the time."""

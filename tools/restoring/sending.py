@@ -36,6 +36,10 @@ CONTENT_BYTES = 1 << 30
 PAUSES_S = (1.0, 4.0)
 """Before further attempts, when the client or the store has given up."""
 NOTES_MOST, NAMED_MOST = 100, 20
+SPARED = EntryResult(
+    "left",
+    "the object here is newer, and stays while the backup is held; use --into for the backup's, or --at to replace it",
+)
 OVERTAKEN = EntryResult(
     "left", "it was written here during the restore, and stays; run this again to replace it"
 )
@@ -275,12 +279,12 @@ class Restore:
         """Restore what needs no content, and yield for each key the versions that need theirs."""
         for batch in self._versions(part, progress):
             due, wanting = batch, list[Version]()
-            if not may_replace:
+            if not may_replace or self._plan.spares_newer:
                 due = []
                 for version, outcome in self._ask(batch, dry=True):
                     if outcome.outcome != "missing":
                         self._count(version, outcome, progress, sent=False)
-                    elif outcome.replaces:
+                    elif outcome.replaces and not may_replace:
                         self._count(version, OVERTAKEN, progress, sent=False)
                     else:
                         (wanting if outcome.wants_content else due).append(version)
@@ -406,6 +410,8 @@ class Restore:
             return self._ask(versions[:half], step=step, dry=dry) + self._ask(
                 versions[half:], step=step, dry=dry
             )
+        if self._plan.spares_newer:
+            outcomes = [SPARED if outcome.is_older else outcome for outcome in outcomes]
         return list(zip(versions, outcomes, strict=True))
 
     def _step(self, step: str, entries: Sequence[dict[str, Any]], **more: Any) -> Sequence[EntryResult]:

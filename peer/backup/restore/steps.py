@@ -91,6 +91,8 @@ class Outcome(Struct):
     readers: list[Reader] | UnsetType = UNSET
     destination: str | UnsetType = UNSET
     """readers, bucket: stands for the bucket and the tenant that were checked, if the bucket exists."""
+    is_older: bool | UnsetType = UNSET
+    """With `replaces`, while it is missing: the key's object was stored after this version."""
 
 
 class Outcomes(Struct):

@@ -125,6 +125,8 @@ class Result:
     replaces: bool = False
     """Whether a newer object, or newer tags or a newer ACL, give way."""
     why: str = ""
+    is_older: bool = False
+    """Whether the key's object was stored after this version."""
 
 
 class _Look(NamedTuple):
@@ -216,6 +218,7 @@ class _Restore:
             shown = None if look.head is None or look.head.is_marker else look.head
             again = self._current and not saved.is_marker and not is_top and not _looks_like(shown, saved)
             result.replaces |= shown is not None and (again or (known.versioning == NEVER and not look.same))
+            result.is_older = shown is not None and shown.place > saved.place
             result.replaces |= look.same is not None and not _looks_like(look.same, saved)
             if self._current and saved.is_marker and not is_top and shown is not None:
                 result.why = "the key was deleted at that time; the object that was stored since stays"

@@ -115,6 +115,21 @@ def test_a_start_from_a_snapshot_holds_the_backup_and_confirm_keeps_its_past(sit
     assert site.restored(held_at, (7,)) == NEW
 
 
+def test_bringing_back_what_is_newer_spares_what_was_stored_since(site: Site) -> None:
+    go_on_after_a_snapshot(site)
+    site.swap()
+    site.assert_held()
+    wait_until(lambda: "Perhaps" in site.run("status"), "status doubts that nothing is lost")
+    with site.world.client() as client:
+        client.put("docs", "added", b"since")
+    assert "docs/added" in site.run(*site.target.restore, "docs", "--yes", code=7)
+    assert site.read("docs") == OLD | NEW | {"added": b"since"}
+    held_at = datetime.now(UTC).isoformat()
+    site.run("backup", "add", "offsite", "--confirm")
+    site.complete()
+    assert "interrupted" in site.run(*site.target.restore, "docs/never", "--at", held_at, code=3)
+
+
 @pytest.mark.slow
 def test_only_confirm_or_the_newer_disks_end_the_hold(site: Site) -> None:
     """Goal: not unplugging, a change, another name or a restart. A confirmation holds the other copy."""
