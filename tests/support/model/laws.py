@@ -162,7 +162,8 @@ def _check_space_returns(run: Run) -> None:
         return
 
     def has_no_chunks() -> bool:
-        run.operate("POST", "/v1/cluster/workers/garbage/start")
+        for worker in ("upkeep", "garbage"):  # upkeep removes the uploads of deleted buckets
+            run.operate("POST", f"/v1/cluster/workers/{worker}/start")
         chunks = re.search(rb"\natoll_segments_chunks\S* (\d+)", run.api(run.root, "GET", "/metrics").body)
         return int(chunks[1]) <= len(run.ever_encrypted)  # the key of a bucket is a chunk
 

@@ -150,6 +150,9 @@ def restore(
     if answer != "-y" and target_name in before.buckets:
         for key, version in before.buckets[target_name].objects().items():
             kept = target.current(key)
+            saved = [one.content for one in then.keys.get(origins.get(key), [])[-1:]]
+            if target.versioning != "off" and saved == [kept and kept.content]:
+                continue  # the backup's may be the newer version; `adopt` has seen that the other one stays
             assert kept and kept.content == version.content, (
                 f"keeping: unasked, a restore replaced {key}: {ran}"
             )
