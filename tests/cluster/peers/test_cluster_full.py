@@ -210,7 +210,8 @@ def test_the_space_of_small_objects_shows_as_used_and_comes_back_for_large_ones(
             world.stop(0)
             world.start(0)
             world.wait_ready(0)
-        wait_until(lambda: shutil.disk_usage(disk).free > 140 * MIB, "the space is back")
+        log = world.place(0).directory / "rows" / "atoll.db-wal"  # reused; it grows again after a shrinking
+        wait_until(lambda: shutil.disk_usage(disk).free + log.stat().st_size > 140 * MIB, "the space is back")
         wait_until(lambda: verdict(world) == ("healthy", []) and used() < 8 * MIB, "status says so")
         objects = {"small": b"1", "large": content(1, 48 * MIB)}
         for key, body in objects.items():
