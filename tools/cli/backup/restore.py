@@ -101,8 +101,9 @@ def restore(
     """Restore everything into an empty cluster, or one bucket, folder or object into any cluster.
 
     The command only reads the backup, and verifies every object. It says who can read the destination, and asks before
-    it replaces anything or shows files to new readers. Objects that are not in the backup stay. After an interruption,
-    run it again: it sends only what is missing. The exit code is 0 only if everything was restored.
+    it shows files to new readers, replaces a newer object, or replaces any in a bucket without versions. Objects that
+    are not in the backup stay. After an interruption, run it again: it sends only what is missing. The exit code is 0
+    only if everything was restored.
 
     A new bucket belongs to the tenant that had the objects. To read another tenant's yourself, give --tenant operators.
 
