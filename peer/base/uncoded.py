@@ -37,5 +37,7 @@ UNKNOWN_ARGUMENT: Final = re.compile(r"unknown (?:query parameter|field) '([^']*
 MISSING_BUCKET: Final = re.compile(r"bucket '([^']+)' does not exist")
 """Which bucket an error NoSuchBucket is about. A copy names two."""
 POLICY_LINE: Final = re.compile(r"\bline (\d+)")
+DISK_CONSENT: Final = re.compile("`[^`]*touch [^`]*`")
+"""In a supervisor's remedy for a disk: the command that accepts its directory as it is."""
 CODER_WAITS: Final = re.compile("waits ")
 """Begins the `last_error` of a coder that is held back, and does not fail."""

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Collection, Iterable, Mapping
 
+from peer.base.uncoded import DISK_CONSENT
 from peer.reports.records import Disk, Reason
 from peer.reports.report import DiskReport, Report
 from peer.status.standing import DISK_CODES, DISKS
@@ -68,9 +68,9 @@ def _fine(told: DiskReport) -> DiskReport:
 
 def _given_up(told: DiskReport) -> DiskReport:
     """A disk that the operator has declared lost. Its supervisor does not know that, and advises mounting it."""
-    if "mount " not in told["remedy"]:
+    consent = None if told["state"] == "failed" else DISK_CONSENT.search(told["remedy"])
+    if not consent and told["state"] not in ("not_mounted", "failed"):
         return told
-    consent = None if told["state"] == "failed" else re.search(r"`[^`]*touch [^`]*`", told["remedy"])
     how = f"use this directory in its place: {consent[0]}" if consent else "mount a new, empty disk there"
     return told | {"remedy": f"its disk was declared lost, so {how}. Or {WITHOUT}"}
 

@@ -5,10 +5,12 @@ from __future__ import annotations
 
 import ast
 import re
+from pathlib import Path
 
 import pytest
 
 from peer.base import uncoded
+from peer.machine.triage import _approval
 from tests import ROOT
 
 MESSAGE = (
@@ -67,3 +69,7 @@ def test_peers_still_write_the_words_that_clients_look_for(pattern: re.Pattern[s
         if isinstance(node, ast.JoinedStr)
     ]
     assert any(map(pattern.search, written))
+
+
+def test_the_command_that_accepts_a_disk_is_recognised() -> None:
+    assert uncoded.DISK_CONSENT.fullmatch(_approval(Path("/mnt/disk 1"), create=True))
