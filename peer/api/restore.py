@@ -127,7 +127,7 @@ async def _version(
         return Outcome("left", result.why)
     if result.is_due:
         outcome = Outcome("missing", result.why, result.wants_content, result.replaces)
-        if result.replaces and result.is_older:
+        if result.is_older:
             outcome.is_older = True
         return outcome
     return Outcome("restored" if result.wrote else "there", result.why, replaces=result.replaces)

@@ -126,7 +126,7 @@ class Result:
     """Whether a newer object, or newer tags or a newer ACL, give way."""
     why: str = ""
     is_older: bool = False
-    """Whether the key's object was stored after this version."""
+    """Whether it is due, and would replace an object that was stored after it."""
 
 
 class _Look(NamedTuple):
@@ -218,7 +218,6 @@ class _Restore:
             shown = None if look.head is None or look.head.is_marker else look.head
             again = self._current and not saved.is_marker and not is_top and not _looks_like(shown, saved)
             result.replaces |= shown is not None and (again or (known.versioning == NEVER and not look.same))
-            result.is_older = shown is not None and shown.place > saved.place
             result.replaces |= look.same is not None and not _looks_like(look.same, saved)
             if self._current and saved.is_marker and not is_top and shown is not None:
                 result.why = "the key was deleted at that time; the object that was stored since stays"
@@ -233,7 +232,8 @@ class _Restore:
                 return result
             wants = look.same is None and saved.size > 0 and self._stored is None
             if self._dry or (wants and self._content is None):
-                return replace(result, is_due=True, wants_content=wants)
+                is_older = result.replaces and shown is not None and shown.place > saved.place
+                return replace(result, is_due=True, wants_content=wants, is_older=is_older)
             if look.same is None:
                 version = await self._store(known, versions, wanted, read_back=bool(look.reading.ballot))
                 above = await (versions.push if is_top else versions.insert)(
