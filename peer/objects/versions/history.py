@@ -268,6 +268,11 @@ class History:
             kept = mine._replace(flags=mine.flags | KEPT)
             await self._replace(read.payload, Assign(kept.encode(), read.side))
 
+    async def _flag_again(self, before: Head, changed: Head) -> None:
+        if before.flags & ~changed.flags & KEPT:
+            with contextlib.suppress(AtollError):  # the change is done, and upkeep tries this again
+                await self.note_copy(changed)
+
     async def describe(self, version: str | None, change: Callable[[Head], Head]) -> Version | None:
         """Change the properties of a version, such as its tags; with `version` None, of the current one. Return the
         version as it is afterwards; None if there is none, or if the id is malformed. A delete marker is not changed.
@@ -285,6 +290,7 @@ class History:
                 # KEPT is removed, as the row in history is out of date now.
                 changed = head if head.is_marker else change(head)._replace(flags=head.flags & ~KEPT)
                 if head.is_marker or await self._replace(read.payload, Assign(changed.encode(), read.side)):
+                    await self._flag_again(head, changed)
                     return Version(changed, read.side)
             elif row is None:
                 return None
@@ -318,6 +324,7 @@ class History:
                 if await self._replace(read.payload, Assign(changed.encode(), side), attempt=attempt):
                     await self.renew(changed)
                     tell_replaced(self._garbage, old)
+                    await self._flag_again(head, changed)
                     return True
             else:
                 said, _ = await self._alter(row, read, partial(_judge_swap, old, new, side), attempt=attempt)

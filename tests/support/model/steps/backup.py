@@ -77,7 +77,7 @@ def copy_disks(run: Run):
 @step(rollback=2)
 def start_from_copy(run: Run, then: Literal["wait", "go_on"]):
     """This rolls the reference back, but not its backup."""
-    need(run.snapshot)
+    need(run.snapshot and run.ref.day - run.snapshot.day < 7)  # peers doubt a longer leap for a day
     run.cluster.load("snapshot")
     run.go_back_to(run.snapshot)
     run.is_behind_backup = True
