@@ -115,8 +115,19 @@ def test_whether_a_machine_may_fail_agrees_with_brute_force_over_the_table(
     assert answer.startswith("Yes") == (most(set(ailing)) > 0)
     assert title != "All is well" or answer.startswith("Yes") or len(zones) == 1
     assert verdict != "healthy" or not ailing
+
+    def writable(failed: str) -> list[bool]:
+        good = {
+            one.id for one in epoch.members if one.zone != failed and one.name not in world.dead | world.full
+        }
+        partitions = zip(*(table.all_owners for table in (epoch.table, epoch.previous) if table), strict=True)
+        return [
+            all(2 * len(good.intersection(owners)) > len(owners) for owners in sets) for sets in partitions
+        ]
+
     for zone in zones:
-        assert world.view.safe_without(zone) == survives((zone,), world.dead | world.silent)
+        safe = survives((zone,), world.dead | world.silent) and writable(zone) == writable("")
+        assert world.view.safe_without(zone) == safe
 
 
 @pytest.mark.parametrize(
