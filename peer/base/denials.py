@@ -30,7 +30,7 @@ def undenied_versions(text: str) -> Iterator[str]:
 
 
 def _denials(text: str) -> list[dict[str, Any]]:
-    statements = _listed(json.loads(text.removeprefix("\ufeff"))["Statement"])
+    statements = _listed(json.loads(text.removeprefix("\ufeff")).get("Statement", []))
     return [statement for statement in statements if statement["Effect"] == "Deny"]
 
 

@@ -71,7 +71,8 @@ RECORD = OBJECT | {
     "tags": {"a": "1"}, "rules": RULES, "versioning": "suspended", "encrypted": True, "change": "a change",
     "issuer": "https://id.invalid", "audiences": [], "redirect_urls": [], "client_id": "", "has_secret": False, "label": "",
     "tenant": "box", "built_in": False, "policies": [], "allowed": True, "reason": "it may", "statements": [],
-    "due": [], "policy": "", "members": [{"url": "http://one.invalid", "s3_url": "http://one.invalid", "alive": True}],
+    "due": [], "policy": '{"Statement": []}',
+    "members": [{"url": "http://one.invalid", "s3_url": "http://one.invalid", "alive": True}],
 }  # fmt: skip
 LISTS = {
     "buckets": [RECORD | {"name": name} for name in ("box", "bucket", "crate")],
