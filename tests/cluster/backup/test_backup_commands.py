@@ -48,6 +48,7 @@ def atoll(site: ClusterWorld, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -
     with site.client() as client:
         for one in client.backups():
             client.remove_backup(one.name)
+    wait_until(lambda: not site.call("GET", "/v1/cluster").json.get("backups"), "no peer reports a backup")
 
 
 @pytest.fixture
