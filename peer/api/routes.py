@@ -11,6 +11,7 @@ import re
 from collections.abc import Awaitable, Mapping
 from functools import cache
 from importlib import import_module
+from pkgutil import iter_modules
 from typing import Any, Final, TypeAlias
 
 from aiohttp import web
@@ -18,20 +19,17 @@ from aiohttp import web
 from peer.access.actions import Action
 from peer.api.context import Call
 from peer.api.declare import DECLARED, JSON, LINKS, Answer, Route, route
-from peer.api.opening import for_people
+from peer.api.sharing.opening import for_people
 from peer.errors import NotFound
 from peer.http.errors import MethodNotAllowed
 from peer.http.urls import decode_name, decode_segment
 
-MODULES: Final = """
-    health
-    buckets settings
-    objects versions tags details uploads forms copies bulk rewind archives shares opening
-    auth sso providers users tenants policies keys checks applied targets usage audit console
-    cluster admin rootkey clusterkey backups events
-    encryption restore dev
-""".split()  # noqa: SIM905
-"""The modules of this package that declare routes, in the order of the document."""
+MODULES: Final = [
+    f"{folder}.{module.name}"
+    for folder in ("data", "sharing", "accounts", "operators")
+    for module in iter_modules(import_module(f"peer.api.{folder}").__path__)
+]
+"""The modules of this package that may declare routes."""
 for _name in MODULES:
     import_module(f"peer.api.{_name}")
 

@@ -7,12 +7,12 @@ from collections.abc import Mapping
 from aiohttp import hdrs, web
 
 from peer.accounts.principal import ROOT, Principal
-from peer.api.console import SIGNED, check_origin, is_page, page, signed
+from peer.api.accounts.console import SIGNED, check_origin, is_page, page, signed
 from peer.api.context import VIEW, ApiContext, Call
 from peer.api.declare import LINKS, encode
-from peer.api.dev import TICKET, holder
 from peer.api.errors import Error, Problem, error_fields, member_names
 from peer.api.headers import REFUSAL, refusal_header
+from peer.api.operators.dev import TICKET, holder
 from peer.api.routes import BUCKETS, OPEN_PATHS, elsewhere, in_bucket, is_view, of_link, route_of
 from peer.api.strayed import WrongPort, as_xml, is_of_s3, strayed
 from peer.errors import AtollError, Invalid, Unavailable

@@ -9,5 +9,5 @@ headers    what browsers may do with the page, and with what users stored
 lab        failures on purpose, for clusters of `atoll dev`
 
 The source of the page is in `web/`: plain modules, without a build, beginning with `web/start.js`. Requests that only the
-page sends are handled in `peer.api.console`.
+page sends are handled in `peer.api.accounts.console`.
 """

@@ -5,7 +5,7 @@ CONSOLE-1  The page runs only its own scripts, and connects only to members of t
 CONSOLE-2  What users stored never runs scripts at the origin of the page: it is sandboxed, whatever type it claims to
     have.
 CONSOLE-3  Only pages of members can send requests with credentials of this cluster. The cookie of a session is enough
-    only to ask for a pass (`peer.api.console`).
+    only to ask for a pass (`peer.api.accounts.console`).
 """
 
 from __future__ import annotations

@@ -15,7 +15,7 @@ from peer.accounts.signin.passwords import Argon2
 from peer.accounts.sweep import Sweep, rules
 from peer.alerts.service import Alerts
 from peer.api.context import OPERATIONS, ApiContext
-from peer.api.health import minio_status
+from peer.api.operators.health import minio_status
 from peer.api.server import ApiServer
 from peer.backup.reaching import guarded_store
 from peer.backup.service import Backups

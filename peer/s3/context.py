@@ -39,7 +39,7 @@ class S3Context(context.Context):
     domain: str = ""
     """Requests to BUCKET.DOMAIN are for that bucket; "": only the path names buckets."""
     health: Callable[[str, bool], Awaitable[int]] = _always_well
-    """The status for one of MinIO's health checks (`peer.api.health.minio_status`)."""
+    """The status for one of MinIO's health checks (`peer.api.operators.health.minio_status`)."""
     verifying: int = 0
     """Requests to STS that wait for the check of a provider's token."""
 

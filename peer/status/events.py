@@ -1,4 +1,4 @@
-"""The events of a cluster, for clients that follow it (GET /v1/events, `peer.api.events`).
+"""The events of a cluster, for clients that follow it (GET /v1/events, `peer.api.operators.events`).
 
 There are two kinds. A **happening** (`membership`, `epoch`, `log`) is sent once, as soon as this peer knows of it; a new
 client also gets the last 200 entries of the log. A **state** (`cluster`, `repair`, `ring`, `views`, `history`, `requests`)

@@ -55,7 +55,7 @@ def of_page(name: str) -> re.Pattern[str]:
         (of_page("NO_MAJORITY"), "peer/replication/registers/coordinator.py"),
         (of_page("NO_MAJORITY"), "peer/replication/registers/scan.py"),
         (of_page("NO_MAJORITY"), "peer/replication/chunks/put.py"),
-        (of_page("STORED_BEFORE"), "peer/api/forms.py"),
+        (of_page("STORED_BEFORE"), "peer/api/data/forms.py"),
     ],
 )
 def test_peers_still_write_the_words_that_clients_look_for(pattern: re.Pattern[str], writer: str) -> None:

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from peer.api.cluster import log
+from peer.api.operators.cluster import log
 from peer.errors import Unavailable
 from peer.status import events as events_module
 from peer.status.events import CLIENTS_MOST, HEARTBEAT_S, QUEUED_MOST, STATES, TYPES, Events, Subscription

@@ -18,7 +18,7 @@ from multidict import CIMultiDict
 
 from peer.accounts.principal import ROOT
 from peer.api.context import OPERATIONS, Call
-from peer.api.forms import upload_form
+from peer.api.data.forms import upload_form
 from peer.base.etag import etag_of
 from peer.errors import AtollError, Full, Unavailable, UnknownOutcome
 from peer.http.accounting import Requests

@@ -19,7 +19,7 @@ import pytest
 import uvloop
 from aiohttp import web
 
-from peer.api import health
+from peer.api.operators import health
 from peer.base.machine import API, Board, Fitness, Notice, Shared, listen
 from peer.errors import AtollError, StartupError
 from peer.http import sharing

@@ -8,7 +8,7 @@ from peer.accounts.intake import COUNTED, FILES_MOST, HOLD_S, RENEWED_S, Hold, I
 from peer.accounts.links import SECRET_BYTES, LinkTarget
 from peer.accounts.records import ROOT_USER
 from peer.accounts.tokens import row_of_token
-from peer.api.receiving import names_for
+from peer.api.sharing.receiving import names_for
 from peer.errors import AtollError, Conflict, Invalid
 from peer.objects.heads import Bucket
 from peer.replication.agreement.levels import SHARES_LEVEL

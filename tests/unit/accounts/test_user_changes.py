@@ -14,7 +14,7 @@ from peer.accounts.records import ACTIVE, DISABLED, SSO, User
 from peer.accounts.schema import UserChange
 from peer.accounts.service import Accounts
 from peer.accounts.users import NewUser
-from peer.api.users import change_user
+from peer.api.accounts.users import change_user
 from peer.client.people import UserInfo
 from peer.errors import Conflict
 from tests.support.accounts_world import accounts_of

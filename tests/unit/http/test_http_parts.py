@@ -16,9 +16,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from multidict import CIMultiDict
 
+from peer.api.data.objects import list_objects
 from peer.api.declare import encode
 from peer.api.headers import METADATA_PREFIX
-from peer.api.objects import list_objects
 from peer.api.server import error_body
 from peer.base.filetimes import changed_us
 from peer.base.times import iso_decimal, iso_time
@@ -342,7 +342,9 @@ def test_a_listing_entry_is_valid_json_for_any_key_and_content_type(
     """Goal: the entry of an object in a listing is valid JSON for any key and content type."""
     name = key.encode("utf-8", "replace")
     head = Head(5, "ab-1", 1_000_001, kind, {"x": key}, b"", 0, b"", more=more)
-    with patch("peer.api.objects.permitted_page", return_value=(Mock(), Listing([(name, head)], [], None))):
+    with patch(
+        "peer.api.data.objects.permitted_page", return_value=(Mock(), Listing([(name, head)], [], None))
+    ):
         reply = asyncio.run(list_objects(Mock(), "bucket", metadata=with_metadata))
     (entry,) = json.loads(encode(reply.body))["objects"]
     assert entry == {

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from peer.api.cluster import overview
+from peer.api.operators.cluster import overview
 from peer.errors import NotFound, Unavailable
 from peer.metrics.cluster import families
 from peer.replication.messages import FAILED, INFO, OK, STALE

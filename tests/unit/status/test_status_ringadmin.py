@@ -9,8 +9,8 @@ from unittest.mock import Mock, patch
 
 import pytest
 
-from peer.api.admin import NodeChange, abort
 from peer.api.arguments import decode
+from peer.api.operators.admin import NodeChange, abort
 from peer.errors import AtollError, Invalid, NotFound, Unavailable, UnknownOutcome
 from peer.replication.agreement.proposals import RingRefused
 from peer.status.cluster import ClusterView

@@ -1,4 +1,4 @@
-/** What the peers store about a file beside its bytes: `Details` of `peer/api/details.py`. */
+/** What the peers store about a file beside its bytes: `Details` of `peer/api/data/details.py`. */
 
 import { ask, at, query } from "../link/api.js";
 import { isOlder } from "../link/older.js";

@@ -17,8 +17,8 @@ from peer.accounts.signin.factors import EMAIL, HOOK, KINDS, SecondFactorRequire
 from peer.accounts.signin.proofs import RECOVERY
 from peer.accounts.signin.sessions import NewSession
 from peer.api.context import Call
+from peer.api.data.objects import operation_of
 from peer.api.declare import JSON, OPERATION, Answer, Reply, as_json, route
-from peer.api.objects import operation_of
 from peer.base.shapes import Time, about
 from peer.base.times import iso_time
 from peer.errors import NotFound

@@ -9,8 +9,8 @@ from msgspec import Struct
 from peer.access.actions import Action
 from peer.access.facts import Does
 from peer.api.context import Call
+from peer.api.data.objects import VersionId
 from peer.api.declare import route
-from peer.api.objects import VersionId
 from peer.base.shapes import about
 from peer.objects.tags import check_tags
 

@@ -11,7 +11,8 @@ from peer.access.actions import Action
 from peer.access.facts import Does
 from peer.access.gate import Forbidden
 from peer.api.context import Call
-from peer.api.copies import own_metadata
+from peer.api.data.copies import own_metadata
+from peer.api.data.objects import DURABLE, After, Delimiter, Limit, Prefix, Stored, text_of
 from peer.api.declare import Answer, Later, Raw, Reply, route
 from peer.api.headers import (
     CONDITIONS,
@@ -26,7 +27,6 @@ from peer.api.headers import (
     tags_of,
     version_header,
 )
-from peer.api.objects import DURABLE, After, Delimiter, Limit, Prefix, Stored, text_of
 from peer.base.shapes import Count, Time, about
 from peer.base.times import iso_time
 from peer.errors import Invalid, NotFound

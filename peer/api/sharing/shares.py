@@ -21,9 +21,9 @@ from peer.accounts.shares import NAMES_TRIED
 from peer.accounts.tables import in_batches
 from peer.api.arguments import time_us
 from peer.api.context import Call, links_url
+from peer.api.data.objects import text_of
 from peer.api.declare import Later, route
-from peer.api.objects import text_of
-from peer.api.receiving import keep_folder
+from peer.api.sharing.receiving import keep_folder
 from peer.base.shapes import Count, Time, about
 from peer.base.times import SECOND_US, iso_time
 from peer.bucketsettings.table import TITLE

@@ -19,8 +19,8 @@ from peer.accounts.schema import Limits
 from peer.accounts.tables import READS_AT_ONCE
 from peer.accounts.wording import quota_words
 from peer.api.context import Call
+from peer.api.data.objects import operation_of
 from peer.api.declare import OPERATION, Answer, Reply, route
-from peer.api.objects import operation_of
 from peer.base.shapes import Time, about
 from peer.base.times import iso_time
 from peer.bucketsettings.setting import Change

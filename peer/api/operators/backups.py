@@ -7,9 +7,9 @@ from typing import Annotated, TypeAlias
 from msgspec import Struct
 
 from peer.access.actions import Action
-from peer.api.admin import noted
 from peer.api.context import Call
 from peer.api.declare import Answer, Later, route
+from peer.api.operators.admin import noted
 from peer.backup.records import Backup
 from peer.backup.setup import KEEP_FROM, NAME, TARGET_VERSIONS, BackupToSet
 from peer.base.shapes import about

@@ -11,7 +11,7 @@ from peer.access.actions import Action
 from peer.api.arguments import check_again_if_slow, decode
 from peer.api.context import Call
 from peer.api.declare import Raw, route
-from peer.api.encryption import need_masters
+from peer.api.operators.encryption import need_masters
 from peer.backup.restore.catalog import CatalogRestore
 from peer.backup.restore.steps import Entry, Outcome, Outcomes, Step
 from peer.backup.states import saved_of

@@ -19,12 +19,12 @@ from peer import __version__
 from peer.access.actions import Action
 from peer.accounts.passes import PASS_S, PREFIX, SIGNED_S, VIEWS
 from peer.accounts.principal import Principal
-from peer.api.archives import ARCHIVES, get_signed_archive
+from peer.api.accounts.auth import Me, me
 from peer.api.arguments import decode
-from peer.api.auth import Me, me
 from peer.api.context import Call
+from peer.api.data.archives import ARCHIVES, get_signed_archive
+from peer.api.data.objects import get_object
 from peer.api.declare import Later, as_json, route
-from peer.api.objects import get_object
 from peer.base.shapes import about
 from peer.console.headers import STORED, by_https, for_other_page, page_headers, preflight
 from peer.console.linkpage import TEXT, kind_of

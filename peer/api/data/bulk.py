@@ -9,9 +9,9 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from peer.access.actions import Action
 from peer.access.gate import Permit
 from peer.api.context import Call
+from peer.api.data.objects import operation_of
 from peer.api.declare import OPERATION, route
 from peer.api.errors import error_fields, member_names
-from peer.api.objects import operation_of
 from peer.base.shapes import about
 from peer.errors import AtollError
 from peer.http.conditions import parse_etags

@@ -43,8 +43,8 @@ from peer.accounts.tables import IDENTITY_LEVEL, in_batches
 from peer.accounts.users import NewUser, check_role
 from peer.accounts.wording import user_changes
 from peer.api.context import Call, links_url
+from peer.api.data.objects import operation_of
 from peer.api.declare import OPERATION, route
-from peer.api.objects import operation_of
 from peer.api.paging import PAGE_MOST, After, Limit, Next, next_of, start_of
 from peer.base.shapes import Time, about
 from peer.base.times import SECOND_US, iso_time

@@ -7,9 +7,9 @@ from typing import Annotated, Final
 from msgspec import Struct
 
 from peer.access.actions import Action
-from peer.api.admin import noted
 from peer.api.context import Call
 from peer.api.declare import route
+from peer.api.operators.admin import noted
 from peer.base.shapes import Count, about
 from peer.clusterkey.stored import RESEALED, UNREADABLE
 from peer.errors import Invalid

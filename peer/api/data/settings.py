@@ -6,11 +6,11 @@ import inspect
 from contextlib import suppress
 from typing import Any, Final
 
-from peer.api import buckets
 from peer.api.arguments import read_json
 from peer.api.context import Call
+from peer.api.data import buckets
 from peer.api.declare import JSON, Answer, Raw, route
-from peer.api.encryption import need_masters
+from peer.api.operators.encryption import need_masters
 from peer.bucketsettings.setting import Setting
 from peer.bucketsettings.table import BLOCK, ENCRYPTION, LOCK, SETTINGS, VERSIONING, Encrypted
 from peer.errors import AtollError, Invalid, NotFound

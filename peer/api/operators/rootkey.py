@@ -18,9 +18,9 @@ from peer.accounts.principal import ROOT
 from peer.accounts.records import ACTIVE, OPERATOR, ROOT_USER, User
 from peer.accounts.service import Accounts
 from peer.accounts.tables import IDENTITY_LEVEL
-from peer.api.admin import noted
 from peer.api.context import Call
 from peer.api.declare import route
+from peer.api.operators.admin import noted
 from peer.base.shapes import about
 from peer.errors import AtollError, Conflict, Invalid
 from peer.objects.levels import need

@@ -12,9 +12,9 @@ from peer.access.actions import Action
 from peer.access.facts import Does
 from peer.access.gate import Permit
 from peer.api.context import Call
+from peer.api.data.objects import DURABLE, Stored, operation_of
 from peer.api.declare import OPERATION, Answer, Reply, route
 from peer.api.headers import CONDITIONS, DEFAULT_TYPE, ETAG, METADATA_PREFIX
-from peer.api.objects import DURABLE, Stored, operation_of
 from peer.errors import Invalid, NotFound
 from peer.http.conditions import parse_etags, write_conditions
 from peer.http.headers import content_type_of, metadata_of

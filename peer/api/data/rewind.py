@@ -10,9 +10,9 @@ from peer.access.actions import Action
 from peer.access.facts import Does
 from peer.api.arguments import time_us
 from peer.api.context import Call
+from peer.api.data.objects import text_of
 from peer.api.declare import route
 from peer.api.errors import KeyProblem, error_fields, member_names
-from peer.api.objects import text_of
 from peer.base.shapes import Count, Time, about
 from peer.base.times import SECOND_US, iso_time
 from peer.errors import Conflict, Invalid

@@ -11,8 +11,8 @@ from peer.access.actions import Action
 from peer.access.facts import Does
 from peer.access.gate import Sight
 from peer.api.context import Call
+from peer.api.data.objects import After, Delimiter, ETag, Limit, Prefix, text_of
 from peer.api.declare import route
-from peer.api.objects import After, Delimiter, ETag, Limit, Prefix, text_of
 from peer.base.shapes import Count, Time, about
 from peer.base.times import iso_time
 from peer.objects.heads import BATCH, Destination, Former

@@ -28,16 +28,16 @@ from peer.access.gate import Forbidden, Permit
 from peer.accounts.intake import Intake
 from peer.accounts.links import PasswordNeeded, no_link, used_up
 from peer.accounts.records import ROOT_USER, Grant, Link
-from peer.api.archives import Selection, send_archive
+from peer.api.accounts.console import over_tls
 from peer.api.arguments import read_body
-from peer.api.console import over_tls
 from peer.api.context import Call
+from peer.api.data.archives import Selection, send_archive
+from peer.api.data.objects import BYTES, Listing, listing_of, permitted_page, text_of
+from peer.api.data.previews import NO_PREVIEW, PreviewSize, answer_preview
 from peer.api.declare import JSON, OPERATION, Answer, Raw, Reply, route
 from peer.api.headers import CONTENT, DIGESTS, OF_GET, OF_HEAD, RANGE, RANGES, VALIDATORS
-from peer.api.objects import BYTES, Listing, listing_of, permitted_page, text_of
-from peer.api.previews import NO_PREVIEW, PreviewSize, answer_preview
-from peer.api.receiving import Arrival
-from peer.api.shares import scene_of
+from peer.api.sharing.receiving import Arrival
+from peer.api.sharing.shares import scene_of
 from peer.base.filetimes import changed_us
 from peer.base.shapes import Count, about
 from peer.base.times import SECOND_US

@@ -8,8 +8,8 @@ from msgspec import Struct
 
 from peer.access.actions import Action
 from peer.api.context import Call
+from peer.api.data.objects import Stored, VersionId
 from peer.api.declare import route
-from peer.api.objects import Stored, VersionId
 from peer.base.shapes import Time, about
 from peer.base.times import iso_time
 from peer.objects.heads import SUMS

@@ -34,9 +34,9 @@ from peer.access.facts import Does
 from peer.access.gate import Permit
 from peer.accounts.passes import SIGNED_S
 from peer.api.context import Call
+from peer.api.data.objects import permitted_page
 from peer.api.declare import Answer, route
 from peer.api.headers import DISPOSITION
-from peer.api.objects import permitted_page
 from peer.base.filetimes import changed_us
 from peer.base.shapes import Count, about
 from peer.console.archive import Archive, Member, Plan, plan

@@ -23,8 +23,8 @@ from peer.accounts.intake import Arrived, Room
 from peer.accounts.links import no_link, without_files
 from peer.accounts.records import Grant, Link
 from peer.api.context import Call
+from peer.api.data.objects import operation_of
 from peer.api.headers import DEFAULT_TYPE
-from peer.api.objects import operation_of
 from peer.console.bidi import TURNS
 from peer.console.previews.kinds import type_of
 from peer.errors import AtollError, Conflict, Denied, Full, Invalid, NotFound, Unavailable

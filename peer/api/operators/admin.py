@@ -11,9 +11,9 @@ from msgspec import Meta, Struct
 from peer.access.actions import Action
 from peer.accounts.wording import attempt, sentence
 from peer.api.arguments import read_json
-from peer.api.cluster import NodeName
 from peer.api.context import Call
 from peer.api.declare import Answer, HandlerT, Later, route
+from peer.api.operators.cluster import NodeName
 from peer.base.shapes import about
 from peer.base.words import size_text
 from peer.errors import AtollError, Invalid, Unavailable

@@ -14,10 +14,10 @@ from peer.accounts.records import FOUNDERS, NO_USER, OPERATOR, SSO, USER, encode
 from peer.accounts.schema import LIFETIME_MOST_S, Role, shown
 from peer.accounts.tables import IDENTITY_LEVEL
 from peer.accounts.users import check_role
+from peer.api.accounts.sso import redirect_urls
+from peer.api.accounts.users import locked_out
 from peer.api.context import Call
 from peer.api.declare import route
-from peer.api.sso import redirect_urls
-from peer.api.users import locked_out
 from peer.base.shapes import about
 from peer.errors import Invalid
 from peer.objects.levels import need

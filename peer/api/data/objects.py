@@ -14,6 +14,7 @@ from peer.access.gate import Permit
 from peer.access.public import is_public_object
 from peer.api.arguments import time_us
 from peer.api.context import Call
+from peer.api.data.previews import NO_PREVIEW, PreviewSize, answer_preview
 from peer.api.declare import JSON, OPERATION, Answer, Header, Raw, Reply, route
 from peer.api.errors import KeyProblem, error_fields
 from peer.api.headers import (
@@ -37,7 +38,6 @@ from peer.api.headers import (
     tags_of,
     version_header,
 )
-from peer.api.previews import NO_PREVIEW, PreviewSize, answer_preview
 from peer.base.filetimes import MTIME, changed_us
 from peer.base.shapes import Count, Time, about
 from peer.base.times import iso_decimal, iso_time

@@ -7,9 +7,9 @@ from typing import Literal
 from msgspec import Struct
 
 from peer.access.actions import Action
+from peer.api.accounts.keys import Named, find_key
 from peer.api.context import Call
 from peer.api.declare import route
-from peer.api.keys import Named, find_key
 from peer.objects.names import check_key
 
 

@@ -17,9 +17,9 @@ from multidict import CIMultiDict
 from peer.access.actions import Action
 from peer.access.gate import Permit
 from peer.api.context import Call
+from peer.api.data.objects import Stored, operation_of
 from peer.api.declare import OPERATION, Header, Raw, route
 from peer.api.headers import DEFAULT_TYPE, METADATA_PREFIX
-from peer.api.objects import Stored, operation_of
 from peer.base.shapes import about
 from peer.errors import AtollError, Conflict, Invalid
 from peer.http.bodies import BODY_ERRORS, Body

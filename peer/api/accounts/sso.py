@@ -11,7 +11,7 @@ from urllib.parse import quote, urlencode
 from aiohttp import web
 
 from peer.access.actions import Action
-from peer.api.console import keep_session
+from peer.api.accounts.console import keep_session
 from peer.api.context import Call, reached_url
 from peer.api.declare import Answer, Header, route
 from peer.base.shapes import about

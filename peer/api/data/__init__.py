@@ -1,0 +1,16 @@
+"""Buckets and objects.
+
+buckets   /v1/buckets
+settings  /v1/buckets/{bucket}/NAME for each setting of a bucket
+objects   /v1/buckets/{bucket}/objects
+versions  /v1/buckets/{bucket}/versions
+tags      /v1/buckets/{bucket}/tags
+details   /v1/buckets/{bucket}/details: all that is stored about an object
+uploads   /v1/buckets/{bucket}/uploads: objects that arrive in parts
+forms     /v1/buckets/{bucket}/upload, for HTML forms
+copies    /v1/buckets/{bucket}/copy and /move
+bulk      /v1/buckets/{bucket}/delete: many objects in one request
+rewind    /v1/buckets/{bucket}/rewind
+archives  /v1/archives: many objects as one zip file
+previews  ?preview= at objects, signed addresses and share links
+"""
