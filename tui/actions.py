@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from peer.status import plans
+from peer.status.capacity import plans
 from tui import reading
 from tui.clean import clean
 from tui.model import DASH, Cluster, Peer, size_words

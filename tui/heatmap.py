@@ -9,7 +9,16 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
-from peer.status.partitions import DEGRADED, FULL, MOVED, MOVING, UNAVAILABLE, UNKNOWN, class_of, live_of
+from peer.status.placement.partitions import (
+    DEGRADED,
+    FULL,
+    MOVED,
+    MOVING,
+    UNAVAILABLE,
+    UNKNOWN,
+    class_of,
+    live_of,
+)
 
 
 @dataclass(frozen=True, slots=True)

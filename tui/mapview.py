@@ -20,7 +20,7 @@ from textual.message import Message
 from textual.strip import Strip
 from textual.widget import Widget
 
-from peer.status.partitions import UNAVAILABLE, class_of
+from peer.status.placement.partitions import UNAVAILABLE, class_of
 from tui.heatmap import (
     SPOTS,
     Fit,
@@ -99,7 +99,7 @@ class MapView(Widget, can_focus=True):
     # --- what is shown
 
     def show(self, ranks: bytes, marks: Marks, *, dim: bool) -> None:
-        """Replace the contents; `ranks` has each partition's rank (`peer.status.partitions`). Draws nothing if they are the
+        """Replace the contents; `ranks` has each partition's rank (`peer.status.placement.partitions`). Draws nothing if they are the
         same as before."""
         if ranks == self._ranks and marks == self._marks and dim == self._dim:
             return

@@ -21,7 +21,7 @@ from textual.message import Message
 from textual.scroll_view import ScrollView
 from textual.strip import Strip
 
-from peer.status.opinions import belief
+from peer.status.verdict.opinions import belief
 from tui.clean import clean
 from tui.model import LABELS, LOOKS
 

@@ -14,7 +14,7 @@ from functools import cache
 from sys import float_info
 from typing import TYPE_CHECKING, Any, Literal, cast, get_args, get_origin, get_type_hints, is_typeddict
 
-from peer.status import answers, opinions, work
+from peer.status.verdict import answers, opinions, work
 
 if TYPE_CHECKING:
     from peer.reports.records import Cluster, Lookup, RequestsEvent, Ring, RingChange, Views, Workers
@@ -43,7 +43,7 @@ def views(data: object) -> Views:
 
 
 def ring(data: object) -> Ring:
-    """The rows of owners are not checked: there may be 65,536, and `peer.status.partitions` marks the invalid ones."""
+    """The rows of owners are not checked: there may be 65,536, and `peer.status.placement.partitions` marks the invalid ones."""
     return cast("Ring", _read("Ring", data))
 
 

@@ -11,7 +11,7 @@ from textual.binding import Binding, BindingType
 from textual.containers import Container
 from textual.widgets import Static
 
-from peer.status.partitions import Ranking, agreed, counts_of
+from peer.status.placement.partitions import Ranking, agreed, counts_of
 from tui.clean import clean, clean_name
 from tui.found import FOUND_COLUMNS, rows_of, spots_of, summary
 from tui.lookup import Lookup

@@ -7,7 +7,7 @@ from itertools import groupby, pairwise
 from rich.text import Text
 from textual.widget import Widget
 
-from peer.status.partitions import CLASSES, class_of
+from peer.status.placement.partitions import CLASSES, class_of
 from tui.circle import Arc, Drawing, draw, texture_of
 from tui.model import shares
 from tui.state import State

@@ -6,7 +6,7 @@ from collections.abc import Collection, Mapping, Sequence
 
 from rich.text import Text
 
-from peer.status.partitions import (
+from peer.status.placement.partitions import (
     CLASSES,
     DEGRADED,
     FULL,

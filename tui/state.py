@@ -15,7 +15,7 @@ from datetime import UTC, datetime
 from itertools import islice
 from typing import TYPE_CHECKING, Any
 
-from peer.status.partitions import Ranking
+from peer.status.placement.partitions import Ranking
 from tui import reading
 from tui.journal import Journal, entry_of
 from tui.model import Cluster, Peer, cluster_of, refreshed

@@ -11,7 +11,7 @@ from textual.binding import Binding, BindingType
 from textual.widgets import Static
 
 from peer.base.words import names
-from peer.status.opinions import belief, sides
+from peer.status.verdict.opinions import belief, sides
 from tui import reading
 from tui.clean import clean
 from tui.matrix import Differing, Matrix, Shown, differing, only_differences

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from peer.base.words import counted, rate_text
-from peer.status.work import LOOKS, kind_of, left_s
+from peer.status.verdict.work import LOOKS, kind_of, left_s
 from tui.clean import printable
 from tui.model import DASH, Look, age_words, colour_of, size_words
 from tui.page import matches

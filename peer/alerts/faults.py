@@ -11,9 +11,9 @@ from typing import Final, NamedTuple
 from peer.base.remedies import remedy
 from peer.base.words import names, with_verb
 from peer.reports.records import Cluster
-from peer.status.answers import OF_DISKS
 from peer.status.members import Snapshot
 from peer.status.standing import FILLING, NEARLY_FULL, used_part
+from peer.status.verdict.answers import OF_DISKS
 
 WORDS: Final = {
     "objects_damaged": "at least {} of the objects cannot be read",

@@ -20,8 +20,8 @@ from peer.replication.meta import Notes
 from peer.reports.records import Cluster
 from peer.reports.report import AlertReport
 from peer.status.cluster import ClusterView
-from peer.status.journal import ADMIN, INFO, WARNING, Journal
 from peer.status.members import Snapshot
+from peer.status.timeline.journal import ADMIN, INFO, WARNING, Journal
 
 log = logging.getLogger("atoll.alerts")
 

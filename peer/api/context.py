@@ -21,11 +21,11 @@ from peer.notifications.targets import Targets
 from peer.replication.replica import Replica
 from peer.status.cluster import ClusterView
 from peer.status.endpoints import Endpoints
-from peer.status.events import Events
-from peer.status.history import History
-from peer.status.journal import ClusterJournal, Journal
-from peer.status.lookup import Lookup
-from peer.status.ringadmin import RingAdmin
+from peer.status.placement.lookup import Lookup
+from peer.status.placement.ringadmin import RingAdmin
+from peer.status.timeline.events import Events
+from peer.status.timeline.history import History
+from peer.status.timeline.journal import ClusterJournal, Journal
 from peer.status.workers import WorkersView
 
 OPERATIONS: dict[str, str] = {

@@ -1,6 +1,6 @@
 """What an operator can do about each health code. docs/troubleshoot.md says more.
 
-The answer to `GET /v1/cluster` includes these remedies (`peer.status.answers`).
+The answer to `GET /v1/cluster` includes these remedies (`peer.status.verdict.answers`).
 """
 
 from __future__ import annotations

@@ -17,7 +17,7 @@ from peer.alerts.teller import TIMES, News, Teller, Times, Told
 from peer.machine.children import Child, Children
 from peer.runtime.mail import receivers_of
 from peer.runtime.settings import PeerConfig
-from peer.status.journal import Journal
+from peer.status.timeline.journal import Journal
 
 log = logging.getLogger("atoll.serve")
 

@@ -19,7 +19,7 @@ from peer.errors import Invalid
 from peer.machine.settings import MachineConfig
 from peer.rpc.resolver import LOOKUPS_MOST, resolve_blocking
 from peer.runtime.settings import DEFAULT_PORT, is_wildcard
-from peer.status.interface import interfaces
+from peer.status.local.interface import interfaces
 
 log = logging.getLogger("atoll.machine")
 

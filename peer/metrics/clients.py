@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from peer.http.accounting import STREAMS, Requests
 from peer.metrics.families import Families, counters, gauge, gauges, histogram
-from peer.status.events import Events
+from peer.status.timeline.events import Events
 
 
 def families(ports: Sequence[Requests], events: Events) -> Families:

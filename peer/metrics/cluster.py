@@ -12,8 +12,8 @@ from peer.metrics.families import Families, counters, gauge, gauges
 from peer.replication.replica import Replica
 from peer.reports.records import Health, State, Verdict
 from peer.status.cluster import ClusterView
+from peer.status.local.vitals import BLOCKED, FULL, READ_ONLY, SLOW
 from peer.status.standing import LIVING
-from peer.status.vitals import BLOCKED, FULL, READ_ONLY, SLOW
 
 STATES = get_args(State)
 FLAGS = (FULL, SLOW, READ_ONLY, BLOCKED)

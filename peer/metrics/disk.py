@@ -7,8 +7,8 @@ from collections.abc import Iterable
 from peer.base.buffers import BufferPool
 from peer.metrics.cluster import FLAGS
 from peer.metrics.families import Families, counter, counters, gauge, gauges, histogram
-from peer.status.sources import Sources
-from peer.status.vitals import Vitals
+from peer.status.local.sources import Sources
+from peer.status.local.vitals import Vitals
 from peer.storage.chunkfiles import ChunkFiles
 from peer.storage.monitor import DiskMonitor
 from peer.storage.sqlite import SqliteRows

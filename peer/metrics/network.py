@@ -6,7 +6,7 @@ from peer.membership.service import Membership
 from peer.metrics.families import Families, counter, counters, gauge, gauges, histogram
 from peer.rpc.peers import Peers
 from peer.rpc.stats import Stats
-from peer.status.looplag import LoopLag
+from peer.status.local.looplag import LoopLag
 
 DATAGRAM_DROPS = ("receive_errors", "strangers", "malformed", "send_drops", "unresolved")
 

@@ -19,9 +19,9 @@ from peer.metrics.machine import Siblings
 from peer.notifications.sender import Sender
 from peer.rpc.peers import Peers
 from peer.status.cluster import ClusterView
-from peer.status.events import Events
-from peer.status.losses import losses
-from peer.status.sources import Sources
+from peer.status.local.sources import Sources
+from peer.status.timeline.events import Events
+from peer.status.verdict.losses import losses
 
 
 class Metrics:

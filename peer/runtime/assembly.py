@@ -72,19 +72,19 @@ from peer.runtime.settings import ACCOUNTS, MAX_CHUNK_BYTES, PeerConfig, parse_n
 from peer.s3.context import S3Context
 from peer.s3.routes import KINDS as S3_OPERATIONS
 from peer.s3.server import S3Server
-from peer.status.about import about
 from peer.status.cluster import ClusterView
 from peer.status.endpoints import Endpoints
-from peer.status.events import Events
-from peer.status.growth import Sampler
-from peer.status.health_journal import HealthJournal
-from peer.status.history import History
-from peer.status.journal import WARNING, ClusterJournal, Journal
-from peer.status.lookup import Lookup
-from peer.status.reporter import Reporter
-from peer.status.ringadmin import RingAdmin
-from peer.status.sources import Running, Sources
-from peer.status.vitals import SLOW, Vitals
+from peer.status.local.about import about
+from peer.status.local.sources import Running, Sources
+from peer.status.local.vitals import SLOW, Vitals
+from peer.status.placement.lookup import Lookup
+from peer.status.placement.ringadmin import RingAdmin
+from peer.status.timeline.events import Events
+from peer.status.timeline.growth import Sampler
+from peer.status.timeline.health_journal import HealthJournal
+from peer.status.timeline.history import History
+from peer.status.timeline.journal import WARNING, ClusterJournal, Journal
+from peer.status.timeline.reporter import Reporter
 from peer.status.workers import WorkersView
 from peer.storage.chunkfiles import ChunkFiles, ChunkOptions
 from peer.storage.datadir import DataDir

@@ -10,11 +10,11 @@ from peer.membership.service import MemberView
 from peer.rpc.peers import Peers
 from peer.runtime.cluster_file import joined_at
 from peer.runtime.identity_files import follow_root_key
-from peer.status.about import about
-from peer.status.events import Events
-from peer.status.reporter import Reporter
-from peer.status.sources import Sources
-from peer.status.vitals import DEGRADED
+from peer.status.local.about import about
+from peer.status.local.sources import Sources
+from peer.status.local.vitals import DEGRADED
+from peer.status.timeline.events import Events
+from peer.status.timeline.reporter import Reporter
 from peer.storage.datadir import DataDir
 from ring.epoch import Epoch
 

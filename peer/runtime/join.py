@@ -31,7 +31,7 @@ from peer.replication.quorum import Poll
 from peer.replication.replica import Replica
 from peer.rpc.peers import Peers
 from peer.runtime.settings import PeerConfig
-from peer.status.arrivals import ARRIVALS, ASKS_AGAIN_S
+from peer.status.local.arrivals import ARRIVALS, ASKS_AGAIN_S
 from peer.storage.datadir import KEY_FILE
 from ring.changes import Arrival
 from ring.epoch import Epoch

@@ -14,7 +14,7 @@ from peer.alerts.receivers import Receiver, addresses_in
 from peer.base.textfile import read_text
 from peer.errors import Invalid, StartupError
 from peer.runtime.settings import SMTP_LOG, PeerConfig
-from peer.status.journal import ADMIN, INFO, MAIL, Journal
+from peer.status.timeline.journal import ADMIN, INFO, MAIL, Journal
 
 log = logging.getLogger("atoll.mail")
 

@@ -11,7 +11,7 @@ from peer.replication.env import Done
 from peer.replication.replica import Replica
 from peer.rpc.hello import WIRE_LEVEL, Hello
 from peer.rpc.peers import Peers
-from peer.status.sources import Running
+from peer.status.local.sources import Running
 
 
 class Network:

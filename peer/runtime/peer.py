@@ -37,10 +37,10 @@ from peer.runtime.identity_files import write_files, write_root_key
 from peer.runtime.segment_check import open_segments
 from peer.runtime.settings import PeerConfig, is_initialised
 from peer.runtime.twin import Twin
-from peer.status.about import watched
-from peer.status.journal import ERROR
+from peer.status.local.about import watched
+from peer.status.local.vitals import FULL
 from peer.status.members import TLS
-from peer.status.vitals import FULL
+from peer.status.timeline.journal import ERROR
 from peer.storage.datadir import CLUSTER_FILE, ROOT_FILE, DataDir
 from peer.storage.durable import end_if_unreadable
 from ring.epoch import Epoch

@@ -15,9 +15,9 @@ from peer.base.machine import Shared, Standing
 from peer.jobs.loops import every
 from peer.runtime.assembly import Assembly
 from peer.runtime.cluster_file import note_cluster
-from peer.status.journal import ERROR
-from peer.status.machines import going_on
-from peer.status.vitals import READ_ONLY
+from peer.status.local.vitals import READ_ONLY
+from peer.status.timeline.journal import ERROR
+from peer.status.verdict.machines import going_on
 from peer.storage.datadir import DataDir
 from peer.storage.durable import end_process
 from ring.members import Member

@@ -14,17 +14,21 @@ from peer.replication import messages
 from peer.replication.replica import Replica
 from peer.reports import records
 from peer.reports.report import Report
-from peer.status import answers, coding, growth, links, machines, opinions, room, standing
-from peer.status.health import Partitions, moves, verdict
+from peer.status import standing
+from peer.status.capacity import room
 from peer.status.infos import Infos
-from peer.status.losses import all_answer, losses
 from peer.status.members import Snapshot, flags_of, in_order
-from peer.status.reach import cut_from
+from peer.status.placement.ringview import RingView, epoch_of
 from peer.status.reasons import hanging, lacks_master, read_only
-from peer.status.redundancy import Redundancy
-from peer.status.ringview import RingView, epoch_of
-from peer.status.spread import for_good
 from peer.status.standing import LIVING
+from peer.status.timeline import growth
+from peer.status.tolerance import coding, links
+from peer.status.tolerance.reach import cut_from
+from peer.status.tolerance.spread import for_good
+from peer.status.verdict import answers, machines, opinions
+from peer.status.verdict.health import Partitions, moves, verdict
+from peer.status.verdict.losses import all_answer, losses
+from peer.status.verdict.redundancy import Redundancy
 from ring.changes import staying
 from ring.epoch import Epoch
 from ring.eviction import sees_majority

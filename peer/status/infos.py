@@ -12,7 +12,7 @@ from peer.replication.messages import INFO, OK, Info
 from peer.replication.quorum import Poll, ask
 from peer.replication.replica import Replica
 from peer.reports.report import Report
-from peer.status.reach import cut_from
+from peer.status.tolerance.reach import cut_from
 
 EVERY_S = 0.25
 DEADLINE_S = 1.0

@@ -24,8 +24,8 @@ from peer.reports.report import CodingReport, HealingReport, Report
 from peer.status import reasons
 from peer.status.backups import Standing, standings
 from peer.status.disks import Disks
-from peer.status.reach import CUT_S, Place, Reach
 from peer.status.standing import LIVING
+from peer.status.tolerance.reach import CUT_S, Place, Reach
 from ring.epoch import Epoch
 from ring.members import Member
 

@@ -21,7 +21,7 @@ from peer.reports import records
 from peer.reports.report import Report, WorkerReport
 from peer.status.cluster import ClusterView
 from peer.status.members import in_order
-from peer.status.work import judged
+from peer.status.verdict.work import judged
 from ring.members import Member
 
 COMMAND_S = 5.0

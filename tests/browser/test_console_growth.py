@@ -13,7 +13,7 @@ import msgpack
 import pytest
 
 from peer.replication import meta
-from peer.status import growth
+from peer.status.timeline import growth
 from tests.support.browser import CHROMIUM, MISSING, browsers, page_of, until, violations
 from tests.support.cluster_world import ClusterWorld
 from tests.support.console_steps import PASSWORD, enter

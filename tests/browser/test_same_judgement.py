@@ -17,7 +17,7 @@ from playwright.sync_api import Page
 from textual.pilot import Pilot
 
 from peer.client import Event
-from peer.status import answers, opinions, work
+from peer.status.verdict import answers, opinions, work
 from tests.support.browser import CHROMIUM, MISSING, browsers, page_of, until
 from tests.support.cli_runner import Atoll
 from tests.support.cluster_world import ClusterWorld

@@ -12,7 +12,8 @@ import pytest
 from peer.replication import meta
 from peer.replication.agreement import levels
 from peer.rpc import hello
-from peer.status import members, vitals
+from peer.status import members
+from peer.status.local import vitals
 from peer.storage import records, sqlite_connections
 from tests import ROOT
 

@@ -186,7 +186,7 @@ def test_every_health_code_is_explained() -> None:
         "losses",
         "links",
     ):
-        for node in ast.walk(ast.parse((ROOT / "peer" / "status" / f"{name}.py").read_text())):
+        for node in ast.walk(ast.parse(next((ROOT / "peer" / "status").rglob(f"{name}.py")).read_text())):
             codes |= set(_codes_in(node))
     assert {"peer_down", "disk_full", "no_failures_tolerated", "ring_changing"} <= codes, "they are found"
     told = [code for code, text in health_codes() if re.fullmatch(r".+ \*To do:\* .+", text)]

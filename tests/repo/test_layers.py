@@ -18,8 +18,13 @@ PACKAGES = ("atoll", "peer", "ring", "gossip", "tui", "tools")
 BASE = ("peer.errors", "peer.base", "peer.reports")
 """Every room may import these, and they import no room."""
 
-JUDGES = tuple(
-    f"peer.status.{module}" for module in ("answers", "standing", "opinions", "work", "plans", "partitions")
+JUDGES = (
+    "peer.status.standing",
+    "peer.status.verdict.answers",
+    "peer.status.verdict.opinions",
+    "peer.status.verdict.work",
+    "peer.status.capacity.plans",
+    "peer.status.placement.partitions",
 )
 """Pure judgements of the cluster's state, which clients also apply to the answers of older peers."""
 FOR_CLIENTS = ("peer.reports", "peer.base.words", "peer.base.uncoded", "peer.base.rootkey", *JUDGES)
@@ -148,7 +153,15 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     "peer.machine": ("peer", "ring", "gossip"),
     "atoll": ("peer.client",),
     "atoll.__main__": ("tools.cli",),
-    "tui": ("tui", "peer.client", "peer.errors", "peer.base.remedies", "peer.base.system", *FOR_CLIENTS),
+    "tui": (
+        "tui",
+        "peer.client",
+        "peer.errors",
+        "peer.base.moved",
+        "peer.base.remedies",
+        "peer.base.system",
+        *FOR_CLIENTS,
+    ),
     "tools.lab.sim": ("tools.lab.sim", "peer", "ring", "gossip"),
     "tools.lab.sim.command": ("tools", "peer", "ring", "gossip"),
     "tools.lab.sim.gossip.experiments": ("tools.lab.sim.gossip.world", "tools.clikit.rules", "gossip"),

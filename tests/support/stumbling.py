@@ -10,9 +10,9 @@ import sys
 
 STEPS = (
     "peer.runtime.housekeeping:_is_full",
-    "peer.status.vitals:Vitals.check",
-    "peer.status.looplag:LoopLag.beat",
-    "peer.status.looplag:LoopLag.check",
+    "peer.status.local.vitals:Vitals.check",
+    "peer.status.local.looplag:LoopLag.beat",
+    "peer.status.local.looplag:LoopLag.check",
     "peer.objects.encryption.bucketkeys:BucketKeys.check_master",
     "peer.replication.timekeeper:Timekeeper._say",
     "peer.replication.agreement.identity:Identity.report_to",

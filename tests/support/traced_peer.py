@@ -22,7 +22,7 @@ from peer.objects.lifecycle import upkeep
 from peer.replication.garbage import attempt_state, purge
 from peer.replication.registers import coordinator, promises
 from peer.runtime import run
-from peer.status import history
+from peer.status.timeline import history
 from tools.cli import main
 
 

@@ -13,7 +13,7 @@ from textual.pilot import Pilot
 
 from peer.base.remedies import REMEDIES
 from peer.client import Event
-from peer.status.answers import BY_ITSELF, PAUSED
+from peer.status.verdict.answers import BY_ITSELF, PAUSED
 from tests.support.documents import health_codes
 from tests.support.tui_canned import PEERS, cluster, degraded, healthy_events, node, play, screen, tell
 from tui import reading

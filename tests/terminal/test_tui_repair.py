@@ -11,7 +11,7 @@ from textual.pilot import Pilot
 
 from peer.client import Event
 from peer.errors import AtollError, Unavailable
-from peer.status.work import left_s
+from peer.status.verdict.work import left_s
 from tests.support.effort import only
 from tests.support.tui_canned import JSON, TERMINALS, cluster, finished, healthy_events, play, screen, tell
 from tui.app import TopApp

@@ -18,7 +18,7 @@ from textual.widgets import Static
 
 from peer.client import Event
 from peer.errors import Invalid, NotFound, Unavailable
-from peer.status.partitions import CLASSES
+from peer.status.placement.partitions import CLASSES
 from tests.support.recordings import DATA
 from tests.support.tui_canned import JSON, PEERS, Clock, cluster, healthy_events, node, play, screen, tell
 from tui.app import TopApp
@@ -481,7 +481,7 @@ def test_an_unchanged_map_is_neither_computed_nor_drawn_again() -> None:
         await shown(app, pilot, "3")
         told, ring = nodes(300), wide_ring(65_536, 300)
         with (
-            mock.patch("peer.status.partitions.ranks_of", side_effect=AssertionError),
+            mock.patch("peer.status.placement.partitions.ranks_of", side_effect=AssertionError),
             mock.patch.object(MapView, "relay") as drawn,
         ):
             await tell(app, pilot, Event("cluster", told), Event("ring", ring), Event("requests", {}))

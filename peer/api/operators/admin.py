@@ -18,7 +18,7 @@ from peer.base.shapes import about
 from peer.base.words import size_text
 from peer.errors import AtollError, Invalid, Unavailable
 from peer.reports.records import RingChange, Workers
-from peer.status.journal import ADMIN, INFO, WARNING
+from peer.status.timeline.journal import ADMIN, INFO, WARNING
 from peer.status.workers import ALL, VERBS
 from ring.members import MAX_TEXT_BYTES, MAX_WEIGHT
 from ring.table import MAX_REPLICAS

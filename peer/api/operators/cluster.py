@@ -17,7 +17,7 @@ from peer.errors import Invalid
 from peer.objects.heads import version_at
 from peer.objects.names import check_key
 from peer.reports import records
-from peer.status.journal import KEPT, MAIL
+from peer.status.timeline.journal import KEPT, MAIL
 
 MOST_CHUNKS = 1 << 40
 NodeName = Annotated[str, about("A peer's id or name, or self.")]

@@ -19,7 +19,7 @@ from peer.base.times import iso_time
 from peer.console.lab import VERBS
 from peer.errors import Conflict, Denied, Invalid, NotFound, UnknownArgument
 from peer.objects.callers import NOBODY
-from peer.status.journal import ADMIN, WARNING
+from peer.status.timeline.journal import ADMIN, WARNING
 
 TICKET: Final = "x-atoll-dev"
 """The header for the ticket, which is sent instead of credentials. It is valid only for these routes."""

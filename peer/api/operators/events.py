@@ -1,4 +1,4 @@
-"""GET /v1/events: the events of `peer.status.events`, as server-sent events (WHATWG HTML, section 9.2)."""
+"""GET /v1/events: the events of `peer.status.timeline.events`, as server-sent events (WHATWG HTML, section 9.2)."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from peer.errors import AtollError, Denied, Invalid
 from peer.http.accounting import STREAMS
 from peer.http.bodies import Transfer
 from peer.reports.records import EVENTS
-from peer.status.events import TYPES
+from peer.status.timeline.events import TYPES
 
 RETRY_MS = 2000
 CHECKED_EVERY_S = 0.8

@@ -26,7 +26,7 @@ from peer.accounts.records import USER, User
 from peer.errors import Invalid, Unavailable
 from peer.runtime.mail import carrier_of
 from peer.runtime.settings import PeerConfig
-from peer.status.journal import Journal
+from peer.status.timeline.journal import Journal
 from tests.support.api_steps import PASSWORD, get, post
 from tests.support.certificates import new_authority, put_pair
 from tests.support.cluster_world import Answer, ClusterWorld

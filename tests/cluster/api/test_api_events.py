@@ -14,9 +14,17 @@ import pytest
 
 from peer.api.operators.cluster import log
 from peer.errors import Unavailable
-from peer.status import events as events_module
-from peer.status.events import CLIENTS_MOST, HEARTBEAT_S, QUEUED_MOST, STATES, TYPES, Events, Subscription
-from peer.status.rates import requests_in
+from peer.status.timeline import events as events_module
+from peer.status.timeline.events import (
+    CLIENTS_MOST,
+    HEARTBEAT_S,
+    QUEUED_MOST,
+    STATES,
+    TYPES,
+    Events,
+    Subscription,
+)
+from peer.status.timeline.rates import requests_in
 from tests.support.api_listening import WAIT_S, FakeCluster, Stream, check, listening
 from tests.support.cluster_tools import content
 from tests.support.cluster_world import ClusterWorld

@@ -20,7 +20,7 @@ from peer.http.bodies import Transfers
 from peer.http.limits import HttpLimits
 from peer.objects.heads import CHUNKS, Found, Head
 from peer.runtime.realenv import LoopEnv
-from peer.status.events import STATES, Events
+from peer.status.timeline.events import STATES, Events
 from tests.support.api_listening import FakeCluster
 from tests.support.api_steps import context_of
 from tests.support.pools import OverwritingPool

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from peer.client import Event
-from peer.status import answers, opinions, work
+from peer.status.verdict import answers, opinions, work
 from tests.support.api_listening import check
 from tests.support.cluster_world import ClusterWorld
 from tests.support.recordings import BYTES_MOST, DATA, STORIES

@@ -14,7 +14,7 @@ from pyrage import x25519
 
 from peer.errors import NotFound
 from peer.replication.quorum import Owners
-from peer.status.seatmap import SeatMap
+from peer.status.tolerance.seatmap import SeatMap
 from tests.support.cluster_tools import content
 from tests.support.cluster_world import FEW, ClusterWorld
 from tests.support.replication_world import member, ring_of

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.status.answers import judged
+from peer.status.verdict.answers import judged
 from tests.support.api_listening import listening
 from tests.support.cluster_tools import MIB, content
 from tests.support.cluster_world import ClusterWorld

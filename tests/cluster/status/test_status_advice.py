@@ -508,7 +508,8 @@ def a_certificate_expires(you: Operator) -> None:
 # --- webhooks and backups
 
 IMPATIENT = """
-from peer.status import backups, reasons
+from peer.status import backups
+from peer.status import reasons
 reasons.REFUSES_LONG_S = backups.FAILS_LONG_S = 2
 """
 

@@ -14,8 +14,9 @@ from typing import Any
 
 import pytest
 
-from peer.status import opinions, standing
-from peer.status.partitions import CLASSES, Ranking, class_of, counts_of
+from peer.status import standing
+from peer.status.placement.partitions import CLASSES, Ranking, class_of, counts_of
+from peer.status.verdict import opinions
 from tests import ROOT
 from tests.support.status_machines import Machines
 from tests.support.tui_canned import node, ring

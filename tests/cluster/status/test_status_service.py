@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from peer.base.buffers import BufferStats
-from peer.status.service import QUIET_S, STUCK_S, WITHIN_S, Service, failing_requests
+from peer.status.verdict.service import QUIET_S, STUCK_S, WITHIN_S, Service, failing_requests
 from tests import ROOT
 from tests.support.cluster_world import ClusterWorld
 from tests.support.s3_world import boto
@@ -89,7 +89,7 @@ import contextlib, pathlib, sys
 sys.path.insert(0, {root!r})
 from peer.base.buffers import BufferPool
 from peer.objects.store import Objects
-from peer.status import service
+from peer.status.verdict import service
 
 mode = pathlib.Path(__file__).with_name("mode").read_text
 read, give, hoard = Objects.read, BufferPool._release, []

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from peer.status.rates import Rates
+from peer.status.timeline.rates import Rates
 
 
 def node(name: str) -> dict[str, Any]:

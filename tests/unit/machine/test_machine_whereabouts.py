@@ -16,7 +16,7 @@ from peer.errors import Invalid
 from peer.machine import whereabouts
 from peer.machine.settings import MachineConfig
 from peer.machine.whereabouts import Whereabouts, find
-from peer.status import interface
+from peer.status.local import interface
 
 NAS = {"nas-1": "10.0.0.1", "nas-2": "10.0.0.2", "nas-3": "10.0.0.3", "nas-2.lan": "10.0.0.2"}
 Find = Callable[..., Whereabouts]

@@ -13,10 +13,10 @@ from peer.errors import NotFound, Unavailable
 from peer.metrics.cluster import families
 from peer.replication.messages import FAILED, INFO, OK, STALE
 from peer.replication.quorum import Owners
-from peer.status.answers import PAUSED
 from peer.status.cluster import ClusterView
 from peer.status.endpoints import Endpoints
 from peer.status.infos import offset_s
+from peer.status.verdict.answers import PAUSED
 from peer.status.workers import WorkersView
 
 PORTS = {"peer_port": 3, "s3_port": 1, "api_port": 2}

@@ -8,8 +8,8 @@ import pytest
 
 from peer.base.remedies import REMEDIES, remedy
 from peer.base.words import names
-from peer.status.answers import BY_ITSELF, CALLED_AT, PAUSED, answers_of, judged
 from peer.status.reasons import hanging, warnings_of
+from peer.status.verdict.answers import BY_ITSELF, CALLED_AT, PAUSED, answers_of, judged
 
 WHOLE = "Every object has its 3 copies."
 

@@ -18,9 +18,9 @@ from peer.base.erasure import PLAIN
 from peer.jobs.workers import Worker
 from peer.replication.healing.coder.worker import Coder
 from peer.reports import records
-from peer.status import answers
-from peer.status.health_journal import HealthJournal
-from peer.status.lookup import with_fragments
+from peer.status.placement.lookup import with_fragments
+from peer.status.timeline.health_journal import HealthJournal
+from peer.status.verdict import answers
 from ring.code import LEAST_BYTES, Code
 from ring.members import DRAINING
 from ring.placement import place

@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from peer.status import forecast
-from peer.status.forecast import Stored
+from peer.status.capacity import forecast
+from peer.status.capacity.forecast import Stored
 from ring.changes import ChangeRefused, drained, with_code, with_replicas
 from ring.code import CODES_LEVEL, Code
 from ring.epoch import Epoch

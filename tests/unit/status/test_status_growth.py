@@ -12,8 +12,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from peer.errors import Full
-from peer.status import growth
-from peer.status.growth import DAY_S, DAYS, WEEK, daily, days_left, growth_a_day, merged
+from peer.status.timeline import growth
+from peer.status.timeline.growth import DAY_S, DAYS, WEEK, daily, days_left, growth_a_day, merged
 from tests.support.status_machines import SETTLED, Machines
 
 NOW_S = 1_800_000_000

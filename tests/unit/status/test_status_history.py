@@ -12,7 +12,7 @@ from peer.base.durations import REQUEST_S, quantile_s
 from peer.errors import Unavailable
 from peer.http.accounting import AllPorts, Requests
 from peer.replication.messages import HISTORY, decode
-from peer.status.history import EVERY_S, KEEPERS, KEPT, SETTLED_S, History, Hour, Sample, samples_in
+from peer.status.timeline.history import EVERY_S, KEEPERS, KEPT, SETTLED_S, History, Hour, Sample, samples_in
 
 CLASSES = len(REQUEST_S) + 1
 KINDS = {"get_object": "GET", "put_object": "PUT", "other": ""}

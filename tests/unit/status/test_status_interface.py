@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from peer.status.interface import Interface, chosen, interfaces
+from peer.status.local.interface import Interface, chosen, interfaces
 
 LOOPBACK = Interface("127.0.0.1", None)
 WIRED = Interface("192.0.2.2", "02:fc:00:00:00:01")

@@ -11,8 +11,8 @@ import pytest
 
 from peer.errors import Unavailable
 from peer.replication.messages import OK, STALE, Log, decode
-from peer.status.health_journal import HealthJournal
-from peer.status.journal import (
+from peer.status.timeline.health_journal import HealthJournal
+from peer.status.timeline.journal import (
     ADMIN,
     FIRST,
     INFO,
@@ -23,7 +23,7 @@ from peer.status.journal import (
     Entry,
     Journal,
 )
-from peer.status.reporter import Reporter
+from peer.status.timeline.reporter import Reporter
 from ring.changes import completed, drained, joint_of
 from ring.members import ACTIVE
 from tests.support.status_rings import FINAL, JOINT, PEERS

@@ -9,7 +9,7 @@ import time
 
 import pytest
 
-from peer.status.looplag import BEAT_S, LATE_S, TOLD_FOR_S, LoopLag, Standstill
+from peer.status.local.looplag import BEAT_S, LATE_S, TOLD_FOR_S, LoopLag, Standstill
 
 
 class Bench:

@@ -14,8 +14,8 @@ from hypothesis import strategies as st
 
 from peer.errors import NotFound
 from peer.reports.records import Cluster
-from peer.status.health_journal import HealthJournal
 from peer.status.members import TLS
+from peer.status.timeline.health_journal import HealthJournal
 from ring.changes import drained, joined, joint_of, removed
 from tests.support.effort import examples
 from tests.support.status_machines import Machines, ring_of

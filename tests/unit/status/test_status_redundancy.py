@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from peer.status.members import Snapshot
-from peer.status.redundancy import Redundancy
+from peer.status.verdict.redundancy import Redundancy
 from ring.changes import completed, drained, joined, joint_of, removed
 from ring.epoch import Epoch
 from tests.support.replication_world import member, ring_of

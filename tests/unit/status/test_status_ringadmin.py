@@ -14,7 +14,7 @@ from peer.api.operators.admin import NodeChange, abort
 from peer.errors import AtollError, Invalid, NotFound, Unavailable, UnknownOutcome
 from peer.replication.agreement.proposals import RingRefused
 from peer.status.cluster import ClusterView
-from peer.status.ringadmin import SUSPECT_S, RingAdmin
+from peer.status.placement.ringadmin import SUSPECT_S, RingAdmin
 from ring.changes import aborted, completed, joined, revised
 from ring.epoch import Epoch
 from ring.members import ACTIVE, DRAINING, LEAVING, Member

@@ -7,7 +7,7 @@ from typing import Any
 
 from peer.replication.agreement.epochs import tag_of
 from peer.status.members import Snapshot
-from peer.status.ringview import RingView, bitmap
+from peer.status.placement.ringview import RingView, bitmap
 from ring.changes import completed
 from ring.epoch import Epoch
 from tests.support.ring_samples import POWER

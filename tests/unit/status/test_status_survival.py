@@ -16,7 +16,7 @@ import pytest
 
 from peer.replication.agreement.proposals import RingRefused
 from peer.reports import records
-from peer.status.ringadmin import RingAdmin
+from peer.status.placement.ringadmin import RingAdmin
 from ring.changes import ChangeRefused, drained, joint_of, rebalanced, removed, with_code, with_replicas
 from ring.code import CODES_LEVEL, Code
 from ring.epoch import Epoch

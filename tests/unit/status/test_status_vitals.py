@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 
-from peer.status import vitals as vitals_module
-from peer.status.looplag import Standstill
-from peer.status.vitals import BLOCKED, FULL, READ_ONLY, SLOW, Vitals
+from peer.status.local import vitals as vitals_module
+from peer.status.local.looplag import Standstill
+from peer.status.local.vitals import BLOCKED, FULL, READ_ONLY, SLOW, Vitals
 
 
 class Seen:

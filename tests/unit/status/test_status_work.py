@@ -6,7 +6,9 @@ from typing import Any
 
 import pytest
 
-from peer.status import plans, standing, work
+from peer.status import standing
+from peer.status.capacity import plans
+from peer.status.verdict import work
 
 
 def worker(peer: str, state: str = "idle", **figures: Any) -> Any:

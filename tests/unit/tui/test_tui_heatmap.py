@@ -8,7 +8,7 @@ from typing import Any
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.status.partitions import (
+from peer.status.placement.partitions import (
     CLASSES,
     DEGRADED,
     FULL,

@@ -8,7 +8,14 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from peer.status.partitions import CLASSES, pending_in, ranks_of, standing_of, table_of, with_pending
+from peer.status.placement.partitions import (
+    CLASSES,
+    pending_in,
+    ranks_of,
+    standing_of,
+    table_of,
+    with_pending,
+)
 from tests.support.tui_canned import JSON, cluster, degraded, node, ring
 from tui import reading
 from tui.circle import Arc, draw, texture_of

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from peer.client import Event
-from peer.status.partitions import standing_of
+from peer.status.placement.partitions import standing_of
 from tests.support.tui_obeying import MOVES
 from tests.support.tui_snapshots import told
 from tui import reading

@@ -13,9 +13,9 @@ from peer.client.people import KeyInfo
 from peer.client.sync import Client
 from peer.errors import AtollError, Denied, Unavailable
 from peer.runtime.examine import OK, PROBLEM, WARNING, Finding
-from peer.status import opinions
-from peer.status.answers import BY_ITSELF
 from peer.status.standing import ACT, FINE, SKEW_S, free_bytes, used_part
+from peer.status.verdict import opinions
+from peer.status.verdict.answers import BY_ITSELF
 from tools.cli.cluster import text
 from tools.clikit.exits import remedy, sentence
 from tools.clikit.output import count_text, size_text

@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, cast
 
 from peer.base.words import counted, rate_text, seconds_text, share_text
 from peer.client.model import parse_time
-from peer.status import answers
 from peer.status.standing import DOWN, fragments_to_show, free_bytes
+from peer.status.verdict import answers
 from tools.clikit.output import size_text, time_text
 
 if TYPE_CHECKING:

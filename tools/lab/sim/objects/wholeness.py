@@ -15,9 +15,9 @@ from peer.replication.chunks.rows import chunk_key, chunk_partition
 from peer.replication.fragments.names import COPY
 from peer.replication.replica import Replica
 from peer.reports.report import Report
-from peer.status.health import Partitions
 from peer.status.members import Snapshot
-from peer.status.redundancy import Redundancy
+from peer.status.verdict.health import Partitions
+from peer.status.verdict.redundancy import Redundancy
 from tools.lab.sim.cluster.holdings import places
 from tools.lab.sim.cluster.peers import Cluster, SimPeer
 from tools.lab.sim.faults.survival import named_attempts

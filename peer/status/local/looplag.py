@@ -21,7 +21,7 @@ from peer.base.durations import LAG_S, Durations
 from peer.base.failures import caught
 from peer.reports import records
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("peer.status.looplag")
 
 BEAT_S = 0.25
 LATE_S = 1.0

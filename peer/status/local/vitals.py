@@ -14,10 +14,10 @@ from pathlib import Path
 from typing import NoReturn, Protocol
 
 from peer.reports.records import Condition, SlowDisk
-from peer.status.looplag import LoopLag
+from peer.status.local.looplag import LoopLag
 from peer.storage.monitor import DiskMonitor
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("peer.status.vitals")
 
 LOOK_S = 0.5
 TRY_OUT_S = 2.0

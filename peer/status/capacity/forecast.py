@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from peer.reports.records import Gain, Terms
 from peer.reports.report import Report
-from peer.status import room
+from peer.status.capacity import room
 from ring.changes import ChangeRefused, staying, zones_of
 from ring.code import tolerated_losses
 from ring.epoch import Epoch

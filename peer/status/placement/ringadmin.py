@@ -16,11 +16,11 @@ from peer.replication.agreement.proposals import RingRefused
 from peer.replication.agreement.removal import remove_dead, without_dead
 from peer.replication.replica import Replica
 from peer.reports.records import Node, RingChange
-from peer.status import forecast, plans
+from peer.status.capacity import forecast, plans
+from peer.status.capacity.forecast import Stored
 from peer.status.cluster import ClusterView
-from peer.status.coding import percent
-from peer.status.forecast import Stored
-from peer.status.ringview import epoch_of
+from peer.status.placement.ringview import epoch_of
+from peer.status.tolerance.coding import percent
 from ring.changes import (
     ChangeRefused,
     aborted,

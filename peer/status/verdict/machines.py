@@ -14,11 +14,11 @@ from typing import Final
 from peer.base.addresses import is_loopback
 from peer.base.words import counted, with_verb
 from peer.reports.records import Machine, Node, Reason
-from peer.status.coding import Coded, sentence
-from peer.status.forecast import is_mirror
+from peer.status.capacity.forecast import is_mirror
 from peer.status.members import Snapshot
-from peer.status.spread import Spread, for_good
 from peer.status.standing import ACT, FINE, MIND
+from peer.status.tolerance.coding import Coded, sentence
+from peer.status.tolerance.spread import Spread, for_good
 from ring.changes import too_few_for
 from ring.epoch import Epoch
 from ring.eviction import lost_fragments, lost_majorities, waits_for

@@ -14,10 +14,10 @@ from peer.replication.replica import Replica
 from peer.reports.records import Coding, Health, Level
 from peer.status.cluster import ClusterView
 from peer.status.disks import trouble
-from peer.status.health import skew_of
-from peer.status.journal import CLOCK, DISK, ERROR, INFO, REPAIR, RING, WARNING, Journal
 from peer.status.members import Snapshot
 from peer.status.standing import DISK_CODES, is_skewed
+from peer.status.timeline.journal import CLOCK, DISK, ERROR, INFO, REPAIR, RING, WARNING, Journal
+from peer.status.verdict.health import skew_of
 
 EVERY_S = 5.0
 REASONS_MOST = 3

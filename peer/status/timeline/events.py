@@ -28,15 +28,15 @@ from peer.jobs.loops import supervised
 from peer.membership.service import MemberView
 from peer.reports import records
 from peer.status.cluster import ClusterView
-from peer.status.history import History
-from peer.status.journal import MAIL, ClusterJournal
 from peer.status.members import flags_of
-from peer.status.rates import Rates
-from peer.status.ringview import epoch_of
+from peer.status.placement.ringview import epoch_of
+from peer.status.timeline.history import History
+from peer.status.timeline.journal import MAIL, ClusterJournal
+from peer.status.timeline.rates import Rates
 from peer.status.workers import WorkersView
 from ring.epoch import Epoch
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("peer.status.events")
 
 STATES = ("cluster", "repair", "ring", "views", "history", "requests")
 HAPPENINGS = ("membership", "epoch", "log")

@@ -16,9 +16,9 @@ from peer.replication.healing.service import Healing
 from peer.replication.replica import Replica
 from peer.reports.backups import BackupReport
 from peer.reports.report import AlertReport, Backlog, LossReport, Sample
-from peer.status.journal import Journal
-from peer.status.service import Service
-from peer.status.vitals import Vitals
+from peer.status.local.vitals import Vitals
+from peer.status.timeline.journal import Journal
+from peer.status.verdict.service import Service
 from peer.storage.chunkfiles import ChunkFiles
 from peer.storage.datadir import DataDir
 from peer.storage.sqlite import SqliteRows

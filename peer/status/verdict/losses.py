@@ -10,7 +10,7 @@ from peer.replication.healing.scrub import Scrub
 from peer.reports.records import Losses, Reason
 from peer.reports.report import LossReport, Report
 from peer.status.members import Snapshot
-from peer.status.reach import cut_from
+from peer.status.tolerance.reach import cut_from
 
 IF_IT_STAYS = 'If this stays although all peers answer, see "A file cannot be read" in docs/troubleshoot.md.'
 

@@ -15,7 +15,18 @@ from peer.jobs.loops import every
 from peer.membership.service import MemberView
 from peer.reports.records import Certificate, Condition, Level
 from peer.reports.report import Report, WorkerReport
-from peer.status.journal import DAMAGE, DISK, ERROR, INFO, MEMBERSHIP, PROCESS, REPAIR, RING, WARNING, Journal
+from peer.status.timeline.journal import (
+    DAMAGE,
+    DISK,
+    ERROR,
+    INFO,
+    MEMBERSHIP,
+    PROCESS,
+    REPAIR,
+    RING,
+    WARNING,
+    Journal,
+)
 from ring.epoch import Epoch
 
 LOOK_S = 1.0

@@ -27,7 +27,7 @@ from peer.reports import records
 from peer.reports.report import Report
 from peer.status.cluster import ClusterView
 from peer.status.members import in_order
-from peer.status.rates import errors_in, requests_in
+from peer.status.timeline.rates import errors_in, requests_in
 
 EVERY_S: Final = 10
 KEPT: Final = 360

@@ -15,11 +15,11 @@ from typing import Literal, NamedTuple
 from peer.base.words import counted, listed, names
 from peer.reports import records
 from peer.reports.report import WorkerReport
-from peer.status import work
-from peer.status.coding import Coded
-from peer.status.health import unhealed
 from peer.status.members import Snapshot
 from peer.status.reasons import read_only, span
+from peer.status.tolerance.coding import Coded
+from peer.status.verdict import work
+from peer.status.verdict.health import unhealed
 
 CATCHING_UP = ("hints", "anti-entropy", "recovery")
 MOVING = ("transition", "anti-entropy")

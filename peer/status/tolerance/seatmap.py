@@ -7,8 +7,8 @@ from collections.abc import Callable
 from functools import cached_property, lru_cache, partial
 
 from peer.replication.quorum import Owners
-from peer.status import forecast
-from peer.status.spread import Spread
+from peer.status.capacity import forecast
+from peer.status.tolerance.spread import Spread
 from ring.epoch import Epoch
 
 

@@ -19,9 +19,9 @@ from peer.jobs.loops import every
 from peer.jobs.workers import Notes
 from peer.reports.records import Room
 from peer.reports.report import Sample
-from peer.status import forecast
-from peer.status.health import moves
+from peer.status.capacity import forecast
 from peer.status.members import Snapshot
+from peer.status.verdict.health import moves
 
 KEY = b"growth"
 DAY_S = 86_400

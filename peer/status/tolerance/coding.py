@@ -14,12 +14,12 @@ from peer.base.uncoded import CODER_WAITS
 from peer.base.words import counted, names, with_verb
 from peer.reports.records import Coding, Reason
 from peer.reports.report import WorkerReport
-from peer.status import forecast
+from peer.status.capacity import forecast
 from peer.status.members import Snapshot
 from peer.status.reasons import span
-from peer.status.seatmap import SeatMap
-from peer.status.spread import Margin, Spread, fewer, for_good
 from peer.status.standing import ACT, FINE, MIND
+from peer.status.tolerance.seatmap import SeatMap
+from peer.status.tolerance.spread import Margin, Spread, fewer, for_good
 from ring.epoch import Epoch
 from ring.members import ACTIVE
 from ring.seats import Seats

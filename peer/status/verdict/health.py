@@ -17,16 +17,17 @@ from peer.replication.quorum import Owners
 from peer.reports import records
 from peer.reports.records import Health, Reason, Verdict
 from peer.reports.report import HealingReport
-from peer.status import links, machines, shared_rows
-from peer.status.answers import CALLED_AT, intolerant
-from peer.status.coding import Coded
-from peer.status.losses import losses, with_losses
 from peer.status.members import Snapshot
 from peer.status.reasons import reasons_of, warnings_of
-from peer.status.seatmap import SeatMap
-from peer.status.service import failing_requests
-from peer.status.spread import Spread
 from peer.status.standing import DOWN, LIVING, is_skewed
+from peer.status.tolerance import links, shared_rows
+from peer.status.tolerance.coding import Coded
+from peer.status.tolerance.seatmap import SeatMap
+from peer.status.tolerance.spread import Spread
+from peer.status.verdict import machines
+from peer.status.verdict.answers import CALLED_AT, intolerant
+from peer.status.verdict.losses import losses, with_losses
+from peer.status.verdict.service import failing_requests
 from ring.epoch import Epoch
 from ring.eviction import duration_text
 from ring.members import Member

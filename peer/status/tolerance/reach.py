@@ -12,7 +12,7 @@ from collections.abc import Collection, Iterable, Mapping
 from typing import Final, NamedTuple
 
 from peer.reports.report import Report
-from peer.status.spread import Margin, Spread
+from peer.status.tolerance.spread import Margin, Spread
 
 CUT_S: Final = 6.0
 """Probes that fail for so long mean a cut link: a member that has crashed or hangs is a suspect by then."""

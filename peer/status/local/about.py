@@ -12,11 +12,11 @@ from peer.membership.service import MemberView
 from peer.replication.agreement.epochs import tag_of
 from peer.reports.records import Doubt, Pool, Process
 from peer.reports.report import DiskReport, Report
-from peer.status.arrivals import ARRIVALS
-from peer.status.interface import interface_of
-from peer.status.ringview import bitmap
-from peer.status.room import file_system
-from peer.status.sources import Sources
+from peer.status.capacity.room import file_system
+from peer.status.local.arrivals import ARRIVALS
+from peer.status.local.interface import interface_of
+from peer.status.local.sources import Sources
+from peer.status.placement.ringview import bitmap
 
 
 def about(sources: Sources) -> Report:

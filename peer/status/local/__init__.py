@@ -1,0 +1,9 @@
+"""What this peer reports about itself.
+
+about      what this peer reports about itself
+sources    the parts of the peer that `about` reads
+arrivals   the peers that wait to be admitted
+interface  its IP and MAC address
+vitals     the condition of disk and event loop, as flags in gossip
+looplag    detects that the event loop stands still
+"""
