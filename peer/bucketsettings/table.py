@@ -1,7 +1,7 @@
 """The table of bucket settings: first the type and the check of each, then SETTINGS.
 
 A new setting is a type, a check and an entry here. That gives it API routes, their description, and
-`atoll bucket setting BUCKET NAME`. If S3 has it, its XML is an entry in `peer.s3.settings`.
+`atoll bucket setting BUCKET NAME`. If S3 has it, its XML is an entry in `peer.s3.subresources.settings`.
 """
 
 from __future__ import annotations
@@ -292,7 +292,7 @@ async def _acl(wanted: str, change: Change) -> str:
 
 ACL: Final = Setting[str](
     name="acl", type=None, level=3, place=InRights(heads.ACL),
-    check=_acl, load=lambda acl: acl or "private",  # `peer.s3.acls` checks it like that of an object
+    check=_acl, load=lambda acl: acl or "private",  # `peer.s3.subresources.acls` checks it like that of an object
     get=Action.GetBucketAcl, put=Action.PutBucketAcl,
 )  # fmt: skip
 

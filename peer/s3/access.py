@@ -14,9 +14,9 @@ from peer.access.facts import PLAIN, Does
 from peer.access.gate import Forbidden
 from peer.errors import Invalid
 from peer.objects.versions.locks import Default
-from peer.s3 import acls, encryption, locks, tagging
 from peer.s3.context import S3Call
 from peer.s3.errors import S3Error
+from peer.s3.subresources import acls, encryption, locks, tagging
 
 ALSO = {
     acls.HEADER: Action.PutObjectAcl,

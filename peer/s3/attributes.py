@@ -17,7 +17,7 @@ from peer.s3.errors import S3Error
 from peer.s3.headers import part_sums, sum_elements
 from peer.s3.listing import MOST, limit_of
 from peer.s3.objects import marker_answer
-from peer.s3.versions import version_header, version_of
+from peer.s3.subresources.versions import version_header, version_of
 from peer.s3.xml import Xml, element
 
 ASKED = "x-amz-object-attributes"

@@ -14,13 +14,13 @@ from peer.bucketsettings.table import LOCK, TAGGING, TAGS_MOST, VERSIONING, Buck
 from peer.objects.buckets import LIST_MOST
 from peer.objects.heads import ACL, Bucket
 from peer.objects.levels import need
-from peer.s3.acls import OWNERSHIP_HEADER, canned, checked_ownership
 from peer.s3.answers import NO_CONTENT, owner, position_of, time_of, token_of, xml_answer
 from peer.s3.context import REGION, S3Call
 from peer.s3.errors import S3Error
-from peer.s3.locks import is_wanted
 from peer.s3.retries import operation_id
-from peer.s3.tagging import listed_tags
+from peer.s3.subresources.acls import OWNERSHIP_HEADER, canned, checked_ownership
+from peer.s3.subresources.locks import is_wanted
+from peer.s3.subresources.tagging import listed_tags
 from peer.s3.xml import element
 
 REGION_HEADER = "x-amz-bucket-region"

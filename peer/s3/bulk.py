@@ -13,9 +13,9 @@ from peer.s3.answers import xml_answer
 from peer.s3.context import S3Call
 from peer.s3.errors import S3Error, translated
 from peer.s3.headers import as_stored
-from peer.s3.locks import may_bypass
 from peer.s3.retries import operation_id
-from peer.s3.versions import checked
+from peer.s3.subresources.locks import may_bypass
+from peer.s3.subresources.versions import checked
 from peer.s3.xml import Node, Xml, element
 
 MOST = 1000

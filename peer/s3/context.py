@@ -16,11 +16,11 @@ from peer.http import context
 from peer.http.urls import parse_query
 from peer.notifications.targets import Targets
 from peer.objects.versions.locks import Lock
+from peer.s3.auth.senders import known_sender
+from peer.s3.auth.signature import Headers, Signed, authenticate
 from peer.s3.checksums import HEADER_PREFIX
 from peer.s3.errors import S3Error, bad_argument
 from peer.s3.payload import S3Body
-from peer.s3.senders import known_sender
-from peer.s3.signature import Headers, Signed, authenticate
 from peer.s3.xml import MAX_BYTES, Node, read
 
 REGION = "us-east-1"

@@ -23,18 +23,19 @@ from peer.objects.metadata import REDIRECT, RESERVED
 from peer.objects.notifications import COPY
 from peer.objects.store import DeleteMarker
 from peer.objects.upload import Sealed
-from peer.s3 import classes, customer, encryption
-from peer.s3.acls import canned
+from peer.s3 import classes, customer
 from peer.s3.answers import time_of, xml_answer
 from peer.s3.checksums import FULL_OBJECT, USUAL, Algorithm, Hasher, algorithm, encoded
 from peer.s3.context import S3Call
 from peer.s3.errors import S3Error, bad_argument
 from peer.s3.headers import described, read_conditions, sum_elements, sum_type, sums_of, write_conditions
-from peer.s3.lifecycle import expiration
-from peer.s3.locks import lock_in
 from peer.s3.retries import operation_id
-from peer.s3.tagging import tags_of
-from peer.s3.versions import VERSION_ID, checked, new_version, version_header
+from peer.s3.subresources import encryption
+from peer.s3.subresources.acls import canned
+from peer.s3.subresources.lifecycle import expiration
+from peer.s3.subresources.locks import lock_in
+from peer.s3.subresources.tagging import tags_of
+from peer.s3.subresources.versions import VERSION_ID, checked, new_version, version_header
 from peer.s3.xml import element
 
 SOURCE = "x-amz-copy-source"

@@ -13,9 +13,9 @@ from peer.objects.encryption.blocking import refuse_if_blocked
 from peer.objects.encryption.ciphers import KEY_BYTES
 from peer.objects.encryption.customer import CustomerKey
 from peer.objects.heads import SUMS, Bucket, Head
-from peer.s3 import encryption
 from peer.s3.context import S3Call
 from peer.s3.errors import S3Error
+from peer.s3.subresources import encryption
 
 _ENDS = ("algorithm", "key", "key-MD5")
 HEADERS = ALGORITHM, KEY, KEY_MD5 = tuple(f"{encryption.HEADER}-customer-{end}" for end in _ENDS)

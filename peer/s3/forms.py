@@ -26,19 +26,20 @@ from peer.http.dispositions import names_in
 from peer.http.formparts import FormPart
 from peer.objects import metadata
 from peer.objects.tags import MOST
-from peer.s3 import classes, customer, tagging
+from peer.s3 import classes, customer
 from peer.s3.access import enter
-from peer.s3.acls import HEADER as ACL_HEADER
 from peer.s3.answers import NO_CONTENT, object_url
+from peer.s3.auth.senders import known_sender
+from peer.s3.auth.signature import HEADERS_IN_QUERY, authenticate_form, signed_form
 from peer.s3.checksums import HEADER_PREFIX
 from peer.s3.context import S3Call
-from peer.s3.encryption import HEADER as ENCRYPTION
 from peer.s3.errors import S3Error
 from peer.s3.headers import check_headers
 from peer.s3.objects import LARGEST_PUT, store
 from peer.s3.payload import S3Body
-from peer.s3.senders import known_sender
-from peer.s3.signature import HEADERS_IN_QUERY, authenticate_form, signed_form
+from peer.s3.subresources import tagging
+from peer.s3.subresources.acls import HEADER as ACL_HEADER
+from peer.s3.subresources.encryption import HEADER as ENCRYPTION
 from peer.s3.xml import XML_TYPE, document, element, read
 
 FIELDS_BYTES = 64 << 10

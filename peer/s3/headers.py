@@ -13,9 +13,9 @@ from peer.http.headers import content_type_of, metadata_of
 from peer.objects.conditions import Conditions
 from peer.objects.heads import SUMS, Head
 from peer.objects.multipart.parts import Part
+from peer.s3.auth.signature import HEADERS_IN_QUERY, USUAL_HEADERS, Headers
 from peer.s3.checksums import COMPOSITE, FULL_OBJECT, HEADER_PREFIX
 from peer.s3.errors import S3Error
-from peer.s3.signature import HEADERS_IN_QUERY, USUAL_HEADERS, Headers
 from peer.s3.xml import Xml, element
 
 METADATA = "x-amz-meta-"
@@ -29,7 +29,7 @@ ANYWHERE = frozenset(
         "x-amz-bucket-object-lock-token",
     )
 )
-"""Headers that every request may have: those of signatures and bodies, which `peer.s3.signature` and `peer.s3.payload`
+"""Headers that every request may have: those of signatures and bodies, which `peer.s3.auth.signature` and `peer.s3.payload`
 read, and those that have no effect here."""
 HARMLESS = {
     "x-amz-acl": ("private", "bucket-owner-full-control", "bucket-owner-read"),

@@ -25,7 +25,7 @@ from peer.objects.multipart.parts import PARTS_MOST, Part, UploadRecord
 from peer.objects.multipart.uploads import UnfinishedUpload
 from peer.objects.upload import Sealed
 from peer.objects.versions.locks import UNLOCKED, Lock
-from peer.s3 import acls, classes, customer, encryption, locks, tagging
+from peer.s3 import classes, customer
 from peer.s3.answers import NO_CONTENT, NameEncoder, object_url, owner, time_of, xml_answer
 from peer.s3.checksums import (
     ALGORITHMS,
@@ -50,10 +50,11 @@ from peer.s3.headers import (
     sums_of,
     write_conditions,
 )
-from peer.s3.lifecycle import abortion, expiration
 from peer.s3.listing import MOST, limit_of, prefixes
 from peer.s3.objects import body_of, need_locks
-from peer.s3.versions import new_version
+from peer.s3.subresources import acls, encryption, locks, tagging
+from peer.s3.subresources.lifecycle import abortion, expiration
+from peer.s3.subresources.versions import new_version
 from peer.s3.xml import Node, Xml, element
 
 LEAST_PART = 5 << 20

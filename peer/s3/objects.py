@@ -19,8 +19,7 @@ from peer.objects.multipart.parts import PARTS_MOST
 from peer.objects.notifications import POST, PUT
 from peer.objects.store import DeleteMarker
 from peer.objects.versions.locks import UNLOCKED, Default, no_locks
-from peer.s3 import classes, customer, encryption
-from peer.s3.acls import canned
+from peer.s3 import classes, customer
 from peer.s3.answers import NO_CONTENT
 from peer.s3.checksums import HEADER_PREFIX, Algorithm
 from peer.s3.context import S3Call
@@ -32,12 +31,14 @@ from peer.s3.headers import (
     sum_headers,
     write_conditions,
 )
-from peer.s3.lifecycle import EXPIRATION, expiration
-from peer.s3.locks import headers_of, lock_in, may_bypass
 from peer.s3.payload import S3Body
 from peer.s3.retries import operation_id
-from peer.s3.tagging import tags_of
-from peer.s3.versions import DELETE_MARKER, VERSION_ID, new_version, version_of
+from peer.s3.subresources import encryption
+from peer.s3.subresources.acls import canned
+from peer.s3.subresources.lifecycle import EXPIRATION, expiration
+from peer.s3.subresources.locks import headers_of, lock_in, may_bypass
+from peer.s3.subresources.tagging import tags_of
+from peer.s3.subresources.versions import DELETE_MARKER, VERSION_ID, new_version, version_of
 
 LARGEST_PUT = 5 << 30
 """The most bytes that one request may store. Larger objects are uploaded in parts."""

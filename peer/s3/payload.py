@@ -28,9 +28,9 @@ from peer.http.digests import from_base64
 from peer.http.headers import header_of
 from peer.objects import upload
 from peer.objects.upload import HashChunk, Sealed
+from peer.s3.auth.signature import Headers, Seed, Signed, is_same_signature
 from peer.s3.checksums import HEADER_PREFIX, USUAL, Algorithm, Hasher, algorithm, encoded, named_by
 from peer.s3.errors import S3Error, bad_argument
-from peer.s3.signature import Headers, Seed, Signed, is_same_signature
 
 BATCH_BYTES = 512 * 1024
 """This much is hashed at a time, in a thread, while the next bytes are received."""

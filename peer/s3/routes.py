@@ -23,28 +23,11 @@ from peer.access.actions import Action
 from peer.http.accounting import OTHER
 from peer.http.urls import parse_query
 from peer.objects.metadata import REDIRECT
-from peer.s3 import (
-    acls,
-    attributes,
-    buckets,
-    bulk,
-    classes,
-    copies,
-    customer,
-    encryption,
-    forms,
-    listing,
-    locks,
-    multipart,
-    objects,
-    policies,
-    settings,
-    tagging,
-    unset,
-)
+from peer.s3 import attributes, buckets, bulk, classes, copies, customer, forms, listing, multipart, objects
 from peer.s3.context import S3Call
 from peer.s3.errors import S3Error
 from peer.s3.headers import is_argument
+from peer.s3.subresources import acls, encryption, locks, policies, settings, tagging, unset
 
 Handler: TypeAlias = Callable[[S3Call], Awaitable[web.StreamResponse]]
 

@@ -14,15 +14,17 @@ from peer.http.context import Call
 from peer.http.server import Server
 from peer.http.urls import decode_name, decode_segment
 from peer.objects.buckets import BucketChanged
-from peer.s3 import cors, minio, site, sts
+from peer.s3 import minio, site
 from peer.s3.access import enter
+from peer.s3.auth import sts
+from peer.s3.auth.senders import known_sender
+from peer.s3.auth.signature import authenticate
 from peer.s3.context import S3Call, S3Context
 from peer.s3.errors import REQUEST_ID, S3Error, error_response
 from peer.s3.headers import check_headers
 from peer.s3.objects import OVERRIDES
 from peer.s3.routes import READS, TAKEN, Operation, operation_of, query_of
-from peer.s3.senders import known_sender
-from peer.s3.signature import authenticate
+from peer.s3.subresources import cors
 
 EXPECTED_OWNER = istr("x-amz-expected-bucket-owner")
 

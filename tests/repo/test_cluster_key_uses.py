@@ -84,7 +84,7 @@ USES = {
     "peer/objects/encryption/customer.py": (1, OTHER),
     "peer/objects/encryption/masters.py": (2, OTHER),
     "peer/runtime/selftest.py": (2, OTHER),
-    "peer/s3/signature.py": (1, OTHER),
+    "peer/s3/auth/signature.py": (1, OTHER),
 }
 """File -> how many such uses it has, and what becomes of them."""
 

@@ -34,7 +34,7 @@ peer/console/web/control/coding.js peer/console/web/control/growth.js peer/conso
 peer/console/web/control/overview.js peer/console/web/drive/carried.js peer/console/web/drive/listing.js
 peer/console/web/drive/moves.js:2 peer/console/web/link/events.js peer/console/web/upload/worker.js
 peer/machine/looking.py peer/machine/roster.py:2 peer/objects/encryption/customer.py peer/objects/rights.py
-peer/oidc/remote.py peer/oidc/tokens.py peer/runtime/faults.py peer/runtime/settings.py peer/s3/lifecycle.py
+peer/oidc/remote.py peer/oidc/tokens.py peer/runtime/faults.py peer/runtime/settings.py peer/s3/subresources/lifecycle.py
 peer/storage/datadir.py tools/container/ask.py tools/dev/cluster.py tools/dev/layout.py:3 tools/dev/server.py:2
 tools/importing/histories.py tools/importing/minio_export.py tools/importing/settings.py:4 tools/importing/taking.py
 tui/source.py

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from peer.s3 import unset
 from peer.s3.routes import BUCKET, OBJECT, SERVICE
+from peer.s3.subresources import unset
 from tests import ROOT
 from tests.support.s3_members import MODEL, described
 

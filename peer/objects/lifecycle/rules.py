@@ -99,7 +99,7 @@ def _given(fields: Mapping[str, Any]) -> dict[str, Any] | None:
 
 class Lifecycle:
     """The rules of one bucket. `source`: notes on the form of each rule, so that S3 returns the rules as it got them
-    (`peer.s3.lifecycle`).
+    (`peer.s3.subresources.lifecycle`).
 
     `day_s`: the length of a day, which tests shorten.
     """

@@ -24,7 +24,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from peer.client.trust import trust
-from peer.s3.signature import authenticate
+from peer.s3.auth.signature import authenticate
 from tests.support.cluster_world import ClusterWorld
 from tests.support.effort import examples
 from tests.support.fake_api import ACCESS_KEY, SECRET_KEY, FakeCluster, fake_cluster

@@ -21,8 +21,9 @@ from peer.base.documents import MAX_DEPTH, MAX_VALUES, RepeatedKey, parse_json, 
 from peer.bucketsettings import policies as bucket_policies
 from peer.bucketsettings import table
 from peer.objects import heads, notifications
-from peer.s3 import acls, bulk, forms, multipart, xml
-from peer.s3.settings import FORMS
+from peer.s3 import bulk, forms, multipart, xml
+from peer.s3.subresources import acls
+from peer.s3.subresources.settings import FORMS
 from tests.support.fuzz.target import attempt, finish, refused, target
 
 

@@ -8,7 +8,7 @@ import pytest
 
 from peer.errors import Invalid
 from peer.objects.lifecycle.rules import Lifecycle
-from peer.s3.lifecycle import _read
+from peer.s3.subresources.lifecycle import _read
 from peer.s3.xml import read
 from tests.support.s3_calls import Recorder
 from tools.cli.data.aws_forms import cors_from_aws, lifecycle_from_aws

@@ -12,10 +12,10 @@ import pytest
 from multidict import CIMultiDict
 
 from peer.http.conditions import read_status
+from peer.s3.auth.signature import USUAL_HEADERS
 from peer.s3.errors import S3Error
 from peer.s3.forms import check_policy
 from peer.s3.headers import _FREQUENT, check_headers
-from peer.s3.signature import USUAL_HEADERS
 
 
 @pytest.mark.parametrize(

@@ -18,10 +18,10 @@ from hypothesis import strategies as st
 
 from peer.errors import AtollError, Invalid
 from peer.objects.upload import Sealed
+from peer.s3.auth.signature import Payload, Seed, Signed, authenticate
 from peer.s3.checksums import ALGORITHMS, algorithm
 from peer.s3.errors import S3Error
 from peer.s3.payload import BATCH_BYTES, MAX_LINE_BYTES, MAX_TRAILER_BYTES, S3Body
-from peer.s3.signature import Payload, Seed, Signed, authenticate
 from tests.support import s3_vectors
 from tests.support.s3_calls import Recorder, Wire, call_for, call_of, run, secret_of
 from tests.support.s3_vectors import EXAMPLES

@@ -17,8 +17,8 @@ from botocore.credentials import Credentials
 from hypothesis import example, given
 from hypothesis import strategies as st
 
+from peer.s3.auth.signature import MAX_SKEW_S, Signed, authenticate, authenticate_form
 from peer.s3.errors import S3Error
-from peer.s3.signature import MAX_SKEW_S, Signed, authenticate, authenticate_form
 from tests.support import s3_vectors
 from tests.support.s3_calls import ACCESS_KEY, SECRET_KEY, Recorder, Wire, call_for, call_of, secret_of
 from tests.support.s3_vectors import EXAMPLES, Example

@@ -13,10 +13,10 @@ from peer.objects.tags import MOST as MOST_OF_OBJECT
 from peer.objects.tags import NAME_CHARACTERS as KEY_CHARACTERS
 from peer.objects.tags import VALUE_CHARACTERS
 from peer.s3.answers import NO_CONTENT, xml_answer
+from peer.s3.auth.signature import Headers
 from peer.s3.context import S3Call
 from peer.s3.errors import S3Error, bad_argument
-from peer.s3.signature import Headers
-from peer.s3.versions import version_header, version_of
+from peer.s3.subresources.versions import version_header, version_of
 from peer.s3.xml import Node, Xml, element
 
 HEADER = "x-amz-tagging"

@@ -24,9 +24,9 @@ from peer.accounts.temporary import LEAST_S, MOST_S, USUAL_S, Issued
 from peer.base.times import SECOND_US, iso_time
 from peer.errors import AtollError, Denied, Invalid, Refused
 from peer.objects.levels import need
+from peer.s3.auth.senders import holder_of
+from peer.s3.auth.signature import Payload, Signed, authenticate_sts
 from peer.s3.context import S3Call
-from peer.s3.senders import holder_of
-from peer.s3.signature import Payload, Signed, authenticate_sts
 from peer.s3.xml import Xml, document, element
 
 VERSION: Final = "2011-06-15"

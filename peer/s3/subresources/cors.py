@@ -13,9 +13,9 @@ from aiohttp import web
 
 from peer.bucketsettings.cors import METHODS, NAME, Cors, CorsRule, load
 from peer.s3.answers import xml_answer
+from peer.s3.auth.signature import Headers
 from peer.s3.context import S3Call, S3Context
 from peer.s3.errors import S3Error
-from peer.s3.signature import Headers
 from peer.s3.xml import Node, element, malformed
 
 WISHED_METHOD, WISHED_HEADERS = "Access-Control-Request-Method", "Access-Control-Request-Headers"

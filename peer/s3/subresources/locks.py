@@ -28,7 +28,7 @@ from peer.objects.versions.locks import (
 from peer.s3.answers import time_of, xml_answer
 from peer.s3.context import S3Call
 from peer.s3.errors import S3Error, bad_argument
-from peer.s3.versions import version_of
+from peer.s3.subresources.versions import version_of
 from peer.s3.xml import Node, element, malformed
 
 ENABLED: Final = "x-amz-bucket-object-lock-enabled"

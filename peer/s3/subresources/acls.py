@@ -25,7 +25,7 @@ from peer.bucketsettings.table import ACL
 from peer.s3.answers import xml_answer
 from peer.s3.context import S3Call
 from peer.s3.errors import S3Error, bad_argument
-from peer.s3.versions import version_header, version_of
+from peer.s3.subresources.versions import version_header, version_of
 from peer.s3.xml import Node, Xml, element, malformed
 
 HEADER = "x-amz-acl"

@@ -10,10 +10,20 @@ from aiohttp import web
 
 from peer.bucketsettings import table
 from peer.bucketsettings.setting import Setting
-from peer.s3 import acls, cors, lifecycle, locks, notifications, policies, tagging, versions, website
 from peer.s3.answers import NO_CONTENT
 from peer.s3.context import S3Call
 from peer.s3.errors import TRANSLATIONS, S3Error
+from peer.s3.subresources import (
+    acls,
+    cors,
+    lifecycle,
+    locks,
+    notifications,
+    policies,
+    tagging,
+    versions,
+    website,
+)
 
 T = TypeVar("T")
 

@@ -8,7 +8,7 @@ from typing import TypeVar
 from peer.accounts.credentials import Holder
 from peer.accounts.keys import is_temporary
 from peer.http.context import Call, Context
-from peer.s3.signature import SecretOf, session_token
+from peer.s3.auth.signature import SecretOf, session_token
 
 T = TypeVar("T")
 
