@@ -3,18 +3,30 @@
 `source` delivers the events of GET /v1/events, `state` derives everything known from them, and `app` draws the current
 page. Start reading there.
 
-    top  page  pages         what widgets may ask of the app; the base of every page; the pages by their keys
-    overview peers ring views repair log objects      the pages 1 to 7
-    acting  actions  dialog  palette  help            what the user does: actions on peers, questions, commands
-    breaking                                          deliberate failures, in clusters of `atoll dev`
-    header  footer  newest  troubles  terminal  clean   above and below every page; errors; escaping text from elsewhere
-    rows  mapview  matrix  ringview  facts  reasons  answers   widgets; long tables are `Rows`
-    peerview  lookup  fetching  saving                the page of one peer; where a key is stored; downloads
+top, page, pages           what widgets may ask of the app; the base of every page; the pages by their keys
+reading, model, journal    from JSON to the records of `peer.reports`, and from these to what is drawn
+troubles, terminal, clean  errors; what the terminal can show; escaping text from elsewhere
 
-Pure modules: `reading` turns JSON into the records of `peer.reports`. From these to what is drawn: `model`, `machines`,
-`circle`, `heatmap`, `found`, `journal`, `logrows`, `workers`, `workercommands`, `peerfacts`, `objectwords`,
-`ringwords`, `spark`, `listing`.
+widgets/     what several pages use: tables, dialogs, header and footer
+commands/    actions on peers, and the command palette
+dashboard/   page 1, the overview
+members/     pages 2 and 4: the peers, and which of them see each other
+partitions/  page 3: the map of partitions, and where a key is stored
+background/  page 5: repair and the other workers
+logs/        page 6: the journals of all peers
+browser/     page 7: buckets, objects and downloads
 
 Requests go through the public client. The peers judge the cluster's state; for the answers of an older one, this package
 calls their judges in `peer.status`.
 """
+
+from peer.base import moved
+
+moved.keep(__name__, "widgets", "rows dialog header footer newest help spark")
+moved.keep(__name__, "commands", "actions acting palette breaking")
+moved.keep(__name__, "dashboard", "overview answers reasons facts ringview circle")
+moved.keep(__name__, "members", "peers machines peerview peerfacts views matrix")
+moved.keep(__name__, "partitions", "ring ringwords mapview heatmap lookup found")
+moved.keep(__name__, "background", "repair workers workercommands")
+moved.keep(__name__, "logs", "log logrows")
+moved.keep(__name__, "browser", "objects listing objectwords fetching saving")

@@ -24,22 +24,22 @@ from textual.screen import Screen
 from textual.theme import ThemeProvider
 from textual.widgets import ContentSwitcher, Input, Static
 
-from tui import palette
-from tui.acting import act
-from tui.actions import ACTIONS, title
 from tui.clean import NoControls
-from tui.footer import Keys
-from tui.header import page_line, verdict_line, view_line
-from tui.help import HelpScreen
-from tui.newest import Newest
-from tui.overview import Lines, Overview
+from tui.commands import palette
+from tui.commands.acting import act
+from tui.commands.actions import ACTIONS, title
+from tui.dashboard.overview import Lines, Overview
+from tui.members.peers import Peers
 from tui.page import Page
 from tui.pages import PAGES
-from tui.peers import Peers
 from tui.source import Source
 from tui.state import State
 from tui.top import Top
 from tui.troubles import TellsTroubles
+from tui.widgets.footer import Keys
+from tui.widgets.header import page_line, verdict_line, view_line
+from tui.widgets.help import HelpScreen
+from tui.widgets.newest import Newest
 
 if TYPE_CHECKING:
     from peer.client import Event

@@ -17,7 +17,16 @@ class PageLoader(NamedTuple):
     load: Callable[[], type[Page]]
 
 
+_CLASSES = (
+    "dashboard.overview:Overview",
+    "members.peers:Peers",
+    "partitions.ring:Ring",
+    "members.views:Views",
+    "background.repair:Repair",
+    "logs.log:Log",
+    "browser.objects:Objects",
+)
 PAGES = {
-    number: PageLoader(title, partial(resolve_name, f"tui.{title.lower()}:{title}"))
-    for number, title in enumerate(("Overview", "Peers", "Ring", "Views", "Repair", "Log", "Objects"), 1)
+    number: PageLoader(name.partition(":")[2], partial(resolve_name, f"tui.{name}"))
+    for number, name in enumerate(_CLASSES, 1)
 }

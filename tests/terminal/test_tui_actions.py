@@ -13,9 +13,9 @@ from peer.client import Event
 from peer.errors import Conflict, Unavailable
 from tests.support.tui_canned import cluster, degraded, healthy_events, node, play, screen, tell, until
 from tests.support.tui_obeying import MOVES, Obeying
-from tui.acting import NO_CLUSTER, Acting
-from tui.actions import ACTIONS, impact, outcome, refusal, title
 from tui.app import TopApp
+from tui.commands.acting import NO_CLUSTER, Acting
+from tui.commands.actions import ACTIONS, impact, outcome, refusal, title
 from tui.model import Peer, cluster_of
 
 REPAIR = {

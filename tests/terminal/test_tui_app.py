@@ -29,12 +29,12 @@ from tests.support.tui_canned import (
     until,
 )
 from tui.app import TopApp
-from tui.help import HelpScreen
-from tui.overview import Overview
+from tui.dashboard.overview import Overview
 from tui.page import Page
 from tui.pages import PAGES, PageLoader
-from tui.rows import Rows
 from tui.state import State
+from tui.widgets.help import HelpScreen
+from tui.widgets.rows import Rows
 
 
 @pytest.mark.parametrize("size", [(80, 24), (120, 40), (200, 60)])

@@ -10,7 +10,7 @@ from textual.pilot import Pilot
 from tests.support.effort import only
 from tests.support.tui_canned import TERMINALS, healthy_events, play, screen
 from tui.app import TopApp
-from tui.dialog import Ask, Confirm, Dialog
+from tui.widgets.dialog import Ask, Confirm, Dialog
 
 LINES = ["It gives its 4,096 partitions to the others.", "That moves 12 GiB."]
 

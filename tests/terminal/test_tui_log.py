@@ -14,8 +14,8 @@ from peer.client import Event
 from tests.support.tui_canned import TERMINALS, Clock, healthy_events, play, screen, tell
 from tui.app import TopApp
 from tui.journal import KEPT, entry_of
-from tui.log import LogRows
-from tui.logrows import detail_words, found, log_rows, moment_words
+from tui.logs.log import LogRows
+from tui.logs.logrows import detail_words, found, log_rows, moment_words
 
 NOON = datetime(2026, 11, 21, 12, 0, tzinfo=UTC)
 

@@ -11,8 +11,8 @@ from tests.support.status_machines import Machines
 from tests.support.tui_canned import finished, play, screen, tell, until
 from tests.support.tui_obeying import Obeying
 from tui.app import TopApp
+from tui.dashboard.reasons import reason_lines
 from tui.model import cluster_of
-from tui.reasons import reason_lines
 from tui.state import State
 
 

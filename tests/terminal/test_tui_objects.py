@@ -23,11 +23,11 @@ from tests.support.effort import only
 from tests.support.fake_api import ACCESS_KEY, CHUNK_BYTES, SECRET_KEY, ApiError, FakeCluster, Stored
 from tests.support.tui_canned import TERMINALS, Clock, finished, healthy_events, play, screen, tell, until
 from tui.app import TopApp
-from tui.dialog import Ask, Confirm
-from tui.listing import ITSELF, Listing
-from tui.objects import Endless
-from tui.objectwords import object_lines, owner_lines
-from tui.saving import Transfer, file_name, target_of, target_problem
+from tui.browser.listing import ITSELF, Listing
+from tui.browser.objects import Endless
+from tui.browser.objectwords import object_lines, owner_lines
+from tui.browser.saving import Transfer, file_name, target_of, target_problem
+from tui.widgets.dialog import Ask, Confirm
 
 STRANGE = [
     "..",

@@ -17,15 +17,15 @@ from peer.status.verdict.answers import BY_ITSELF, PAUSED
 from tests.support.documents import health_codes
 from tests.support.tui_canned import PEERS, cluster, degraded, healthy_events, node, play, screen, tell
 from tui import reading
-from tui.answers import answer_rows
 from tui.app import TopApp
-from tui.circle import Arc, draw
-from tui.facts import fact_lines
+from tui.background.workers import in_short
+from tui.dashboard.answers import answer_rows
+from tui.dashboard.circle import Arc, draw
+from tui.dashboard.facts import fact_lines
+from tui.dashboard.reasons import reason_lines
 from tui.model import cluster_of, refreshed
-from tui.reasons import reason_lines
-from tui.spark import bar, sparkline
 from tui.state import State
-from tui.workers import in_short
+from tui.widgets.spark import bar, sparkline
 
 WHOLE = {"whole": True, "lacking": 0, "message": "Every object has its 3 copies."}
 

@@ -26,10 +26,10 @@ from tests.support.tui_canned import (
 )
 from tui import reading
 from tui.app import TopApp
+from tui.members.peerfacts import flattened, page_of
+from tui.members.peers import SORTS, ordered
 from tui.model import cluster_of
-from tui.peerfacts import flattened, page_of
-from tui.peers import SORTS, ordered
-from tui.rows import Rows
+from tui.widgets.rows import Rows
 
 
 class Telling:

@@ -15,10 +15,10 @@ from peer.status.verdict.work import left_s
 from tests.support.effort import only
 from tests.support.tui_canned import JSON, TERMINALS, cluster, finished, healthy_events, play, screen, tell
 from tui.app import TopApp
-from tui.dialog import Ask, Confirm
+from tui.background.workercommands import VERBS, outcome, question, rate_problem
+from tui.background.workers import WORKER_COLUMNS, Line, detail_lines, lines_of, summary, total
 from tui.reading import workers as repair_of
-from tui.workercommands import VERBS, outcome, question, rate_problem
-from tui.workers import WORKER_COLUMNS, Line, detail_lines, lines_of, summary, total
+from tui.widgets.dialog import Ask, Confirm
 
 
 def worker(name: str, number: int, **changes: Any) -> dict[str, Any]:

@@ -22,12 +22,12 @@ from peer.status.placement.partitions import CLASSES
 from tests.support.recordings import DATA
 from tests.support.tui_canned import JSON, PEERS, Clock, cluster, healthy_events, node, play, screen, tell
 from tui.app import TopApp
-from tui.found import FOUND_COLUMNS, FoundRow, rows_of, summary
-from tui.mapview import MapView
 from tui.model import cluster_of
+from tui.partitions.found import FOUND_COLUMNS, FoundRow, rows_of, summary
+from tui.partitions.mapview import MapView
+from tui.partitions.ringwords import _append_owners
 from tui.reading import lookup as found_of
-from tui.ringwords import _append_owners
-from tui.rows import Rows
+from tui.widgets.rows import Rows
 
 
 def wide_ring(partitions: int = 4096, members: int = 5, **changes: Any) -> dict[str, Any]:

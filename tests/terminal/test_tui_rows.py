@@ -7,7 +7,7 @@ import asyncio
 from textual.app import App, ComposeResult
 
 from tests.support.tui_canned import screen
-from tui.rows import Column, Rows
+from tui.widgets.rows import Column, Rows
 
 COLUMNS: tuple[Column[str], ...] = (
     Column("name", 6, 0, lambda row: (row, ""), grows=True),

@@ -11,10 +11,10 @@ from textual.pilot import Pilot
 
 from tests.support.effort import only
 from tests.support.tui_canned import healthy_events, play, until
-from tui.acting import act
 from tui.app import TopApp
+from tui.browser.objects import Objects
+from tui.commands.acting import act
 from tui.model import Peer
-from tui.objects import Objects
 
 
 class Senseless:

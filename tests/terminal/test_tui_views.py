@@ -15,7 +15,7 @@ from peer.client import Event
 from tests.support.tui_canned import JSON, PEERS, TERMINALS, healthy_events, play, screen, tell
 from tui import reading
 from tui.app import TopApp
-from tui.matrix import Matrix, differing, labels_of, only_differences
+from tui.members.matrix import Matrix, differing, labels_of, only_differences
 
 
 def member(number: int) -> str:

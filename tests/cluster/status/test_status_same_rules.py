@@ -20,7 +20,7 @@ from peer.status.verdict import opinions
 from tests import ROOT
 from tests.support.status_machines import Machines
 from tests.support.tui_canned import node, ring
-from tui.newest import SEVERAL
+from tui.widgets.newest import SEVERAL
 
 SCRIPT = """
 import { CLASSES, ranked } from "./partitions.js";

@@ -28,7 +28,8 @@ from ring.seats import first_seats
 from tests.support.ring_samples import POWER
 from tests.support.status_machines import SETTLED, Machines
 from tools.cli.cluster import text
-from tui import found, reading
+from tui import reading
+from tui.partitions import found
 
 SHAPES = [
     ((1, 1, 1), 3, "2+1"),

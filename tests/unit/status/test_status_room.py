@@ -10,7 +10,7 @@ import pytest
 from ring.changes import joint_of, replaced
 from tests.support.status_machines import Machines
 from tools.cli.cluster import text
-from tui import facts
+from tui.dashboard import facts
 from tui.model import cluster_of
 from tui.state import State
 

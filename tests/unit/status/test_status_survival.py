@@ -25,7 +25,7 @@ from tests.support.status_machines import Machines
 from tools.cli.cluster import checkup, text
 from tools.lab.sim import space_table
 from tui import reading
-from tui.reasons import reason_lines
+from tui.dashboard.reasons import reason_lines
 
 OFFER = "`atoll ring set-replicas 5`"
 SHAPES = [

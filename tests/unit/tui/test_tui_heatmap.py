@@ -29,7 +29,8 @@ from peer.status.placement.partitions import (
 )
 from tests.support.tui_canned import JSON, cluster, node, ring
 from tui import reading
-from tui.heatmap import (
+from tui.model import cluster_of
+from tui.partitions.heatmap import (
     CHUNK,
     KEY,
     Fit,
@@ -41,8 +42,7 @@ from tui.heatmap import (
     spots_of,
     worst_in,
 )
-from tui.model import cluster_of
-from tui.ringwords import hash_range
+from tui.partitions.ringwords import hash_range
 
 PLACES = st.integers(1, 260)
 

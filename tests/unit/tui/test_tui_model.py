@@ -18,7 +18,10 @@ from peer.status.placement.partitions import (
 )
 from tests.support.tui_canned import JSON, cluster, degraded, node, ring
 from tui import reading
-from tui.circle import Arc, draw, texture_of
+from tui.dashboard.circle import Arc, draw, texture_of
+from tui.dashboard.reasons import reason_lines
+from tui.dashboard.ringview import health_around
+from tui.members.peers import PEER_COLUMNS, PeerRow, _heard
 from tui.model import (
     Cluster,
     age_words,
@@ -29,11 +32,8 @@ from tui.model import (
     shares,
     size_words,
 )
-from tui.peers import PEER_COLUMNS, PeerRow, _heard
-from tui.reasons import reason_lines
-from tui.ringview import health_around
-from tui.rows import fitting
 from tui.state import State
+from tui.widgets.rows import fitting
 
 
 def test_verdict_tolerance_epoch_and_peers_are_read_from_a_healthy_cluster() -> None:

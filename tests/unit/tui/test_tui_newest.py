@@ -5,7 +5,7 @@ from __future__ import annotations
 from datetime import UTC, datetime, timedelta
 
 from tui.journal import Entry
-from tui.newest import SAME_S, entry_lines, folded
+from tui.widgets.newest import SAME_S, entry_lines, folded
 
 NOON = datetime(2026, 11, 21, 12, tzinfo=UTC)
 

@@ -12,15 +12,15 @@ from peer.status.placement.partitions import standing_of
 from tests.support.tui_obeying import MOVES
 from tests.support.tui_snapshots import told
 from tui import reading
-from tui.actions import ACTIONS, impact
-from tui.answers import answer_rows
-from tui.facts import fact_lines
-from tui.matrix import differing
+from tui.background.workers import WORKER_COLUMNS, detail_lines, lines_of, summary
+from tui.commands.actions import ACTIONS, impact
+from tui.dashboard.answers import answer_rows
+from tui.dashboard.facts import fact_lines
+from tui.dashboard.reasons import reason_lines
+from tui.members.matrix import differing
+from tui.members.peers import PEER_COLUMNS, SORTS, PeerRow, ordered
 from tui.model import headline
-from tui.peers import PEER_COLUMNS, SORTS, PeerRow, ordered
-from tui.reasons import reason_lines
 from tui.state import State
-from tui.workers import WORKER_COLUMNS, detail_lines, lines_of, summary
 
 
 def spoiled(value: Any) -> Iterator[Any]:

@@ -1,0 +1,1 @@
+"""Page 5: repair and the other workers. Start at `repair`."""

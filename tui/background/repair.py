@@ -1,0 +1,172 @@
+"""Page 5: the background workers of every peer, and the actions on them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from functools import partial
+from typing import TYPE_CHECKING, ClassVar
+
+from rich.text import Text
+from textual.app import ComposeResult, SystemCommand
+from textual.binding import Binding, BindingType
+from textual.widgets import Static
+
+from peer.errors import AtollError
+from tui import reading
+from tui.background.workercommands import VERBS, Verb, outcome, question, rate_problem, where
+from tui.background.workers import WORKER_COLUMNS, Line, detail_lines, lines_of, silent_words, summary
+from tui.clean import one_line
+from tui.page import Page
+from tui.state import State
+from tui.widgets.dialog import Ask, Confirm
+from tui.widgets.rows import Rows, lines_text
+
+if TYPE_CHECKING:
+    from peer.reports.records import Workers
+
+MEANING = (
+    'A line is a worker on all peers; Enter shows it peer by peer. "oldest" is how long the first item in the queue has'
+    ' waited, "most/s" the limit that was set, "left" the time until the queue is empty at this rate. A command applies to'
+    " the selected line: the worker on all peers, or on one."
+)
+
+
+class Repair(Page):
+    """The workers, grouped. Above the table stands the sum over all, below it what the row under the cursor has no room
+    for."""
+
+    TITLE: ClassVar[str] = "Repair"
+    MEANING: ClassVar[str] = MEANING
+    BINDINGS: ClassVar[list[BindingType]] = [
+        Binding("space", "unfold", "unfold", key_display="space"),
+        *(Binding(verb.key, f"command('{verb.verb}')", verb.label) for verb in VERBS.values()),
+    ]
+
+    def __init__(self, id: str | None = None) -> None:
+        """Begin with no worker known and all rows folded."""
+        super().__init__(id=id)
+        self._repair: Workers = {"workers": [], "failed": [], "kinds": []}
+        self._unfolded: set[str] = set()
+        self._drawn: object = None
+
+    def compose(self) -> ComposeResult:
+        """Yield the summary, the table of workers and the details of the selected row."""
+        yield Static(id="repair-sum")
+        yield Rows(WORKER_COLUMNS, key=lambda line: line.key, empty="no worker is known", id="workers")
+        yield Static(id="worker")
+
+    def show(self, state: State) -> None:
+        """Draw the summary, the filtered table of workers and the selected row's details, unless nothing has changed."""
+        redundancy = state.cluster.told["redundancy"] if state.cluster is not None else None
+        drawn = (state.changed.get("repair"), redundancy, self.filter, frozenset(self._unfolded), state.stale)
+        if drawn == self._drawn:
+            return
+        self._drawn = drawn
+        self._repair = state.repair or self._repair
+        text = Text.assemble(*summary(self._repair))
+        if redundancy is not None and redundancy["message"]:
+            text.append(
+                f"\n{one_line(redundancy['message'])}", style="green" if redundancy.get("whole") else "yellow"
+            )
+        if silent := silent_words(self._repair):
+            text.append(f"\n{silent}", style="yellow")
+        self.query_one("#repair-sum", Static).update(text)
+        lines = lines_of(self._repair, self._unfolded, self.filter, unicode=self.unicode)
+        self.query_one(Rows).show(lines, dim=state.stale)
+        self._show_detail()
+
+    @property
+    def line(self) -> Line | None:
+        """The row under the cursor; None if the table is empty."""
+        current = self.query_one(Rows).current
+        return current if isinstance(current, Line) else None
+
+    def _show_detail(self) -> None:
+        """Show `detail_lines` of the row under the cursor, below the table."""
+        self.query_one("#worker", Static).update(lines_text(detail_lines(self.line)), layout=False)
+
+    def on_rows_moved(self) -> None:
+        """Show the details of the line that is now under the cursor."""
+        self._show_detail()
+
+    def on_rows_chosen(self) -> None:
+        """Fold or unfold the chosen worker."""
+        self.action_unfold()
+
+    def action_unfold(self) -> None:
+        """Fold or unfold the worker under the cursor; an unfolded worker has a row for each peer. If the cursor is on a
+        peer's row, it moves to the worker's. A filter keeps all workers unfolded until it is cleared."""
+        line = self.line
+        if line is None or not line.worker:
+            return
+        self._unfolded ^= {line.worker}
+        if line.peer is not None:  # its row is gone: put the cursor on the worker's
+            self.query_one(Rows).choose(f"{line.worker}/")
+        self.top.redraw_page()
+
+    # --- what changes the cluster
+
+    def check_action(self, action: str, parameters: tuple[object, ...]) -> bool | None:
+        """Disable and hide the commands to workers if the UI is read-only."""
+        return not (action == "command" and self.top.readonly)
+
+    def commands(self) -> Iterable[SystemCommand]:
+        """The palette's commands for the worker under the cursor; none if the UI is read-only."""
+        if self.top.readonly:
+            return
+        for verb in VERBS.values():
+            does = f"the worker under the cursor ({verb.key})"
+            yield SystemCommand(verb.label.capitalize(), does, partial(self.action_command, verb.verb))
+
+    def action_command(self, verb: str) -> None:
+        """Begin the dialog of `verb`, a key of VERBS, for the row under the cursor. Without a selected worker or a
+        client, only write a warning."""
+        line = self.line
+        if line is None or not line.worker:
+            self.top.say("no worker is selected", "warning")
+        elif self.top.source.client() is None:
+            self.top.say("there is no cluster to change: this is a recording", "warning")
+        else:
+            self.run_worker(
+                self._command(VERBS[verb], line), name=f"{verb} {line.worker}", exit_on_error=False
+            )
+
+    async def _command(self, verb: Verb, line: Line) -> None:
+        """Ask the user to confirm `verb` for the row `line`, and send it after a yes. For "throttle", ask for the rate
+        first. The result or the AtollError is written to the journal."""
+        per_second = None
+        if verb.verb == "throttle":
+            per_second = await self._rate(line)
+            if per_second is None:
+                return
+        title, lines = question(verb, line, self._repair, per_second)
+        if not await self.app.push_screen_wait(Confirm(title, lines, yes=verb.verb.capitalize())):
+            return
+        client = self.top.source.client()
+        assert client is not None
+        self.top.say(f"{verb.verb} {line.worker} {where(line, self._repair)}: requested")
+        try:
+            answer = await client.command_workers(
+                verb.verb, line.worker, node=line.peer_id, per_second=per_second
+            )
+        except AtollError as error:
+            self.top.say(f"{verb.verb} {line.worker}: {error}", "error")
+        else:
+            self.top.say(*outcome(verb, line, reading.workers(answer)))
+
+    async def _rate(self, line: Line) -> float | None:
+        """Ask the user for the limit in items a second (0: no limit); None if the user cancels."""
+        before = {one["per_second"] or 0.0 for one in line.reports}
+        ask = Ask(
+            f"Throttle {line.worker} {where(line, self._repair)}",
+            ["Most items a second; 0: no limit."],
+            f"{before.pop():g}" if len(before) == 1 else "",
+            check=rate_problem,
+            yes="Next",
+        )
+        answer = await self.app.push_screen_wait(ask)
+        return None if answer is None else float(answer)
+
+    def copied(self) -> str:
+        """The table of workers as text for the clipboard."""
+        return self.query_one(Rows).plain()

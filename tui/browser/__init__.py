@@ -1,0 +1,1 @@
+"""Page 7: buckets, objects and downloads. Start at `objects`."""

@@ -1,0 +1,153 @@
+"""The contents of one place in the object browser: all buckets, or what lies below a prefix, page by page. No I/O.
+
+PAGE-1  A listing is never loaded whole: the next page is requested when its end comes near, up to `KEPT` entries in all.
+PAGE-2  Keys are data: they are shown escaped (tui/clean.py), and relative to the current prefix.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass, field
+from datetime import datetime
+from typing import TYPE_CHECKING
+
+from tui.clean import clean_name
+from tui.model import size_words
+from tui.widgets.rows import Cell, Column
+
+if TYPE_CHECKING:
+    from peer.client import BucketInfo, ObjectInfo, Page
+
+PAGE = 200
+KEPT = 10_000
+DELIMITER = "/"
+ITSELF = "(this very name)"
+"""Shown for a key that is equal to the current prefix."""
+
+
+@dataclass(frozen=True, slots=True)
+class Item:
+    """A row. `name` is the full name of the bucket, prefix or key; `shown` is the name as it is displayed."""
+
+    kind: str
+    name: str
+    shown: str
+    unicode: bool
+    object: ObjectInfo | None = None
+    bucket: BucketInfo | None = None
+
+
+@dataclass(slots=True)
+class Listing:
+    """One place: all buckets if `bucket` is None, else what lies below `prefix`.
+
+    `next` is where the following page begins, None at the end. `at` and `at_s` are when the first page was requested, by the
+    wall clock and by the monotonic one. `cursor` is the name of the row to return to.
+    """
+
+    bucket: str | None = None
+    prefix: str = ""
+    filter: str = ""
+    items: list[Item] = field(default_factory=list)
+    next: str | None = None
+    asked: bool = False
+    loading: bool = False
+    error: str = ""
+    at: datetime | None = None
+    at_s: float = 0.0
+    cursor: str = ""
+
+    @property
+    def has_more(self) -> bool:
+        """Whether there is another page and fewer than KEPT items are loaded."""
+        return self.next is not None and len(self.items) < KEPT
+
+    def forget(self) -> None:
+        """Drop the contents. They are requested again when the place is shown again."""
+        self.items, self.next, self.asked, self.error, self.at = [], None, False, "", None
+
+    def add_buckets(self, buckets: Iterable[BucketInfo], *, unicode: bool) -> None:
+        """Append an item for each bucket."""
+        for bucket in buckets:
+            shown = clean_name(bucket.name, unicode=unicode)
+            self.items.append(Item("bucket", bucket.name, shown, unicode, bucket=bucket))
+
+    def add_page(self, page: Page, *, unicode: bool) -> None:
+        """Append the objects and prefixes of a page, and set `next` to where the following page begins."""
+        from peer.client import ObjectInfo
+
+        for entry in page.entries():
+            if isinstance(entry, ObjectInfo):
+                self.items.append(Item("object", entry.key, self._shown(entry.key, unicode), unicode, entry))
+            else:
+                self.items.append(Item("prefix", entry.prefix, self._shown(entry.prefix, unicode), unicode))
+        self.next = page.next
+
+    def _shown(self, name: str, unicode: bool) -> str:
+        """The name without the current prefix, escaped; ITSELF if nothing is left."""
+        return clean_name(name[len(self.prefix) :], unicode=unicode) or ITSELF
+
+    def visible(self) -> Sequence[Item]:
+        """The items to show: those whose name, after `prefix`, begins with `filter`. Buckets are all loaded, so they
+        are filtered here. Keys and prefixes are returned as loaded, because the server has filtered them."""
+        if self.bucket is None and self.filter:
+            return [item for item in self.items if item.name.startswith(self.filter)]
+        return self.items
+
+    def path(self, *, unicode: bool) -> str:
+        """The place as it is displayed: "all buckets", or bucket/prefix with the prefix escaped."""
+        if self.bucket is None:
+            return "all buckets"
+        return f"{self.bucket}/{clean_name(self.prefix, unicode=unicode)}"
+
+
+def count_words(listing: Listing) -> str:
+    """How much of the listing is loaded, or why it could not be."""
+    if listing.error:
+        return listing.error
+    if not listing.asked or (listing.loading and not listing.items):
+        return "asking ..."
+    count = f"{len(listing.visible()):,}"
+    if listing.loading:
+        return f"{count}, asking for more ..."
+    if listing.next is None:
+        return "1 entry" if count == "1" else f"{count} entries"
+    return f"{count}, more below" if listing.has_more else f"the first {count}: / narrows it down"
+
+
+# --- columns
+
+
+def _name(item: Item) -> Cell:
+    """The name cell: indented for an object, otherwise bold after an arrow."""
+    if item.kind == "object":
+        return f"  {item.shown}", ""
+    return f"{'▸' if item.unicode else '>'} {item.shown}", "bold"
+
+
+def _of_object(words: Callable[[ObjectInfo], str]) -> Callable[[Item], Cell]:
+    """Turn `words` into a column's cell function. The cell is empty if the item is no object."""
+    return lambda item: ("" if item.object is None else words(item.object), "")
+
+
+def _of_bucket(words: Callable[[BucketInfo], str]) -> Callable[[Item], Cell]:
+    """Turn `words` into a column's cell function. The cell is empty if the item is no bucket."""
+    return lambda item: ("" if item.bucket is None else words(item.bucket), "")
+
+
+def local_words(moment: datetime) -> str:
+    """Date and time of day in the local time zone."""
+    return moment.astimezone().strftime("%Y-%m-%d %H:%M:%S")
+
+
+BUCKET_COLUMNS: Sequence[Column[Item]] = (
+    Column("bucket", 20, 0, _name, grows=True),
+    Column("created", 19, 1, _of_bucket(lambda bucket: local_words(bucket.created))),
+    Column("shards", 6, 2, _of_bucket(lambda bucket: str(bucket.shards)), right=True),
+)
+OBJECT_COLUMNS: Sequence[Column[Item]] = (
+    Column("name", 24, 0, _name, grows=True),
+    Column("size", 8, 1, _of_object(lambda entry: size_words(entry.size)), right=True),
+    Column("modified", 19, 2, _of_object(lambda entry: local_words(entry.modified))),
+    Column("etag", 34, 3, _of_object(lambda entry: entry.etag)),
+)

@@ -1,0 +1,1 @@
+"""Actions on peers, and the command palette. Start at `actions`."""

@@ -1,0 +1,1 @@
+"""Page 1, the overview. Start at `overview`."""

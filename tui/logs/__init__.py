@@ -1,0 +1,1 @@
+"""Page 6: the journals of all peers. Start at `log`."""

@@ -1,0 +1,315 @@
+"""Page 2: the table of peers, whose states have a glyph, a word and a colour. Enter opens the page of one peer."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+from math import inf
+from typing import Any, ClassVar
+
+from textual.app import ComposeResult, SystemCommand
+from textual.binding import Binding, BindingType
+
+from peer.status.standing import free_bytes
+from tui.commands.acting import ActsOnPeers
+from tui.members.machines import grouped
+from tui.members.peerview import PeerView
+from tui.model import DASH, Peer, age_words, colour_of, epoch_words, numbers_of, share_words, size_words
+from tui.page import matches
+from tui.state import State
+from tui.top import Top
+from tui.widgets.rows import Cell, Column, Rows
+
+PLACE_MOST = 28
+"""Cells for a path or a name in the table by machine."""
+
+
+@dataclass(frozen=True, slots=True)
+class PeerRow:
+    """A peer and how it is written. `unicode` chooses the glyphs; `since_s` is the age of the data in `peer`."""
+
+    peer: Peer
+    unicode: bool
+    since_s: float
+
+    @property
+    def id(self) -> str:
+        """The peer's id, which identifies the row."""
+        return self.peer.id
+
+
+def peer_rows(top: Top, peers: Iterable[Peer]) -> list[PeerRow]:
+    """The peers as rows of a table, with the current age of their data."""
+    since_s = top.state.age_s(top.clock()) or 0.0
+    return [PeerRow(peer, top.unicode, since_s) for peer in peers]
+
+
+def _state(row: PeerRow) -> Cell:
+    """The peer's state as glyph and word, in the state's colour."""
+    look = row.peer.look
+    return f"{look.sign(row.unicode)} {look.word}", look.colour
+
+
+def _name(row: PeerRow) -> Cell:
+    """The peer's name; bold and marked with "<" for the peer whose view is shown."""
+    return (f"{row.peer.name} <", "bold") if row.peer.node.get("self") else (row.peer.name, "")
+
+
+def _heard(row: PeerRow) -> Cell:
+    """How long ago the reporting peer last heard from this one, including the age of the report. "itself" for the
+    reporting peer; a dash if unknown."""
+    if row.peer.node.get("self"):
+        return "itself", ""
+    heard_s = row.peer.node["last_heard_s"]
+    return age_words(None if heard_s is None else heard_s + row.since_s), ""
+
+
+def _plain(
+    words: Callable[[Peer], str], style: Callable[[Peer], str] = lambda _: ""
+) -> Callable[[PeerRow], Cell]:
+    """Make a column's cell function from two functions that return a peer's words and their style."""
+    return lambda row: (words(row.peer), style(row.peer))
+
+
+def _used(peer: Peer) -> str:
+    """Used and free bytes, such as "1.5 GiB/12 GiB"."""
+    return f"{size_words(peer.node.get('used_bytes'))}/{size_words(free_bytes(peer.node))}"
+
+
+def _behind(peer: Peer) -> str:
+    """The style of the epoch: yellow if the peer's is older than the cluster's."""
+    return "yellow" if peer.behind else ""
+
+
+def _whole(peer: Peer) -> str:
+    """Whether the peer counts as a copy in the verdict: "yes", "NO", or a dash if that is unknown."""
+    return DASH if "whole" not in peer.node else "yes" if peer.node["whole"] else "NO"
+
+
+def _skew(peer: Peer) -> str:
+    """How far the peer's clock is ahead of most peers'; negative if it is behind."""
+    skew_s = peer.node["clock_skew_s"]
+    if skew_s is None:
+        return DASH
+    return f"{'-' if skew_s <= -0.05 else '+'}{age_words(abs(skew_s))}"
+
+
+def _skewed(peer: Peer) -> str:
+    return "" if peer.standing["clock"] in (None, "fine") else colour_of(peer.standing["clock"])
+
+
+PEER_COLUMNS: Sequence[Column[PeerRow]] = (
+    Column("#", 1, 0, _plain(lambda peer: peer.label, lambda peer: f"bold {peer.colour}")),
+    Column("peer", 9, 0, _name, grows=True),
+    Column("state", 10, 0, _state, fits=True),
+    Column("zone", 8, 4, _plain(lambda peer: peer.node["zone"] or DASH), grows=True),
+    Column("used/free", 16, 1, _plain(_used), right=True),
+    Column("share", 6, 2, _plain(lambda peer: share_words(peer.node.get("share"))), right=True),
+    Column("heard", 6, 1, _heard, right=True),
+    Column("inc", 3, 5, _plain(lambda peer: str(peer.node.get("incarnation", DASH))), right=True),
+    Column("version", 7, 3, _plain(lambda peer: peer.node["version"] or DASH)),
+    Column("whole", 5, 6, _plain(_whole, lambda peer: "" if peer.node.get("whole", True) else "yellow")),
+    Column("epoch", 6, 7, _plain(lambda peer: epoch_words(numbers_of(peer.node["epoch"])), _behind), right=True),
+    Column("skew", 7, 8, _plain(_skew, _skewed), right=True),
+    Column("flags", 10, 9, _plain(lambda peer: ",".join(peer.node["flags"]) or DASH), grows=True),
+)  # fmt: skip
+
+
+def _place(row: PeerRow) -> Cell:
+    """A machine, a disk below its machine, or a machine with its only disk."""
+    peer = row.peer
+    if peer.inside:
+        return f"  {peer.path or DASH}", ""
+    return f"{peer.node['zone']} {peer.path}".rstrip(), "bold"
+
+
+def _of_a_peer(column: Column[PeerRow], *also: str) -> Column[PeerRow]:
+    """The column, empty in the rows of other kinds than "peer" and `also`."""
+    return replace(
+        column, cell=lambda row: column.cell(row) if row.peer.kind in ("peer", *also) else ("", "")
+    )
+
+
+def machine_columns(peers: Iterable[Peer]) -> list[Column[PeerRow]]:
+    """The columns for the entries of `grouped`."""
+    rows = [PeerRow(peer, unicode=True, since_s=0.0) for peer in peers]
+    place = Column(
+        "machine, disk", min(PLACE_MOST, max([13, *(len(_place(row)[0]) for row in rows)])), 0, _place
+    )
+    label, name, state, _, used, share, *rest = PEER_COLUMNS
+    name = replace(
+        name,
+        keep=1,
+        width=min(PLACE_MOST, max([4, *(len(_name(row)[0]) for row in rows if row.peer.kind == "peer")])),
+        grows=False,
+    )
+    sums = [_of_a_peer(column, "machine") for column in (used, replace(share, width=len("100.0 %")))]
+    later = [_of_a_peer(replace(column, keep=column.keep + 2)) for column in rest]
+    if all(row.peer.kind == "machine" for row in rows):
+        return [label, place, state, *sums]
+    return [label, place, _of_a_peer(name), state, *sums, *later]
+
+
+SORTS: Mapping[str, Callable[[Peer], Any]] = {
+    "peer": lambda peer: 0,  # they are sorted by name already
+    "state": lambda peer: ({"act": 0, "fine": 2}.get(peer.standing["look"], 1), peer.look.word == "alive"),
+    "zone": lambda peer: peer.node["zone"],
+    "used/free": lambda peer: -(peer.used_part or 0.0),
+    "share": lambda peer: -peer.node.get("share", 0.0),
+    "heard": lambda peer: -(inf if (heard_s := peer.node["last_heard_s"]) is None else heard_s),
+    "version": lambda peer: peer.node["version"] or "",
+}
+"""Sort keys by column title. The peers in trouble, the fullest, and those not heard from for longest come first."""
+
+
+def _texts(peer: Peer) -> list[str]:
+    node = peer.node
+    return [node["state"], node["zone"], peer.path, node["version"] or "", *node["flags"]]
+
+
+def ordered(peers: Sequence[Peer], by: str, *, backwards: bool = False) -> list[Peer]:
+    """The peers sorted by `by`, a key of `SORTS`. Equal ones keep the given order; `backwards` reverses the whole
+    result."""
+    found = sorted(peers, key=SORTS[by])
+    return found[::-1] if backwards else found
+
+
+def marked(by: str, *, backwards: bool, unicode: bool) -> list[Column[PeerRow]]:
+    """The columns, with an arrow at the one that the table is sorted by."""
+    arrow = ("\N{DOWNWARDS ARROW}\N{UPWARDS ARROW}" if unicode else "v^")[backwards]
+    return [
+        replace(column, title=f"{column.title}{arrow}"[-column.width :]) if column.title == by else column
+        for column in PEER_COLUMNS
+    ]
+
+
+MEANING = (
+    'Enter opens a peer. "<" marks the peer whose view this is; "heard" is how long ago it last heard of the other; "inc" is'
+    ' the incarnation, raised to refute a suspicion; "whole" says whether it counts as a copy in the verdict; "skew" is by'
+    " how much its clock is ahead of most. On the row of a machine, the actions apply to all its peers."
+)
+
+
+class Peers(ActsOnPeers):
+    """The table of all peers, sorted by a column of `SORTS` and filtered by name, state, zone, disk, version or flags; or
+    one peer in full. Unless it is sorted or filtered, it is by machine if the cluster is."""
+
+    TITLE: ClassVar[str] = "Peers"
+    MEANING: ClassVar[str] = MEANING
+    BINDINGS: ClassVar[list[BindingType]] = [
+        Binding("s", "sort", "sort"),
+        Binding("r", "backwards", "reverse", show=False, tooltip="the other way round"),
+        Binding("escape", "back", "back", key_display="esc"),
+    ]
+
+    def __init__(self, id: str | None = None) -> None:
+        """Begin with the table, sorted by name."""
+        super().__init__(id=id)
+        self._by = "peer"
+        self._backwards = False
+        self._columns = PEER_COLUMNS
+        self._opened = ""
+        self._from = 0
+
+    def compose(self) -> ComposeResult:
+        """Yield the table and the page of one peer. Only one of them is shown at a time."""
+        yield Rows(PEER_COLUMNS, key=lambda row: row.id, empty="no peer is known yet", id="peers")
+        yield PeerView(id="peer")
+
+    def show(self, state: State) -> None:
+        """Draw the filtered and sorted table of peers. If a peer is open, draw its page instead, which requests newer
+        data when that is due."""
+        table, view = self.query_one(Rows), self.query_one(PeerView)
+        table.display, view.display = not self._opened, bool(self._opened)
+        if self._opened:
+            view.show(state)
+            return
+        found = [
+            peer for peer in state.peers if matches(self.filter, peer.name, peer.look.word, *_texts(peer))
+        ]
+        found, columns = ordered(found, self._by, backwards=self._backwards), self._columns
+        plain = not self.filter and self._by == "peer" and not self._backwards
+        if plain and state.cluster is not None and "machines" in state.cluster.told:
+            found = grouped(state.cluster)
+            columns = machine_columns(found)
+        table.replace_columns(columns)
+        table.show(peer_rows(self.top, found), dim=state.stale)
+
+    @property
+    def target(self) -> Peer | None:
+        """The peer that the keys of the actions apply to: the one whose page is open, else the one under the cursor.
+        None if there is none."""
+        if self._opened:
+            return next((peer for peer in self.top.state.peers if peer.id == self._opened), None)
+        current = self.query_one(Rows).current
+        return current.peer if isinstance(current, PeerRow) else None
+
+    # --- one peer
+
+    def open(self, peer_id: str, *, back_to: int = 0) -> None:
+        """Show the page of one peer. `back_to`: the page that Escape leads back to; 0: this table."""
+        self._opened, self._from = peer_id, back_to
+        self.query_one(PeerView).open(peer_id)
+        self.top.redraw_page()
+        self.take_focus()
+        self.refresh_bindings()
+
+    def on_rows_chosen(self, message: Rows.Chosen) -> None:
+        """Open the details of the peer under the cursor."""
+        message.stop()
+        if (peer := self.target) is not None and peer.kind == "peer":
+            self.open(peer.id)
+
+    async def action_back(self) -> None:
+        """Close the page of the peer, and return to the table or to the page from which it was opened."""
+        opened, back_to = self._opened, self._from
+        self._opened, self._from = "", 0
+        self.query_one(PeerView).open("")
+        if back_to:
+            await self.top.action_page(back_to)
+            return
+        self.top.redraw_page()
+        self.query_one(Rows).choose(opened)
+        self.take_focus()
+        self.refresh_bindings()
+
+    def take_focus(self) -> None:
+        """Focus the page of the open peer, or else the table."""
+        self.query_one("#peer-body" if self._opened else "#peers").focus()
+
+    def check_action(self, action: str, parameters: tuple[object, ...]) -> bool | None:
+        """Whether a key works now. Sorting needs the table, Escape the page of a peer. Actions on peers are off if the
+        UI is read-only."""
+        if action in ("sort", "backwards"):
+            return not self._opened
+        if action == "back":
+            return bool(self._opened)
+        return super().check_action(action, parameters)
+
+    # --- orders
+
+    def action_sort(self) -> None:
+        """Sort by the next column of `SORTS`, wrapping around, and undo any reversal of the order."""
+        by = list(SORTS)
+        self._sorted(by[(by.index(self._by) + 1) % len(by)], backwards=False)
+
+    def action_backwards(self) -> None:
+        """Reverse the order of the table."""
+        self._sorted(self._by, backwards=not self._backwards)
+
+    def _sorted(self, by: str, *, backwards: bool) -> None:
+        """Sort the table by the column `by`, a key of `SORTS`, and mark that column with an arrow."""
+        self._by, self._backwards = by, backwards
+        self._columns = marked(by, backwards=backwards, unicode=self.unicode)
+        self.top.redraw_page()
+
+    def commands(self) -> Iterable[SystemCommand]:
+        """The palette's commands: the actions on the selected peer, if allowed, and one for each sort order."""
+        yield from super().commands()
+        for by in SORTS:
+            yield SystemCommand(f"Sort by {by}", "peers (s, r)", partial(self._sorted, by, backwards=False))
+
+    def copied(self) -> str:
+        """The text for the clipboard: the opened peer's details, or else the table."""
+        return self.query_one(PeerView).copied() if self._opened else self.query_one(Rows).plain()

@@ -1,0 +1,271 @@
+"""Page 3: the map of all partitions by live replicas, what moves, which peer owns what, and where a key is stored."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import ClassVar
+
+from rich.text import Text
+from textual.app import ComposeResult, SystemCommand
+from textual.binding import Binding, BindingType
+from textual.containers import Container
+from textual.widgets import Static
+
+from peer.status.placement.partitions import Ranking, agreed, counts_of
+from tui.clean import clean, clean_name
+from tui.model import Peer, age_words
+from tui.page import Page
+from tui.partitions.found import FOUND_COLUMNS, rows_of, spots_of, summary
+from tui.partitions.lookup import Lookup
+from tui.partitions.mapview import MapView, Marks
+from tui.partitions.ringwords import about, epoch_note, legend, progress
+from tui.state import State
+from tui.widgets.rows import Rows
+
+MEANING = """\
+Every partition of the ring in the order of hashes, by how many of its
+owners live and count as a copy; a cell is as bad as its worst partition.
+In a change of the ring: ~ moving is what some new owner has still to fetch,
++ moved what waits for the end of the change; every copy is there.
+! unavailable: no majority of its owners lives    ? its owners are not known
+With a code a partition is also degraded if a holder of its fragments is
+missing, and unavailable if fewer than k of them live.
+Arrows move the cursor, comma and full stop by one partition."""
+
+
+class Ring(Page):
+    """The map, with its legend above. The partition under the cursor is described below it, or beside it in a wide
+    terminal."""
+
+    TITLE: ClassVar[str] = "Ring"
+    PROMPT: ClassVar[str] = "bucket/key, or a bucket alone"
+    MEANING: ClassVar[str] = MEANING
+    BINDINGS: ClassVar[list[BindingType]] = [
+        Binding("n", "trouble", "next trouble"),
+        Binding("o", "whose(1)", "whose", key_display="o"),
+        Binding("O", "whose(-1)", show=False),
+        Binding("d", "digits", "digits"),
+        Binding("m", "further", "more chunks"),
+        Binding("escape", "forget", show=False),
+    ]
+
+    def __init__(self, *, id: str | None = None) -> None:
+        """Begin with no ring known, no peer selected and no key looked up."""
+        super().__init__(id=id)
+        self._lookup = Lookup(self, self.found_anew)
+        self._ranking = Ranking()
+        self._seen: tuple[object, ...] = ()
+        self._peers: dict[str, Peer] = {}
+        self._whose: str | None = None
+        self._most_pending = 0
+        self._epoch: object = None
+
+    def compose(self) -> ComposeResult:
+        """Yield the legend, the progress bar, the map, the partition's description and the lookup's result."""
+        yield Static(id="ring-legend")
+        yield Static(id="ring-progress")
+        with Container(id="ring-body"):
+            yield MapView(id="ring-map")
+            with Container(id="ring-beside"):
+                yield Static(id="ring-about")
+                yield Static(id="ring-found")
+                yield Rows(FOUND_COLUMNS, key=lambda row: row.key, id="ring-rows")
+
+    def on_mount(self) -> None:
+        """Tell the map whether it may use Unicode and colour, and hide the progress bar and the lookup's result."""
+        view = self.query_one(MapView)
+        view.unicode, view.colour = self.unicode, not self.app.no_color
+        for hidden in ("#ring-progress", "#ring-found", "#ring-rows"):
+            self.query_one(hidden).display = False
+
+    # --- what is known
+
+    def show(self, state: State) -> None:
+        """Draw the state. Also repeats the lookup of a key when that is due."""
+        self._lookup.refresh_if_old()
+        seen = (state.changed.get("ring"), state.changed.get("cluster"), state.stale)
+        if seen != self._seen:
+            self._seen = seen
+            self._learn(state)
+        self._draw(state)
+
+    def _learn(self, state: State) -> None:
+        """Take the peers and the ranks from the state. Keep the epoch's peak of pending partitions, for the progress
+        bar."""
+        self._peers, self._ranking = {peer.id: peer for peer in state.peers}, state.ranking()
+        epoch, pending = state.ring and state.ring["epoch"], len(self._ranking.pending)
+        self._most_pending = max(self._most_pending, pending) if pending and epoch == self._epoch else pending
+        self._epoch = epoch
+
+    # --- drawing
+
+    def _draw(self, state: State) -> None:
+        """Draw all parts of the page, with the ranks that `_learn` computed last."""
+        view = self.query_one(MapView)
+        view.show(self._ranking.ranks, self._marks(), dim=state.stale)
+        self._write("#ring-legend", self._legend(state, view))
+        self._write("#ring-progress", self._progress(state))
+        self._draw_about()
+        self._draw_found(state)
+
+    def _write(self, where: str, text: Text) -> None:
+        """Show the text in the widget with the selector `where`, in as many rows as it needs; hide the widget if it is
+        empty."""
+        widget = self.query_one(where, Static)
+        if widget.content != text:
+            widget.display = bool(text)
+            widget.update(text)
+
+    def _marks(self) -> Marks:
+        """What to mark on the map: the partitions of the selected peer, or else the looked-up key."""
+        if self._whose is not None and self._ranking.table is not None:
+            return Marks(held=self._ranking.table.now.held.get(self._whose, ()))
+        found = self._lookup.found
+        return Marks() if found is None else Marks(spots=spots_of(found))
+
+    def _legend(self, state: State, view: MapView) -> Text:
+        """The number of partitions in each class, how many the selected peer owns, and a note if the ring's epoch is
+        not the cluster's. Until the ring is known, only a sentence that says so."""
+        if (table := self._ranking.table) is None or not self._ranking.ranks or state.cluster is None:
+            return Text("the ring is not known yet")
+        counts, fewer = agreed(counts_of(self._ranking.ranks), state.cluster.told["partitions"])
+        text = legend(counts, fewer, blocks=view.blocks)
+        if self._whose is not None:
+            name = next((name for member, name in table.members if member == self._whose), "?")
+            held = len(table.now.held.get(self._whose, ()))
+            name = clean(name, unicode=self.unicode)
+            text.append(f"\n{name} owns {held:,} partitions: the darker, the more of a cell", style="bold")
+        if note := epoch_note(table, state.cluster.epoch):
+            text.append(f"\n{note}", style="yellow")
+        return text
+
+    def _progress(self, state: State) -> Text:
+        """How far a change of the ring is, or the copying that goes on after one; empty if there is neither."""
+        if (table := self._ranking.table) is None or state.ring is None:
+            return Text()
+        joint = table.before is not None or table.epoch["kind"] == "joint"
+        if not joint and not self._ranking.pending:
+            return Text()
+        total = max(len(table.changed), self._most_pending)
+        pending = len(self._ranking.pending) if "pending" in state.ring else None
+        return progress(total, pending, joint=joint, unicode=self.unicode)
+
+    def _draw_about(self) -> None:
+        """Describe the partition under the cursor."""
+        view = self.query_one(MapView)
+        if (partition := view.cursor) is None or partition >= len(self._ranking.ranks):
+            return
+        text = about(
+            self._ranking, partition, view.under, self._peers, worst=not view.exact, unicode=self.unicode
+        )
+        lines = self.query_one("#ring-about", Static)
+        if lines.content != text:
+            lines.update(text, layout=False)
+
+    def _draw_found(self, state: State) -> None:
+        """Show the result of the lookup, or why there is none."""
+        found, rows = self._lookup.found, self.query_one(Rows)
+        text = Text()
+        if self._lookup.asked:
+            if found is not None:
+                words, colour = summary(found, unicode=self.unicode)
+                text.append(words, style=colour)
+                text.append(f"  told {age_words(self._lookup.age_s)} ago", style="bright_black")
+            if self._lookup.problem:
+                text.append("\n" if text else "")
+                text.append(clean(self._lookup.problem, unicode=self.unicode), style="red")
+            elif found is None:
+                asked = clean_name(self._lookup.asked, unicode=self.unicode)
+                text.append(f"asking where {asked} is ...")
+        self._write("#ring-found", text)
+        rows.display = found is not None
+        self.set_class(found is not None, "finding")
+        if found is not None:
+            rows.show(rows_of(found, self._peers, unicode=self.unicode), dim=state.stale)
+
+    # --- keys
+
+    def on_map_view_moved(self) -> None:
+        """Update the description of what is under the map's cursor."""
+        self._draw_about()
+
+    def set_filter(self, words: str) -> None:
+        """Keep the typed text; only `submit_filter` looks it up. An empty text ends the lookup and removes its result."""
+        self.filter = words
+        if not words:
+            self._lookup.forget()
+            self.refresh_bindings()
+            self.top.redraw_page()
+
+    def submit_filter(self, words: str) -> None:
+        """Look up `bucket/key`, or a bucket, and remove the mark of the selected peer. Does nothing for ""."""
+        if words:
+            self._whose = None
+            self._lookup.ask(words)
+            self.top.redraw_page()
+
+    def found_anew(self, *, first: bool) -> None:
+        """Draw the page; called when the lookup has an answer or has failed. After the `first` answer to a question,
+        put the cursor on the partition that was found."""
+        found = self._lookup.found
+        if first and found is not None and "partition" in found:
+            self.query_one(MapView).go(found["partition"], exact=True)
+        self.refresh_bindings()
+        self.top.redraw_page()
+
+    def action_forget(self) -> None:
+        """Escape: remove the mark of the selected peer; if there is none, the looked-up key."""
+        if self._whose is not None:
+            self._whose = None
+            self.top.redraw_page()
+        else:
+            self.top.action_escape()
+
+    def action_whose(self, by: int) -> None:
+        """Mark the partitions of the next peer (`by` 1) or the previous one (-1); between the last peer and the first
+        mark none."""
+        if self._ranking.table is None:
+            return
+        order: list[str | None] = [None, *(member for member, _ in self._ranking.table.members)]
+        at = order.index(self._whose) if self._whose in order else 0
+        self._whose = order[(at + by) % len(order)]
+        self.top.redraw_page()
+
+    def action_trouble(self) -> None:
+        """Put the cursor on the next partition that the map does not show as full, wrapping around. If there is none,
+        say so in the journal. Does nothing until the ring is known."""
+        if self._ranking.ranks and not self.query_one(MapView).go_to_trouble():
+            self.top.say("every partition has all its live replicas")
+
+    def action_digits(self) -> None:
+        """Switch the map between coloured blocks and the numbers of live replicas. It has no visible effect where
+        blocks are not possible (`MapView.blocks`)."""
+        view = self.query_one(MapView)
+        view.digits = not view.digits
+        view.relay()
+        self.top.redraw_page()
+
+    def action_further(self) -> None:
+        """Show the next chunks of the looked-up object; after the last ones the first again."""
+        self._lookup.further()
+
+    def check_action(self, action: str, parameters: tuple[object, ...]) -> bool | None:
+        """Offer "further" only while the lookup has more to show."""
+        return self._lookup.has_further if action == "further" else True
+
+    def commands(self) -> Iterable[SystemCommand]:
+        """The palette's commands: look up a key, and go to the next partition that is not full."""
+        yield SystemCommand(
+            "Where is a key", "owners of bucket/key and its chunks (/)", self.top.action_filter
+        )
+        yield SystemCommand("Next trouble", "the next partition that is not full (n)", self.action_trouble)
+
+    def copied(self) -> str:
+        """The text for the clipboard: the legend, the progress of a change, the partition under the cursor, and the
+        result of the lookup."""
+        parts: Iterable[str] = (
+            str(self.query_one(where, Static).content)
+            for where in ("#ring-legend", "#ring-progress", "#ring-about", "#ring-found")
+        )
+        found = [self.query_one(Rows).plain()] if self._lookup.found is not None else []
+        return "\n".join(part for part in (*parts, *found) if part)

@@ -1,0 +1,153 @@
+"""The texts beside the map of partitions: the legend, the progress of a change, the partition under the cursor. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+
+from rich.text import Text
+
+from peer.status.placement.partitions import (
+    CLASSES,
+    DEGRADED,
+    FULL,
+    MOVED,
+    MOVING,
+    UNAVAILABLE,
+    UNKNOWN,
+    Counts,
+    Ownership,
+    Ranking,
+    class_of,
+    live_of,
+)
+from tui.clean import clean
+from tui.model import LOOKS, Peer, epoch_words, numbers_of
+from tui.partitions.heatmap import COLOURS, SIGNS, colour_of
+
+BAR = 24
+SHOWN_ALWAYS = (FULL, DEGRADED, UNAVAILABLE)
+
+
+def legend(counts: Counts, fewer: int, *, blocks: bool) -> Text:
+    """The map's legend: each class with its count, and its sign if it has one. With `blocks`, a block of the class's
+    colour replaces the sign. Empty classes are left out, except those of SHOWN_ALWAYS. `fewer`: how many partitions the
+    map shows as full although they are not."""
+    text = Text()
+    for number, name in enumerate(CLASSES):
+        if not counts[name] and number not in SHOWN_ALWAYS:
+            continue
+        sign = "█" if blocks else SIGNS.get(number, "")
+        text.append("  " if text else "")
+        text.append(f"{sign} " if sign else "", style=COLOURS[number])
+        text.append(f"{name} ")
+        text.append(f"{counts[name]:,}", style=f"bold {COLOURS[number]}")
+    if not blocks:
+        text.append("  digits: live replicas", style="bright_black")
+    if fewer:
+        text.append(
+            f"\n{fewer:,} fewer are full than the map shows; the peer that answers does not report which",
+            style="yellow",
+        )
+    return text
+
+
+def progress(total: int, pending: int | None, *, joint: bool, unicode: bool) -> Text:
+    """How far a change of the ring (`joint`) is, or the chunks that still move after one, as a bar and in numbers of
+    partitions. `pending` is None if the peer does not report it."""
+    if pending is None:
+        return Text(
+            f"owners of {total:,} partitions change; the peer that answers does not report the progress",
+            style="yellow",
+        )
+    done = max(0, total - pending)
+    full = BAR * done // total if total else BAR
+    bar = ("█" * full + "░" * (BAR - full)) if unicode else f"[{'#' * full}{'.' * (BAR - full)}]"
+    text = Text("moving ", style="bold")
+    text.append(bar, style=COLOURS[MOVING])
+    text.append(f" {done:,} of {total:,} partitions have moved", style="not bold")
+    if joint and not pending:
+        text.append("; the change is about to end", style="not bold")
+    return text
+
+
+def about(
+    ranking: Ranking, partition: int, cell: range, peers: Mapping[str, Peer], *, worst: bool, unicode: bool
+) -> Text:
+    """Describe the partition under the cursor: its number, state, owners and range of hashes. Each owner is shown with
+    its state. While the owners change, the former ones are shown too. `worst`: it was chosen as the worst of its
+    `cell`. `peers`: by id."""
+    table, rank = ranking.table, ranking.ranks[partition]
+    assert table is not None
+    text = Text(f"partition {partition:,}  ", style="bold")
+    text.append(_state(rank, table), style=colour_of(rank))
+    if partition in ranking.pending:
+        text.append("; a new owner has still to fetch it", style="not bold")
+    elif class_of(rank) == MOVED:
+        text.append("; its new owners have it, the change goes on", style="not bold")
+    if partition in table.changed:
+        text.append("\nbefore ")
+        _append_owners(text, table.owners(partition, before=True), peers, unicode=unicode)
+        text.append("\nnow    ")
+    else:
+        text.append("\nowners ")
+    _append_owners(text, table.owners(partition), peers, unicode=unicode)
+    if holders := table.holders(partition):
+        text.append("\nseats  ")
+        text.append_text(_seats(holders, table.k, peers, unicode=unicode))
+    first, last = hash_range(partition, (table.partitions - 1).bit_length())
+    where = f"\nhash {first} to {last}"
+    if len(cell) > 1:
+        where += f", {'the worst' if worst else 'one'} of its cell, {cell.start:,} to {cell.stop - 1:,}"
+    return text.append(where, style="not bold bright_black")
+
+
+def hash_range(partition: int, power: int) -> tuple[str, str]:
+    """The first and the last hash of a partition in a ring of 2**`power`, as their first 32 bits in hexadecimal."""
+    shift = max(0, 32 - power)
+    return f"{partition << shift:08x}", f"{((partition + 1) << shift) - 1:08x}"
+
+
+def _state(rank: int, table: Ownership) -> str:
+    """How many replicas of the partition live, and its class; for UNKNOWN only that its owners are not known."""
+    if class_of(rank) == UNKNOWN:
+        return "its owners are not known"
+    width = max(table.now.width, live_of(rank))
+    return f"{live_of(rank)} of {width} replicas live: {CLASSES[class_of(rank)]}"
+
+
+def _seats(
+    holders: Sequence[tuple[str, str] | None], k: int, peers: Mapping[str, Peer], *, unicode: bool
+) -> Text:
+    """The holder of each fragment by its index, and how many of them live."""
+    text, living = Text(style="not bold"), 0
+    for index, holder in enumerate(holders):
+        peer = peers.get(holder[0]) if holder else None
+        look = peer.look if peer is not None else LOOKS["unknown"]
+        living += peer is not None and not peer.standing["down"]
+        name = clean(holder[1], unicode=unicode) if holder else "vacant"
+        text.append(f"{index}{look.sign(unicode)}{name} ", style=look.colour)
+    return text.append(f"({living} of {len(holders)} live, {k} needed)")
+
+
+def _append_owners(
+    text: Text, owners: Collection[tuple[str, str]], peers: Mapping[str, Peer], *, unicode: bool
+) -> None:
+    """Append the owners (id, name) to `text`, each with its current state; "not known" if there are none."""
+    for member, name in owners:
+        peer = peers.get(member)
+        look = peer.look if peer is not None else LOOKS["unknown"]
+        text.append(f"{look.sign(unicode)} {clean(name, unicode=unicode)} ", style=look.colour)
+        text.append(f"{look.word}", style="not bold")
+        if peer is not None and not peer.standing["down"] and not peer.node.get("whole", True):
+            text.append(" but no full copy", style="yellow")
+        text.append("  ")
+    if not owners:
+        text.append("not known")
+
+
+def epoch_note(table: Ownership, newest: tuple[int, int] | None) -> str:
+    """A sentence if the table's epoch differs from the cluster's, `newest`; "" if they are equal or one is not
+    known."""
+    if newest is None or (shown := numbers_of(table.epoch)) in (None, newest):
+        return ""
+    return f"this is the ring of epoch {epoch_words(shown)}; that of {epoch_words(newest)} is not known yet"

@@ -1,0 +1,1 @@
+"""What several pages use: tables, dialogs, header and footer. Start at `rows`."""
