@@ -75,7 +75,7 @@ acceptance: $(DEV)
 # ceph/s3-tests against three peers; SUITE is a checkout of it. `K=versioning` runs the tests whose names have that word;
 # `CODE=2+1` sets an erasure code.
 s3-tests: $(DEV) .venv-s3-tests/bin/pytest
-	$(BIN)/python -m tests.support.s3_suite.run "$(SUITE)" $(if $(K),-k "$(K)") $(if $(CODE),--code "$(CODE)")
+	$(BIN)/python -m tests.support.s3.suite.run "$(SUITE)" $(if $(K),-k "$(K)") $(if $(CODE),--code "$(CODE)")
 
 .venv-s3-tests/bin/pytest:
 	@test -f "$(SUITE)/requirements.txt" || { echo "make s3-tests SUITE=DIR: DIR is a checkout of ceph/s3-tests"; exit 1; }

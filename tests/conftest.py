@@ -18,10 +18,10 @@ from hypothesis import settings
 
 from peer.base import failures
 from peer.client import Client
-from tests.support.client_adapter import BlockingAsyncClient
-from tests.support.cluster_world import ClusterWorld
+from tests.support.client.adapter import BlockingAsyncClient
+from tests.support.cluster.world import ClusterWorld
 from tests.support.effort import examples, only
-from tests.support.rpc_world import Run
+from tests.support.network.rpc_world import Run
 
 settings.register_profile(
     "atoll", deadline=None, max_examples=examples(100)

@@ -2,7 +2,7 @@
 
 All of a peer's metadata lives behind this interface, whose methods `peer.replication.env.RowStore` lists.
 `sqlite.SqliteRows` implements it on a disk, the simulator in memory with crashes. Both pass
-`tests/support/storage_contract.py`.
+`tests/support/storage/contract.py`.
 
 What a caller may rely on:
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 from playwright.sync_api import Browser
 
-from tests.support.browser import browsers
+from tests.support.console.browser import browsers
 
 
 @pytest.fixture(scope="module")

@@ -12,10 +12,10 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Browser, Page
 
-from tests.support.browser import CHROMIUM, MISSING, page_of, until, violations
-from tests.support.cluster_tools import MIB
-from tests.support.cluster_world import ClusterWorld
-from tests.support.console_steps import PASSWORD, choose, register, upload
+from tests.support.cluster.tools import MIB
+from tests.support.cluster.world import ClusterWorld
+from tests.support.console.browser import CHROMIUM, MISSING, page_of, until, violations
+from tests.support.console.steps import PASSWORD, choose, register, upload
 
 pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
 

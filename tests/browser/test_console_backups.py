@@ -12,13 +12,13 @@ import pytest
 from playwright.sync_api import Browser, Page, expect
 from pyrage import x25519
 
-from tests.support.browser import CHROMIUM, MISSING, browsers, page_of, until, violations
-from tests.support.cluster_steps import command
-from tests.support.cluster_tools import MIB, content
-from tests.support.cluster_world import ClusterWorld
-from tests.support.console_steps import PASSWORD
-from tests.support.drills import backed_up, site, succeed
-from tests.support.rot import rot_copies
+from tests.support.backup.drills import backed_up, site, succeed
+from tests.support.cluster.steps import command
+from tests.support.cluster.tools import MIB, content
+from tests.support.cluster.world import ClusterWorld
+from tests.support.console.browser import CHROMIUM, MISSING, browsers, page_of, until, violations
+from tests.support.console.steps import PASSWORD
+from tests.support.faults.rot import rot_copies
 
 pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
 HOST = "nas.test"

@@ -14,13 +14,13 @@ import pytest
 from playwright.sync_api import Browser, Locator, Page, Route
 
 from peer.bucketsettings.table import SETTINGS
-from tests.support.browser import CHROMIUM, MISSING, page_of, until, violations
-from tests.support.cli_runner import Atoll
-from tests.support.cluster_world import ClusterWorld
-from tests.support.console_steps import PASSWORD, Owner, choose, enter, upload
-from tests.support.s3_world import boto
+from tests.support.api.webhook_world import Hook
+from tests.support.cli.runner import Atoll
+from tests.support.cluster.world import ClusterWorld
+from tests.support.console.browser import CHROMIUM, MISSING, page_of, until, violations
+from tests.support.console.steps import PASSWORD, Owner, choose, enter, upload
+from tests.support.s3.world import boto
 from tests.support.waiting import wait_until
-from tests.support.webhook_world import Hook
 from tools.clikit.profiles import write_profile
 
 pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)

@@ -7,9 +7,9 @@ import json
 import pytest
 from playwright.sync_api import Browser
 
-from tests.support.browser import CHROMIUM, MISSING, page_of, until
-from tests.support.cluster_world import ClusterWorld
-from tests.support.console_steps import Owner
+from tests.support.cluster.world import ClusterWorld
+from tests.support.console.browser import CHROMIUM, MISSING, page_of, until
+from tests.support.console.steps import Owner
 
 pytestmark = [pytest.mark.skipif(not CHROMIUM, reason=MISSING), pytest.mark.slow]
 

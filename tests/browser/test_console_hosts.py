@@ -12,9 +12,9 @@ import pytest
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from cryptography.x509 import load_pem_x509_certificate
 
-from tests.support.browser import CHROMIUM, MISSING, browsers, page_of, until
-from tests.support.cluster_world import ClusterWorld
-from tests.support.console_steps import choose, register, upload
+from tests.support.cluster.world import ClusterWorld
+from tests.support.console.browser import CHROMIUM, MISSING, browsers, page_of, until
+from tests.support.console.steps import choose, register, upload
 
 pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
 

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.browser import CHROMIUM, MISSING, browsers, page_of, until, violations
+from tests.support.console.browser import CHROMIUM, MISSING, browsers, page_of, until, violations
 from tests.support.effort import few
 from tests.support.ports import free_base
 

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.browser import CHROMIUM, MISSING, browsers, page_of, until
-from tests.support.console_steps import register, upload
-from tests.support.machine_world import MachineWorld
+from tests.support.cluster.machine_world import MachineWorld
+from tests.support.console.browser import CHROMIUM, MISSING, browsers, page_of, until
+from tests.support.console.steps import register, upload
 
 pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
 

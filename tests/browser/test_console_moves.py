@@ -7,10 +7,10 @@ import json
 import pytest
 from playwright.sync_api import Browser, Page, Route
 
-from tests.support.browser import CHROMIUM, MISSING, load_rest, page_of, until, violations
-from tests.support.cluster_world import ClusterWorld
-from tests.support.console_steps import Owner, choose
-from tests.support.s3_world import boto
+from tests.support.cluster.world import ClusterWorld
+from tests.support.console.browser import CHROMIUM, MISSING, load_rest, page_of, until, violations
+from tests.support.console.steps import Owner, choose
+from tests.support.s3.world import boto
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)

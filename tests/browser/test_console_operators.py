@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 from playwright.sync_api import Page, Route
 
-from tests.support.browser import CHROMIUM, MISSING, browsers, page_of, until, violations
-from tests.support.cluster_world import ClusterWorld
+from tests.support.cluster.world import ClusterWorld
+from tests.support.console.browser import CHROMIUM, MISSING, browsers, page_of, until, violations
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.skipif(not CHROMIUM, reason=MISSING), pytest.mark.slow]

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.browser import CHROMIUM, MISSING, browsers, page_of, until, violations
-from tests.support.cluster_world import ClusterWorld
-from tests.support.console_steps import PASSWORD, enter
+from tests.support.cluster.world import ClusterWorld
+from tests.support.console.browser import CHROMIUM, MISSING, browsers, page_of, until, violations
+from tests.support.console.steps import PASSWORD, enter
 
 pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
 

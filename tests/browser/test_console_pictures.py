@@ -10,11 +10,11 @@ from urllib.parse import unquote
 import pytest
 from playwright.sync_api import Browser, Page, Route, expect
 
-from tests.support.browser import CHROMIUM, MISSING, PATIENCE_S, page_of, until, violations
-from tests.support.cluster_world import ClusterWorld
-from tests.support.console_steps import Owner, choose
+from tests.support.cluster.world import ClusterWorld
+from tests.support.console.browser import CHROMIUM, MISSING, PATIENCE_S, page_of, until, violations
+from tests.support.console.photos import CAMERA, photo
+from tests.support.console.steps import Owner, choose
 from tests.support.effort import few
-from tests.support.photos import CAMERA, photo
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)

@@ -11,10 +11,10 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Browser, Page
 
-from tests.support.browser import CHROMIUM, MISSING, load_rest, page_of, until, violations
-from tests.support.cluster_world import ClusterWorld
-from tests.support.console_steps import choose, upload
-from tests.support.earlier import BEFORE_RENAMES, earlier_code, replace_code
+from tests.support.cluster.world import ClusterWorld
+from tests.support.console.browser import CHROMIUM, MISSING, load_rest, page_of, until, violations
+from tests.support.console.steps import choose, upload
+from tests.support.released.earlier import BEFORE_RENAMES, earlier_code, replace_code
 from tests.support.screens.content import PASSWORD, Content, home_policy
 
 pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)

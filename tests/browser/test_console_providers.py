@@ -13,9 +13,9 @@ import pytest
 from playwright.sync_api import Browser, Page
 
 from peer.oidc.remote import AGAIN_S
-from tests.support.browser import CHROMIUM, MISSING, page_of, until, violations
-from tests.support.cluster_world import ClusterWorld
-from tests.support.provider import Provider, mock_provider
+from tests.support.accounts.provider import Provider, mock_provider
+from tests.support.cluster.world import ClusterWorld
+from tests.support.console.browser import CHROMIUM, MISSING, page_of, until, violations
 from tests.support.screens.content import PASSWORD, Content
 from tests.support.waiting import wait_until
 

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Browser, Page, Route
 
-from tests.support.browser import CHROMIUM, MISSING, PATIENCE_S, drop, page_of, until
-from tests.support.cluster_world import ClusterWorld
-from tests.support.console_steps import Owner
+from tests.support.cluster.world import ClusterWorld
+from tests.support.console.browser import CHROMIUM, MISSING, PATIENCE_S, drop, page_of, until
+from tests.support.console.steps import Owner
 
 pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
 HOLD_UPLOADS = "() => { Worker.prototype.postMessage = () => {}; }"

@@ -10,9 +10,9 @@ from urllib.parse import quote
 import pytest
 from playwright.sync_api import Browser, Page, Route, expect
 
-from tests.support.browser import CHROMIUM, MISSING, load_rest, page_of, until, violations
-from tests.support.cluster_world import ClusterWorld
-from tests.support.console_steps import Owner, choose
+from tests.support.cluster.world import ClusterWorld
+from tests.support.console.browser import CHROMIUM, MISSING, load_rest, page_of, until, violations
+from tests.support.console.steps import Owner, choose
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)

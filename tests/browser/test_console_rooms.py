@@ -6,9 +6,9 @@ import json
 
 import pytest
 
-from tests.support.browser import CHROMIUM, MISSING, browsers, page_of, until, violations
-from tests.support.cluster_world import ClusterWorld
-from tests.support.console_steps import PASSWORD, enter
+from tests.support.cluster.world import ClusterWorld
+from tests.support.console.browser import CHROMIUM, MISSING, browsers, page_of, until, violations
+from tests.support.console.steps import PASSWORD, enter
 
 
 @pytest.mark.skipif(not CHROMIUM, reason=MISSING)

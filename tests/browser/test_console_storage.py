@@ -12,9 +12,9 @@ from urllib.parse import quote
 import pytest
 from playwright.sync_api import Browser, Page, Route, expect
 
-from tests.support.browser import CHROMIUM, MISSING, drop, page_of, until, violations
-from tests.support.cluster_world import ClusterWorld
-from tests.support.console_steps import Owner, choose, upload
+from tests.support.cluster.world import ClusterWorld
+from tests.support.console.browser import CHROMIUM, MISSING, drop, page_of, until, violations
+from tests.support.console.steps import Owner, choose, upload
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)

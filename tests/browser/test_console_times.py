@@ -14,12 +14,12 @@ from urllib.parse import quote
 import pytest
 from playwright.sync_api import Browser, Page
 
-from tests.support.browser import CHROMIUM, MISSING, drop, page_of, until, violations
-from tests.support.cli_runner import Atoll
-from tests.support.cluster_tools import MIB
-from tests.support.cluster_world import ClusterWorld
-from tests.support.console_steps import Owner
-from tests.support.s3_programs import Program, rclone
+from tests.support.cli.runner import Atoll
+from tests.support.cluster.tools import MIB
+from tests.support.cluster.world import ClusterWorld
+from tests.support.console.browser import CHROMIUM, MISSING, drop, page_of, until, violations
+from tests.support.console.steps import Owner
+from tests.support.s3.programs import Program, rclone
 from tests.support.waiting import wait_until
 from tools.clikit.profiles import write_profile
 

@@ -12,11 +12,11 @@ import pytest
 from blake3 import blake3
 from playwright.sync_api import Browser, Page, Route, expect
 
-from tests.support.browser import CHROMIUM, MISSING, drop, page_of, until
-from tests.support.cluster_steps import write
-from tests.support.cluster_tools import MIB
-from tests.support.cluster_world import ClusterWorld
-from tests.support.console_steps import Owner, upload
+from tests.support.cluster.steps import write
+from tests.support.cluster.tools import MIB
+from tests.support.cluster.world import ClusterWorld
+from tests.support.console.browser import CHROMIUM, MISSING, drop, page_of, until
+from tests.support.console.steps import Owner, upload
 from tests.support.effort import few
 from tests.support.waiting import wait_until
 

@@ -18,10 +18,10 @@ import pytest
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from cryptography.x509 import load_pem_x509_certificate
 
-from tests.support.browser import CHROMIUM, MISSING, browsers, load_rest, page_of, until
-from tests.support.cluster_tools import MIB
-from tests.support.proxy_world import CLIENT, DOMAIN, FILES, S3, Machines, Proxy, proxy_for
-from tests.support.s3_programs import aws, rclone, same
+from tests.support.cluster.tools import MIB
+from tests.support.console.browser import CHROMIUM, MISSING, browsers, load_rest, page_of, until
+from tests.support.deploy.proxy_world import CLIENT, DOMAIN, FILES, S3, Machines, Proxy, proxy_for
+from tests.support.s3.programs import aws, rclone, same
 from tests.support.waiting import wait_until
 
 PROXIES = ("nginx", "caddy")

@@ -18,10 +18,12 @@ from textual.pilot import Pilot
 
 from peer.client import Event
 from peer.status.verdict import answers, opinions, work
-from tests.support.browser import CHROMIUM, MISSING, browsers, page_of, until
-from tests.support.cli_runner import Atoll
-from tests.support.cluster_world import ClusterWorld
-from tests.support.earlier import (
+from tests.support.api.fake_api import fake_cluster
+from tests.support.cli.runner import Atoll
+from tests.support.cluster.machine_world import ACCESS, SECRET, MachineWorld
+from tests.support.cluster.world import ClusterWorld
+from tests.support.console.browser import CHROMIUM, MISSING, browsers, page_of, until
+from tests.support.released.earlier import (
     BEFORE_RELEASE,
     BEFORE_SERVE,
     RELEASED,
@@ -29,12 +31,10 @@ from tests.support.earlier import (
     earlier_code,
     replace_code,
 )
-from tests.support.fake_api import fake_cluster
-from tests.support.machine_world import ACCESS, SECRET, MachineWorld
-from tests.support.status_machines import Machines
-from tests.support.tmux_screen import Terminal, needs_tmux
-from tests.support.tui_canned import cluster as canned
-from tests.support.tui_canned import node, play, screen, tell
+from tests.support.status.machines import Machines
+from tests.support.terminal.canned import cluster as canned
+from tests.support.terminal.canned import node, play, screen, tell
+from tests.support.terminal.tmux_screen import Terminal, needs_tmux
 from tests.support.waiting import wait_until
 from tools.dev.layout import peer_environment
 from tui.app import TopApp

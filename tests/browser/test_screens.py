@@ -8,8 +8,8 @@ from statistics import median
 import pytest
 
 from peer.console.pages import pages
-from tests.support.browser import CHROMIUM, MISSING, browsers, violations
-from tests.support.cluster_world import ClusterWorld
+from tests.support.cluster.world import ClusterWorld
+from tests.support.console.browser import CHROMIUM, MISSING, browsers, violations
 from tests.support.effort import FULL, few
 from tests.support.screens.content import fill
 from tests.support.screens.scenes import SCENES

@@ -17,9 +17,9 @@ from cryptography.x509 import load_pem_x509_certificate
 from playwright.sync_api import Browser, Page
 
 from tests import ROOT
-from tests.support.browser import CHROMIUM, MISSING, browsers, page_of, until
-from tests.support.cli_runner import Atoll
-from tests.support.proxy_world import Machines, proxy_for
+from tests.support.cli.runner import Atoll
+from tests.support.console.browser import CHROMIUM, MISSING, browsers, page_of, until
+from tests.support.deploy.proxy_world import Machines, proxy_for
 
 pytestmark = pytest.mark.skipif(CHROMIUM is None, reason=MISSING)
 PASSWORD = "correct horse"

@@ -21,8 +21,8 @@ from peer.metrics import backups
 from peer.metrics.cluster import FLAGS, PARTITIONS, STATES, VERDICTS
 from peer.metrics.healing import HINTS
 from tests import ROOT
-from tests.support.cluster_world import ClusterWorld
-from tests.support.containers import program
+from tests.support.cluster.world import ClusterWorld
+from tests.support.deploy.containers import program
 from tests.support.documents import anchors
 from tests.support.waiting import wait_until
 

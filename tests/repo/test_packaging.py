@@ -23,14 +23,14 @@ import yaml
 
 from peer.runtime.settings import DEFAULT_PORT, PeerConfig, parse_time
 from tests import ROOT
-from tests.support.cluster_tools import MIB, content
-from tests.support.cluster_world import ClusterWorld
+from tests.support.cluster.machine_world import Machine, MachineWorld
+from tests.support.cluster.tools import MIB, content
+from tests.support.cluster.world import ClusterWorld
+from tests.support.console.photos import photo
+from tests.support.deploy.sd_notify import Listener
+from tests.support.deploy.unit_sandbox import USER
 from tests.support.documents import every_option, parse
-from tests.support.machine_world import Machine, MachineWorld
-from tests.support.photos import photo
 from tests.support.ports import free_base
-from tests.support.sd_notify import Listener
-from tests.support.unit_sandbox import USER
 from tests.support.waiting import wait_until
 from tools.cli.root import cli
 from tools.clikit.exits import USAGE
@@ -267,7 +267,7 @@ def confined(root: Path) -> list[str]:
         pytest.skip("no mount namespaces here: that needs root")
     (state := root / "var" / "lib" / "atoll").mkdir(parents=True, exist_ok=True)
     os.chown(state, USER, USER)
-    return [sys.executable, str(ROOT / "tests" / "support" / "unit_sandbox.py"), str(UNIT), str(root)]
+    return [sys.executable, str(ROOT / "tests/support/deploy/unit_sandbox.py"), str(UNIT), str(root)]
 
 
 class ConfinedWorld(ClusterWorld):

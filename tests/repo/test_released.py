@@ -13,10 +13,10 @@ import click
 import pytest
 
 from peer.base.moved import MOVED
-from tests.support import kept_data, surface
-from tests.support.cluster_world import ClusterWorld
-from tests.support.earlier import earlier_code, replace_code, runs
-from tests.support.surface import RECORD, Surface
+from tests.support.cluster.world import ClusterWorld
+from tests.support.released import kept_data, surface
+from tests.support.released.earlier import earlier_code, replace_code, runs
+from tests.support.released.surface import RECORD, Surface
 
 HOW = "a program written against a released version would break: keep the old form beside the new one (testing.md)"
 
@@ -27,7 +27,9 @@ def test_nothing_released_is_missing(record_property: Callable[[str, object], No
     released, present = Surface.load(RECORD), surface.read(surface.live_page())
     broken = released.broken_by(present)
     assert not broken, "\n".join([HOW, *broken])
-    record_property("not recorded yet (python -m tests.support.surface)", len(present.has - released.has))
+    record_property(
+        "not recorded yet (python -m tests.support.released.surface)", len(present.has - released.has)
+    )
 
 
 def command(*options: click.Parameter) -> Surface:

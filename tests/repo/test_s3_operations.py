@@ -6,20 +6,20 @@ import json
 import secrets
 from pathlib import Path
 
-from tests.support.cluster_world import ClusterWorld
-from tests.support.s3_inside import Inside
-from tests.support.s3_members import ABSENT, EXCEPTIONS, MODEL, covers, members, treatments
-from tests.support.s3_operations import PAGE, by_state, smallest_request, table, written
-from tests.support.s3_tour import TARGET, tour
-from tests.support.s3_witness import Witness
-from tests.support.s3_world import boto
-from tests.support.webhook_world import Hook
+from tests.support.api.webhook_world import Hook
+from tests.support.cluster.world import ClusterWorld
+from tests.support.s3.inside import Inside
+from tests.support.s3.members import ABSENT, EXCEPTIONS, MODEL, covers, members, treatments
+from tests.support.s3.operations import PAGE, by_state, smallest_request, table, written
+from tests.support.s3.tour import TARGET, tour
+from tests.support.s3.witness import Witness
+from tests.support.s3.world import boto
 
 
 def test_the_page_says_what_the_router_does() -> None:
     """Goal: the table lists each operation of S3 with the answer that the router gives."""
     page = PAGE.read_text()
-    assert page == written(page), "run: python -m tests.support.s3_operations"
+    assert page == written(page), "run: python -m tests.support.s3.operations"
     work, unset, missing = table().splitlines()[4:7]
     assert " PutObject," in work and " GetBucketLogging" in unset and "PutBucketLogging" in missing
 

@@ -17,9 +17,9 @@ from peer.accounts.records import ACTIVE, DISABLED, NEW, User
 from peer.accounts.service import Accounts
 from peer.accounts.users import NEW_FOR_S, SLACK_S, NewUser
 from peer.errors import AtollError
-from tests.support.accounts_world import accounts_of
+from tests.support.accounts.world import accounts_of
 from tests.support.effort import only
-from tests.support.replication_world import Peer, World, simulate
+from tests.support.replication.world import Peer, World, simulate
 from tools.lab.sim.machine.network import Weather
 
 SEEDS = 16

@@ -8,7 +8,7 @@ from functools import partial
 import pytest
 
 from peer.replication.env import durable
-from tests.support.repairing import Repairing, simulate
+from tests.support.replication.repairing import Repairing, simulate
 
 GRACE_S = 2.0
 

@@ -9,7 +9,7 @@ import pytest
 from peer.objects.heads import MANIFEST
 from peer.objects.multipart.completion import RequestedPart
 from ring.changes import drained
-from tests.support.repairing import Repairing, simulate
+from tests.support.replication.repairing import Repairing, simulate
 from tools.lab.sim.objects.clients import CHUNK_BYTES
 from tools.lab.sim.objects.ending import BUCKET
 from tools.lab.sim.objects.whole_peer import Body, Store

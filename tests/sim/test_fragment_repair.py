@@ -18,8 +18,8 @@ from peer.replication.messages import FRAGMENTS, LOCATE
 from ring.placement import place
 from ring.seats import reseated
 from tests.support.effort import only
-from tests.support.repairing import Repairing, simulate
-from tests.support.replication_digests import slices
+from tests.support.replication.digests import slices
+from tests.support.replication.repairing import Repairing, simulate
 from tools.lab.sim.cluster.first_ring import PARTITION_POWER
 from tools.lab.sim.cluster.peers import SimPeer
 from tools.lab.sim.objects.whole_peer import Store

@@ -32,10 +32,10 @@ from ring.changes import drained
 from ring.epoch import Epoch
 from ring.placement import place
 from tests.support.effort import only
-from tests.support.replication_chunks import SMALL, Store, name_of, simulate_stores
-from tests.support.replication_collected import Collected
-from tests.support.replication_purging import purging, rows_of
-from tests.support.replication_world import (
+from tests.support.replication.chunks import SMALL, Store, name_of, simulate_stores
+from tests.support.replication.collected import Collected
+from tests.support.replication.purging import purging, rows_of
+from tests.support.replication.world import (
     KEY,
     ROW_REQUESTS,
     SPACE,

@@ -8,7 +8,7 @@ import pytest
 from click.testing import CliRunner
 
 from tests.support.effort import seeds
-from tests.support.sim_repeats import digests_elsewhere
+from tests.support.replication.sim_repeats import digests_elsewhere
 from tools.lab.sim.backup.controls import BACKUP_CONTROLS, SCHEDULED, removal_overtaken
 from tools.lab.sim.backup.world import ENOUGH_BACKUP_SEEDS, BackupOptions, backup_totals, run_backup_seed
 from tools.lab.sim.batch import run_seeds

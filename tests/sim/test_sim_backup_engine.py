@@ -18,7 +18,7 @@ from peer.backup.target.folders import read_folder
 from peer.backup.target.marks import MARKER, take_over
 from peer.backup.target.store import TargetError
 from peer.errors import Corrupt
-from tests.support.backup_schedules import BUCKETS, ask, contents, put, report, run
+from tests.support.backup.schedules import BUCKETS, ask, contents, put, report, run
 from tools.lab.sim.backup.target import MemoryStore
 from tools.lab.sim.backup.world import CLAIMS, NAME, SALT, BackupWorld
 

@@ -11,7 +11,7 @@ from peer.backup.leader.rounds import Rounds
 from peer.backup.target.folders import read_folder
 from peer.backup.target.interruptions import Interruption, interruption_at, prune_interruptions
 from peer.backup.target.store import TargetError
-from tests.support.backup_schedules import ask, put, report, run
+from tests.support.backup.schedules import ask, put, report, run
 from tools.lab.sim.backup.target import MemoryStore
 from tools.lab.sim.backup.world import BackupWorld
 

@@ -9,7 +9,7 @@ from unittest.mock import patch
 from peer.backup.target.store import TargetError
 from peer.jobs.clocks import Clocks
 from peer.reports.backups import CheckReport
-from tests.support.backup_schedules import ask, contents, put, report, run
+from tests.support.backup.schedules import ask, contents, put, report, run
 from tools.lab.sim.backup.target import MemoryStore
 from tools.lab.sim.backup.world import NAME, BackupWorld
 

@@ -13,7 +13,7 @@ from peer.backup.options import DEFAULT
 from peer.backup.target.folders import folders_in, read_folder
 from peer.backup.target.serials import SERIALS, Serial, read_serials
 from peer.errors import Conflict
-from tests.support.backup_schedules import ask, contents, put, report, run
+from tests.support.backup.schedules import ask, contents, put, report, run
 from tools.lab.sim.backup.target import Change
 from tools.lab.sim.backup.world import CLAIMS, NAME, BackupWorld
 

@@ -19,7 +19,7 @@ from peer.backup.target.names import time_text
 from peer.backup.target.store import Entry, TargetError
 from peer.backup.worker import Order
 from peer.errors import Corrupt, UnknownOutcome
-from tests.support.backup_schedules import BUCKETS, ask, contents, put, report, run
+from tests.support.backup.schedules import BUCKETS, ask, contents, put, report, run
 from tools.lab.sim.backup.target import Change, File, MemoryStore
 from tools.lab.sim.backup.world import CLAIMS, NAME, BackupWorld
 from tools.lab.sim.machine.env import SimEnv

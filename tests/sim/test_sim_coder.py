@@ -16,8 +16,8 @@ from peer.replication.healing.coder import misplaced, worker
 from peer.replication.messages import ADD_FRAGMENT_REFS, CODED, LOCATE
 from ring.changes import drained, removed
 from ring.epoch import Epoch
-from tests.support.coder_world import LEAST_BYTES, Coding, coding
 from tests.support.effort import only
+from tests.support.replication.coder_world import LEAST_BYTES, Coding, coding
 from tools.lab.sim.cluster.peers import SimPeer
 from tools.lab.sim.objects.bulk import BULK_PUT
 from tools.lab.sim.objects.clients import CHUNK_BYTES

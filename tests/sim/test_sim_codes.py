@@ -12,7 +12,7 @@ from peer.replication.healing.service import Healing
 from peer.replication.messages import MERGED
 from ring.changes import Arrival, aborted, admitted, drained, removed
 from tests.support.effort import seeds
-from tests.support.sim_repeats import digests_elsewhere
+from tests.support.replication.sim_repeats import digests_elsewhere
 from tools.lab.sim.batch import run_seeds
 from tools.lab.sim.machine.network import LOST
 from tools.lab.sim.objects.codeschedules import Stage

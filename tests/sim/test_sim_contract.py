@@ -10,7 +10,7 @@ import pytest
 
 from peer.errors import Full
 from peer.storage.records import Extent
-from tests.support.storage_contract import CHUNKS_CONTRACT, ROWS_CONTRACT, ChunksBench, RowsBench
+from tests.support.storage.contract import CHUNKS_CONTRACT, ROWS_CONTRACT, ChunksBench, RowsBench
 from tools.lab.sim.chunks.chunkfiles import SimChunkFiles, file_name
 from tools.lab.sim.chunks.files import SimFiles
 from tools.lab.sim.machine.disk import SimDisk, SimRows

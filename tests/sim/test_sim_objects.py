@@ -10,7 +10,7 @@ from click.testing import CliRunner
 
 from peer.errors import Corrupt
 from tests.support.effort import SEED, few, only, seconds, seeds
-from tests.support.sim_repeats import digests_elsewhere
+from tests.support.replication.sim_repeats import digests_elsewhere
 from tools.lab.sim.batch import Totals, run_seeds
 from tools.lab.sim.command import sim
 from tools.lab.sim.faults.zones import MACHINE_FAULTS

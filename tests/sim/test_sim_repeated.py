@@ -9,8 +9,8 @@ import pytest
 
 from peer.objects.heads import ENABLED, SUSPENDED
 from peer.objects.multipart.uploads import Multipart
-from tests.support.objects_tended import Cluster
-from tests.support.replication_chunks import simulate_stores
+from tests.support.objects.tended import Cluster
+from tests.support.replication.chunks import simulate_stores
 from tools.lab.sim.objects.version_clients import VERSIONED
 from tools.lab.sim.objects.whole_peer import ISSUED, Body
 from tools.lab.sim.objects.world import ObjectOptions, ObjectWorld, run_object_seed

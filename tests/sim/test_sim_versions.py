@@ -9,7 +9,7 @@ import pytest
 from click.testing import CliRunner
 
 from tests.support.effort import few, seeds
-from tests.support.sim_repeats import digests_elsewhere
+from tests.support.replication.sim_repeats import digests_elsewhere
 from tools.lab.sim.batch import run_seeds
 from tools.lab.sim.command import sim
 from tools.lab.sim.judges import versioned

@@ -11,7 +11,7 @@ from click.testing import CliRunner
 from rich.console import Console
 
 from tests.support.effort import few, only, seeds
-from tests.support.sim_repeats import digests_elsewhere
+from tests.support.replication.sim_repeats import digests_elsewhere
 from tools.lab.sim.batch import Totals, run_seeds
 from tools.lab.sim.command import sim, tell
 from tools.lab.sim.control import Replaced

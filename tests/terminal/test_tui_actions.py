@@ -11,8 +11,8 @@ from textual.pilot import Pilot
 
 from peer.client import Event
 from peer.errors import Conflict, Unavailable
-from tests.support.tui_canned import cluster, degraded, healthy_events, node, play, screen, tell, until
-from tests.support.tui_obeying import MOVES, Obeying
+from tests.support.terminal.canned import cluster, degraded, healthy_events, node, play, screen, tell, until
+from tests.support.terminal.obeying import MOVES, Obeying
 from tui.app import TopApp
 from tui.commands.acting import NO_CLUSTER, Acting
 from tui.commands.actions import ACTIONS, impact, outcome, refusal, title

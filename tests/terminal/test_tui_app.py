@@ -15,7 +15,7 @@ from textual.pilot import Pilot
 from peer.client import Event
 from peer.errors import Denied
 from tests.support.effort import only
-from tests.support.tui_canned import (
+from tests.support.terminal.canned import (
     PEERS,
     Clock,
     Quiet,

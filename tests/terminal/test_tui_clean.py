@@ -10,7 +10,7 @@ from textual.pilot import Pilot
 from textual.widgets import Static
 
 from peer.client import Event
-from tests.support.tui_canned import cluster, healthy_events, node, play, screen, tell
+from tests.support.terminal.canned import cluster, healthy_events, node, play, screen, tell
 from tui.app import TopApp
 from tui.clean import clean, clean_name
 

@@ -8,7 +8,7 @@ import pytest
 from textual.pilot import Pilot
 
 from tests.support.effort import only
-from tests.support.tui_canned import TERMINALS, healthy_events, play, screen
+from tests.support.terminal.canned import TERMINALS, healthy_events, play, screen
 from tui.app import TopApp
 from tui.widgets.dialog import Ask, Confirm, Dialog
 

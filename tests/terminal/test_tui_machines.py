@@ -7,9 +7,9 @@ from datetime import UTC, datetime
 from textual.pilot import Pilot
 
 from peer.client import Event
-from tests.support.status_machines import Machines
-from tests.support.tui_canned import finished, play, screen, tell, until
-from tests.support.tui_obeying import Obeying
+from tests.support.status.machines import Machines
+from tests.support.terminal.canned import finished, play, screen, tell, until
+from tests.support.terminal.obeying import Obeying
 from tui.app import TopApp
 from tui.dashboard.reasons import reason_lines
 from tui.model import cluster_of

@@ -19,9 +19,18 @@ from textual.widgets import Input
 
 from peer.base.etag import etag_of
 from peer.client import AsyncClient, ObjectInfo
+from tests.support.api.fake_api import ACCESS_KEY, CHUNK_BYTES, SECRET_KEY, ApiError, FakeCluster, Stored
 from tests.support.effort import only
-from tests.support.fake_api import ACCESS_KEY, CHUNK_BYTES, SECRET_KEY, ApiError, FakeCluster, Stored
-from tests.support.tui_canned import TERMINALS, Clock, finished, healthy_events, play, screen, tell, until
+from tests.support.terminal.canned import (
+    TERMINALS,
+    Clock,
+    finished,
+    healthy_events,
+    play,
+    screen,
+    tell,
+    until,
+)
 from tui.app import TopApp
 from tui.browser.listing import ITSELF, Listing
 from tui.browser.objects import Endless

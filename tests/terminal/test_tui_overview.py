@@ -15,7 +15,7 @@ from peer.base.remedies import REMEDIES
 from peer.client import Event
 from peer.status.verdict.answers import BY_ITSELF, PAUSED
 from tests.support.documents import health_codes
-from tests.support.tui_canned import PEERS, cluster, degraded, healthy_events, node, play, screen, tell
+from tests.support.terminal.canned import PEERS, cluster, degraded, healthy_events, node, play, screen, tell
 from tui import reading
 from tui.app import TopApp
 from tui.background.workers import in_short

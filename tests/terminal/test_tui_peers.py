@@ -12,7 +12,7 @@ from textual.pilot import Pilot
 from peer.client import Event
 from peer.client.model import NodeInfo
 from peer.errors import NotFound, Unavailable
-from tests.support.tui_canned import (
+from tests.support.terminal.canned import (
     JSON,
     Clock,
     cluster,

@@ -10,9 +10,9 @@ import pytest
 from textual.pilot import Pilot
 
 from tests.support.effort import only
-from tests.support.tui_canned import play, screen, tell, until
-from tests.support.tui_obeying import Obeying
-from tests.support.tui_snapshots import check_picture, told, words
+from tests.support.terminal.canned import play, screen, tell, until
+from tests.support.terminal.obeying import Obeying
+from tests.support.terminal.snapshots import check_picture, told, words
 from tui.app import TopApp
 
 

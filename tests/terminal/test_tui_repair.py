@@ -13,7 +13,16 @@ from peer.client import Event
 from peer.errors import AtollError, Unavailable
 from peer.status.verdict.work import left_s
 from tests.support.effort import only
-from tests.support.tui_canned import JSON, TERMINALS, cluster, finished, healthy_events, play, screen, tell
+from tests.support.terminal.canned import (
+    JSON,
+    TERMINALS,
+    cluster,
+    finished,
+    healthy_events,
+    play,
+    screen,
+    tell,
+)
 from tui.app import TopApp
 from tui.background.workercommands import VERBS, outcome, question, rate_problem
 from tui.background.workers import WORKER_COLUMNS, Line, detail_lines, lines_of, summary, total

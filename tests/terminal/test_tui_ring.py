@@ -19,8 +19,18 @@ from textual.widgets import Static
 from peer.client import Event
 from peer.errors import Invalid, NotFound, Unavailable
 from peer.status.placement.partitions import CLASSES
-from tests.support.recordings import DATA
-from tests.support.tui_canned import JSON, PEERS, Clock, cluster, healthy_events, node, play, screen, tell
+from tests.support.terminal.canned import (
+    JSON,
+    PEERS,
+    Clock,
+    cluster,
+    healthy_events,
+    node,
+    play,
+    screen,
+    tell,
+)
+from tests.support.terminal.recordings import DATA
 from tui.app import TopApp
 from tui.model import cluster_of
 from tui.partitions.found import FOUND_COLUMNS, FoundRow, rows_of, summary

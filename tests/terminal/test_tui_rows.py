@@ -6,7 +6,7 @@ import asyncio
 
 from textual.app import App, ComposeResult
 
-from tests.support.tui_canned import screen
+from tests.support.terminal.canned import screen
 from tui.widgets.rows import Column, Rows
 
 COLUMNS: tuple[Column[str], ...] = (

@@ -10,7 +10,7 @@ import pytest
 from textual.pilot import Pilot
 
 from tests.support.effort import only
-from tests.support.tui_canned import healthy_events, play, until
+from tests.support.terminal.canned import healthy_events, play, until
 from tui.app import TopApp
 from tui.browser.objects import Objects
 from tui.commands.acting import act

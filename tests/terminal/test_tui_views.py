@@ -12,7 +12,7 @@ from textual.widgets import Static
 
 from peer.base.words import names
 from peer.client import Event
-from tests.support.tui_canned import JSON, PEERS, TERMINALS, healthy_events, play, screen, tell
+from tests.support.terminal.canned import JSON, PEERS, TERMINALS, healthy_events, play, screen, tell
 from tui import reading
 from tui.app import TopApp
 from tui.members.matrix import Matrix, differing, labels_of, only_differences

@@ -11,8 +11,8 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from tests.support.api_steps import put
-from tests.support.cluster_world import Answer, ClusterWorld
+from tests.support.api.steps import put
+from tests.support.cluster.world import Answer, ClusterWorld
 
 
 def deny(cluster: ClusterWorld, bucket: str, action: str, keys: str) -> None:

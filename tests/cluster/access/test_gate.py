@@ -19,7 +19,7 @@ from botocore.credentials import Credentials
 
 from peer.accounts.builtin import BUILT_IN
 from peer.client import Client
-from tests.support.cluster_world import ClusterWorld
+from tests.support.cluster.world import ClusterWorld
 
 BOX = "gated"
 API = f"/v1/buckets/{BOX}"

@@ -15,7 +15,7 @@ from botocore.auth import S3SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
-from tests.support.cluster_world import ClusterWorld
+from tests.support.cluster.world import ClusterWorld
 from tests.support.effort import few
 from tools.lab.bench.target import cpu_of_pid
 

@@ -30,8 +30,8 @@ from peer.access.actions import Action
 from peer.api.routes import ROUTES
 from peer.bucketsettings.table import SETTINGS
 from peer.s3.routes import BUCKET, OBJECT, SERVICE, Operation
-from tests.support.cluster_world import Answer, ClusterWorld
-from tests.support.webhook_world import Hook
+from tests.support.api.webhook_world import Hook
+from tests.support.cluster.world import Answer, ClusterWorld
 
 PASSWORD = "correct horse"
 OPEN, OPERATORS, OWN, CONTENTS = "open", "for operators", "one's own", "contents of a bucket"

@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 from peer.client import Client, Denied, Grant
-from tests.support.cli_runner import Atoll
-from tests.support.cluster_world import ClusterWorld
-from tests.support.rewinds import Drive, now, told
+from tests.support.api.rewinds import Drive, now, told
+from tests.support.cli.runner import Atoll
+from tests.support.cluster.world import ClusterWorld
 from tools.clikit import exits
 
 DENIED = "AccessDenied"

@@ -15,8 +15,8 @@ from botocore.config import Config
 from botocore.exceptions import ClientError
 
 from peer.base.sigv4 import V4, signature_of, signing_key, text_to_sign
-from tests.support.cluster_world import ClusterWorld
-from tests.support.s3_world import boto
+from tests.support.cluster.world import ClusterWorld
+from tests.support.s3.world import boto
 
 ALL = {"Effect": "Allow", "Action": "s3:*", "Resource": "*"}
 

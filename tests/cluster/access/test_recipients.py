@@ -12,8 +12,8 @@ import pytest
 from botocore.exceptions import ClientError
 from botocore.session import Session
 
-from tests.support.api_steps import PASSWORD, Api
-from tests.support.cluster_world import Answer, ClusterWorld
+from tests.support.api.steps import PASSWORD, Api
+from tests.support.cluster.world import Answer, ClusterWorld
 from tests.support.waiting import wait_until
 
 

@@ -19,13 +19,13 @@ from peer.base.rootkey import ROOT_OFF
 from peer.client import Client
 from peer.client.profile import read_profiles
 from peer.errors import AtollError, Conflict, Denied, UnknownOutcome
-from tests.support import forked
-from tests.support.cli_runner import Atoll
-from tests.support.cluster_tools import temporary_client
-from tests.support.cluster_world import PATIENCE_S, ClusterWorld
-from tests.support.losing_relay import losing_relay
-from tests.support.machine_world import ACCESS, SECRET, MachineWorld
-from tests.support.provider import Provider
+from tests.support.accounts.provider import Provider
+from tests.support.api.losing_relay import losing_relay
+from tests.support.cli.runner import Atoll
+from tests.support.cluster import forked
+from tests.support.cluster.machine_world import ACCESS, SECRET, MachineWorld
+from tests.support.cluster.tools import temporary_client
+from tests.support.cluster.world import PATIENCE_S, ClusterWorld
 from tests.support.waiting import wait_until
 from tools.clikit.profiles import write_profile
 from tools.dev.layout import Layout, peer_environment

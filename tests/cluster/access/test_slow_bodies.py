@@ -10,8 +10,8 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from peer.http.context import SLOW_BODY_S
-from tests.support.cluster_world import PATIENCE_S, ClusterWorld
-from tests.support.s3_world import boto
+from tests.support.cluster.world import PATIENCE_S, ClusterWorld
+from tests.support.s3.world import boto
 from tests.support.waiting import wait_until
 
 

@@ -13,9 +13,9 @@ import pytest
 from peer.accounts.records import ACTIVE, OPERATOR, USER, User
 from peer.accounts.signin.first import make_first
 from peer.accounts.users import NewUser
-from tests.support.accounts_world import PASSWORD, accounts_of
-from tests.support.cluster_world import ClusterWorld
-from tests.support.replication_world import Peer, World, simulate
+from tests.support.accounts.world import PASSWORD, accounts_of
+from tests.support.cluster.world import ClusterWorld
+from tests.support.replication.world import Peer, World, simulate
 from tests.support.waiting import wait_until
 
 

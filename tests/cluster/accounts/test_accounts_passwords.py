@@ -10,7 +10,7 @@ import pytest
 
 from peer.accounts.signin.passwords import MOST_BYTES, Argon2, check_password
 from peer.errors import Invalid
-from tests.support.cluster_world import Answer, ClusterWorld
+from tests.support.cluster.world import Answer, ClusterWorld
 
 PASSWORD = "correct horse"
 

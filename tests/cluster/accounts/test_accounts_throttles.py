@@ -11,9 +11,9 @@ import pytest
 
 from peer.accounts.signin.throttles import WAIT_S
 from peer.errors import AtollError, Unavailable
-from tests.support.accounts_world import PASSWORD, accounts_of
-from tests.support.cluster_world import ClusterWorld
-from tests.support.replication_world import Peer, World, error_of, simulate
+from tests.support.accounts.world import PASSWORD, accounts_of
+from tests.support.cluster.world import ClusterWorld
+from tests.support.replication.world import Peer, World, error_of, simulate
 
 AT_ONCE = 20
 

@@ -27,11 +27,11 @@ from peer.errors import Invalid, Unavailable
 from peer.runtime.mail import carrier_of
 from peer.runtime.settings import PeerConfig
 from peer.status.timeline.journal import Journal
-from tests.support.api_steps import PASSWORD, get, post
-from tests.support.certificates import new_authority, put_pair
-from tests.support.cluster_world import Answer, ClusterWorld
+from tests.support.api.steps import PASSWORD, get, post
+from tests.support.cluster.world import Answer, ClusterWorld
+from tests.support.network.certificates import new_authority, put_pair
 from tests.support.ports import free_port
-from tests.support.replication_world import error_of
+from tests.support.replication.world import error_of
 from tests.support.waiting import wait_until
 
 UTF8 = Mail("123456 – Ihr Code für Böhm", "Grüße\n\n123456\n")

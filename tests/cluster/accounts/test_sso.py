@@ -15,9 +15,9 @@ import pytest
 
 from peer.accounts.providers import Provider as Stored
 from peer.oidc.remote import Down, Remote
-from tests.support.certificates import new_authority
-from tests.support.cluster_world import Answer, ClusterWorld
-from tests.support.provider import CLIENT, SECRET, Browser, Provider, mock_provider
+from tests.support.accounts.provider import CLIENT, SECRET, Browser, Provider, mock_provider
+from tests.support.cluster.world import Answer, ClusterWorld
+from tests.support.network.certificates import new_authority
 from tests.support.waiting import wait_until
 
 

@@ -20,11 +20,11 @@ from urllib.parse import urlencode
 import pytest
 
 from tests import ROOT
-from tests.support.cluster_world import ClusterWorld
+from tests.support.accounts.provider import Browser
+from tests.support.cluster.world import ClusterWorld
 from tests.support.documents import fences
 from tests.support.ports import free_port
-from tests.support.provider import Browser
-from tests.support.s3_programs import CLIENTS
+from tests.support.s3.programs import CLIENTS
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.outside, pytest.mark.xdist_group("keycloak")]

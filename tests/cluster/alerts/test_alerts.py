@@ -16,12 +16,12 @@ from urllib.request import urlopen
 import pytest
 
 from tests import ROOT
-from tests.support.loop_disks import Shelf, cut_off
-from tests.support.machine_world import Machine, MachineWorld
+from tests.support.api.webhook_world import Hook
+from tests.support.cluster.machine_world import Machine, MachineWorld
+from tests.support.faults.loop_disks import Shelf, cut_off
 from tests.support.ports import free_port
-from tests.support.s3_programs import found
+from tests.support.s3.programs import found
 from tests.support.waiting import wait_until
-from tests.support.webhook_world import Hook
 
 TOLD_S = 240.0
 BODY = bytes(range(256)) * 1000
@@ -31,7 +31,7 @@ BODY = bytes(range(256)) * 1000
 def hasty(home: Path, machines: int, disks: int = 1) -> Iterator[MachineWorld]:
     with MachineWorld(home, machines, disks, start=False) as world:
         for machine in world.machines:
-            machine.module = "tests.support.alert_world"
+            machine.module = "tests.support.cluster.alert_world"
         yield world
 
 
@@ -102,7 +102,7 @@ def test_a_machine_that_returns_alone_after_a_power_cut_tells_that_storage_is_of
     with Hook() as hook, MachineWorld(tmp_path, 3) as world:
         for machine in world.machines:
             machine.kill()
-        world.machines[0].module = "tests.support.alert_world"
+        world.machines[0].module = "tests.support.cluster.alert_world"
         world.machines[0].start("--alert", hook.url)
         message = told(hook, "unavailable", "degraded", "down m2-disk1", "down m3-disk1")
         assert message["title"].endswith("Storage is offline") and len(hook.got) == 1

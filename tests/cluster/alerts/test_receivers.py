@@ -14,9 +14,9 @@ from peer.alerts.receivers import Receiver, addresses_in, body_of
 from peer.errors import StartupError
 from peer.notifications import guard
 from peer.runtime.settings import PEER_FILE, PeerConfig, remembered
-from tests.support.cli_runner import Atoll, started_peers
+from tests.support.api.webhook_world import Hook
+from tests.support.cli.runner import Atoll, started_peers
 from tests.support.ports import free_port
-from tests.support.webhook_world import Hook
 
 URL = "http://127.0.0.1:1/SECRET"
 

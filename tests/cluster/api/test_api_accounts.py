@@ -9,9 +9,9 @@ from concurrent.futures import ThreadPoolExecutor
 import pyotp
 
 from peer.api.routes import ROUTES
-from tests.support.api_steps import PASSWORD, get, mailed, post
-from tests.support.cluster_world import Answer, ClusterWorld
-from tests.support.openapi_check import check
+from tests.support.api.openapi_check import check
+from tests.support.api.steps import PASSWORD, get, mailed, post
+from tests.support.cluster.world import Answer, ClusterWorld
 from tests.support.waiting import wait_until
 
 

@@ -13,8 +13,8 @@ from urllib.parse import quote
 
 import pytest
 
-from tests.support.api_steps import put
-from tests.support.cluster_world import ClusterWorld
+from tests.support.api.steps import put
+from tests.support.cluster.world import ClusterWorld
 
 FILES = {
     "2026/Lofoten/a b.txt": b"one", "2026/Lofoten/A b.txt": b"two", "2026/Lofoten/raw/large": os.urandom(300_000),

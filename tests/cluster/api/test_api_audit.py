@@ -6,7 +6,7 @@ import json
 import secrets
 from typing import Any
 
-from tests.support.cluster_world import ClusterWorld
+from tests.support.cluster.world import ClusterWorld
 from tests.support.waiting import wait_until
 
 

@@ -13,8 +13,8 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from tests.support.cluster_world import ClusterWorld
-from tests.support.s3_world import boto
+from tests.support.cluster.world import ClusterWorld
+from tests.support.s3.world import boto
 from tests.support.waiting import wait_until
 
 CHUNK = 64 * 1024  # of the shared cluster

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.cluster_world import ClusterWorld
-from tests.support.earlier import BEFORE_INVENTORIES, BEFORE_SEEKS, earlier_code, replace_code
+from tests.support.cluster.world import ClusterWorld
+from tests.support.released.earlier import BEFORE_INVENTORIES, BEFORE_SEEKS, earlier_code, replace_code
 
 HOME = "/v1/buckets/box"
 

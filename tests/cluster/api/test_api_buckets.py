@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.support.cluster_world import ClusterWorld
+from tests.support.cluster.world import ClusterWorld
 
 GOOD_NAMES = ["abc", "a-b", "1st.and.2nd", "0" * 63, "xn-not-punycode", "1.2.3"]
 BAD_NAMES = [

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from peer.objects.heads import BATCH, Head
-from tests.support.cluster_world import ClusterWorld
+from tests.support.cluster.world import ClusterWorld
 
 
 def delete(cluster: ClusterWorld, bucket: str, *objects: dict[str, Any]) -> list[dict[str, Any]]:

@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.support.cluster_world import Answer, ClusterWorld
+from tests.support.cluster.world import Answer, ClusterWorld
 
 CHUNK = 64 * 1024  # of the shared cluster
 SMALL = bytes(range(100))

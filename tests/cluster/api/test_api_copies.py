@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from tests.support.cluster_world import Answer, ClusterWorld
+from tests.support.cluster.world import Answer, ClusterWorld
 
 SIZES = [5, 200_000, 70 * 64 * 1024 + 1]  # inline, in chunks, and in chunks that are listed in manifests
 

@@ -9,10 +9,10 @@ import json
 from datetime import UTC, datetime
 from typing import Any
 
-from tests.support.api_steps import put
-from tests.support.cluster_world import ClusterWorld
-from tests.support.openapi_check import check
-from tests.support.s3_world import boto
+from tests.support.api.openapi_check import check
+from tests.support.api.steps import put
+from tests.support.cluster.world import ClusterWorld
+from tests.support.s3.world import boto
 from tests.support.waiting import wait_until
 
 

@@ -11,9 +11,9 @@ import pytest
 from botocore.exceptions import ClientError
 
 from peer.api.routes import OPEN_PATHS, ROUTES
-from tests.support.cluster_world import Answer, ClusterWorld
+from tests.support.cluster.world import Answer, ClusterWorld
 from tests.support.effort import only
-from tests.support.s3_world import boto
+from tests.support.s3.world import boto
 
 METHODS = ("GET", "HEAD", "PUT", "POST", "DELETE", "PATCH", "OPTIONS", "PROPFIND")
 HEALTH = ("/health", "/ready", "/health/cluster")

@@ -25,10 +25,10 @@ from peer.status.timeline.events import (
     Subscription,
 )
 from peer.status.timeline.rates import requests_in
-from tests.support.api_listening import WAIT_S, FakeCluster, Stream, check, listening
-from tests.support.cluster_tools import content
-from tests.support.cluster_world import ClusterWorld
-from tests.support.status_rings import pending_in
+from tests.support.api.listening import WAIT_S, FakeCluster, Stream, check, listening
+from tests.support.cluster.tools import content
+from tests.support.cluster.world import ClusterWorld
+from tests.support.status.rings import pending_in
 
 # --- on real peers
 

@@ -24,8 +24,8 @@ from peer.errors import AtollError, Full, Unavailable, UnknownOutcome
 from peer.http.accounting import Requests
 from peer.http.bodies import Transfers
 from peer.http.limits import HttpLimits
-from tests.support.cluster_tools import curl
-from tests.support.cluster_world import Answer, ClusterWorld
+from tests.support.cluster.tools import curl
+from tests.support.cluster.world import Answer, ClusterWorld
 
 CHUNK = 64 * 1024  # of the shared cluster
 TYPE = {"Content-Type": "multipart/form-data; boundary=BOUND"}

@@ -14,9 +14,9 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from peer.client import Client, Invalid
-from tests.support.client_adapter import open_client
-from tests.support.cluster_tools import curl
-from tests.support.cluster_world import ClusterWorld
+from tests.support.client.adapter import open_client
+from tests.support.cluster.tools import curl
+from tests.support.cluster.world import ClusterWorld
 from tests.support.effort import examples
 
 CHUNK = 64 * 1024  # of the shared cluster

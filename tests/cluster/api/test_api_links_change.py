@@ -15,8 +15,8 @@ import pytest
 
 from peer.accounts.records import Link, Moving, decode, encode
 from peer.console.linkpage import Entry, in_order
-from tests.support.api_steps import Api
-from tests.support.cluster_world import Answer, ClusterWorld
+from tests.support.api.steps import Api
+from tests.support.cluster.world import Answer, ClusterWorld
 from tests.support.waiting import wait_until
 
 MOVES = "/v1/shares/moves"

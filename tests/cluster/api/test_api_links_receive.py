@@ -16,10 +16,10 @@ from urllib.parse import quote, urlsplit
 import pytest
 
 from peer.runtime.masterkeys import VARIABLE
-from tests.support.api_steps import Api
-from tests.support.cluster_world import Answer, ClusterWorld
-from tests.support.openapi_check import check
-from tests.support.ring_changes import wait_settled
+from tests.support.api.openapi_check import check
+from tests.support.api.steps import Api
+from tests.support.cluster.ring_changes import wait_settled
+from tests.support.cluster.world import Answer, ClusterWorld
 from tests.support.waiting import wait_until
 
 FOLDER = "private-inbox/"

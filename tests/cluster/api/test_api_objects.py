@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from peer.api.headers import DEFAULT_TYPE
 from peer.base.etag import etag_of
 from peer.objects.store import INLINE_MAX
-from tests.support.cluster_world import ClusterWorld
+from tests.support.cluster.world import ClusterWorld
 from tests.support.effort import examples
 
 CHUNK = 64 * 1024  # of the shared cluster

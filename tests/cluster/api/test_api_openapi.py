@@ -12,8 +12,8 @@ from jsonschema import Draft202012Validator
 from peer.api.routes import ROUTES
 from peer.bucketsettings.table import SETTINGS
 from peer.objects.metadata import HEADERS as KEPT
-from tests.support.cluster_world import ClusterWorld
-from tests.support.openapi_check import DOCUMENT, check, operation, resolved
+from tests.support.api.openapi_check import DOCUMENT, check, operation, resolved
+from tests.support.cluster.world import ClusterWorld
 
 METHODS = ("get", "put", "post", "delete", "head", "patch", "options")
 

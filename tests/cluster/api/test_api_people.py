@@ -10,8 +10,8 @@ from urllib.parse import quote
 
 import pytest
 
-from tests.support.api_steps import Api
-from tests.support.cluster_world import ClusterWorld
+from tests.support.api.steps import Api
+from tests.support.cluster.world import ClusterWorld
 
 USER, TENANT, KEY = "/v1/users/{user}", "/v1/tenants/{tenant}", "/v1/keys/{key}"
 PASSWORD = "correct horse"

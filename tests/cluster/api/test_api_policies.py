@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 
 from peer.client import AtollError, Client, Conflict, Invalid, KeyInfo, NotFound
-from tests.support.api_steps import Api
-from tests.support.cluster_world import ClusterWorld
-from tests.support.earlier import BEFORE_IDENTITY, earlier_code
+from tests.support.api.steps import Api
+from tests.support.cluster.world import ClusterWorld
+from tests.support.released.earlier import BEFORE_IDENTITY, earlier_code
 from tests.support.waiting import wait_until
 
 POLICY, GROUP, USER = "/v1/policies/{policy}", "/v1/groups/{group}", "/v1/users/{user}"

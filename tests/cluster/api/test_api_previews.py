@@ -10,10 +10,10 @@ from urllib.parse import urlsplit
 
 from PIL import ExifTags, Image
 
-from tests.support.api_steps import put
-from tests.support.cluster_world import Answer, ClusterWorld
-from tests.support.openapi_check import check
-from tests.support.photos import CAMERA, opened, photo, saved
+from tests.support.api.openapi_check import check
+from tests.support.api.steps import put
+from tests.support.cluster.world import Answer, ClusterWorld
+from tests.support.console.photos import CAMERA, opened, photo, saved
 
 OBJECT = "/v1/buckets/{bucket}/objects/{key}"
 

@@ -10,9 +10,9 @@ from typing import Any
 
 import pytest
 
-from tests.support.api_steps import Api
-from tests.support.cluster_world import ClusterWorld
-from tests.support.s3_world import boto
+from tests.support.api.steps import Api
+from tests.support.cluster.world import ClusterWorld
+from tests.support.s3.world import boto
 from tests.support.waiting import wait_until
 
 BUCKET, LINK = "/v1/buckets/{bucket}", "/v1/users/{user}/link"

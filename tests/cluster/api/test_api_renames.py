@@ -11,9 +11,9 @@ import pytest
 
 from peer.client import Denied, Grant
 from peer.recovery.audit import audit
-from tests.support.cluster_world import ClusterWorld
-from tests.support.earlier import BEFORE_RENAMES, earlier_code, replace_code
-from tests.support.openapi_check import check
+from tests.support.api.openapi_check import check
+from tests.support.cluster.world import ClusterWorld
+from tests.support.released.earlier import BEFORE_RENAMES, earlier_code, replace_code
 from tests.support.waiting import wait_until
 from tools.cli.data.share import links_following
 

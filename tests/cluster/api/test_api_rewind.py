@@ -12,10 +12,10 @@ import pytest
 
 from peer.client import Grant
 from peer.objects.heads import Head
-from tests.support.cluster_world import ClusterWorld
-from tests.support.openapi_check import check
-from tests.support.rewinds import Drive, now, told
-from tests.support.s3_world import boto
+from tests.support.api.openapi_check import check
+from tests.support.api.rewinds import Drive, now, told
+from tests.support.cluster.world import ClusterWorld
+from tests.support.s3.world import boto
 
 
 @pytest.fixture

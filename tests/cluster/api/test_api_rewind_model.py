@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from peer.objects.renames import FORMER_MOST
-from tests.support.cluster_world import ClusterWorld
+from tests.support.api.rewinds import Drive, now, told
+from tests.support.cluster.world import ClusterWorld
 from tests.support.effort import few
-from tests.support.rewinds import Drive, now, told
 
 KEYS = ("a/", "a/1", "a/2", "a/b/1", "a-old", "b//%2F", "b/2", "c")
 RANGES = [{"prefix": one} for one in ("", "", "a/", "a", "a/b/", "b/")] + [

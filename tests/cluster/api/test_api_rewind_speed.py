@@ -12,10 +12,10 @@ import pytest
 import uvloop
 
 from peer.client import AsyncClient
-from tests.support.cluster_world import ClusterWorld
+from tests.support.api.rewinds import Drive, now
+from tests.support.cluster.throughput import store_small
+from tests.support.cluster.world import ClusterWorld
 from tests.support.effort import few
-from tests.support.rewinds import Drive, now
-from tests.support.throughput import store_small
 from tools.lab.bench.target import cpu_of_pid
 
 KEYS = few(1_500, 100_000)

@@ -14,8 +14,8 @@ from urllib.parse import quote, urljoin, urlsplit
 
 import pytest
 
-from tests.support.api_steps import Api, put
-from tests.support.cluster_world import Answer, ClusterWorld
+from tests.support.api.steps import Api, put
+from tests.support.cluster.world import Answer, ClusterWorld
 from tests.support.waiting import wait_until
 
 SCRIPT = b"<script>alert(1)</script>"

@@ -11,8 +11,8 @@ from urllib.parse import quote
 import pytest
 
 from peer.accounts.shares import NAMES_TRIED
-from tests.support.api_steps import Api
-from tests.support.cluster_world import Answer, ClusterWorld
+from tests.support.api.steps import Api
+from tests.support.cluster.world import Answer, ClusterWorld
 
 ALL, ONE = "/v1/shares", "/v1/shares/{share}"
 

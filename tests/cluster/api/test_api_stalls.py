@@ -21,9 +21,9 @@ from peer.http.limits import HttpLimits
 from peer.objects.heads import CHUNKS, Found, Head
 from peer.runtime.realenv import LoopEnv
 from peer.status.timeline.events import STATES, Events
-from tests.support.api_listening import FakeCluster
-from tests.support.api_steps import context_of
-from tests.support.pools import OverwritingPool
+from tests.support.api.listening import FakeCluster
+from tests.support.api.steps import context_of
+from tests.support.replication.pools import OverwritingPool
 from tests.support.waiting import until
 
 AUTH = "Authorization: Bearer AK:SK\r\nHost: x\r\n"

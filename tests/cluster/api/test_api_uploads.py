@@ -12,7 +12,7 @@ from urllib.parse import quote, urlencode
 
 import pytest
 
-from tests.support.cluster_world import Answer, ClusterWorld
+from tests.support.cluster.world import Answer, ClusterWorld
 
 CHUNK = 64 * 1024  # of the shared cluster
 

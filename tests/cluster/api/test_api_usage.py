@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 from botocore.exceptions import ClientError
 
-from tests.support.api_steps import PASSWORD, get, post
-from tests.support.cluster_world import ClusterWorld
-from tests.support.openapi_check import check
-from tests.support.s3_world import boto, code_of
+from tests.support.api.openapi_check import check
+from tests.support.api.steps import PASSWORD, get, post
+from tests.support.cluster.world import ClusterWorld
+from tests.support.s3.world import boto, code_of
 from tests.support.waiting import wait_until
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.support.cluster_world import ClusterWorld
+from tests.support.cluster.world import ClusterWorld
 
 
 def test_a_replaced_or_deleted_object_can_be_read_by_its_version_id(

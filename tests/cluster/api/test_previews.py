@@ -20,7 +20,7 @@ from peer.console.previews import service
 from peer.console.previews.kinds import KINDS
 from peer.console.previews.service import Preview, Previews, Source
 from peer.errors import Invalid, Unavailable
-from tests.support.photos import photo
+from tests.support.console.photos import photo
 from tests.support.waiting import until
 
 PHOTO = photo(40, 30)

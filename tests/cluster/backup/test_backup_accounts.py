@@ -13,10 +13,10 @@ import pytest
 
 from peer.client.sync import Client
 from peer.errors import AtollError
-from tests.support.cluster_world import ClusterWorld
-from tests.support.drills import PASSWORD, Target, claimed_at_target, s3_of, site, succeed
-from tests.support.earlier import BEFORE_IDENTITY, BEFORE_SHARES, earlier_code, replace_code
-from tests.support.s3_comparison import Account
+from tests.support.backup.drills import PASSWORD, Target, claimed_at_target, s3_of, site, succeed
+from tests.support.cluster.world import ClusterWorld
+from tests.support.released.earlier import BEFORE_IDENTITY, BEFORE_SHARES, earlier_code, replace_code
+from tests.support.s3.comparison import Account
 
 
 def sign_in(world: ClusterWorld, user: str, password: str = PASSWORD, code: str = "") -> str:

@@ -15,9 +15,9 @@ import pytest
 from peer.backup.target.folder_store import FolderStore
 from peer.backup.target.folders import folders_in
 from peer.backup.target.names import key_of
-from tests.support.cluster_steps import command
-from tests.support.cluster_world import ClusterWorld
-from tests.support.earlier import BEFORE_RENAMES, earlier_code, replace_code
+from tests.support.cluster.steps import command
+from tests.support.cluster.world import ClusterWorld
+from tests.support.released.earlier import BEFORE_RENAMES, earlier_code, replace_code
 from tests.support.waiting import wait_until
 
 

@@ -11,9 +11,9 @@ from peer.backup.target.folder_store import FolderStore
 from peer.backup.target.folders import folders_in
 from peer.backup.target.marks import read_claims
 from peer.backup.target.names import Record
-from tests.support.cluster_world import ClusterWorld
-from tests.support.drills import Target, succeed
-from tests.support.wrong_clock import WrongClock
+from tests.support.backup.drills import Target, succeed
+from tests.support.cluster.world import ClusterWorld
+from tests.support.faults.wrong_clock import WrongClock
 
 
 async def states(target: Target) -> tuple[list[Record], list[Record]]:

@@ -13,10 +13,10 @@ from typing import Any
 import pytest
 from pyrage import x25519
 
-from tests.support.cli_runner import Atoll, Ran
-from tests.support.cluster_world import ClusterWorld
-from tests.support.earlier import BEFORE_RENAMES, earlier_code, replace_code
-from tests.support.openapi_check import check
+from tests.support.api.openapi_check import check
+from tests.support.cli.runner import Atoll, Ran
+from tests.support.cluster.world import ClusterWorld
+from tests.support.released.earlier import BEFORE_RENAMES, earlier_code, replace_code
 from tests.support.waiting import wait_until
 
 IDENTITY = x25519.Identity.generate()

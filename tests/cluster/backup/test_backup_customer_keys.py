@@ -11,16 +11,16 @@ import pytest
 from botocore.exceptions import ClientError
 
 from tests import ROOT
-from tests.support.cluster_steps import command, fragments_stored
-from tests.support.cluster_tools import MIB, content
-from tests.support.cluster_world import ClusterWorld
-from tests.support.customer_keys import KEY, OBJECTS, SSE_C, put_objects, seen
+from tests.support.backup.drills import Target, backed_up, site, succeed
+from tests.support.cluster.steps import command, fragments_stored
+from tests.support.cluster.tools import MIB, content
+from tests.support.cluster.world import ClusterWorld
 from tests.support.documents import fences
-from tests.support.drills import Target, backed_up, site, succeed
-from tests.support.earlier import BEFORE_CONTENT, earlier_code, replace_code
-from tests.support.rot import rot_records
-from tests.support.s3_programs import Program, aws, rclone, same
-from tests.support.s3_world import boto
+from tests.support.faults.rot import rot_records
+from tests.support.released.earlier import BEFORE_CONTENT, earlier_code, replace_code
+from tests.support.s3.customer_keys import KEY, OBJECTS, SSE_C, put_objects, seen
+from tests.support.s3.programs import Program, aws, rclone, same
+from tests.support.s3.world import boto
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow

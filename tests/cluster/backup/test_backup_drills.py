@@ -17,9 +17,7 @@ from botocore.exceptions import ClientError
 
 from peer.errors import AtollError
 from tests import ROOT
-from tests.support import other_stores
-from tests.support.cluster_world import ClusterWorld
-from tests.support.drills import (
+from tests.support.backup.drills import (
     Target,
     Writer,
     assert_equal,
@@ -32,7 +30,9 @@ from tests.support.drills import (
     succeed,
     survey,
 )
-from tests.support.s3_comparison import Account
+from tests.support.cluster.world import ClusterWorld
+from tests.support.importing import other_stores
+from tests.support.s3.comparison import Account
 
 
 def targets(usual: str) -> Any:

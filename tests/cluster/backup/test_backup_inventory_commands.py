@@ -23,14 +23,14 @@ from peer.backup.target.folder_store import FolderStore
 from peer.backup.target.names import time_text
 from peer.backup.target.store import TargetError
 from tests import ROOT
-from tests.support import other_stores
-from tests.support.cli_runner import Atoll, Ran
-from tests.support.cluster_world import ClusterWorld
-from tests.support.drills import Target, backed_up, claimed_at_target, s3_of, site, succeed
-from tests.support.earlier import BEFORE_INVENTORIES, earlier_code, replace_code
+from tests.support.backup.drills import Target, backed_up, claimed_at_target, s3_of, site, succeed
+from tests.support.cli.runner import Atoll, Ran
+from tests.support.cluster.world import ClusterWorld
 from tests.support.effort import only
+from tests.support.faults.wrong_clock import WrongClock
+from tests.support.importing import other_stores
+from tests.support.released.earlier import BEFORE_INVENTORIES, earlier_code, replace_code
 from tests.support.waiting import wait_until
-from tests.support.wrong_clock import WrongClock
 from tools.restoring.plan import us_of
 from tools.restoring.proof import Proof
 

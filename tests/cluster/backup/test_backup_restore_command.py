@@ -22,11 +22,11 @@ from peer.backup.target.names import time_text
 from peer.base.times import DAY_US
 from peer.client import Client
 from peer.errors import NotFound
-from tests.support import forked
-from tests.support.cli_runner import Atoll, Ran
-from tests.support.cli_watching import interruptible
-from tests.support.cluster_world import ClusterWorld
-from tests.support.drills import Target, backed_up, claimed_at_target, site, succeed
+from tests.support.backup.drills import Target, backed_up, claimed_at_target, site, succeed
+from tests.support.cli.runner import Atoll, Ran
+from tests.support.cli.watching import interruptible
+from tests.support.cluster import forked
+from tests.support.cluster.world import ClusterWorld
 from tests.support.effort import only
 from tests.support.waiting import wait_until
 from tools.clikit.profiles import write_profile

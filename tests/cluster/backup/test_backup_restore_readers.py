@@ -13,10 +13,10 @@ import pytest
 from peer.client import Client
 from peer.client.people import Grant
 from peer.errors import UnknownArgument
-from tests.support.cli_runner import Atoll, Ran
-from tests.support.cluster_world import ClusterWorld
-from tests.support.drills import Target, claimed_at_target, site, succeed
-from tests.support.earlier import BEFORE_CONTENT, earlier_code
+from tests.support.backup.drills import Target, claimed_at_target, site, succeed
+from tests.support.cli.runner import Atoll, Ran
+from tests.support.cluster.world import ClusterWorld
+from tests.support.released.earlier import BEFORE_CONTENT, earlier_code
 from tools.restoring.source import Damaged, Source
 
 Restore = Callable[..., Ran]

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from peer.client import Client
-from tests.support.cli_runner import Atoll
-from tests.support.drills import Target, site
+from tests.support.backup.drills import Target, site
+from tests.support.cli.runner import Atoll
 
 pytestmark = pytest.mark.slow
 Backed = tuple[Atoll, Client, Target]

@@ -12,10 +12,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.support import drills
-from tests.support.cli_runner import Atoll
-from tests.support.cluster_world import ClusterWorld
-from tests.support.earlier import BEFORE_SERIALS, earlier_code, replace_code
+from tests.support.backup import drills
+from tests.support.cli.runner import Atoll
+from tests.support.cluster.world import ClusterWorld
+from tests.support.released.earlier import BEFORE_SERIALS, earlier_code, replace_code
 from tests.support.waiting import wait_until
 
 OLD = {"replaced": b"old", "deleted": b"there"}

@@ -19,12 +19,8 @@ import uvloop
 
 from peer.backup.target.opening import open_store
 from peer.backup.target.store import Address, Credentials
-from tests.support import other_stores
-from tests.support.cluster_world import ClusterWorld
-from tests.support.drills import Target, succeed
-from tests.support.effort import few
-from tests.support.s3_comparison import Account
-from tests.support.throughput import (
+from tests.support.backup.drills import Target, succeed
+from tests.support.cluster.throughput import (
     BUCKET,
     LINGER_S,
     Servers,
@@ -34,6 +30,10 @@ from tests.support.throughput import (
     store_small,
     wait_for,
 )
+from tests.support.cluster.world import ClusterWorld
+from tests.support.effort import few
+from tests.support.importing import other_stores
+from tests.support.s3.comparison import Account
 from tools.lab.bench.workloads import LARGE, LARGE_CLIENTS
 
 pytestmark = pytest.mark.figures

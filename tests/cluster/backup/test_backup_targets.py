@@ -12,9 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests import ROOT
-from tests.support import other_stores
-from tests.support.cluster_world import ClusterWorld
-from tests.support.drills import (
+from tests.support.backup.drills import (
     Target,
     assert_equal,
     assert_people_get_in,
@@ -25,10 +23,12 @@ from tests.support.drills import (
     succeed,
     survey,
 )
-from tests.support.earlier import BEFORE_ESCAPES, earlier_code, replace_code
-from tests.support.s3_comparison import Account
+from tests.support.cluster.world import ClusterWorld
+from tests.support.faults.wrong_clock import WrongClock
+from tests.support.importing import other_stores
+from tests.support.released.earlier import BEFORE_ESCAPES, earlier_code, replace_code
+from tests.support.s3.comparison import Account
 from tests.support.waiting import wait_until
-from tests.support.wrong_clock import WrongClock
 
 pytestmark = pytest.mark.outside
 BUCKET = "atoll-copy"

@@ -18,12 +18,12 @@ import pytest
 from peer.client.sync import Client
 from peer.errors import Corrupt, Denied, Unavailable
 from tests import ROOT
-from tests.support.cluster_steps import command, metric, told
-from tests.support.cluster_tools import MIB, content
-from tests.support.cluster_world import ClusterWorld
-from tests.support.drills import Target, backed_up, s3_of, site, succeed, survey_bucket
-from tests.support.earlier import BEFORE_INVENTORIES, earlier_code, replace_code
-from tests.support.rot import files_of, rot, rot_copies, rot_records, rows_of
+from tests.support.backup.drills import Target, backed_up, s3_of, site, succeed, survey_bucket
+from tests.support.cluster.steps import command, metric, told
+from tests.support.cluster.tools import MIB, content
+from tests.support.cluster.world import ClusterWorld
+from tests.support.faults.rot import files_of, rot, rot_copies, rot_records, rows_of
+from tests.support.released.earlier import BEFORE_INVENTORIES, earlier_code, replace_code
 from tests.support.waiting import wait_until
 
 CHUNK = 64 * 1024

@@ -16,9 +16,9 @@ from blake3 import blake3
 from peer.base.etag import etag_of
 from peer.client import Client
 from peer.client.restoring import EntryResult
-from tests.support.cluster_world import ClusterWorld
-from tests.support.openapi_check import check
-from tests.support.s3_world import boto
+from tests.support.api.openapi_check import check
+from tests.support.cluster.world import ClusterWorld
+from tests.support.s3.world import boto
 from tests.support.waiting import wait_until
 
 ROUTE = "/v1/restore"

@@ -15,11 +15,11 @@ from botocore.exceptions import ClientError
 from peer.bucketsettings.setting import Setting
 from peer.bucketsettings.table import SETTINGS
 from peer.s3.errors import TRANSLATIONS
-from tests.support.cli_runner import Atoll
-from tests.support.cluster_world import Answer, ClusterWorld
-from tests.support.earlier import earlier_code
-from tests.support.openapi_check import check
-from tests.support.s3_world import boto, code_of
+from tests.support.api.openapi_check import check
+from tests.support.cli.runner import Atoll
+from tests.support.cluster.world import Answer, ClusterWorld
+from tests.support.released.earlier import earlier_code
+from tests.support.s3.world import boto, code_of
 from tools.clikit.profiles import write_profile
 
 Json = dict[str, Any]

@@ -11,10 +11,10 @@ import httpx
 import pytest
 from botocore.exceptions import ClientError
 
-from tests.support.cli_runner import Atoll, Ran
-from tests.support.cluster_world import PATIENCE_S, ClusterWorld
-from tests.support.earlier import BEFORE_CONTENT, earlier_code, replace_code
-from tests.support.s3_world import boto
+from tests.support.cli.runner import Atoll, Ran
+from tests.support.cluster.world import PATIENCE_S, ClusterWorld
+from tests.support.released.earlier import BEFORE_CONTENT, earlier_code, replace_code
+from tests.support.s3.world import boto
 from tools.cli.apply.command import apply_at_start, wishes
 
 TWICE = """{"Statement": [{"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::*",

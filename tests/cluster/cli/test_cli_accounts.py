@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 
 from peer.client.profile import load_profile
-from tests.support.api_steps import PASSWORD, post
-from tests.support.cli_runner import Atoll
-from tests.support.cluster_world import ClusterWorld
+from tests.support.api.steps import PASSWORD, post
+from tests.support.cli.runner import Atoll
+from tests.support.cluster.world import ClusterWorld
 from tools.cli.cluster import top
 from tools.clikit import common_options
 

@@ -10,8 +10,8 @@ import click
 import pytest
 
 from peer.client.sync import Client
-from tests.support.cli_runner import Atoll
-from tests.support.cluster_world import ClusterWorld
+from tests.support.cli.runner import Atoll
+from tests.support.cluster.world import ClusterWorld
 from tools.cli import root
 
 

@@ -20,11 +20,11 @@ from botocore.exceptions import ClientError
 from peer.client import Client, Denied, NotFound, Unavailable
 from peer.replication.agreement.levels import READS
 from tests import ROOT
-from tests.support.cli_runner import Atoll, Ran
-from tests.support.cluster_world import PATIENCE_S, ClusterWorld
+from tests.support.cli.runner import Atoll, Ran
+from tests.support.cluster.world import PATIENCE_S, ClusterWorld
 from tests.support.documents import fences
-from tests.support.earlier import BEFORE_SERVE, earlier_code, replace_code
-from tests.support.s3_world import boto, code_of
+from tests.support.released.earlier import BEFORE_SERVE, earlier_code, replace_code
+from tests.support.s3.world import boto, code_of
 from tests.support.waiting import wait_until
 from tools.cli.apply import changes
 from tools.cli.apply.command import apply_at_start, wishes

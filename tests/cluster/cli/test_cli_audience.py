@@ -10,8 +10,8 @@ import pytest
 
 from peer.client import Client
 from peer.errors import Unavailable
-from tests.support.cli_runner import Atoll
-from tests.support.cluster_world import ClusterWorld
+from tests.support.cli.runner import Atoll
+from tests.support.cluster.world import ClusterWorld
 
 
 @pytest.fixture

@@ -23,9 +23,9 @@ from peer import __version__
 from peer.client.sync import Client
 from peer.errors import Invalid, NotFound, Unavailable
 from tests import ROOT
-from tests.support.cli_runner import Atoll, started_peers
+from tests.support.api.fake_api import ACCESS_KEY, SECRET_KEY, FakeCluster, Upload, fake_cluster
+from tests.support.cli.runner import Atoll, started_peers
 from tests.support.effort import examples
-from tests.support.fake_api import ACCESS_KEY, SECRET_KEY, FakeCluster, Upload, fake_cluster
 from tools.cli import root
 from tools.clikit import profiles
 from tools.clikit.exits import remedy

@@ -15,8 +15,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.cli_runner import Atoll
-from tests.support.fake_api import FakeCluster, fake_cluster
+from tests.support.api.fake_api import FakeCluster, fake_cluster
+from tests.support.cli.runner import Atoll
 from tools.cli import completing, root
 from tools.clikit import candidates
 from tools.clikit.common_options import COMPLETE

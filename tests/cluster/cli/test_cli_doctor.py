@@ -17,9 +17,9 @@ from peer.runtime.examine import OK, PROBLEM, WARNING, Finding
 from peer.runtime.settings import PeerConfig
 from peer.status import standing
 from peer.storage.syscalls import FileSystem
-from tests.support.cli_runner import Atoll, Ran
-from tests.support.cluster_world import ClusterWorld
-from tests.support.fake_api import ACCESS_KEY, SECRET_KEY, fake_cluster
+from tests.support.api.fake_api import ACCESS_KEY, SECRET_KEY, fake_cluster
+from tests.support.cli.runner import Atoll, Ran
+from tests.support.cluster.world import ClusterWorld
 from tests.support.ports import free_base
 from tools.cli.cluster import checkup
 

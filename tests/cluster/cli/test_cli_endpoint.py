@@ -15,10 +15,10 @@ import pytest
 
 from peer.client.profile import load_profile
 from peer.client.wire import SILENCE_S
-from tests.support.api_steps import PASSWORD, post
-from tests.support.cli_runner import Atoll
-from tests.support.cluster_world import ClusterWorld
-from tests.support.fake_api import ACCESS_KEY, SECRET_KEY, fake_cluster
+from tests.support.api.fake_api import ACCESS_KEY, SECRET_KEY, fake_cluster
+from tests.support.api.steps import PASSWORD, post
+from tests.support.cli.runner import Atoll
+from tests.support.cluster.world import ClusterWorld
 from tests.support.ports import free_port
 from tools.clikit.common_options import Settings
 from tools.clikit.profiles import set_token, write_profile

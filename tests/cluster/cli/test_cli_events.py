@@ -9,9 +9,9 @@ import pytest
 
 from peer.client import Event
 from peer.status.verdict import answers, opinions, work
-from tests.support.api_listening import check
-from tests.support.cluster_world import ClusterWorld
-from tests.support.recordings import BYTES_MOST, DATA, STORIES
+from tests.support.api.listening import check
+from tests.support.cluster.world import ClusterWorld
+from tests.support.terminal.recordings import BYTES_MOST, DATA, STORIES
 from tools.cli.cluster.events import as_text
 from tools.cli.cluster.events import recorded as recorded_line
 from tui.source import recorded
@@ -23,7 +23,7 @@ JUDGES = {"cluster": answers.judged, "views": opinions.judged, "repair": work.ju
 @pytest.mark.parametrize("name", STORIES)
 def test_recorded_events_match_the_api_schema_and_can_be_printed(name: str) -> None:
     """Goal: every recorded event matches today's description, with the judgements that its older peer lacked, and can
-    be printed as a line. `python -m tests.support.recordings` records them again."""
+    be printed as a line. `python -m tests.support.terminal.recordings` records them again."""
     path = DATA / f"events-{name}.jsonl"
     assert path.stat().st_size <= BYTES_MOST
     before_s = 0.0

@@ -14,10 +14,10 @@ import pytest
 from peer.accounts.keys import check_key
 from peer.bucketsettings.table import checked_title
 from peer.errors import Denied, Invalid
-from tests.support.cli_runner import Atoll
+from tests.support.api.fake_api import ACCESS_KEY, SECRET_KEY, FakeCluster, fake_cluster
+from tests.support.cli.option_world import commands
+from tests.support.cli.runner import Atoll
 from tests.support.documents import every_option, parse
-from tests.support.fake_api import ACCESS_KEY, SECRET_KEY, FakeCluster, fake_cluster
-from tests.support.option_world import commands
 from tools.cli import root
 from tools.clikit import habits
 from tools.clikit.exits import remedy

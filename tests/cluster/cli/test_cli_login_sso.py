@@ -18,8 +18,8 @@ import pytest
 
 from peer.client import Client
 from peer.errors import Denied
-from tests.support.cluster_world import ClusterWorld
-from tests.support.provider import Browser, Provider
+from tests.support.accounts.provider import Browser, Provider
+from tests.support.cluster.world import ClusterWorld
 from tools.dev.layout import peer_environment
 
 pytestmark = pytest.mark.xdist_group("login_sso")

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from peer.client.sync import Client
-from tests.support.cli_runner import Atoll
-from tests.support.fake_api import fake_cluster
+from tests.support.api.fake_api import fake_cluster
+from tests.support.cli.runner import Atoll
 
 PUT, DELETE = "s3:ObjectCreated:*", "s3:ObjectRemoved:*"
 

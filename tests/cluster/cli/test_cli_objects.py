@@ -18,8 +18,8 @@ import pytest
 from peer.base.filetimes import mtime_text
 from peer.client import bodies
 from peer.client.model import META_PREFIX as META
-from tests.support.cli_runner import Atoll
-from tests.support.fake_api import FakeCluster, fake_cluster
+from tests.support.api.fake_api import FakeCluster, fake_cluster
+from tests.support.cli.runner import Atoll
 from tools.cli.data.put import type_of
 from tools.clikit import progress
 from tools.clikit.output import json_text

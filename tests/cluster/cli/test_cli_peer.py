@@ -19,7 +19,7 @@ from peer.http.limits import HttpLimits
 from peer.runtime.preflight import try_ports
 from peer.runtime.settings import LIMITS, PeerConfig, parse_address, parse_size, parse_time
 from ring.members import Member
-from tests.support.cli_runner import Atoll, started_peers
+from tests.support.cli.runner import Atoll, started_peers
 from tools.cli.machine import peer_command
 from tools.dev.layout import free_port
 

@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 from peer.client import Client, Conflict, Denied, Grant, Invalid, NotFound
-from tests.support.cli_runner import Atoll
-from tests.support.client_adapter import BlockingAsyncClient
-from tests.support.cluster_world import PATIENCE_S, ClusterWorld
+from tests.support.cli.runner import Atoll
+from tests.support.client.adapter import BlockingAsyncClient
+from tests.support.cluster.world import PATIENCE_S, ClusterWorld
 
 
 @pytest.mark.parametrize("kind", [Client, BlockingAsyncClient], ids=["blocking", "async"])

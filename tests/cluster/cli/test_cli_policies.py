@@ -18,10 +18,10 @@ from botocore.exceptions import ClientError
 
 from peer.client import Client, NotFound
 from tests import ROOT
-from tests.support.cli_runner import Atoll, Ran
-from tests.support.cluster_world import PATIENCE_S, ClusterWorld
+from tests.support.cli.runner import Atoll, Ran
+from tests.support.cluster.world import PATIENCE_S, ClusterWorld
 from tests.support.documents import FENCE
-from tests.support.s3_world import boto, code_of
+from tests.support.s3.world import boto, code_of
 from tests.support.waiting import wait_until
 from tools.cli import completing, root
 from tools.cli.apply import changes

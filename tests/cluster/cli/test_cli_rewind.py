@@ -19,9 +19,9 @@ import pytest
 from peer.client import Client, NotFound, ObjectInfo
 from peer.client.model import format_time
 from peer.client.wire import error_of
-from tests.support.cli_runner import Atoll, Ran
-from tests.support.cli_watching import interruptible
-from tests.support.cluster_world import ClusterWorld
+from tests.support.cli.runner import Atoll, Ran
+from tests.support.cli.watching import interruptible
+from tests.support.cluster.world import ClusterWorld
 from tools.cli.data import rewind
 
 THEN = {"2026/gone": b"gone", "2026/edited": b"first", "2026/same": b"same", "2026-old/a": b"old"}

@@ -13,8 +13,8 @@ from hypothesis import strategies as st
 from peer.base.filetimes import METADATA_BYTES, MTIME, with_time
 from peer.client.model import META_PREFIX
 from peer.errors import Unavailable
-from tests.support.cli_runner import Atoll
-from tests.support.fake_api import FakeCluster, fake_cluster
+from tests.support.api.fake_api import FakeCluster, fake_cluster
+from tests.support.cli.runner import Atoll
 from tools.cli.data import sync
 from tools.cli.data.sync_ways import Down
 from tools.clikit.differences import Entry, Protected, pairs

@@ -12,8 +12,8 @@ import pytest
 from peer.client.model import Stored
 from peer.client.sync import Client
 from peer.errors import Conflict, Denied, NotFound, UnknownOutcome
-from tests.support.cli_runner import Atoll
-from tests.support.cluster_world import ClusterWorld
+from tests.support.cli.runner import Atoll
+from tests.support.cluster.world import ClusterWorld
 from tests.support.waiting import wait_until
 from tools.cli.data import du, versions
 from tools.cli.data.versions import TRIES, _bring_back

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from tests.support.cli_runner import Atoll
-from tests.support.cluster_world import ClusterWorld
+from tests.support.cli.runner import Atoll
+from tests.support.cluster.world import ClusterWorld
 
 
 @pytest.fixture

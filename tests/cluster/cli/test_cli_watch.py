@@ -19,8 +19,8 @@ from typing import Any
 import pytest
 
 from peer.client.following import CONNECTED, UNREACHABLE, Event
-from tests.support.cli_watching import watching
-from tests.support.cluster_world import ClusterWorld
+from tests.support.cli.watching import watching
+from tests.support.cluster.world import ClusterWorld
 from tests.support.waiting import wait_until
 from tools.cli.cluster import text as cluster_text
 from tools.cli.cluster import watch

@@ -13,8 +13,8 @@ import pytest
 
 from peer.errors import Invalid
 from peer.runtime.settings import PeerConfig
-from tests.support.cli_runner import Atoll
-from tests.support.cluster_world import ClusterWorld
+from tests.support.cli.runner import Atoll
+from tests.support.cluster.world import ClusterWorld
 
 
 @pytest.fixture

@@ -27,10 +27,10 @@ from peer.client import (
 )
 from peer.client.buckets import BucketOperations
 from peer.client.operations import BlockingClient
-from tests.support.client_adapter import BlockingAsyncClient
-from tests.support.client_tools import BIG, open_client
+from tests.support.api.fake_api import CHUNK_BYTES, FakeCluster, fake_cluster
+from tests.support.client.adapter import BlockingAsyncClient
+from tests.support.client.tools import BIG, open_client
 from tests.support.effort import only
-from tests.support.fake_api import CHUNK_BYTES, FakeCluster, fake_cluster
 
 
 @pytest.fixture

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from peer.client import Conflict, Denied, Grant, NotFound, parts
-from tests.support.client_adapter import open_client
-from tests.support.cluster_world import PATIENCE_S, ClusterWorld
+from tests.support.client.adapter import open_client
+from tests.support.cluster.world import PATIENCE_S, ClusterWorld
 
 
 def test_a_copy_keeps_unreplaced_properties_and_a_move_removes_the_source(

@@ -28,7 +28,7 @@ from peer.client.deletions import Deletions
 from peer.client.once import once
 from peer.client.people import AccountOperations
 from peer.client.wire import Repeat
-from tests.support.fake_api import ACCESS_KEY, SECRET_KEY, FakeCluster, fake_cluster
+from tests.support.api.fake_api import ACCESS_KEY, SECRET_KEY, FakeCluster, fake_cluster
 
 
 @pytest.fixture

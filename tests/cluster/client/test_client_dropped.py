@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from peer.client import AsyncClient, Client
-from tests.support.fake_api import ACCESS_KEY, SECRET_KEY, FakeCluster, fake_cluster
+from tests.support.api.fake_api import ACCESS_KEY, SECRET_KEY, FakeCluster, fake_cluster
 from tests.support.waiting import wait_until
 
 BIG = bytes(8_000_000)  # more than the sockets between client and peer buffer

@@ -15,9 +15,9 @@ import pytest
 
 from peer.base.etag import etag_of
 from peer.client.connections import Connections
+from tests.support.api.fake_api import ACCESS_KEY, CHUNK_BYTES, SECRET_KEY, Stored, fake_cluster
+from tests.support.client.forking_child import PROCESSES, READS, content
 from tests.support.effort import only
-from tests.support.fake_api import ACCESS_KEY, CHUNK_BYTES, SECRET_KEY, Stored, fake_cluster
-from tests.support.forking_child import PROCESSES, READS, content
 
 
 @pytest.mark.parametrize("kind", only(["blocking"], ["async"]))
@@ -28,7 +28,7 @@ def test_every_process_reads_its_own_objects(kind: str) -> None:
             data = content(number)
             stored = Stored(data, etag_of(data, CHUNK_BYTES), datetime.now(UTC), "text/plain", {})
             cluster.buckets["box"][str(number)] = stored
-        command = [sys.executable, "-m", "tests.support.forking_child", kind, *cluster.urls]
+        command = [sys.executable, "-m", "tests.support.client.forking_child", kind, *cluster.urls]
         done = subprocess.run(command, capture_output=True, text=True, timeout=240)
         asked = sum("/objects/" in path for _, path in cluster.seen)
     assert done.returncode == 0, done.stderr[-3000:]

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from peer.client import AsyncClient
-from tests.support.fake_api import ACCESS_KEY, SECRET_KEY, FakeCluster, fake_cluster
+from tests.support.api.fake_api import ACCESS_KEY, SECRET_KEY, FakeCluster, fake_cluster
 
 
 @pytest.fixture

@@ -15,9 +15,9 @@ from peer.client.attempts import AttemptError, Attempts, Fate
 from peer.client.peers import PeerBook
 from peer.client.pulse import AGAIN_S, PROBE, PROBE_S, SILENT_AGAIN, SILENT_S, Pulse, Waiting
 from peer.client.wire import Repeat, Request
-from tests.support.client_adapter import BlockingAsyncClient
-from tests.support.client_tools import BIG, Clock, open_client
-from tests.support.fake_api import FakeCluster, fake_cluster
+from tests.support.api.fake_api import FakeCluster, fake_cluster
+from tests.support.client.adapter import BlockingAsyncClient
+from tests.support.client.tools import BIG, Clock, open_client
 from tests.support.waiting import wait_until
 
 URLS = [f"http://h{i}:7401" for i in range(3)]

@@ -19,12 +19,12 @@ import pytest
 
 from peer.base.etag import etag_of
 from peer.client import AsyncClient, Client, NotFound, UnknownOutcome, parts
-from tests.support.client_adapter import BlockingAsyncClient
-from tests.support.cluster_world import PATIENCE_S, ClusterWorld
+from tests.support.api.losing_relay import Relay, losing_relay
+from tests.support.api.webhook_world import Hook
+from tests.support.client.adapter import BlockingAsyncClient
+from tests.support.cluster.world import PATIENCE_S, ClusterWorld
 from tests.support.effort import only
-from tests.support.losing_relay import Relay, losing_relay
 from tests.support.waiting import wait_until
-from tests.support.webhook_world import Hook
 
 READS = """access_keys audit backups bucket bucket_setting buckets cluster epochs events faults get health history lifecycle
 list list_page log lookup members node nodes notifications ready ring same_bytes shares stat tags targets

@@ -14,7 +14,7 @@ from aiohttp import web
 
 from peer.client import AsyncClient, Client
 from peer.errors import Unavailable
-from tests.support.fake_api import ACCESS_KEY, SECRET_KEY, FakeCluster, FakePeer, fake_cluster
+from tests.support.api.fake_api import ACCESS_KEY, SECRET_KEY, FakeCluster, FakePeer, fake_cluster
 
 FILES, MOST = 13, 4
 REQUESTS = 40

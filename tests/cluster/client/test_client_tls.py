@@ -23,7 +23,7 @@ from peer.client.profile import Profile, load_profile
 from peer.client.trust import UNTRUSTED, Trust, fetch_authority, for_aiohttp, refusal, trust
 from peer.errors import Denied, Invalid
 from peer.tls.certificates import Certificates, Files, fingerprint_of
-from tests.support.certificates import new_authority, put_pair
+from tests.support.network.certificates import new_authority, put_pair
 
 
 @pytest.fixture

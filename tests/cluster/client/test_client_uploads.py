@@ -14,7 +14,7 @@ import pytest
 from peer.base.etag import etag_of, etag_of_parts
 from peer.client import Conflict, Denied, NotFound, Unavailable, UnknownOutcome, parts
 from peer.client.parts import cuts_of
-from tests.support.fake_api import ACCESS_KEY, CHUNK_BYTES, SECRET_KEY, FakeCluster, fake_cluster
+from tests.support.api.fake_api import ACCESS_KEY, CHUNK_BYTES, SECRET_KEY, FakeCluster, fake_cluster
 
 KIB = 1024
 BODY = random.Random(2).randbytes(900 * KIB)  # seven parts

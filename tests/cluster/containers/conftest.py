@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.support import containers
+from tests.support.deploy import containers
 
 
 @pytest.fixture(scope="module")

@@ -1,4 +1,4 @@
-"""The chart in a real API server, whose pods podman runs (tests/support/kubernetes.py)."""
+"""The chart in a real API server, whose pods podman runs (tests/support/deploy/kubernetes.py)."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
-from tests.support.containers import IMAGE, Engine, s3
-from tests.support.kubernetes import CORE, NAMESPACE, Nodes, attempt, call, control_plane, helm
+from tests.support.deploy.containers import IMAGE, Engine, s3
+from tests.support.deploy.kubernetes import CORE, NAMESPACE, Nodes, attempt, call, control_plane, helm
 from tools.container.may_stop import LINGER_S
 
 pytestmark = pytest.mark.outside

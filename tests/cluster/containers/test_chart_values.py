@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 import yaml
 
+from tests.support.deploy.kubernetes import helm
 from tests.support.documents import every_option, parse
-from tests.support.kubernetes import helm
 from tools.cli.apply.wishes import KINDS, read_wishes
 
 pytestmark = pytest.mark.outside

@@ -12,7 +12,7 @@ import pytest
 import yaml
 
 from tests import ROOT
-from tests.support.containers import DEADLINE_S, IMAGE, Engine, checkout, program, s3
+from tests.support.deploy.containers import DEADLINE_S, IMAGE, Engine, checkout, program, s3
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.outside

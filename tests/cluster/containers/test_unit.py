@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests import ROOT
-from tests.support.containers import IMAGE, Engine
+from tests.support.deploy.containers import IMAGE, Engine
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.outside

@@ -19,7 +19,7 @@ import pytest
 from click.testing import CliRunner
 
 from peer.client.profile import Profile, load_profile
-from tests.support.dev_world import cluster_of, command_of, is_gone, layout_in, start_by_hand
+from tests.support.cli.dev_world import cluster_of, command_of, is_gone, layout_in, start_by_hand
 from tests.support.effort import only
 from tests.support.waiting import DEADLINE_S, until, wait_until
 from tools.clikit.profiles import write_profile
@@ -207,7 +207,7 @@ def test_a_peer_that_ignores_sigterm_is_killed(tmp_path: Path, monkeypatch: pyte
 def test_peers_die_with_a_killed_dev(tmp_path: Path) -> None:
     """Goal: if `atoll dev` gets SIGKILL, all its peers end."""
     layout = layout_in(tmp_path, 2)
-    command = [sys.executable, "-m", "tests.support.dev_world", str(tmp_path), str(layout.port), "2"]
+    command = [sys.executable, "-m", "tests.support.cli.dev_world", str(tmp_path), str(layout.port), "2"]
     with subprocess.Popen(command, stdout=subprocess.PIPE) as runner:
         assert runner.stdout is not None and runner.stdout.readline() == b"ready\n"
         pids = [live_pid(place) or 0 for place in layout.places]
@@ -285,7 +285,7 @@ def test_an_unrelated_process_named_by_a_stale_pid_file_gets_no_signal(tmp_path:
 
 
 DEV_OVER_STAND_INS = (
-    "import sys, tools.dev.cluster, tests.support.dev_world as w;"
+    "import sys, tools.dev.cluster, tests.support.cli.dev_world as w;"
     "d = tools.dev.cluster.DevCluster.__init__;"
     "d.__defaults__ = (d.__defaults__[0], w.command_of({}));"
     "from tools.dev.command import dev; dev.main(sys.argv[1:], prog_name='atoll dev')"

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from tests.support.dev_world import cluster_of, command_of, is_gone, layout_in
+from tests.support.cli.dev_world import cluster_of, command_of, is_gone, layout_in
 from tests.support.waiting import DEADLINE_S, until
 from tools.dev.command import dev
 from tools.dev.layout import Layout, free_port, is_frozen, live_pid, load, take_lock

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.dev_world import (
+from tests.support.cli.dev_world import (
     layout_in,
 )
 from tools.dev.cluster import exit_words

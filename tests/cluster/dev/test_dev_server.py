@@ -17,8 +17,8 @@ from click.testing import CliRunner
 
 from peer.console.lab import Lab
 from peer.errors import Conflict, NotFound, Unavailable
-from tests.support.cluster_world import ClusterWorld
-from tests.support.dev_world import cluster_of, command_of, layout_in
+from tests.support.cli.dev_world import cluster_of, command_of, layout_in
+from tests.support.cluster.world import ClusterWorld
 from tests.support.waiting import DEADLINE_S
 from tools.dev.cluster import DevCluster
 from tools.dev.command import dev

@@ -15,8 +15,8 @@ import pytest
 
 from peer.client import Client
 from peer.runtime import masterkeys
-from tests.support import forked
-from tests.support.dev_world import cluster_of, layout_in
+from tests.support.cli.dev_world import cluster_of, layout_in
+from tests.support.cluster import forked
 from tests.support.ports import free_base
 from tests.support.waiting import DEADLINE_S, until, wait_until
 from tools.dev import cluster as devcluster

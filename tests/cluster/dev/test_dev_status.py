@@ -9,7 +9,7 @@ from typing import Any
 
 from peer.client import Client
 from peer.errors import AtollError
-from tests.support.dev_world import layout_in
+from tests.support.cli.dev_world import layout_in
 from tests.support.waiting import DEADLINE_S, wait_until
 from tools.dev.cluster import DevCluster
 from tools.dev.layout import DevError, Layout, Place, peer_command

@@ -19,10 +19,10 @@ from peer.errors import Invalid, StartupError
 from peer.http.proxies import HOPS_MOST, WARN_EVERY_S, Proxies
 from peer.runtime.preflight import refuse_options, warn_of_options
 from peer.runtime.settings import PEER_FILE, PeerConfig, merged, parse_networks, remembered
-from tests.support.cluster_world import Answer, ClusterWorld
-from tests.support.s3_world import boto
+from tests.support.api.webhook_world import Hook
+from tests.support.cluster.world import Answer, ClusterWorld
+from tests.support.s3.world import boto
 from tests.support.waiting import wait_until
-from tests.support.webhook_world import Hook
 
 FOR, PROTO = "X-Forwarded-For", "X-Forwarded-Proto"
 PROXY, STRANGER = "127.0.0.1", "127.0.7.7"

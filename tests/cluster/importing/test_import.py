@@ -18,11 +18,11 @@ from botocore.exceptions import ClientError
 from moto.server import ThreadedMotoServer
 
 from peer.errors import Unavailable
-from tests.support.cli_runner import Atoll
-from tests.support.cluster_tools import MIB
-from tests.support.cluster_world import ClusterWorld
-from tests.support.earlier import BEFORE_CONTENT, earlier_code, replace_code
-from tests.support.s3_world import boto
+from tests.support.cli.runner import Atoll
+from tests.support.cluster.tools import MIB
+from tests.support.cluster.world import ClusterWorld
+from tests.support.released.earlier import BEFORE_CONTENT, earlier_code, replace_code
+from tests.support.s3.world import boto
 from tests.support.waiting import wait_until
 from tools.cli.data import import_command
 from tools.clikit.profiles import write_profile

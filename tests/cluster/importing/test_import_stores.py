@@ -1,4 +1,4 @@
-"""`atoll import` from real MinIO and Garage into a real cluster, judged by `tests.support.s3_comparison`."""
+"""`atoll import` from real MinIO and Garage into a real cluster, judged by `tests.support.s3.comparison`."""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ from typing import Any
 
 import pytest
 
-from tests.support import other_stores
-from tests.support.cli_runner import Atoll, Ran
-from tests.support.cluster_world import ClusterWorld
-from tests.support.s3_comparison import Account
+from tests.support.cli.runner import Atoll, Ran
+from tests.support.cluster.world import ClusterWorld
+from tests.support.importing import other_stores
+from tests.support.s3.comparison import Account
 from tests.support.waiting import wait_until
 from tools.cli.data import import_command
 from tools.importing import copying

@@ -18,11 +18,19 @@ import pytest
 
 from peer.client import Client
 from peer.errors import NotFound, Unavailable
-from tests.support import minio_rights, other_stores
-from tests.support.cli_runner import Atoll, Ran
-from tests.support.cluster_world import ClusterWorld
-from tests.support.minio_rights import GROUPS, HOLDERS, SERVICES, document, secret_of, statement, zipped
-from tests.support.s3_comparison import Account
+from tests.support.cli.runner import Atoll, Ran
+from tests.support.cluster.world import ClusterWorld
+from tests.support.importing import minio_rights, other_stores
+from tests.support.importing.minio_rights import (
+    GROUPS,
+    HOLDERS,
+    SERVICES,
+    document,
+    secret_of,
+    statement,
+    zipped,
+)
+from tests.support.s3.comparison import Account
 from tools.clikit.exits import DENIED, NOT_FOUND, PARTLY
 
 EXPORT = Path(__file__).parents[2] / "data" / "minio-iam.zip"

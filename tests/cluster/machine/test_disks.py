@@ -14,10 +14,10 @@ import pytest
 
 from peer.machine import mounts
 from peer.machine.mounts import is_alone, place_of
-from tests.support.cluster_world import ClusterWorld
-from tests.support.earlier import BEFORE_SERVE, RELEASED, earlier_code
-from tests.support.loop_disks import DISK_BYTES, Shelf, cut_off
-from tests.support.machine_world import Machine, MachineWorld
+from tests.support.cluster.machine_world import Machine, MachineWorld
+from tests.support.cluster.world import ClusterWorld
+from tests.support.faults.loop_disks import DISK_BYTES, Shelf, cut_off
+from tests.support.released.earlier import BEFORE_SERVE, RELEASED, earlier_code
 from tests.support.waiting import wait_until
 
 OBJECT = "/v1/buckets/kept/objects/a"

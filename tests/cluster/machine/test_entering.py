@@ -25,9 +25,9 @@ from peer.runtime.realenv import LoopEnv
 from peer.runtime.settings import PeerConfig, is_initialised
 from peer.storage.datadir import DataDir
 from ring.epoch import Epoch
-from tests.support.objects_encrypted import Encrypted
-from tests.support.replication_chunks import Store, simulate_stores
-from tests.support.replication_world import World, member, ring_of
+from tests.support.objects.encrypted import Encrypted
+from tests.support.replication.chunks import Store, simulate_stores
+from tests.support.replication.world import World, member, ring_of
 
 
 class Crash(BaseException):

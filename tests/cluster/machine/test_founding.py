@@ -14,11 +14,11 @@ from typing import Any
 import pytest
 
 from peer.client import Client
-from tests.support.cluster_tools import Writer
-from tests.support.cluster_world import ClusterWorld
-from tests.support.earlier import BEFORE_SERVE, earlier_code
-from tests.support.ledgers import NUMBER, Ledger, check_ledgers
-from tests.support.machine_world import ACCESS, SECRET, Machine, MachineWorld
+from tests.support.cluster.ledgers import NUMBER, Ledger, check_ledgers
+from tests.support.cluster.machine_world import ACCESS, SECRET, Machine, MachineWorld
+from tests.support.cluster.tools import Writer
+from tests.support.cluster.world import ClusterWorld
+from tests.support.released.earlier import BEFORE_SERVE, earlier_code
 from tests.support.waiting import wait_until
 
 CHANGE_S = 300.0

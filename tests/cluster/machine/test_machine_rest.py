@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.cluster.machine_world import MachineWorld
+from tests.support.cluster.throughput import proc_sum
 from tests.support.effort import few
-from tests.support.machine_world import MachineWorld
-from tests.support.throughput import proc_sum
 from tools.lab.bench.target import cpu_of_pid
 
 SETTLE_S, IDLE_S = few(1, 360), few(2, 60)

@@ -14,10 +14,10 @@ from typing import Any
 
 import pytest
 
-from tests.support.cluster_tools import Writer
-from tests.support.ledgers import NUMBER, Ledger, check_ledgers
-from tests.support.loop_disks import Shelf, cut_off, frozen
-from tests.support.machine_world import MachineWorld
+from tests.support.cluster.ledgers import NUMBER, Ledger, check_ledgers
+from tests.support.cluster.machine_world import MachineWorld
+from tests.support.cluster.tools import Writer
+from tests.support.faults.loop_disks import Shelf, cut_off, frozen
 from tests.support.ports import free_port
 from tests.support.waiting import wait_until
 

@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
-from tests.support.loop_disks import Shelf, cut_off
-from tests.support.machine_world import Machine, MachineWorld
+from tests.support.cluster.machine_world import Machine, MachineWorld
+from tests.support.faults.loop_disks import Shelf, cut_off
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow

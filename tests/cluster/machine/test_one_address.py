@@ -18,8 +18,8 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from peer.client import AsyncClient, Client
-from tests.support.cluster_world import PATIENCE_S
-from tests.support.machine_world import ACCESS, SECRET, Machine, MachineWorld
+from tests.support.cluster.machine_world import ACCESS, SECRET, Machine, MachineWorld
+from tests.support.cluster.world import PATIENCE_S
 from tests.support.waiting import wait_until
 
 CHUNK = 1 << 20

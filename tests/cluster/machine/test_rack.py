@@ -13,11 +13,11 @@ from typing import Any
 import pytest
 
 from peer.runtime.settings import DEFAULT_PORT
-from tests.support.cluster_tools import Writer
-from tests.support.cluster_world import FEW
-from tests.support.ledgers import NUMBER, Ledger, check_ledgers
-from tests.support.loop_disks import Shelf, cut_off, frozen
-from tests.support.machine_world import Machine, MachineWorld
+from tests.support.cluster.ledgers import NUMBER, Ledger, check_ledgers
+from tests.support.cluster.machine_world import Machine, MachineWorld
+from tests.support.cluster.tools import Writer
+from tests.support.cluster.world import FEW
+from tests.support.faults.loop_disks import Shelf, cut_off, frozen
 from tests.support.waiting import wait_until
 from tools.lab.chaos.ailments import NotAllowed
 from tools.lab.chaos.network import Network

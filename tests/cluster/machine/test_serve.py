@@ -18,11 +18,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.cluster_world import ClusterWorld
-from tests.support.dev_world import is_gone
+from tests.support.cli.dev_world import is_gone
+from tests.support.cluster.machine_world import SECRET, Machine, MachineWorld
+from tests.support.cluster.world import ClusterWorld
+from tests.support.deploy.sd_notify import Listener
 from tests.support.effort import only
-from tests.support.machine_world import SECRET, Machine, MachineWorld
-from tests.support.sd_notify import Listener
 from tests.support.waiting import wait_until
 
 OBJECT = "/v1/buckets/kept/objects/a"

@@ -10,7 +10,7 @@ import boto3
 import pytest
 from botocore.exceptions import ClientError
 
-from tests.support.machine_world import Machine, MachineWorld
+from tests.support.cluster.machine_world import Machine, MachineWorld
 from tests.support.waiting import wait_until
 
 FILE = """

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from peer.errors import Conflict
-from tests.support.cluster_world import ClusterWorld
-from tests.support.earlier import earlier_code
-from tests.support.machine_world import Machine, MachineWorld
+from tests.support.cluster.machine_world import Machine, MachineWorld
+from tests.support.cluster.world import ClusterWorld
+from tests.support.released.earlier import earlier_code
 from tests.support.waiting import wait_until
 
 

@@ -8,9 +8,9 @@ tests/data/level-5.tar.xz has the three disks of a machine with the code 2+1, wi
 tests/data/level-6.tar.xz is one disk of 0.12.0. LIMITED was applied to it, "ann/a" and "bob/a" were put, and the root key
 was replaced by "second" with the secret GIVEN.
 
-`tests.support.level_fixture` describes and makes tests/data/level-7.tar.xz, `tests.support.key_fixture` level-8.tar.xz,
-`tests.support.share_fixture` level-9.tar.xz, `tests.support.content_fixture` level-10.tar.xz, and
-`tests.support.serial_fixture` level-11.tar.xz.
+`tests.support.released.level_fixture` describes and makes tests/data/level-7.tar.xz, `tests.support.released.key_fixture` level-8.tar.xz,
+`tests.support.released.share_fixture` level-9.tar.xz, `tests.support.released.content_fixture` level-10.tar.xz, and
+`tests.support.released.serial_fixture` level-11.tar.xz.
 """
 
 from __future__ import annotations
@@ -31,11 +31,11 @@ from peer.storage.datadir import KEY_FILE
 from peer.storage.offline import OfflineSegments
 from peer.storage.records import sums_fit
 from tests import FIXTURES
-from tests.support import content_fixture, key_fixture, level_fixture, serial_fixture, share_fixture
-from tests.support.cluster_tools import listing
-from tests.support.cluster_world import PATIENCE_S
-from tests.support.customer_keys import SSE_C, seen
-from tests.support.machine_world import MachineWorld
+from tests.support.cluster.machine_world import MachineWorld
+from tests.support.cluster.tools import listing
+from tests.support.cluster.world import PATIENCE_S
+from tests.support.released import content_fixture, key_fixture, level_fixture, serial_fixture, share_fixture
+from tests.support.s3.customer_keys import SSE_C, seen
 
 FILE = '[users.app]\n[buckets.kept]\ntenant = "app"\n[buckets.deleted]\n[keys.given]\nuser = "app"\nsecret-env = "GIVEN"\n'
 LIMITED = """

@@ -13,11 +13,11 @@ import pytest
 
 from peer.client import Client
 from peer.recovery.audit import audit
-from tests.support.cluster_tools import MIB, Writer, content
-from tests.support.cluster_world import ClusterWorld
-from tests.support.earlier import WITH_ACCOUNTS, earlier_code, runs
-from tests.support.kill_loads import Reader
-from tests.support.machine_world import ACCESS, SECRET, Machine, MachineWorld
+from tests.support.cluster.kill_loads import Reader
+from tests.support.cluster.machine_world import ACCESS, SECRET, Machine, MachineWorld
+from tests.support.cluster.tools import MIB, Writer, content
+from tests.support.cluster.world import ClusterWorld
+from tests.support.released.earlier import WITH_ACCOUNTS, earlier_code, runs
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from peer.client.profile import load_profile
-from tests.support.cli_runner import Atoll
-from tests.support.cluster_world import FEW
-from tests.support.machine_world import MachineWorld
+from tests.support.cli.runner import Atoll
+from tests.support.cluster.machine_world import MachineWorld
+from tests.support.cluster.world import FEW
 from tests.support.waiting import wait_until
 
 

@@ -11,11 +11,11 @@ from typing import Any
 import pytest
 
 from peer.storage.datadir import USE_FILE
-from tests.support.cluster_tools import content
-from tests.support.cluster_world import FEW, ClusterWorld
-from tests.support.earlier import BEFORE_SERVE, earlier_code, replace_code
-from tests.support.machine_world import Machine, MachineWorld
-from tests.support.ring_changes import check_old
+from tests.support.cluster.machine_world import Machine, MachineWorld
+from tests.support.cluster.ring_changes import check_old
+from tests.support.cluster.tools import content
+from tests.support.cluster.world import FEW, ClusterWorld
+from tests.support.released.earlier import BEFORE_SERVE, earlier_code, replace_code
 from tests.support.waiting import wait_until
 
 SIZES = (500, 100_000)

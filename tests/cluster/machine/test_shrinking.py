@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.cluster_tools import MIB, content
-from tests.support.machine_world import MachineWorld
+from tests.support.cluster.machine_world import MachineWorld
+from tests.support.cluster.tools import MIB, content
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow

@@ -10,11 +10,11 @@ from typing import Any
 
 import pytest
 
-from tests.support.cluster_tools import MIB, Writer, content, exists, listing
-from tests.support.cluster_world import FEW
-from tests.support.ledgers import NUMBER, Ledger, check_ledgers
-from tests.support.loop_disks import Shelf, cut_off
-from tests.support.machine_world import MachineWorld
+from tests.support.cluster.ledgers import NUMBER, Ledger, check_ledgers
+from tests.support.cluster.machine_world import MachineWorld
+from tests.support.cluster.tools import MIB, Writer, content, exists, listing
+from tests.support.cluster.world import FEW
+from tests.support.faults.loop_disks import Shelf, cut_off
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow

@@ -18,7 +18,17 @@ from gossip.messages import Ack, Ping
 from gossip.record import Record, encode_record
 from peer.errors import StartupError
 from peer.membership.service import Membership
-from tests.support.membership_world import CLUSTER, DEADLINE_S, FAST, KEY, Town, address_of, run, state, three
+from tests.support.network.membership_world import (
+    CLUSTER,
+    DEADLINE_S,
+    FAST,
+    KEY,
+    Town,
+    address_of,
+    run,
+    state,
+    three,
+)
 from tests.support.waiting import until
 
 

@@ -18,7 +18,7 @@ from gossip.record import Record
 from peer.errors import ProtocolError, Refused
 from peer.membership.datagrams import Datagrams
 from tests.support.effort import examples
-from tests.support.membership_world import CLUSTER, KEY, Town, address_of, run
+from tests.support.network.membership_world import CLUSTER, KEY, Town, address_of, run
 from tests.support.waiting import until
 
 

@@ -12,7 +12,7 @@ from gossip.record import Record
 from peer.errors import Unavailable
 from peer.membership.addressbook import Address, AddressBook
 from peer.membership.service import ADDRESSES_MOST, ALONE, Membership, Transport
-from tests.support.membership_world import CLUSTER, FAST, KEY, Town, address_of, run, state, three
+from tests.support.network.membership_world import CLUSTER, FAST, KEY, Town, address_of, run, state, three
 from tests.support.ports import free_port
 from tests.support.waiting import until
 

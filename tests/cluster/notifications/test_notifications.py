@@ -33,12 +33,12 @@ from peer.objects.store import Objects
 from peer.replication.messages import ACCEPT, NO_GATE
 from peer.replication.registers import scan
 from peer.status.reasons import warnings_of
-from tests.support.accounts_world import CLUSTER_KEY
+from tests.support.accounts.world import CLUSTER_KEY
 from tests.support.effort import only
-from tests.support.objects_told import ALL, Told
-from tests.support.objects_world import configure
-from tests.support.replication_chunks import Store, simulate_stores
-from tests.support.replication_world import World, error_of
+from tests.support.objects.told import ALL, Told
+from tests.support.objects.world import configure
+from tests.support.replication.chunks import Store, simulate_stores
+from tests.support.replication.world import World, error_of
 from tests.support.waiting import until
 
 KEYS = (b"one", b"two", b"three", b"four")

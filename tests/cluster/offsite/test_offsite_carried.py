@@ -13,10 +13,10 @@ import pytest
 from peer.backup.target.marks import Marks
 from peer.backup.target.opening import open_store
 from peer.backup.target.store import Address, Credentials
-from tests.support import other_stores
-from tests.support.copier_world import ODD_KEYS, CopierWorld
-from tests.support.s3_comparison import Account
-from tests.support.s3_programs import found
+from tests.support.backup.copier_world import ODD_KEYS, CopierWorld
+from tests.support.importing import other_stores
+from tests.support.s3.comparison import Account
+from tests.support.s3.programs import found
 
 
 @pytest.mark.outside

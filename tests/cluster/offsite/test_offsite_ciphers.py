@@ -18,8 +18,8 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from peer.backup.target.ciphers import SLICE_BYTES, for_identities, for_recipient
 from peer.backup.target.store import TargetError
 from peer.errors import Invalid
-from tests.support.s3_programs import found
-from tests.support.scripted_store import blocks_of
+from tests.support.backup.scripted_store import blocks_of
+from tests.support.s3.programs import found
 
 _IDENTITY = pyrage.x25519.Identity.generate()
 PRIVATE, PUBLIC = str(_IDENTITY), str(_IDENTITY.to_public())

@@ -20,7 +20,7 @@ from peer.backup.target import folder_store
 from peer.backup.target.folder_store import FolderStore
 from peer.backup.target.store import TargetError
 from tests import ROOT
-from tests.support.scripted_store import blocks_of
+from tests.support.backup.scripted_store import blocks_of
 from tests.support.waiting import wait_until
 
 

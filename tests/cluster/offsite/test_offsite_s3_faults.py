@@ -27,9 +27,18 @@ from peer.backup.target.store import Address, Credentials, Store, TargetError
 from peer.errors import Invalid
 from peer.notifications.guard import guarded_socket
 from peer.notifications.webhook import Resolver
-from tests.support.certificates import new_authority, put_pair
-from tests.support.rpc_world import Run
-from tests.support.scripted_store import KEYS, Heard, Step, blocks_of, listing, refusal, reply, scripted
+from tests.support.backup.scripted_store import (
+    KEYS,
+    Heard,
+    Step,
+    blocks_of,
+    listing,
+    refusal,
+    reply,
+    scripted,
+)
+from tests.support.network.certificates import new_authority, put_pair
+from tests.support.network.rpc_world import Run
 
 DATA = random.Random(1).randbytes(700_000)
 BEGUN = reply(200, "<InitiateMultipartUploadResult><UploadId>u/+1</UploadId></InitiateMultipartUploadResult>")

@@ -22,9 +22,9 @@ from peer.backup.target.names import folder_of
 from peer.backup.target.opening import open_store, open_to_read
 from peer.backup.target.store import Address, Credentials, Store, TargetError
 from peer.errors import Invalid
-from tests.support import other_stores
-from tests.support.s3_comparison import Account
-from tests.support.scripted_store import blocks_of
+from tests.support.backup.scripted_store import blocks_of
+from tests.support.importing import other_stores
+from tests.support.s3.comparison import Account
 
 OUTSIDE = pytest.mark.outside
 S3 = [

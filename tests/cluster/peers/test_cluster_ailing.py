@@ -17,7 +17,9 @@ from typing import Any
 
 import pytest
 
-from tests.support.ailing_world import (
+from tests.support.cluster.world import ClusterWorld
+from tests.support.effort import only
+from tests.support.faults.ailing_world import (
     ANSWERED_S,
     HEALTHY_S,
     ILL,
@@ -27,9 +29,7 @@ from tests.support.ailing_world import (
     sentences,
     world_on_a_small_disk,
 )
-from tests.support.cluster_world import ClusterWorld
-from tests.support.effort import only
-from tests.support.storage_tools import refuse_or_skip
+from tests.support.storage.tools import refuse_or_skip
 from tests.support.waiting import wait_until
 from tools.lab.chaos.ailments import NotAllowed, SlowDisk, make_read_only, make_writable
 

@@ -18,11 +18,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.support import forked
-from tests.support.cluster_tools import Writer, content
-from tests.support.cluster_world import ClusterWorld
+from tests.support.cluster import forked
+from tests.support.cluster.ring_changes import audit, node_of, wait_settled
+from tests.support.cluster.tools import Writer, content
+from tests.support.cluster.world import ClusterWorld
 from tests.support.effort import only
-from tests.support.ring_changes import audit, node_of, wait_settled
 from tests.support.waiting import wait_until
 from tools.dev.layout import peer_environment
 

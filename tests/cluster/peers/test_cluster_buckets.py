@@ -8,8 +8,8 @@ from concurrent.futures import Future, ThreadPoolExecutor
 
 import pytest
 
-from tests.support.cluster_tools import PACE_S, content
-from tests.support.cluster_world import ClusterWorld
+from tests.support.cluster.tools import PACE_S, content
+from tests.support.cluster.world import ClusterWorld
 from tests.support.effort import few
 from tests.support.waiting import wait_until
 

@@ -13,11 +13,11 @@ import pytest
 from peer.accounts.machine import MACHINE, machine_secret
 from peer.accounts.sealing import Sealer
 from peer.client import AtollError
-from tests.support.cluster_world import ClusterWorld
-from tests.support.drills import s3_of
-from tests.support.earlier import BEFORE_INVENTORIES, earlier_code
+from tests.support.backup.drills import s3_of
+from tests.support.cluster.world import ClusterWorld
+from tests.support.faults.wrong_clock import WrongClock
+from tests.support.released.earlier import BEFORE_INVENTORIES, earlier_code
 from tests.support.waiting import wait_until
-from tests.support.wrong_clock import WrongClock
 
 KEYS = [f"new/{number:02}" for number in range(30)]
 QUICK = {"ATOLL_UPKEEP_EVERY": "300ms"}

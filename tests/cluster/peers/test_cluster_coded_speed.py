@@ -11,11 +11,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.cluster_steps import metric, storage
-from tests.support.cluster_tools import MIB
-from tests.support.cluster_world import FEW, ClusterWorld
-from tests.support.other_stores import minio_cluster
-from tests.support.throughput import BUCKET, Servers, in_turns, own_network, proc_sum
+from tests.support.cluster.steps import metric, storage
+from tests.support.cluster.throughput import BUCKET, Servers, in_turns, own_network, proc_sum
+from tests.support.cluster.tools import MIB
+from tests.support.cluster.world import FEW, ClusterWorld
+from tests.support.importing.other_stores import minio_cluster
 from tests.support.waiting import wait_until
 from tools.lab.bench.workloads import LARGE
 

@@ -13,11 +13,11 @@ from typing import Any
 import pytest
 
 from peer.recovery.audit import audit
-from tests.support.cluster_steps import command, metric, storage
-from tests.support.cluster_tools import MIB, content
-from tests.support.cluster_world import ClusterWorld
-from tests.support.large_disk import enlarge
-from tests.support.loop_disks import Shelf
+from tests.support.cluster.steps import command, metric, storage
+from tests.support.cluster.tools import MIB, content
+from tests.support.cluster.world import ClusterWorld
+from tests.support.faults.loop_disks import Shelf
+from tests.support.storage.large_disk import enlarge
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow

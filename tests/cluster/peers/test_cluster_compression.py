@@ -13,11 +13,11 @@ import pytest
 from botocore.exceptions import ClientError
 
 from peer.base.etag import etag_of
-from tests.support.cluster_steps import command, storage
-from tests.support.cluster_tools import MIB, content
-from tests.support.cluster_world import ClusterWorld
-from tests.support.drills import Target, assert_equal, backed_up, s3_of, site, succeed, survey_bucket
-from tests.support.rot import rot_copies
+from tests.support.backup.drills import Target, assert_equal, backed_up, s3_of, site, succeed, survey_bucket
+from tests.support.cluster.steps import command, storage
+from tests.support.cluster.tools import MIB, content
+from tests.support.cluster.world import ClusterWorld
+from tests.support.faults.rot import rot_copies
 from tests.support.waiting import wait_until
 
 ZSTD_MAGIC = b"\x28\xb5\x2f\xfd"

@@ -15,10 +15,10 @@ from statistics import median
 import botocore
 import pytest
 
-from tests.support.cluster_steps import storage
-from tests.support.cluster_world import FEW, ClusterWorld
+from tests.support.cluster.steps import storage
+from tests.support.cluster.throughput import LINGER_S, exact_cpu_s
+from tests.support.cluster.world import FEW, ClusterWorld
 from tests.support.effort import few
-from tests.support.throughput import LINGER_S, exact_cpu_s
 
 pytestmark = pytest.mark.figures
 

@@ -25,9 +25,9 @@ from peer.replication.registers.scan import WALK_ROWS
 from peer.replication.value import decode_row, encode_row, payload_of, wrap
 from peer.storage.rows import Write
 from peer.storage.sqlite import SqliteRows
-from tests.support.cluster_world import ClusterWorld
+from tests.support.cluster.world import ClusterWorld
 from tests.support.effort import few
-from tests.support.storage_tools import commit_wait
+from tests.support.storage.tools import commit_wait
 from tests.support.waiting import wait_until
 from tools.lab.bench.target import cpu_of_pid
 

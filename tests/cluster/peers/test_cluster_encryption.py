@@ -10,10 +10,10 @@ import pytest
 
 from peer.client import Client
 from peer.objects.encryption.masters import fingerprint_of
-from tests.support.cluster_world import ClusterWorld
-from tests.support.kill_loads import wait_same
-from tests.support.photos import photo
-from tests.support.s3_world import boto
+from tests.support.cluster.kill_loads import wait_same
+from tests.support.cluster.world import ClusterWorld
+from tests.support.console.photos import photo
+from tests.support.s3.world import boto
 from tests.support.waiting import wait_until
 from tools.clikit.exits import PARTLY
 

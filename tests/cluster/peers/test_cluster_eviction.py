@@ -7,8 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.cluster_world import READY_S, ClusterWorld
-from tests.support.ring_changes import (
+from tests.support.cluster.ring_changes import (
     CHANGE_S,
     LATER,
     SOON,
@@ -20,6 +19,7 @@ from tests.support.ring_changes import (
     wait_settled,
     writing,
 )
+from tests.support.cluster.world import READY_S, ClusterWorld
 from tests.support.waiting import wait_until
 from tools.dev.layout import last_words
 

@@ -6,7 +6,7 @@ import time
 from pathlib import Path
 
 from tests import ROOT
-from tests.support.cluster_world import ClusterWorld
+from tests.support.cluster.world import ClusterWorld
 
 BROKEN = f"""
 import sys

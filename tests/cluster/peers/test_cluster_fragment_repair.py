@@ -13,9 +13,9 @@ import pytest
 
 from peer.replication.chunks.rows import COPIES, FRAGMENTS, Tables, copy_key
 from peer.runtime.summary import FILE, Summary
-from tests.support.cluster_steps import command, storage, told
-from tests.support.cluster_tools import MIB, content
-from tests.support.cluster_world import ClusterWorld
+from tests.support.cluster.steps import command, storage, told
+from tests.support.cluster.tools import MIB, content
+from tests.support.cluster.world import ClusterWorld
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow

@@ -15,9 +15,9 @@ from typing import Any
 import pytest
 from botocore.exceptions import ClientError
 
-from tests.support.cluster_world import ClusterWorld
-from tests.support.machine_world import MachineWorld
-from tests.support.s3_world import boto, code_of
+from tests.support.cluster.machine_world import MachineWorld
+from tests.support.cluster.world import ClusterWorld
+from tests.support.s3.world import boto, code_of
 from tests.support.waiting import wait_until
 
 CHUNK = 512 << 10

@@ -13,9 +13,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.cluster_tools import MIB, content
-from tests.support.cluster_world import Answer, ClusterWorld
-from tests.support.earlier import earlier_code
+from tests.support.cluster.tools import MIB, content
+from tests.support.cluster.world import Answer, ClusterWorld
+from tests.support.released.earlier import earlier_code
 from tests.support.waiting import wait_until
 from tools.dev.layout import DevError
 from tools.dev.rot import fill_disk

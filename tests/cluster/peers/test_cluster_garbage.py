@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.cluster_steps import live, storage
-from tests.support.cluster_tools import MIB, content
-from tests.support.cluster_world import ClusterWorld
-from tests.support.kill_loads import Reader
+from tests.support.cluster.kill_loads import Reader
+from tests.support.cluster.steps import live, storage
+from tests.support.cluster.tools import MIB, content
+from tests.support.cluster.world import ClusterWorld
 from tests.support.waiting import wait_until
 
 OBJECTS, SIZE = 60, 3 * MIB // 2

@@ -11,11 +11,11 @@ from typing import Any
 import pytest
 from blake3 import blake3
 
-from tests.support.cluster_steps import command
-from tests.support.cluster_tools import MIB, content
-from tests.support.cluster_world import ClusterWorld
+from tests.support.cluster.kill_loads import SIZES, rows_and_chunks
+from tests.support.cluster.steps import command
+from tests.support.cluster.tools import MIB, content
+from tests.support.cluster.world import ClusterWorld
 from tests.support.effort import few
-from tests.support.kill_loads import SIZES, rows_and_chunks
 from tests.support.waiting import wait_until
 
 

@@ -32,11 +32,12 @@ from peer.rpc.hello import WIRE_LEVEL, Hello
 from peer.rpc.sockets import connect
 from peer.storage.datadir import KEY_FILE, read_cluster_keys
 from peer.tls.authority import Authority
-from tests.support import drills, forked
-from tests.support.cluster_tools import Paced, Writer, temporary_client
-from tests.support.cluster_world import PATIENCE_S, ClusterWorld
-from tests.support.loop_disks import Shelf, cut_off
-from tests.support.machine_world import MachineWorld
+from tests.support.backup import drills
+from tests.support.cluster import forked
+from tests.support.cluster.machine_world import MachineWorld
+from tests.support.cluster.tools import Paced, Writer, temporary_client
+from tests.support.cluster.world import PATIENCE_S, ClusterWorld
+from tests.support.faults.loop_disks import Shelf, cut_off
 from tests.support.waiting import DEADLINE_S, wait_until
 from tools.dev.layout import peer_environment
 

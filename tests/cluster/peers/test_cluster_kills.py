@@ -10,12 +10,12 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.support.cluster_tools import MIB, Writer, content
-from tests.support.cluster_world import ClusterWorld
+from tests.support.api.webhook_world import Hook
+from tests.support.cluster.kill_loads import SIZES, Reader, rows_and_chunks
+from tests.support.cluster.tools import MIB, Writer, content
+from tests.support.cluster.world import ClusterWorld
 from tests.support.effort import few
-from tests.support.kill_loads import SIZES, Reader, rows_and_chunks
 from tests.support.waiting import wait_until
-from tests.support.webhook_world import Hook
 
 Figure = Callable[[str, object], None]
 

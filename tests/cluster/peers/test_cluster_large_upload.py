@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 from blake3 import blake3
 
-from tests.support.cluster_steps import write
-from tests.support.cluster_tools import MIB
-from tests.support.cluster_world import ClusterWorld
+from tests.support.cluster.steps import write
+from tests.support.cluster.tools import MIB
+from tests.support.cluster.world import ClusterWorld
 from tests.support.effort import few
 
 

@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 
 from peer.objects.damage import DAMAGED_ID
-from tests.support.cluster_steps import live, references, segments, told, wait_for_passes
-from tests.support.cluster_tools import content
-from tests.support.cluster_world import ClusterWorld
+from tests.support.cluster.steps import live, references, segments, told, wait_for_passes
+from tests.support.cluster.tools import content
+from tests.support.cluster.world import ClusterWorld
 from tests.support.effort import only
 from tests.support.waiting import wait_until
 

@@ -15,9 +15,9 @@ from pyrage import x25519
 from peer.errors import NotFound
 from peer.replication.quorum import Owners
 from peer.status.tolerance.seatmap import SeatMap
-from tests.support.cluster_tools import content
-from tests.support.cluster_world import FEW, ClusterWorld
-from tests.support.replication_world import member, ring_of
+from tests.support.cluster.tools import content
+from tests.support.cluster.world import FEW, ClusterWorld
+from tests.support.replication.world import member, ring_of
 from tests.support.waiting import wait_until
 
 ROUNDS, WINDOWS = 40, 20
@@ -28,7 +28,7 @@ LEAK_BYTES = 16
 class TracedWorld(ClusterWorld):
     def command(self, index: int) -> list[str]:
         python, _, _, *words = super().command(index)
-        return [python, "-m", "tests.support.traced_peer", *words, "--garbage-after", "10"]
+        return [python, "-m", "tests.support.cluster.traced_peer", *words, "--garbage-after", "10"]
 
 
 def work(world: ClusterWorld, number: int) -> None:

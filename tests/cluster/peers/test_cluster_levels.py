@@ -15,11 +15,10 @@ from peer.accounts.tables import IDENTITY_LEVEL
 from peer.replication.agreement.levels import CONTENT_LEVEL, READS, SHARES_LEVEL, needs
 from ring.code import CODES_LEVEL
 from ring.epoch import CLUSTER_KEY_LEVEL
-from tests.support.cluster_steps import is_refused
-from tests.support.cluster_world import ClusterWorld
-from tests.support.customer_keys import SSE_C
-from tests.support.drills import s3_of
-from tests.support.earlier import (
+from tests.support.backup.drills import s3_of
+from tests.support.cluster.steps import is_refused
+from tests.support.cluster.world import ClusterWorld
+from tests.support.released.earlier import (
     BEFORE_CODES,
     BEFORE_CONTENT,
     BEFORE_IDENTITY,
@@ -34,6 +33,7 @@ from tests.support.earlier import (
     replace_code,
     runs,
 )
+from tests.support.s3.customer_keys import SSE_C
 from tests.support.waiting import wait_until
 
 

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from peer.client import NotFound
-from tests.support.cluster_world import ClusterWorld
-from tests.support.openapi_check import check
+from tests.support.api.openapi_check import check
+from tests.support.cluster.world import ClusterWorld
 from tests.support.waiting import wait_until
 
 ROUTE = "/v1/buckets/{bucket}/lifecycle"

@@ -8,9 +8,7 @@ from pathlib import Path
 import pytest
 
 from peer.errors import NotFound
-from tests.support.cluster_tools import content, listing
-from tests.support.cluster_world import ClusterWorld
-from tests.support.ring_changes import (
+from tests.support.cluster.ring_changes import (
     BUCKET,
     CHANGE_S,
     LARGE,
@@ -20,6 +18,8 @@ from tests.support.ring_changes import (
     node_of,
     wait_settled,
 )
+from tests.support.cluster.tools import content, listing
+from tests.support.cluster.world import ClusterWorld
 from tests.support.waiting import wait_until
 
 OBJECTS = 60

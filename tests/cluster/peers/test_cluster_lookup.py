@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from tests.support.cluster_tools import content
-from tests.support.cluster_world import ClusterWorld
-from tests.support.openapi_check import check
+from tests.support.api.openapi_check import check
+from tests.support.cluster.tools import content
+from tests.support.cluster.world import ClusterWorld
 from tests.support.waiting import wait_until
 
 KIB = 1024

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
-from tests.support.cluster_world import ClusterWorld
-from tests.support.stumbling import STEPS
+from tests.support.cluster.world import ClusterWorld
+from tests.support.faults.stumbling import STEPS
 from tests.support.waiting import wait_until
 
 
 class Stumbling(ClusterWorld):
     def command(self, index):
-        return ["tests.support.stumbling" if word == "tools.cli" else word for word in super().command(index)]
+        return [
+            "tests.support.faults.stumbling" if word == "tools.cli" else word
+            for word in super().command(index)
+        ]
 
 
 def test_each_loop_goes_on_after_an_exception_and_reports_it(tmp_path):

@@ -15,10 +15,10 @@ from peer.replication.registers.index import INDEX_TABLE, LIVE, entry_of
 from peer.replication.value import decode_row, decode_side, encode_row, encode_side, payload_of, wrap
 from peer.storage.rows import Write
 from peer.storage.sqlite import SqliteRows
-from tests.support.cluster_tools import content
-from tests.support.cluster_world import ClusterWorld
+from tests.support.cluster.tools import content
+from tests.support.cluster.world import ClusterWorld
 from tests.support.effort import FULL, few
-from tests.support.storage_tools import commit_wait
+from tests.support.storage.tools import commit_wait
 
 Figure = Callable[[str, object], None]
 

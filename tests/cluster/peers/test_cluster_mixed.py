@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 
 from peer.status.verdict.answers import judged
-from tests.support.api_listening import listening
-from tests.support.cluster_tools import MIB, content
-from tests.support.cluster_world import ClusterWorld
-from tests.support.earlier import BEFORE_RELEASE, earlier_code, replace_code
-from tests.support.openapi_check import check
+from tests.support.api.listening import listening
+from tests.support.api.openapi_check import check
+from tests.support.cluster.tools import MIB, content
+from tests.support.cluster.world import ClusterWorld
+from tests.support.released.earlier import BEFORE_RELEASE, earlier_code, replace_code
 from tests.support.waiting import wait_until
 
 

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support import forked
-from tests.support.moving_world import MovingWorld
+from tests.support.cluster import forked
+from tests.support.cluster.moving_world import MovingWorld
 from tests.support.waiting import wait_until
 from tools.dev.layout import peer_environment
 

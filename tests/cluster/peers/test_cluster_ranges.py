@@ -14,12 +14,12 @@ import pytest
 from peer.base.buffers import HEADER_BYTES, PAGE_BYTES
 from peer.storage.offline import OfflineSegments
 from peer.storage.records import GAP_BYTES, Extent
-from tests.support.cluster_steps import command, fragments_stored, storage, told
-from tests.support.cluster_tools import MIB, content
-from tests.support.cluster_world import ClusterWorld
-from tests.support.earlier import BEFORE_SEEKS, earlier_code, replace_code
-from tests.support.machine_world import MachineWorld
-from tests.support.s3_world import boto
+from tests.support.cluster.machine_world import MachineWorld
+from tests.support.cluster.steps import command, fragments_stored, storage, told
+from tests.support.cluster.tools import MIB, content
+from tests.support.cluster.world import ClusterWorld
+from tests.support.released.earlier import BEFORE_SEEKS, earlier_code, replace_code
+from tests.support.s3.world import boto
 from tests.support.waiting import wait_until
 
 KIB = 1024

@@ -30,12 +30,12 @@ from ring.changes import drained, joint_of, with_code
 from ring.code import CODES_LEVEL, Code
 from ring.epoch import Epoch
 from ring.placement import place
-from tests.support.cli_runner import Atoll
-from tests.support.cluster_tools import content
-from tests.support.cluster_world import ClusterWorld
-from tests.support.kill_loads import wait_same
-from tests.support.replication_world import member, ring_of
-from tests.support.ring_changes import audit
+from tests.support.cli.runner import Atoll
+from tests.support.cluster.kill_loads import wait_same
+from tests.support.cluster.ring_changes import audit
+from tests.support.cluster.tools import content
+from tests.support.cluster.world import ClusterWorld
+from tests.support.replication.world import member, ring_of
 from tests.support.waiting import wait_until
 from tools.cli.machine.recover import _Written
 from tools.clikit.localtree import LocalTree

@@ -21,9 +21,9 @@ import pytest
 from peer.replication import meta
 from ring.epoch import Epoch
 from ring.placement import place as placed
-from tests.support import forked
-from tests.support.cluster_tools import files_below
-from tests.support.cluster_world import ClusterWorld
+from tests.support.cluster import forked
+from tests.support.cluster.tools import files_below
+from tests.support.cluster.world import ClusterWorld
 from tests.support.ports import free_base
 from tests.support.waiting import wait_until
 from tools.dev.layout import last_words, peer_environment

@@ -9,9 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.cluster_world import ClusterWorld
-from tests.support.effort import few, only
-from tests.support.ring_changes import (
+from tests.support.cluster.ring_changes import (
     CHANGE_S,
     LATER,
     SOON,
@@ -25,6 +23,8 @@ from tests.support.ring_changes import (
     wait_settled,
     writing,
 )
+from tests.support.cluster.world import ClusterWorld
+from tests.support.effort import few, only
 from tests.support.waiting import wait_until
 
 OBJECTS = few(40, 100)

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from tests.support.cluster_world import ClusterWorld
+from tests.support.cluster.world import ClusterWorld
 from tests.support.waiting import wait_until
 
 LOUD = {"ATOLL_LOG_LEVEL": "debug", "ATOLL_LOG_FORMAT": "json"}

@@ -13,9 +13,7 @@ from pathlib import Path
 import pytest
 
 from peer.replication.healing.transition import IDLE_S
-from tests.support.cluster_tools import content
-from tests.support.cluster_world import ClusterWorld
-from tests.support.ring_changes import (
+from tests.support.cluster.ring_changes import (
     BUCKET,
     CHANGE_S,
     LARGE,
@@ -31,6 +29,8 @@ from tests.support.ring_changes import (
     wait_settled,
     writing,
 )
+from tests.support.cluster.tools import content
+from tests.support.cluster.world import ClusterWorld
 from tests.support.waiting import wait_until
 
 

@@ -8,8 +8,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.support.cluster_tools import content
-from tests.support.cluster_world import Answer, ClusterWorld
+from tests.support.cluster.tools import content
+from tests.support.cluster.world import Answer, ClusterWorld
 from tests.support.effort import few, only
 
 CLIENTS = 12

@@ -12,10 +12,10 @@ from pathlib import Path
 
 from peer.errors import Corrupt
 from peer.replication.chunks.rows import decode_chunk_row
-from tests.support.cluster_steps import command, live, passes, references, segments, told
-from tests.support.cluster_tools import MIB, content
-from tests.support.cluster_world import ClusterWorld
-from tests.support.kill_loads import Reader
+from tests.support.cluster.kill_loads import Reader
+from tests.support.cluster.steps import command, live, passes, references, segments, told
+from tests.support.cluster.tools import MIB, content
+from tests.support.cluster.world import ClusterWorld
 from tests.support.waiting import wait_until
 
 SIZES = (300_000, 2 * MIB + 7, 70_000, 900, 20_000) * 6

@@ -8,8 +8,8 @@ import pytest
 
 from peer.client import Client
 from peer.errors import Denied, NotFound
-from tests.support.cluster_world import PATIENCE_S, ClusterWorld
-from tests.support.ring_changes import wait_settled
+from tests.support.cluster.ring_changes import wait_settled
+from tests.support.cluster.world import PATIENCE_S, ClusterWorld
 
 pytestmark = pytest.mark.slow
 

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.cluster_tools import MIB, content
-from tests.support.cluster_world import ClusterWorld
+from tests.support.cluster.tools import MIB, content
+from tests.support.cluster.world import ClusterWorld
 from tests.support.effort import only
 from tests.support.waiting import wait_until
 

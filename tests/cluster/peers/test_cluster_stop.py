@@ -18,11 +18,11 @@ import pytest
 from aiohttp import web
 
 from peer.http.protocol import Handler, HttpServer
-from tests.support.cluster_tools import MIB, Writer, content
-from tests.support.cluster_world import ClusterWorld
+from tests.support.cluster.kill_loads import Reader
+from tests.support.cluster.ledgers import NUMBER, Ledger, check_ledgers
+from tests.support.cluster.tools import MIB, Writer, content
+from tests.support.cluster.world import ClusterWorld
 from tests.support.effort import few
-from tests.support.kill_loads import Reader
-from tests.support.ledgers import NUMBER, Ledger, check_ledgers
 from tests.support.waiting import wait_until
 
 WAIT_S = 60.0

@@ -16,9 +16,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.cluster_tools import content
-from tests.support.cluster_world import ClusterWorld
-from tests.support.storage_tools import CALL, PATH, RESUMED, UNFINISHED
+from tests.support.cluster.tools import content
+from tests.support.cluster.world import ClusterWorld
+from tests.support.storage.tools import CALL, PATH, RESUMED, UNFINISHED
 from tests.support.waiting import wait_until
 from tools.dev.layout import peer_environment
 
@@ -158,7 +158,7 @@ def judge(traces: Mapping[int, Path], coordinator: int) -> tuple[int, list[str]]
 def without_sync(sync: str, directory: Path) -> dict[str, str]:
     """The environment of a peer that leaves out this kind of sync."""
     (directory / "sitecustomize.py").write_text(
-        f"from tests.support.missing_syncs import leave_out\nleave_out({sync!r})"
+        f"from tests.support.faults.missing_syncs import leave_out\nleave_out({sync!r})"
     )
     return {"PYTHONPATH": os.pathsep.join((peer_environment()["PYTHONPATH"], str(directory)))}
 

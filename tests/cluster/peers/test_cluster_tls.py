@@ -21,10 +21,10 @@ import pytest
 
 from peer.client import AsyncClient, Client, Invalid, NotFound, Unavailable
 from peer.client.trust import UNTRUSTED, fetch_authority, trust
-from tests.support import forked
-from tests.support.certificates import TestAuthority, key_pem, new_authority, new_key, put_pair
-from tests.support.cluster_world import ClusterWorld
-from tests.support.earlier import BEFORE_RELEASE, earlier_code
+from tests.support.cluster import forked
+from tests.support.cluster.world import ClusterWorld
+from tests.support.network.certificates import TestAuthority, key_pem, new_authority, new_key, put_pair
+from tests.support.released.earlier import BEFORE_RELEASE, earlier_code
 from tests.support.waiting import wait_until
 from tools.dev.layout import peer_environment
 from tools.lab.bench.blocking import run_on_threads

@@ -9,9 +9,9 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from tests.support.cluster_world import ClusterWorld
-from tests.support.ring_changes import filled, paused
-from tests.support.tmux_screen import Terminal, needs_tmux
+from tests.support.cluster.ring_changes import filled, paused
+from tests.support.cluster.world import ClusterWorld
+from tests.support.terminal.tmux_screen import Terminal, needs_tmux
 from tests.support.waiting import wait_until
 
 OBJECTS = 40

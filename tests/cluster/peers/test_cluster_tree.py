@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.cluster_tools import (
+from tests.support.cluster.tools import (
     MIB,
     Writer,
     assert_same_tree,
@@ -23,7 +23,7 @@ from tests.support.cluster_tools import (
     make_file,
     standard_library,
 )
-from tests.support.cluster_world import ClusterWorld
+from tests.support.cluster.world import ClusterWorld
 from tests.support.effort import FULL, few
 
 PACKAGES = ("asyncio", "email", "encodings", "importlib", "json", "unittest", "xml")

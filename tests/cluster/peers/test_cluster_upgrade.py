@@ -16,14 +16,14 @@ import pytest
 from peer.client import Client
 from peer.errors import NotFound
 from peer.replication.agreement.levels import READS, needs
-from tests.support.cli_watching import watching
-from tests.support.cluster_steps import is_refused
-from tests.support.cluster_tools import MIB, Writer, content
-from tests.support.cluster_world import ClusterWorld
-from tests.support.earlier import WITH_ACCOUNTS, earlier_code, replace_code, runs
-from tests.support.kill_loads import Reader
-from tests.support.ledgers import NUMBER, Ledger, check_ledgers
-from tests.support.s3_world import boto
+from tests.support.cli.watching import watching
+from tests.support.cluster.kill_loads import Reader
+from tests.support.cluster.ledgers import NUMBER, Ledger, check_ledgers
+from tests.support.cluster.steps import is_refused
+from tests.support.cluster.tools import MIB, Writer, content
+from tests.support.cluster.world import ClusterWorld
+from tests.support.released.earlier import WITH_ACCOUNTS, earlier_code, replace_code, runs
+from tests.support.s3.world import boto
 from tests.support.waiting import wait_until
 from tools.clikit.profiles import write_profile
 

@@ -13,14 +13,14 @@ import pytest
 
 from peer.client import Client, Prefix
 from peer.replication.agreement.levels import READS
-from tests.support.bucket_model import BucketModel
-from tests.support.cluster_steps import metric
-from tests.support.cluster_tools import MIB, Paced, Writer, content
-from tests.support.cluster_world import ClusterWorld
-from tests.support.drills import Target, assert_equal, backed_up, s3_of, site, succeed, survey_bucket
-from tests.support.earlier import BEFORE_INVENTORIES, earlier_code, runs
-from tests.support.kill_loads import Reader
-from tests.support.s3_comparison import Account
+from tests.support.backup.drills import Target, assert_equal, backed_up, s3_of, site, succeed, survey_bucket
+from tests.support.cluster.kill_loads import Reader
+from tests.support.cluster.steps import metric
+from tests.support.cluster.tools import MIB, Paced, Writer, content
+from tests.support.cluster.world import ClusterWorld
+from tests.support.released.earlier import BEFORE_INVENTORIES, earlier_code, runs
+from tests.support.s3.bucket_model import BucketModel
+from tests.support.s3.comparison import Account
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow

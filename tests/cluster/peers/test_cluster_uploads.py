@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 from blake3 import blake3
 
-from tests.support.cluster_tools import MIB
-from tests.support.cluster_world import Answer, ClusterWorld
+from tests.support.cluster.tools import MIB
+from tests.support.cluster.world import Answer, ClusterWorld
 from tests.support.effort import few
 from tests.support.waiting import wait_until
 

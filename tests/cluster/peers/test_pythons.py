@@ -19,10 +19,10 @@ import boto3
 import pytest
 from PIL import Image
 
-from tests.support.photos import saved
+from tests.support.console.photos import saved
 from tests.support.ports import free_base
 from tests.support.system_names import used
-from tests.support.tmux_screen import Terminal, needs_tmux
+from tests.support.terminal.tmux_screen import Terminal, needs_tmux
 from tests.support.waiting import wait_until
 from tools.dev.layout import peer_environment
 

@@ -9,10 +9,10 @@ from contextlib import closing
 import pytest
 
 from peer.recovery.audit import audit
-from tests.support.cluster_steps import command
-from tests.support.cluster_tools import content
-from tests.support.cluster_world import ClusterWorld
-from tests.support.kill_loads import wait_same
+from tests.support.cluster.kill_loads import wait_same
+from tests.support.cluster.steps import command
+from tests.support.cluster.tools import content
+from tests.support.cluster.world import ClusterWorld
 from tests.support.waiting import wait_until
 
 CHUNK = 320 << 10

@@ -16,11 +16,11 @@ from peer.recovery.audit import audit
 from peer.recovery.export import Export
 from peer.replication.keys import HISTORY, OBJECT, PART, PREFIX_BYTES, UPLOAD
 from peer.replication.value import decode_row, encode_row, payload_of, wrap
-from tests.support.cluster_steps import command
-from tests.support.cluster_tools import content
-from tests.support.cluster_world import Answer, ClusterWorld
-from tests.support.kill_loads import wait_same
-from tests.support.ring_changes import wait_settled
+from tests.support.cluster.kill_loads import wait_same
+from tests.support.cluster.ring_changes import wait_settled
+from tests.support.cluster.steps import command
+from tests.support.cluster.tools import content
+from tests.support.cluster.world import Answer, ClusterWorld
 from tests.support.waiting import wait_until
 
 BUCKET = "/v1/buckets/kept"

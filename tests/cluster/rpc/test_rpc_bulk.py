@@ -19,7 +19,7 @@ from peer.rpc import bulkclient as bulk_module
 from peer.rpc import bulkserver as bulkserver_module
 from peer.rpc.bulksocket import LEND, BulkSocket
 from peer.rpc.noise import TAG_BYTES
-from tests.support.rpc_world import KEY, Peer, Run, member, peers
+from tests.support.network.rpc_world import KEY, Peer, Run, member, peers
 from tests.support.waiting import until
 
 CHUNK = 4 << 20

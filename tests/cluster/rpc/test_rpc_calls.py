@@ -12,8 +12,8 @@ import pytest
 from peer.errors import AtollError, Invalid, Refused, Unavailable
 from peer.rpc import link as link_module
 from peer.rpc import peers as peers_module
+from tests.support.network.rpc_world import KEY, Peer, Run, member, peers
 from tests.support.ports import free_port
-from tests.support.rpc_world import KEY, Peer, Run, member, peers
 from tests.support.waiting import until
 
 

@@ -13,7 +13,7 @@ import pytest
 from peer.errors import Refused, Unavailable
 from peer.rpc import link as link_module
 from tests.support.effort import only
-from tests.support.rpc_world import Peer, Run, peers
+from tests.support.network.rpc_world import Peer, Run, peers
 from tests.support.waiting import until
 
 

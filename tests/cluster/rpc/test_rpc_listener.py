@@ -22,7 +22,7 @@ from peer.rpc import listener as listener_module
 from peer.rpc.hello import Session
 from peer.rpc.sockets import connect
 from tests.support.effort import examples
-from tests.support.rpc_world import KEY, Peer, Run, member, peers
+from tests.support.network.rpc_world import KEY, Peer, Run, member, peers
 from tests.support.waiting import until
 
 

@@ -13,7 +13,7 @@ from peer.errors import Unavailable
 from peer.rpc import frames
 from peer.rpc import link as link_module
 from peer.rpc.hello import REQUEST_IDS
-from tests.support.rpc_world import Peer, Run, member, peers
+from tests.support.network.rpc_world import Peer, Run, member, peers
 from tests.support.waiting import until
 
 

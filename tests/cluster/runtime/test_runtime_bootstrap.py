@@ -14,8 +14,8 @@ from peer.errors import StartupError
 from peer.runtime import bootstrap
 from peer.runtime.bootstrap import found_once
 from peer.runtime.settings import PeerConfig
-from tests.support import forked
-from tests.support.cluster_world import FEW, ClusterWorld
+from tests.support.cluster import forked
+from tests.support.cluster.world import FEW, ClusterWorld
 from tests.support.effort import FULL
 from tests.support.waiting import wait_until
 from tools.dev.layout import Place, peer_environment

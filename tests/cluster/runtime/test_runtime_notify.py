@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from peer.runtime.notify import Supervisor
-from tests.support.cluster_world import ClusterWorld
-from tests.support.sd_notify import Listener
+from tests.support.cluster.world import ClusterWorld
+from tests.support.deploy.sd_notify import Listener
 from tests.support.waiting import DEADLINE_S, wait_until
 
 

@@ -13,8 +13,8 @@ from urllib.parse import urlsplit
 import pytest
 from botocore.exceptions import ClientError
 
-from tests.support.cluster_world import Answer, ClusterWorld
-from tests.support.s3_world import boto, code_of
+from tests.support.cluster.world import Answer, ClusterWorld
+from tests.support.s3.world import boto, code_of
 
 PAGE = "https://app.example.org"
 _numbers = itertools.count(1)

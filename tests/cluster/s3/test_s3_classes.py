@@ -15,9 +15,9 @@ from botocore.exceptions import ClientError
 
 from peer.base.labels import LABELS
 from peer.objects.classes import CLASS, class_of
-from tests.support.cluster_world import ClusterWorld
-from tests.support.s3_programs import aws, duplicity, rclone, same
-from tests.support.s3_world import boto, code_of
+from tests.support.cluster.world import ClusterWorld
+from tests.support.s3.programs import aws, duplicity, rclone, same
+from tests.support.s3.world import boto, code_of
 
 IA = "STANDARD_IA"
 _numbers = itertools.count(1)

@@ -25,11 +25,11 @@ from minio.deleteobjects import DeleteObject
 from obstore.exceptions import AlreadyExistsError, PreconditionError
 from obstore.store import S3Store
 
-from tests.support.cluster_steps import fragments_stored
-from tests.support.cluster_world import ClusterWorld
+from tests.support.cluster.steps import fragments_stored
+from tests.support.cluster.world import ClusterWorld
 from tests.support.effort import few, only
-from tests.support.s3_programs import Program, aws, files_in, rclone, restic, s3cmd, same, while_peers_die
-from tests.support.s3_world import boto
+from tests.support.s3.programs import Program, aws, files_in, rclone, restic, s3cmd, same, while_peers_die
+from tests.support.s3.world import boto
 from tests.support.waiting import wait_until
 
 LARGE_BYTES = (17 << 20) + 1  # more than one part

@@ -21,11 +21,11 @@ import urllib3
 from boto3.s3.transfer import TransferConfig
 from botocore.exceptions import ClientError
 
-from tests.support.cluster_world import ClusterWorld
-from tests.support.s3_inside import Inside
-from tests.support.s3_world import boto, code_of, repeat_next
+from tests.support.api.webhook_world import Hook
+from tests.support.cluster.world import ClusterWorld
+from tests.support.s3.inside import Inside
+from tests.support.s3.world import boto, code_of, repeat_next
 from tests.support.waiting import wait_until
-from tests.support.webhook_world import Hook
 
 MIB = 1 << 20
 CONTENT = random.Random(4).randbytes(11 * MIB)

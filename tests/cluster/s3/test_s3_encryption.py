@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 from botocore.exceptions import ClientError
 
-from tests.support.cluster_world import ClusterWorld
-from tests.support.s3_world import boto, code_of
+from tests.support.cluster.world import ClusterWorld
+from tests.support.s3.world import boto, code_of
 
 AES256 = "AES256"
 RULES = {

@@ -27,9 +27,10 @@ import pytest
 from botocore.exceptions import ClientError
 
 from tests import FIXTURES, ROOT
-from tests.support.cluster_world import ClusterWorld
+from tests.support.api.webhook_world import Hook
+from tests.support.cluster.world import ClusterWorld
 from tests.support.effort import few
-from tests.support.s3_programs import (
+from tests.support.s3.programs import (
     CLIENTS,
     PROGRAMS,
     Program,
@@ -41,14 +42,13 @@ from tests.support.s3_programs import (
     same,
     while_peers_die,
 )
-from tests.support.s3_tables import ROWS
-from tests.support.s3_world import boto
-from tests.support.webhook_world import Hook
+from tests.support.s3.tables import ROWS
+from tests.support.s3.world import boto
 
 pytestmark = pytest.mark.outside
 LARGE_BYTES = few(256, 5 * 1024) << 20
-SCRIPT = ROOT / "tests" / "support" / "s3_tables.py"
-LIBCLOUD = ROOT / "tests" / "support" / "s3_libcloud.py"
+SCRIPT = ROOT / "tests" / "support" / "s3/tables.py"
+LIBCLOUD = ROOT / "tests" / "support" / "s3/libcloud.py"
 BUCKETS = FIXTURES / "buckets.tf"
 DAY_1 = sum(range(1, ROWS, 3))
 

@@ -15,9 +15,9 @@ from botocore.config import Config
 from botocore.exceptions import ClientError
 
 from peer.access.rules import POLICY, PRINCIPALS
-from tests.support.cluster_world import ClusterWorld
-from tests.support.s3_inside import Inside
-from tests.support.s3_world import boto, code_of, repeat_next
+from tests.support.cluster.world import ClusterWorld
+from tests.support.s3.inside import Inside
+from tests.support.s3.world import boto, code_of, repeat_next
 
 DENIED = (403, "AccessDenied")
 ARN = "arn:aws:s3:::"

@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 from botocore.exceptions import ClientError
 
-from tests.support.cli_runner import Atoll
-from tests.support.cluster_world import ClusterWorld
-from tests.support.s3_world import boto, code_of
+from tests.support.api.webhook_world import Hook
+from tests.support.cli.runner import Atoll
+from tests.support.cluster.world import ClusterWorld
+from tests.support.s3.world import boto, code_of
 from tests.support.waiting import wait_until
-from tests.support.webhook_world import Hook
 
 
 def made(cluster: ClusterWorld, name: str, hook: Hook) -> None:

@@ -14,8 +14,8 @@ from typing import Any
 import pytest
 from botocore.exceptions import ClientError
 
-from tests.support.cluster_world import ClusterWorld
-from tests.support.s3_world import boto, code_of, repeat_next
+from tests.support.cluster.world import ClusterWorld
+from tests.support.s3.world import boto, code_of, repeat_next
 
 
 @pytest.fixture(scope="module")

@@ -16,9 +16,9 @@ from botocore.config import Config
 from botocore.exceptions import ClientError
 
 from peer.s3.routes import BUCKET, OBJECT
-from tests.support.cli_runner import Atoll
-from tests.support.cluster_world import ClusterWorld
-from tests.support.s3_world import boto, code_of
+from tests.support.cli.runner import Atoll
+from tests.support.cluster.world import ClusterWorld
+from tests.support.s3.world import boto, code_of
 from tests.support.waiting import wait_until
 from tools.clikit.profiles import write_profile
 

@@ -16,9 +16,9 @@ from urllib.parse import urlsplit
 import pytest
 from botocore.exceptions import ClientError
 
-from tests.support.cluster_world import ClusterWorld
-from tests.support.s3_inside import Inside
-from tests.support.s3_world import boto, code_of
+from tests.support.cluster.world import ClusterWorld
+from tests.support.s3.inside import Inside
+from tests.support.s3.world import boto, code_of
 
 
 @pytest.fixture(scope="module")

@@ -17,8 +17,8 @@ from peer.http.limits import HttpLimits
 from peer.s3.context import S3Context
 from peer.s3.routes import KINDS
 from peer.s3.server import S3Server
-from tests.support.cluster_world import ClusterWorld
-from tests.support.s3_world import boto
+from tests.support.cluster.world import ClusterWorld
+from tests.support.s3.world import boto
 from tests.support.waiting import wait_until
 
 

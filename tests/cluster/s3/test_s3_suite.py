@@ -6,9 +6,9 @@ from contextlib import closing
 from http.client import HTTPConnection
 
 from tests import ROOT
-from tests.support.cluster_world import ClusterWorld
-from tests.support.s3_suite.relay import HOST, relay
-from tests.support.s3_suite.run import FAILED, PASSED, Lists, problems
+from tests.support.cluster.world import ClusterWorld
+from tests.support.s3.suite.relay import HOST, relay
+from tests.support.s3.suite.run import FAILED, PASSED, Lists, problems
 
 
 def test_no_test_is_in_two_lists() -> None:

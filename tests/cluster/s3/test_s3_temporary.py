@@ -29,10 +29,10 @@ from minio.credentials import AssumeRoleProvider, WebIdentityProvider
 from obstore.store import S3Store
 
 from tests import ROOT
-from tests.support.cluster_world import ClusterWorld
-from tests.support.provider import Provider
-from tests.support.s3_programs import CLIENTS, Program, aws, mc
-from tests.support.s3_world import code_of
+from tests.support.accounts.provider import Provider
+from tests.support.cluster.world import ClusterWorld
+from tests.support.s3.programs import CLIENTS, Program, aws, mc
+from tests.support.s3.world import code_of
 from tests.support.waiting import wait_until
 
 ROLE = {"RoleArn": "arn:aws:iam::123456789012:role/any", "RoleSessionName": "job"}
@@ -421,7 +421,7 @@ def test_pyiceberg_keeps_a_table_with_the_key_that_a_catalog_would_vend(
     names = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN")
     python = Program(cluster, tmp_path, CLIENTS / "bin" / "python")
     without_keys(python, cluster, AWS_REGION="us-east-1", **dict(zip(names, keys, strict=True)))
-    work = ("-I", ROOT / "tests" / "support" / "s3_tables.py", "iceberg")
+    work = ("-I", ROOT / "tests" / "support" / "s3/tables.py", "iceberg")
     assert python.run(*work, f"s3://{owner.name}/lake/trips").split() == ["2000", "20"]
     with pytest.raises(AssertionError, match="ACCESS_DENIED"):
         python.run(*work, f"s3://{owner.name}/lake/wages")

@@ -12,9 +12,9 @@ import pytest
 from botocore.exceptions import ClientError
 
 from peer.accounts.records import UNLOCK, AccessKey, Grant, decode, encode
-from tests.support.cli_runner import Atoll
-from tests.support.cluster_world import ClusterWorld
-from tests.support.s3_world import boto, code_of, repeat_next
+from tests.support.cli.runner import Atoll
+from tests.support.cluster.world import ClusterWorld
+from tests.support.s3.world import boto, code_of, repeat_next
 
 BOX = USER = "unlocking"
 SOON = datetime.now(UTC).replace(microsecond=0) + timedelta(days=2)

@@ -19,12 +19,12 @@ from botocore.exceptions import ClientError
 
 from peer.client import Denied, KeyNeeded
 from peer.client.sync import Client
-from tests.support.cli_runner import Atoll
-from tests.support.cluster_world import ClusterWorld
-from tests.support.customer_keys import HEADERS, OBJECTS, SSE_C, put_objects, seen
-from tests.support.drills import site
-from tests.support.openapi_check import check
-from tests.support.s3_world import boto, code_of
+from tests.support.api.openapi_check import check
+from tests.support.backup.drills import site
+from tests.support.cli.runner import Atoll
+from tests.support.cluster.world import ClusterWorld
+from tests.support.s3.customer_keys import HEADERS, OBJECTS, SSE_C, put_objects, seen
+from tests.support.s3.world import boto, code_of
 from tests.support.waiting import wait_until
 
 NEEDED = (400, "CustomerKeyNeeded")

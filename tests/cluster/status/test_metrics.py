@@ -16,7 +16,7 @@ from peer.api.context import OPERATIONS
 from peer.metrics.cluster import FLAGS, PARTITIONS, STATES, VERDICTS
 from peer.s3.routes import KINDS
 from tests import ROOT
-from tests.support.cluster_world import ClusterWorld
+from tests.support.cluster.world import ClusterWorld
 
 DOCUMENT = ROOT / "docs" / "internals" / "metrics.md"
 MANUAL = ROOT / "docs" / "monitoring.md"

@@ -17,14 +17,14 @@ from typing import Any
 import pytest
 
 from peer.base.remedies import REMEDIES
-from tests.support.advised import BODY, HEALS_S, Operator
-from tests.support.certificates import new_authority, put_pair
-from tests.support.cluster_world import ClusterWorld
-from tests.support.loop_disks import Shelf, cut_off, frozen
-from tests.support.machine_world import MachineWorld
-from tests.support.storage_tools import refuse_or_skip
+from tests.support.api.webhook_world import Hook
+from tests.support.cli.advised import BODY, HEALS_S, Operator
+from tests.support.cluster.machine_world import MachineWorld
+from tests.support.cluster.world import ClusterWorld
+from tests.support.faults.loop_disks import Shelf, cut_off, frozen
+from tests.support.network.certificates import new_authority, put_pair
+from tests.support.storage.tools import refuse_or_skip
 from tests.support.waiting import wait_until
-from tests.support.webhook_world import Hook
 from tools.lab.chaos.ailments import make_writable
 from tui.model import cluster_of, headline
 

@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 
 from peer.reports import records
-from tests.support.cluster_world import ClusterWorld
-from tests.support.machine_world import FEW, MachineWorld
-from tests.support.openapi_check import check
+from tests.support.api.openapi_check import check
+from tests.support.cluster.machine_world import FEW, MachineWorld
+from tests.support.cluster.world import ClusterWorld
 from tests.support.waiting import wait_until
 
 MIB = 1 << 20

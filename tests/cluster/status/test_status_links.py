@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 
 from peer.runtime.settings import DEFAULT_PORT
-from tests.support.advised import BODY, Operator
-from tests.support.cluster_world import FEW
-from tests.support.earlier import earlier_code
-from tests.support.machine_world import Machine, MachineWorld
+from tests.support.cli.advised import BODY, Operator
+from tests.support.cluster.machine_world import Machine, MachineWorld
+from tests.support.cluster.world import FEW
+from tests.support.released.earlier import earlier_code
 from tests.support.waiting import wait_until
 from tools.container import may_stop
 from tools.lab.chaos.ailments import NotAllowed, run_program

@@ -18,8 +18,8 @@ from peer.status import standing
 from peer.status.placement.partitions import CLASSES, Ranking, class_of, counts_of
 from peer.status.verdict import opinions
 from tests import ROOT
-from tests.support.status_machines import Machines
-from tests.support.tui_canned import node, ring
+from tests.support.status.machines import Machines
+from tests.support.terminal.canned import node, ring
 from tui.widgets.newest import SEVERAL
 
 SCRIPT = """

@@ -12,8 +12,8 @@ import pytest
 from peer.base.buffers import BufferStats
 from peer.status.verdict.service import QUIET_S, STUCK_S, WITHIN_S, Service, failing_requests
 from tests import ROOT
-from tests.support.cluster_world import ClusterWorld
-from tests.support.s3_world import boto
+from tests.support.cluster.world import ClusterWorld
+from tests.support.s3.world import boto
 from tests.support.waiting import wait_until
 
 FAULT = {"at": "peer/x.py:1", "error": "KeyError", "count": 9, "since_us": 1, "ago_s": 2.0}

@@ -6,7 +6,7 @@ import sys
 import time
 from contextlib import closing
 
-from tests.support.slow_disk import SlowDisks
+from tests.support.faults.slow_disk import SlowDisks
 
 READER = """
 import sqlite3, sys

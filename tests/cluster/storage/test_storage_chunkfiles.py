@@ -23,7 +23,7 @@ from peer.storage.chunkfiles import ChunkFiles, ChunkOptions
 from peer.storage.records import FORMAT, Extent, any_header, pack_header, record_bytes
 from peer.storage.segments import Limits
 from peer.storage.syscalls import data_end, fallocate, punch_hole
-from tests.support.storage_tools import settle, small_tmpfs, unexpected
+from tests.support.storage.tools import settle, small_tmpfs, unexpected
 from tests.support.waiting import wait_until
 
 KIB = 1024

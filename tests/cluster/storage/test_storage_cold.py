@@ -12,12 +12,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.cluster_steps import command, metric, storage
-from tests.support.cluster_tools import content
-from tests.support.cluster_world import ClusterWorld
+from tests.support.cluster.steps import command, metric, storage
+from tests.support.cluster.tools import content
+from tests.support.cluster.world import ClusterWorld
 from tests.support.effort import few
-from tests.support.large_disk import enlarge
-from tests.support.slow_disk import SlowDisk, SlowDisks
+from tests.support.faults.slow_disk import SlowDisk, SlowDisks
+from tests.support.storage.large_disk import enlarge
 from tests.support.waiting import wait_until
 
 OBJECT = "/v1/buckets/bucket/objects/"

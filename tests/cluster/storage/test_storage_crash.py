@@ -23,9 +23,9 @@ from peer.storage.chunkfiles import ChunkFiles, ChunkOptions
 from peer.storage.records import Extent
 from peer.storage.sqlite import SqliteRows
 from tests import ROOT
-from tests.support import storage_child as child
 from tests.support.effort import only
-from tests.support.storage_tools import CALL, PATH, RESUMED, UNFINISHED, unexpected
+from tests.support.storage import child
+from tests.support.storage.tools import CALL, PATH, RESUMED, UNFINISHED, unexpected
 
 NEEDS_STRACE = pytest.mark.skipif(not shutil.which("strace"), reason="strace: install with: make test-deps")
 
@@ -34,7 +34,7 @@ def command(directory: Path, count: int, threads: int, *switches: str) -> list[s
     return [
         sys.executable,
         "-m",
-        "tests.support.storage_child",
+        "tests.support.storage.child",
         str(directory),
         str(count),
         str(threads),

@@ -13,10 +13,10 @@ from typing import Any
 
 import pytest
 
-from tests.support.cluster_steps import command, metric, segments, storage, told
-from tests.support.cluster_tools import content
-from tests.support.cluster_world import ClusterWorld
-from tests.support.large_disk import CHUNKS_A_SEGMENT, enlarge
+from tests.support.cluster.steps import command, metric, segments, storage, told
+from tests.support.cluster.tools import content
+from tests.support.cluster.world import ClusterWorld
+from tests.support.storage.large_disk import CHUNKS_A_SEGMENT, enlarge
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow

@@ -9,7 +9,7 @@ import pytest
 
 from peer.errors import AtollError
 from peer.storage.sqlite import SqliteRows
-from tests.support.ailing_world import (
+from tests.support.faults.ailing_world import (
     HEALTHY_S,
     ILL,
     Load,
@@ -18,7 +18,7 @@ from tests.support.ailing_world import (
     sentences,
     world_on_a_small_disk,
 )
-from tests.support.loop_disks import THAWS_S, frozen
+from tests.support.faults.loop_disks import THAWS_S, frozen
 from tests.support.waiting import wait_until
 from tools.lab.chaos.ailments import NotAllowed, small_disk
 

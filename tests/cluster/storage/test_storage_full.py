@@ -22,7 +22,7 @@ from peer.storage.datadir import DataDir
 from peer.storage.sqlite import SqliteRows
 from peer.storage.sqlite_connections import SqliteOptions
 from tests import ROOT
-from tests.support.storage_tools import committed, run, small_tmpfs
+from tests.support.storage.tools import committed, run, small_tmpfs
 
 MIB = 1 << 20
 

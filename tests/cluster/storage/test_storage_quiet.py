@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.cluster_steps import command, storage, told
-from tests.support.cluster_tools import content
-from tests.support.cluster_world import ClusterWorld
-from tests.support.large_disk import CHUNKS_A_SEGMENT, enlarge
+from tests.support.cluster.steps import command, storage, told
+from tests.support.cluster.tools import content
+from tests.support.cluster.world import ClusterWorld
+from tests.support.storage.large_disk import CHUNKS_A_SEGMENT, enlarge
 from tests.support.waiting import wait_until
 
 TOUCHING = "read,pread64,preadv,preadv2,write,pwrite64,fsync,fdatasync,fallocate,ftruncate,openat,getdents64"

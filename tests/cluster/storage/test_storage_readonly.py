@@ -24,7 +24,7 @@ from peer.storage.monitor import DiskMonitor
 from peer.storage.records import Extent
 from peer.storage.segments import Limits
 from peer.storage.sqlite import SqliteRows
-from tests.support.storage_tools import refuse_or_skip, settle
+from tests.support.storage.tools import refuse_or_skip, settle
 from tests.support.waiting import wait_until
 from tools.lab.chaos.ailments import NotAllowed, make_writable, small_disk
 

@@ -14,8 +14,8 @@ from peer.storage import sqlite_shrinking
 from peer.storage.ballast import Ballast
 from peer.storage.sqlite import SqliteRows
 from peer.storage.sqlite_connections import SqliteOptions, Writer
-from tests.support.loop_disks import Shelf, cut_off
-from tests.support.storage_tools import committed, run, small_tmpfs, without_auto_vacuum
+from tests.support.faults.loop_disks import Shelf, cut_off
+from tests.support.storage.tools import committed, run, small_tmpfs, without_auto_vacuum
 
 MIB = 1 << 20
 

@@ -32,7 +32,7 @@ from peer.storage.sqlite_connections import (
     absent_tables,
 )
 from tests.support.effort import examples
-from tests.support.storage_tools import commit_wait, committed, limit_growth, run, small_tmpfs
+from tests.support.storage.tools import commit_wait, committed, limit_growth, run, small_tmpfs
 
 WRITES = st.one_of(
     st.tuples(

@@ -21,7 +21,7 @@ from peer.storage.chunkfiles import ChunkFiles, ChunkOptions
 from peer.storage.records import Extent
 from peer.storage.segments import MIB, Limits
 from peer.storage.sqlite import SqliteRows
-from tests.support.storage_tools import run, unexpected
+from tests.support.storage.tools import run, unexpected
 from tests.support.waiting import wait_until
 
 BLOCK = 128 * 1024

@@ -18,8 +18,8 @@ from peer.http.limits import HttpLimits
 from peer.tls import listener as gates
 from peer.tls.certificates import Certificates, Files
 from peer.tls.listener import TlsListener
-from tests.support.api_steps import context_of
-from tests.support.certificates import TestAuthority, new_authority, put_pair
+from tests.support.api.steps import context_of
+from tests.support.network.certificates import TestAuthority, new_authority, put_pair
 from tests.support.ports import free_port
 from tests.support.waiting import until
 

@@ -25,10 +25,10 @@ from hypothesis import strategies as st
 
 from peer.client.trust import trust
 from peer.s3.auth.signature import authenticate
-from tests.support.cluster_world import ClusterWorld
+from tests.support.api.fake_api import ACCESS_KEY, SECRET_KEY, FakeCluster, fake_cluster
+from tests.support.cluster.world import ClusterWorld
 from tests.support.effort import examples
-from tests.support.fake_api import ACCESS_KEY, SECRET_KEY, FakeCluster, fake_cluster
-from tests.support.s3_calls import call_of
+from tests.support.s3.calls import call_of
 from tools.cli.root import run as atoll
 from tools.lab.bench import beside
 from tools.lab.bench.blocking import run_on_threads

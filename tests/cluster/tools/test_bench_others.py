@@ -14,14 +14,22 @@ from statistics import mean, stdev
 import pytest
 import uvloop
 
-from tests.support.cluster_world import ClusterWorld
-from tests.support.drills import Target, succeed
-from tests.support.earlier import BEFORE_INVENTORIES, earlier_code, runs
+from tests.support.backup.drills import Target, succeed
+from tests.support.cluster.machine_world import ACCESS, SECRET, MachineWorld
+from tests.support.cluster.throughput import (
+    BUCKET,
+    LINGER_S,
+    Servers,
+    catch_up,
+    in_turns,
+    own_network,
+    proc_sum,
+)
+from tests.support.cluster.world import ClusterWorld
 from tests.support.effort import few
-from tests.support.machine_world import ACCESS, SECRET, MachineWorld
-from tests.support.other_stores import VERSIONING, minio_cluster, seaweedfs_cluster
-from tests.support.s3_comparison import Account
-from tests.support.throughput import BUCKET, LINGER_S, Servers, catch_up, in_turns, own_network, proc_sum
+from tests.support.importing.other_stores import VERSIONING, minio_cluster, seaweedfs_cluster
+from tests.support.released.earlier import BEFORE_INVENTORIES, earlier_code, runs
+from tests.support.s3.comparison import Account
 from tools.lab.bench.bodies import Bodies
 from tools.lab.bench.report import number
 from tools.lab.bench.stats import Result, Round, summarise

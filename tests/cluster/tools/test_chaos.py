@@ -18,9 +18,9 @@ import pytest
 
 from peer.errors import Corrupt, NotFound
 from peer.recovery.audit import Audit, audit
-from tests.support.cluster_steps import command
-from tests.support.cluster_tools import content
-from tests.support.cluster_world import FEW, ClusterWorld
+from tests.support.cluster.steps import command
+from tests.support.cluster.tools import content
+from tests.support.cluster.world import FEW, ClusterWorld
 from tests.support.effort import seconds
 from tests.support.ports import free_base
 from tests.support.waiting import wait_until

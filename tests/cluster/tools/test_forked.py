@@ -1,4 +1,4 @@
-"""Copied processes (`tests.support.forked`) behave like executed ones."""
+"""Copied processes (`tests.support.cluster.forked`) behave like executed ones."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from tests.support import forked
+from tests.support.cluster import forked
 from tools.dev.layout import peer_environment
 
 

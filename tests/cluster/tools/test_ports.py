@@ -6,8 +6,8 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.support.cluster_world import ClusterWorld
-from tests.support.fake_api import fake_cluster
+from tests.support.api.fake_api import fake_cluster
+from tests.support.cluster.world import ClusterWorld
 from tests.support.ports import Block, free_base, free_port
 from tools.dev import layout as devlayout
 from tools.dev.layout import BLOCK_PORTS, reserve

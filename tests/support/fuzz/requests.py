@@ -16,7 +16,7 @@ from peer.http.ranges import parse_range
 from peer.s3.auth.signature import V4, authenticate, authenticate_form, signed_form
 from peer.s3.payload import MAX_LINE_BYTES, Chunks
 from tests.support.fuzz.target import attempt, refused, target
-from tests.support.s3_calls import ACCESS_KEY, SECRET_KEY, call_of, secret_of
+from tests.support.s3.calls import ACCESS_KEY, SECRET_KEY, call_of, secret_of
 
 # --- chunked bodies
 

@@ -15,8 +15,8 @@ from urllib.parse import quote, urlencode
 import pyrage
 
 from peer.base import sigv4
-from tests.support.cli_runner import Atoll, Ran
-from tests.support.cluster_world import Answer, ClusterWorld
+from tests.support.cli.runner import Atoll, Ran
+from tests.support.cluster.world import Answer, ClusterWorld
 from tests.support.model.reference import Sender
 from tests.support.waiting import DEADLINE_S, pause, wait_until
 

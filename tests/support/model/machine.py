@@ -18,7 +18,7 @@ from hypothesis import HealthCheck, Phase, seed, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule, run_state_machine_as_test
 
-from tests.support.cli_runner import Atoll
+from tests.support.cli.runner import Atoll
 from tests.support.model import laws
 from tests.support.model.cluster import Cluster
 from tests.support.model.reference import OPERATORS, Reference, Sender, User

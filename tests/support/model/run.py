@@ -5,8 +5,8 @@ from __future__ import annotations
 from copy import deepcopy
 from typing import NamedTuple
 
-from tests.support.cli_runner import Ran
-from tests.support.cluster_world import Answer
+from tests.support.cli.runner import Ran
+from tests.support.cluster.world import Answer
 from tests.support.model.cluster import Cluster
 from tests.support.model.reference import (
     OPERATORS,

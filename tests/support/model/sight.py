@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from tests.support.cluster_world import Answer
+from tests.support.cluster.world import Answer
 from tests.support.model.reference import FOLDERS, Bucket, Sender, Share, is_folder
 from tests.support.model.run import GUEST, Run
 

@@ -22,8 +22,8 @@ import click
 from playwright.sync_api import Error as PlaywrightError
 from playwright.sync_api import Page
 
-from tests.support.browser import browsers, violations
-from tests.support.cluster_world import ClusterWorld
+from tests.support.cluster.world import ClusterWorld
+from tests.support.console.browser import browsers, violations
 from tests.support.screens.content import Content, fill
 from tests.support.screens.scenes import SCENES, Scene
 from tests.support.screens.taking import Stage

@@ -10,9 +10,9 @@ from urllib.parse import quote
 
 from pyrage import x25519
 
-from tests.support.cluster_world import Answer, ClusterWorld
-from tests.support.photos import photo
-from tests.support.provider import Provider
+from tests.support.accounts.provider import Provider
+from tests.support.cluster.world import Answer, ClusterWorld
+from tests.support.console.photos import photo
 from tests.support.screens import papers
 
 PASSWORD: Final = "correct horse battery"

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import click
 
-from tests.support.browser import browsers, until
+from tests.support.console.browser import browsers, until
 from tests.support.screens.__main__ import dev_cluster
 from tests.support.screens.content import fill
 from tests.support.screens.scenes import SCENES

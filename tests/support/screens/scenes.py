@@ -10,7 +10,7 @@ from typing import Final
 
 from playwright.sync_api import Page
 
-from tests.support.browser import until
+from tests.support.console.browser import until
 from tests.support.screens.content import ALBUM, CONFINED, FOLDER, OPERATOR, OTHERS, USER
 
 Steps = Callable[[Page], object]

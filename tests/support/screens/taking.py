@@ -11,7 +11,7 @@ from pathlib import Path
 import click
 from playwright.sync_api import Browser, BrowserContext, Page
 
-from tests.support.browser import PATIENCE_S, PLAIN_CHOOSER, until
+from tests.support.console.browser import PATIENCE_S, PLAIN_CHOOSER, until
 from tests.support.screens.content import PASSWORD, Content
 from tests.support.screens.scenes import Scene, stay
 from tests.support.waiting import wait_until

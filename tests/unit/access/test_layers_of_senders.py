@@ -21,7 +21,7 @@ from peer.accounts.builtin import BUILT_IN
 from peer.accounts.principal import Layer, Named, Principal
 from peer.errors import Denied, Invalid
 from peer.objects.callers import CALLER, JUDGED, NOBODY
-from tests.support.gate_scene import (
+from tests.support.accounts.gate_scene import (
     ANN,
     EVE,
     NO,

@@ -20,7 +20,7 @@ from peer.objects.conditions import Conditions
 from peer.objects.deletions import Deletion
 from peer.objects.heads import ACL
 from peer.objects.store import Deleted
-from tests.support.gate_scene import (
+from tests.support.accounts.gate_scene import (
     ANN,
     BOB,
     EVE,

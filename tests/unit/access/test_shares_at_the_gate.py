@@ -18,8 +18,21 @@ from peer.objects import pages
 from peer.objects.callers import acting_for, as_system
 from peer.objects.heads import ENABLED, SUSPENDED, USER, Bucket, Head
 from peer.objects.listing import list_objects
-from tests.support.gate_scene import ANN, BOB, EVE, MISSING, NO, OK, S3, TEAM, Scene, in_scene, request, rule
-from tests.support.objects_world import Body
+from tests.support.accounts.gate_scene import (
+    ANN,
+    BOB,
+    EVE,
+    MISSING,
+    NO,
+    OK,
+    S3,
+    TEAM,
+    Scene,
+    in_scene,
+    request,
+    rule,
+)
+from tests.support.objects.world import Body
 
 GET, PUT, DELETE = Action.GetObject, Action.PutObject, Action.DeleteObject
 FOLDER = Share(b"d/", True, True, ANN)

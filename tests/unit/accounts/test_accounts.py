@@ -25,8 +25,8 @@ from peer.accounts.users import NEW_FOR_S, SLACK_S, WANTED_FOR_S, NewUser
 from peer.errors import Conflict, Denied, Invalid, NotFound
 from peer.notifications.targets import SPACE as TARGETS
 from peer.notifications.targets import Target
-from tests.support.accounts_world import PASSWORD, accounts_of, outcomes
-from tests.support.replication_world import Peer, World, error_of, simulate
+from tests.support.accounts.world import PASSWORD, accounts_of, outcomes
+from tests.support.replication.world import Peer, World, error_of, simulate
 
 
 def test_of_concurrent_registrations_of_one_name_or_email_only_one_succeeds() -> None:

@@ -12,8 +12,8 @@ from peer.api.sharing.receiving import names_for
 from peer.errors import AtollError, Conflict, Invalid
 from peer.objects.heads import Bucket
 from peer.replication.agreement.levels import SHARES_LEVEL
-from tests.support.accounts_world import accounts_of, outcomes
-from tests.support.replication_world import Peer, World, error_of, simulate
+from tests.support.accounts.world import accounts_of, outcomes
+from tests.support.replication.world import Peer, World, error_of, simulate
 
 INBOX = LinkTarget(Bucket(b"b" * 8, "photos", 1, 64, 1), b"in/", True)
 

@@ -14,8 +14,8 @@ from peer.errors import NotFound
 from peer.objects.heads import Bucket
 from peer.replication.agreement.levels import SEEKS_LEVEL
 from ring.changes import upgraded
-from tests.support.accounts_world import PASSWORD, accounts_of, outcomes
-from tests.support.replication_world import Peer, World, error_of, simulate
+from tests.support.accounts.world import PASSWORD, accounts_of, outcomes
+from tests.support.replication.world import Peer, World, error_of, simulate
 
 SHARED = LinkTarget(Bucket(b"b" * 8, "photos", 1, 64, 1), b"2026/a.jpg")
 

@@ -13,8 +13,8 @@ from peer.accounts.users import NewUser
 from peer.errors import AtollError, NotFound
 from peer.objects.buckets import Buckets
 from peer.objects.callers import acting_for
-from tests.support.accounts_world import accounts_of
-from tests.support.replication_world import Peer, World, simulate
+from tests.support.accounts.world import accounts_of
+from tests.support.replication.world import Peer, World, simulate
 
 
 @pytest.mark.parametrize("way", ["created", "moved"])

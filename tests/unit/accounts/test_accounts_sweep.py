@@ -16,8 +16,8 @@ from peer.accounts.users import NEW_FOR_S, SLACK_S, NewUser
 from peer.objects.buckets import Buckets
 from peer.objects.callers import Caller
 from peer.objects.heads import Bucket
-from tests.support.accounts_world import accounts_of
-from tests.support.replication_world import Peer, World, simulate
+from tests.support.accounts.world import accounts_of
+from tests.support.replication.world import Peer, World, simulate
 
 DAY_S = 86_400
 

@@ -16,8 +16,8 @@ from peer.accounts.records import AccessKey, Applied, Grant, decode, encode
 from peer.accounts.sweep import KEY_SHOWN_S, rules
 from peer.accounts.users import NewUser
 from peer.objects.buckets import Buckets
-from tests.support.accounts_world import accounts_of, outcomes
-from tests.support.replication_world import Peer, World, error_of, simulate
+from tests.support.accounts.world import accounts_of, outcomes
+from tests.support.replication.world import Peer, World, error_of, simulate
 
 SECRET = "a secret: long enough"
 AWS = "AKIAIOSFODNN7EXAMPLE"  # has the form of an id that a peer makes

@@ -34,9 +34,9 @@ from peer.accounts.users import NewUser
 from peer.errors import Denied, Invalid
 from peer.objects.buckets import Buckets
 from peer.objects.callers import OPERATORS
-from tests.support import catalog_world
-from tests.support.accounts_world import accounts_of
-from tests.support.replication_world import Peer, World, error_of, simulate
+from tests.support.accounts.world import accounts_of
+from tests.support.backup import catalog_world
+from tests.support.replication.world import Peer, World, error_of, simulate
 
 
 async def team(accounts: Accounts) -> SimpleNamespace:

@@ -28,9 +28,9 @@ from peer.oidc.flow import Failed
 from peer.oidc.people import People
 from peer.oidc.remote import AGAIN_S, KEPT_S, STALE_S, Down, Remote
 from peer.oidc.service import Oidc
-from tests.support.accounts_world import Plain
-from tests.support.catalog_world import HERE, NEW, OLD, Cluster, in_cluster
-from tests.support.provider import AUDIENCE, CLIENT, Provider
+from tests.support.accounts.provider import AUDIENCE, CLIENT, Provider
+from tests.support.accounts.world import Plain
+from tests.support.backup.catalog_world import HERE, NEW, OLD, Cluster, in_cluster
 from tools.cli.admin.providers import rule_in, rule_text
 
 OWN = Rights(None, USER, ())
@@ -47,7 +47,7 @@ def issuer() -> Iterator[Provider]:
         )
         return status, json.dumps(answer).encode()
 
-    with patch("tests.support.provider.ThreadingHTTPServer") as server:
+    with patch("tests.support.accounts.provider.ThreadingHTTPServer") as server:
         server().server_port = 443
         provider = Provider()
     with patch.object(Remote, "_exchange", exchange):

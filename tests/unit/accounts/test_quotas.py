@@ -20,10 +20,10 @@ from peer.objects.heads import ENABLED, LIMITS, USER
 from peer.objects.versions.locks import LOCK, Default
 from peer.objects.weights import bucket_label, user_label
 from peer.replication.messages import USAGE
-from tests.support.accounts_world import accounts_of
-from tests.support.objects_world import Body
-from tests.support.replication_world import World, error_of
-from tests.support.usage_world import Gateway, simulate_gateways
+from tests.support.accounts.usage_world import Gateway, simulate_gateways
+from tests.support.accounts.world import accounts_of
+from tests.support.objects.world import Body
+from tests.support.replication.world import World, error_of
 
 MIB = 1 << 20
 

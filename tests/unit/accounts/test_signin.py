@@ -24,8 +24,8 @@ from peer.accounts.signin.throttles import PRESSURE, WINDOW_S
 from peer.accounts.users import NEW_FOR_S, SLACK_S, NewUser
 from peer.errors import AtollError, Denied
 from peer.objects.callers import OPERATORS, Caller
-from tests.support.accounts_world import PASSWORD, Letterbox, accounts_of, code_in, outcomes
-from tests.support.replication_world import Peer, World, error_of, simulate
+from tests.support.accounts.world import PASSWORD, Letterbox, accounts_of, code_in, outcomes
+from tests.support.replication.world import Peer, World, error_of, simulate
 from tests.support.waiting import until
 
 HOME, AWAY = Origin("192.0.2.0/24", "test"), Origin("198.51.100.0/24", "test")

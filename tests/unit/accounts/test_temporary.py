@@ -18,8 +18,8 @@ from peer.accounts.service import Accounts
 from peer.accounts.temporary import Issued, ParentKey
 from peer.accounts.users import NewUser
 from peer.errors import AtollError
-from tests.support.accounts_world import accounts_of
-from tests.support.replication_world import Peer, World, error_of, simulate
+from tests.support.accounts.world import accounts_of
+from tests.support.replication.world import Peer, World, error_of, simulate
 
 POLICY = '{"Statement": [{"Effect": "Allow", "Action": "s3:GetObject", "Resource": "*"}]}'
 LIFE_S = 60

@@ -14,11 +14,11 @@ from peer.objects.heads import ENABLED, NEVER, SUSPENDED
 from peer.objects.multipart.completion import RequestedPart
 from peer.objects.weights import bucket_label, user_label
 from peer.replication.messages import USAGE
+from tests.support.accounts.usage_world import Gateway, simulate_gateways
 from tests.support.effort import examples
-from tests.support.objects_world import Body
-from tests.support.replication_chunks import LARGE
-from tests.support.replication_world import World
-from tests.support.usage_world import Gateway, simulate_gateways
+from tests.support.objects.world import Body
+from tests.support.replication.chunks import LARGE
+from tests.support.replication.world import World
 
 USER = Caller(OPERATORS, b"user 001")
 KEYS = (b"a", b"a\0b", b"c")

@@ -17,8 +17,8 @@ from peer.accounts.users import NewUser
 from peer.api.accounts.users import change_user
 from peer.client.people import UserInfo
 from peer.errors import Conflict
-from tests.support.accounts_world import accounts_of
-from tests.support.replication_world import Peer, World, simulate
+from tests.support.accounts.world import accounts_of
+from tests.support.replication.world import Peer, World, simulate
 from tools.cli.apply.changes import Comparison
 from tools.cli.apply.wishes import read_wishes
 

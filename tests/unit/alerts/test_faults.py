@@ -9,7 +9,7 @@ import pytest
 
 from peer.alerts.faults import Message, faults_in, message_of
 from peer.base.remedies import remedy
-from tests.support.status_machines import Machines
+from tests.support.status.machines import Machines
 from tools.cli.cluster import text
 
 NOW_US = 1_800_000_000_000_000

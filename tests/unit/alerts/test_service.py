@@ -11,7 +11,7 @@ import pytest
 from peer.alerts import service
 from peer.alerts.faults import Message
 from peer.alerts.teller import Teller, Times, Told
-from tests.support.status_machines import Machines
+from tests.support.status.machines import Machines
 
 
 def test_a_message_that_cannot_be_worded_passes_the_turn_on(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -27,8 +27,8 @@ from peer.bucketsettings import table
 from peer.objects.callers import Caller
 from peer.objects.heads import Bucket
 from peer.replication import keys
-from tests.support.accounts_world import PASSWORD
-from tests.support.catalog_world import HERE, NEW, OLD, Cluster, code_of, fill, in_cluster, lost
+from tests.support.accounts.world import PASSWORD
+from tests.support.backup.catalog_world import HERE, NEW, OLD, Cluster, code_of, fill, in_cluster, lost
 
 
 def system_spaces() -> set[int]:

@@ -21,8 +21,19 @@ from peer.backup.target.names import ACCOUNTS, BUCKETS
 from peer.bucketsettings import table
 from peer.errors import AtollError, Conflict, Denied, Invalid, NotFound, Unavailable
 from peer.objects.callers import OPERATORS, acting_for
-from tests.support.accounts_world import PASSWORD
-from tests.support.catalog_world import HERE, NEW, NOTE, OLD, THIRD, Cluster, code_of, fill, in_cluster, lost
+from tests.support.accounts.world import PASSWORD
+from tests.support.backup.catalog_world import (
+    HERE,
+    NEW,
+    NOTE,
+    OLD,
+    THIRD,
+    Cluster,
+    code_of,
+    fill,
+    in_cluster,
+    lost,
+)
 
 
 async def sign_in(it: Cluster, code: str) -> None:

@@ -20,7 +20,7 @@ from peer.backup.target.names import Content, Record, folder_of, parse
 from peer.backup.target.store import Entry, TargetError
 from peer.base.times import DAY_US
 from peer.errors import Corrupt, Unavailable
-from tests.support.copier_world import ODD_KEYS, START_US, CopierWorld
+from tests.support.backup.copier_world import ODD_KEYS, START_US, CopierWorld
 from tests.support.effort import examples
 from tools.lab.sim.backup.target import File
 from tools.restoring.plan import unrecorded

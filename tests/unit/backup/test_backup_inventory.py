@@ -27,7 +27,7 @@ from peer.backup.target.opening import open_store
 from peer.backup.target.store import Address, Entry, Store, TargetError
 from peer.base.times import DAY_US, SECOND_US
 from peer.errors import Invalid
-from tests.support.copier_world import ODD_KEYS, START_US, CopierWorld
+from tests.support.backup.copier_world import ODD_KEYS, START_US, CopierWorld
 from tests.support.effort import examples
 
 KEYS = (b"a", b"b/c", b"x" * 900)

@@ -21,8 +21,8 @@ from peer.backup.target.ciphers import PLAIN
 from peer.backup.target.names import Content, Record, Sent, folder_of
 from peer.backup.target.records import Described, digest_of
 from peer.backup.target.store import Entry
+from tests.support.cluster.throughput import proc_sum
 from tests.support.effort import few
-from tests.support.throughput import proc_sum
 
 SIZES = (few(2_000, 10_000), few(20_000, 1_000_000))
 SALT, TIME_US = bytes(32), 1_800_000_000_000_000

@@ -36,14 +36,14 @@ from peer.objects.versions.history import Row
 from peer.objects.versions.locks import COMPLIANCE, GOVERNANCE, UNLOCKED, Lock
 from peer.replication.chunks.rows import split_names
 from peer.replication.messages import ACCEPT, DROP, NO_GATE
-from tests.support.copier_world import SALT, restored
+from tests.support.backup.copier_world import SALT, restored
 from tests.support.effort import few, only
-from tests.support.objects_encrypted import SECRET, Encrypted
-from tests.support.objects_told import ALL
-from tests.support.objects_world import Body, configure, whole
-from tests.support.replication_chunks import Store, simulate_stores
-from tests.support.replication_collected import PASS_S, collected
-from tests.support.replication_world import POWER, World
+from tests.support.objects.encrypted import SECRET, Encrypted
+from tests.support.objects.told import ALL
+from tests.support.objects.world import Body, configure, whole
+from tests.support.replication.chunks import Store, simulate_stores
+from tests.support.replication.collected import PASS_S, collected
+from tests.support.replication.world import POWER, World
 from tests.support.waiting import until
 from tools.lab.sim.backup.target import MemoryStore
 

@@ -24,10 +24,10 @@ from peer.objects.store import Objects
 from peer.replication.copying.reconcile import Pulled
 from peer.replication.fragments.names import fragment_name
 from peer.replication.healing.chunksync import ChunkDataset
-from tests.support.replication_chunks import LARGE, Store
-from tests.support.replication_fragments import DATA, NAME, by_seat, discard, set_code
-from tests.support.replication_world import World
-from tests.support.s3_inside import Inside
+from tests.support.replication.chunks import LARGE, Store
+from tests.support.replication.fragments import DATA, NAME, by_seat, discard, set_code
+from tests.support.replication.world import World
+from tests.support.s3.inside import Inside
 
 ROOMS = tuple(
     str(Path(peer.__file__).parent / room)

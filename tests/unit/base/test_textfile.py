@@ -15,7 +15,7 @@ from peer.errors import Invalid, StartupError
 from peer.storage.datadir import read_cluster_keys
 from peer.tls.authority import Authority
 from peer.tls.certificates import Certificates, Files
-from tests.support.cli_runner import Atoll, started_peers
+from tests.support.cli.runner import Atoll, started_peers
 
 KEY = "0123456789abcdef" * 4
 SAVED: dict[str, Callable[[str], bytes]] = {

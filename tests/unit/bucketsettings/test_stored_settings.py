@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgpack
 
-from tests.support.s3_inside import Inside
+from tests.support.s3.inside import Inside
 
 POLICY = '{"Statement": {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject",  "Resource": "arn:aws:s3:::box/*"}}'
 SENT = {

@@ -10,7 +10,7 @@ from peer.errors import Invalid
 from peer.objects.lifecycle.rules import Lifecycle
 from peer.s3.subresources.lifecycle import _read
 from peer.s3.xml import read
-from tests.support.s3_calls import Recorder
+from tests.support.s3.calls import Recorder
 from tools.cli.data.aws_forms import cors_from_aws, lifecycle_from_aws
 
 TAG = {"Key": "a", "Value": "b"}

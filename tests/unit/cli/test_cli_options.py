@@ -16,8 +16,8 @@ from typing import Any
 import click
 import pytest
 
+from tests.support.cli.option_world import OptionWorld, Seen, commands
 from tests.support.effort import FULL
-from tests.support.option_world import OptionWorld, Seen, commands
 from tools.cli.root import cli
 from tools.clikit.common_options import CLUSTER
 from tools.clikit.exits import USAGE

@@ -11,8 +11,8 @@ import pytest
 from peer.client import Client, NodeInfo
 from peer.client.profile import load_profile, load_profiles
 from peer.errors import Invalid, Unavailable
-from tests.support.certificates import new_authority
-from tests.support.cli_runner import Atoll
+from tests.support.cli.runner import Atoll
+from tests.support.network.certificates import new_authority
 from tools.clikit.profiles import set_token, write_profile
 
 AT = ("--endpoint", "http://127.0.0.1:1")

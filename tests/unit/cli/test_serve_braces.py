@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from tests.support.cli_runner import Atoll
+from tests.support.cli.runner import Atoll
 from tools.cli.machine.braces import paths, words
 
 

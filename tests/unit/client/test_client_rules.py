@@ -53,7 +53,7 @@ from peer.errors import (
     UnknownArgument,
     UnknownOutcome,
 )
-from tests.support.client_tools import Clock
+from tests.support.client.tools import Clock
 from tests.support.effort import examples
 
 URLS = [f"http://h{i}:7401" for i in range(3)]

@@ -12,7 +12,7 @@ from peer.accounts.sealing import Sealer
 from peer.accounts.signin.proofs import RECOVERY, Proofs, marking_of
 from peer.backup.records import Backup, BackupTable, Restored, Secrets, open_secrets, seal
 from peer.clusterkey import stored
-from tests.support.catalog_world import OLD, Cluster, fill, in_cluster
+from tests.support.backup.catalog_world import OLD, Cluster, fill, in_cluster
 
 FIRST, SECOND, THIRD = (bytes([number]) * 32 for number in (OLD, 8, 9))
 SECRETS = Secrets(None, b"salt")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.support.first_view import first_view
+from tests.support.console.first_view import first_view
 
 MOST_BYTES = 165_343
 MOST_PACKED_BYTES = 65_928

@@ -13,7 +13,7 @@ from gossip.errors import GossipError, Malformed, Stranger
 from gossip.messages import DEAD, Ack, Claim, Message, Nack, Ping
 from gossip.record import Record, encode_record
 from tests.support.effort import examples
-from tests.support.gossip_strategies import ids, junk, messages, record, records
+from tests.support.network.gossip_strategies import ids, junk, messages, record, records
 
 CLUSTER = "ab" * 16
 

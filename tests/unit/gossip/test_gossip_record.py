@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from gossip.errors import Malformed
 from gossip.record import INCARNATION_MAX, RECORD_BYTES, Record, decode_record, encode_record
 from tests.support.effort import examples
-from tests.support.gossip_strategies import junk, largest_record, record, records
+from tests.support.network.gossip_strategies import junk, largest_record, record, records
 
 
 @settings(deadline=None, max_examples=examples(150))

@@ -35,7 +35,7 @@ from gossip.messages import (
 from gossip.record import Record, encode_record
 from gossip.swim import Swim
 from tests.support.effort import examples
-from tests.support.gossip_strategies import claims, junk, largest_record, messages, record, records
+from tests.support.network.gossip_strategies import claims, junk, largest_record, messages, record, records
 
 CLUSTER = "ab" * 16
 HERE = ("10.9.9.9", 1)

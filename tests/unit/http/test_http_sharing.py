@@ -23,7 +23,7 @@ from peer.replication.selection import Preference
 from peer.runtime import tls_options
 from peer.runtime.settings import PeerConfig
 from peer.status.endpoints import Endpoints
-from tests.support.replication_world import Peer, World, simulate
+from tests.support.replication.world import Peer, World, simulate
 
 
 def siblings(*fitness: Fitness) -> tuple[Board, list[Turns]]:

@@ -16,8 +16,8 @@ from botocore.exceptions import EndpointConnectionError
 
 from peer.errors import AtollError, Invalid, Unavailable
 from tests.support.effort import only
-from tests.support.import_world import MIB, Store, both, moved, new, old
-from tests.support.s3_inside import ACCESS_KEY, SECRET_KEY
+from tests.support.importing.world import MIB, Store, both, moved, new, old
+from tests.support.s3.inside import ACCESS_KEY, SECRET_KEY
 from tools.cli.data.import_command import Import, Wanted
 from tools.importing.descriptions import ETAG
 from tools.importing.histories import Version, histories

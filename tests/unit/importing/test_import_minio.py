@@ -16,7 +16,7 @@ from peer.access.identity import account_denials, read
 from peer.access.policy import Pattern, Policy, RequestedAction
 from peer.accounts.names import check_name
 from peer.errors import Invalid
-from tests.support.minio_rights import document, statement, zipped
+from tests.support.importing.minio_rights import document, statement, zipped
 from tools.importing import minio_export
 from tools.importing.minio_accounts import BLANK, Accounts
 from tools.importing.minio_export import read_export

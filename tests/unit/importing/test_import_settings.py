@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from tests.support.accounts_world import accounts_of
-from tests.support.import_world import Store, both, moved, new, old
-from tests.support.s3_inside import HOST, request_of
+from tests.support.accounts.world import accounts_of
+from tests.support.importing.world import Store, both, moved, new, old
+from tests.support.s3.inside import HOST, request_of
 from tools.cli.data.import_command import Import
 from tools.importing.plan import plan
 

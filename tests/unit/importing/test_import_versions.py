@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from peer.errors import Denied
-from tests.support.import_world import Store, both, moved, new, old
+from tests.support.importing.world import Store, both, moved, new, old
 from tools.cli.data.import_command import Import
 from tools.importing import copying
 from tools.importing.histories import history

@@ -15,9 +15,9 @@ from peer.replication.garbage.garbage import PAGE_EVERY_S, Garbage
 from peer.replication.healing import antientropy
 from peer.replication.healing.antientropy import AntiEntropy
 from peer.replication.healing.indexing import Indexing
-from tests.support.objects_world import objects_of, put
-from tests.support.replication_chunks import LARGE, Store, simulate_stores
-from tests.support.replication_world import SPACE, simulate
+from tests.support.objects.world import objects_of, put
+from tests.support.replication.chunks import LARGE, Store, simulate_stores
+from tests.support.replication.world import SPACE, simulate
 
 
 def garbage(store: Store) -> Worker:

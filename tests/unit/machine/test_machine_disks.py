@@ -25,7 +25,7 @@ from peer.runtime.settings import PeerConfig
 from peer.storage.datadir import DataDir
 from ring.changes import drained, joined, removed
 from tests import ROOT
-from tests.support.disk_model import peers, states
+from tests.support.storage.disk_model import peers, states
 from tools.cli.machine.serve_command import serve
 
 NOWHERE = Whereabouts("", "", "nas", False)

@@ -24,7 +24,7 @@ from peer.runtime.settings import PeerConfig
 from ring.changes import Arrival
 from ring.epoch import Epoch
 from ring.members import Member
-from tests.support.replication_world import member, ring_of
+from tests.support.replication.world import member, ring_of
 from tools.lab.sim.machine.env import SimEnv
 from tools.lab.sim.machine.loop import VirtualLoop
 

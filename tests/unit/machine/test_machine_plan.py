@@ -19,8 +19,8 @@ from peer.machine.peer_options import new_name, numbers_in
 from peer.machine.roster import NOTE_FILE
 from peer.machine.whereabouts import Whereabouts
 from peer.runtime.settings import PeerConfig
-from tests.support.disk_model import TB, Box, Medium, at, made_by_peer, peers, started, states
 from tests.support.effort import few
+from tests.support.storage.disk_model import TB, Box, Medium, at, made_by_peer, peers, started, states
 
 THREE = (("nas-1", 7402), ("nas-2", 7402), ("nas-3", 7402))
 AS_FOUNDED = [("nas-1-disk1", 7402), ("nas-1-disk2", 7403), ("nas-1-disk3", 7404)]

@@ -14,7 +14,7 @@ from gossip.record import Record
 from peer.membership.addressbook import AddressBook
 from peer.runtime.cluster_file import address_book, joined_at, note_cluster
 from peer.storage.datadir import CLUSTER_FILE, DataDir
-from tests.support.replication_world import member, ring_of
+from tests.support.replication.world import member, ring_of
 
 ONE, TWO = member(1).id, member(2).id
 RING = {ONE: ("10.0.0.1", 7402), TWO: ("10.0.0.2", 7402)}

@@ -30,10 +30,10 @@ from peer.objects.weights import saved_label, weigh
 from peer.replication.agreement.levels import CONTENT_LEVEL
 from peer.replication.value import decode_row
 from tests.support.effort import examples
-from tests.support.objects_encrypted import CHUNK, OLD, SECRET, Encrypted, simulate
-from tests.support.objects_world import Body, configure
-from tests.support.replication_collected import collected
-from tests.support.replication_world import error_of
+from tests.support.objects.encrypted import CHUNK, OLD, SECRET, Encrypted, simulate
+from tests.support.objects.world import Body, configure
+from tests.support.replication.collected import collected
+from tests.support.replication.world import error_of
 from tests.support.waiting import until
 
 NOISE = random.Random(1).randbytes(66 * CHUNK)

@@ -15,10 +15,10 @@ from peer.errors import Invalid, KeyNeeded
 from peer.objects.encryption.customer import STORED, Access, CustomerKey, Keystream
 from peer.objects.heads import Head
 from peer.objects.layout import PART_LISTS
-from tests.support.objects_uploading import BUCKET, CHUNK, CONTENT, KEY, Uploading
-from tests.support.objects_world import Body, whole
-from tests.support.replication_chunks import Store, simulate_stores
-from tests.support.replication_world import World
+from tests.support.objects.uploading import BUCKET, CHUNK, CONTENT, KEY, Uploading
+from tests.support.objects.world import Body, whole
+from tests.support.replication.chunks import Store, simulate_stores
+from tests.support.replication.world import World
 
 MINE, OTHER = CustomerKey(b"m" * 32), CustomerKey(b"o" * 32)
 

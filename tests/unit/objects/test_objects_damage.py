@@ -13,9 +13,9 @@ from peer.objects.damage import Unsure
 from peer.objects.damage_search import _Pass
 from peer.objects.heads import Bucket, Head
 from peer.objects.store import Objects
-from tests.support.objects_world import objects_of, put
-from tests.support.replication_chunks import Store, simulate_stores
-from tests.support.replication_world import World
+from tests.support.objects.world import objects_of, put
+from tests.support.replication.chunks import Store, simulate_stores
+from tests.support.replication.world import World
 from tests.support.waiting import until
 from tools.restoring import mending
 

@@ -11,9 +11,9 @@ from peer.errors import Unavailable
 from peer.objects.heads import ENABLED
 from peer.replication.messages import CLOCK
 from peer.replication.timekeeper import EVERY_S, Timekeeper
-from tests.support.objects_tended import Cluster
-from tests.support.replication_chunks import simulate_stores
-from tests.support.replication_world import error_of
+from tests.support.objects.tended import Cluster
+from tests.support.replication.chunks import simulate_stores
+from tests.support.replication.world import error_of
 from tools.lab.sim.machine.env import WALL_START_S
 
 DAY_S = 86_400

@@ -20,11 +20,11 @@ from peer.objects.lifecycle.upkeep import Upkeep
 from peer.objects.multipart.completion import RequestedPart
 from peer.objects.references import NAMING
 from tests.support.effort import only
-from tests.support.objects_encrypted import CHUNK, LONG, NEW, OLD, SECRET, SHORT, Encrypted, simulate
-from tests.support.objects_tended import complete
-from tests.support.objects_world import Body
-from tests.support.replication_collected import collected
-from tests.support.replication_world import error_of
+from tests.support.objects.encrypted import CHUNK, LONG, NEW, OLD, SECRET, SHORT, Encrypted, simulate
+from tests.support.objects.tended import complete
+from tests.support.objects.world import Body
+from tests.support.replication.collected import collected
+from tests.support.replication.world import error_of
 from tests.support.waiting import until
 
 SIZES = [0, 1, 24 * 1024, 24 * 1024 + 1, CHUNK, 3 * CHUNK + 5, 41 * CHUNK + 1]

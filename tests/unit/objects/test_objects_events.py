@@ -22,10 +22,10 @@ from peer.objects.heads import ENABLED, NEVER
 from peer.objects.notifications import CREATED, EXPIRED, REMOVED, TOPIC, Rule, check, parse
 from peer.objects.store import Objects
 from peer.replication.messages import ACCEPT
-from tests.support.objects_told import ALL, KEY, Told
-from tests.support.objects_world import configure
-from tests.support.replication_chunks import LARGE, Store, simulate_stores
-from tests.support.replication_world import World, error_of
+from tests.support.objects.told import ALL, KEY, Told
+from tests.support.objects.world import configure
+from tests.support.replication.chunks import LARGE, Store, simulate_stores
+from tests.support.replication.world import World, error_of
 from tools.lab.sim.objects.notified import Receiver
 
 HOOKS = Rule("all", "hooks", ALL)

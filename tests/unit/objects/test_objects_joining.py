@@ -18,11 +18,11 @@ from peer.objects.references import NAMING
 from peer.replication.keys import UPLOAD
 from ring.changes import aborted, completed, joined, joint_of, removed
 from ring.epoch import Epoch
-from tests.support.objects_encrypted import LONG, NEW, OLD, Encrypted
-from tests.support.objects_world import Body
-from tests.support.replication_chunks import Store, simulate_stores
-from tests.support.replication_collected import PASS_S, collected
-from tests.support.replication_world import World, error_of
+from tests.support.objects.encrypted import LONG, NEW, OLD, Encrypted
+from tests.support.objects.world import Body
+from tests.support.replication.chunks import Store, simulate_stores
+from tests.support.replication.collected import PASS_S, collected
+from tests.support.replication.world import World, error_of
 
 Write = Callable[[], Awaitable[Any]]
 OTHER = LONG[::-1]

@@ -15,11 +15,11 @@ from peer.objects.multipart.parts import PartRecord, UploadRows, upload_in
 from peer.objects.references import NAMING
 from peer.objects.store import Objects
 from peer.replication.chunks.rows import split_names
-from tests.support.objects_uploading import BUCKET, CHUNK, CONTENT, KEY, Uploading
-from tests.support.objects_world import Body
-from tests.support.replication_chunks import Store, simulate_stores
-from tests.support.replication_collected import Collected, collected
-from tests.support.replication_world import World, error_of
+from tests.support.objects.uploading import BUCKET, CHUNK, CONTENT, KEY, Uploading
+from tests.support.objects.world import Body
+from tests.support.replication.chunks import Store, simulate_stores
+from tests.support.replication.collected import Collected, collected
+from tests.support.replication.world import World, error_of
 from tests.support.waiting import until
 
 Kept = set[tuple[bytes, bytes]]

@@ -15,11 +15,11 @@ from peer.bucketsettings import table
 from peer.errors import AtollError, Denied, NotFound
 from peer.objects.heads import ENABLED, INLINE, Head
 from peer.objects.versions.locks import GOVERNANCE, LOCK, LOCKED, Default, Lock, locked_as_due
-from tests.support.objects_tended import Cluster
-from tests.support.objects_versioned import KEY, Versioned, simulate
-from tests.support.objects_world import configure
-from tests.support.replication_chunks import Store, simulate_stores
-from tests.support.replication_world import World, error_of
+from tests.support.objects.tended import Cluster
+from tests.support.objects.versioned import KEY, Versioned, simulate
+from tests.support.objects.world import configure
+from tests.support.replication.chunks import Store, simulate_stores
+from tests.support.replication.world import World, error_of
 
 
 def test_of_a_racing_legal_hold_and_removal_exactly_one_succeeds() -> None:

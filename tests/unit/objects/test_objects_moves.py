@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from peer.errors import NotFound
-from tests.support.objects_encrypted import LONG, SHORT, Encrypted, simulate
-from tests.support.objects_world import Body
-from tests.support.replication_world import error_of
+from tests.support.objects.encrypted import LONG, SHORT, Encrypted, simulate
+from tests.support.objects.world import Body
+from tests.support.replication.world import error_of
 
 OPERATION = b"one move"
 

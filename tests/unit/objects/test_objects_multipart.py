@@ -19,10 +19,10 @@ from peer.objects.conditions import Conditions
 from peer.objects.heads import CHUNKS, ENABLED, PIECES, Head
 from peer.objects.multipart.completion import RENEW_S, Completion, cancel
 from peer.objects.multipart.parts import OPEN, UploadRows, upload_in
-from tests.support.objects_uploading import BUCKET, CHUNK, CONTENT, KEY, Uploading
-from tests.support.objects_world import Body
-from tests.support.replication_chunks import Store, simulate_stores
-from tests.support.replication_world import World, error_of
+from tests.support.objects.uploading import BUCKET, CHUNK, CONTENT, KEY, Uploading
+from tests.support.objects.world import Body
+from tests.support.replication.chunks import Store, simulate_stores
+from tests.support.replication.world import World, error_of
 
 
 def simulate(scenario: Callable[[Uploading], Coroutine[Any, Any, None]], *, versioned: bool = False) -> None:

@@ -21,12 +21,12 @@ from peer.objects.renames import FORMER_MOST, LEASE_S, Intent, renames_space
 from peer.objects.store import Objects
 from peer.objects.versions.locks import COMPLIANCE, LOCK, Default, Lock
 from peer.replication.messages import NO_GATE
-from tests.support import objects_encrypted
 from tests.support.effort import only
-from tests.support.objects_tended import DAY_S, Cluster
-from tests.support.objects_told import ALL, Told
-from tests.support.replication_chunks import Store, simulate_stores
-from tests.support.replication_world import POWER, World, error_of
+from tests.support.objects import encrypted as objects_encrypted
+from tests.support.objects.tended import DAY_S, Cluster
+from tests.support.objects.told import ALL, Told
+from tests.support.replication.chunks import Store, simulate_stores
+from tests.support.replication.world import POWER, World, error_of
 
 FREE = Conditions(if_none_match=frozenset("*"))
 Act = Callable[[], Awaitable[object]]

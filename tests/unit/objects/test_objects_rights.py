@@ -7,9 +7,9 @@ from peer.objects.buckets import BucketChanged, rights_id
 from peer.objects.callers import JUDGED, Judged
 from peer.objects.store import Objects
 from tests.support.effort import few
-from tests.support.objects_world import objects_of
-from tests.support.replication_chunks import Store, simulate_stores
-from tests.support.replication_world import World, error_of
+from tests.support.objects.world import objects_of
+from tests.support.replication.chunks import Store, simulate_stores
+from tests.support.replication.world import World, error_of
 
 
 def test_owners_refuse_a_request_authorised_by_outdated_rights() -> None:

@@ -6,9 +6,9 @@ from dataclasses import replace
 
 from peer.errors import Invalid, NotFound
 from peer.objects.settings import MOST_BYTES, Settings
-from tests.support.objects_world import objects_of
-from tests.support.replication_chunks import Store, simulate_stores
-from tests.support.replication_world import World, error_of
+from tests.support.objects.world import objects_of
+from tests.support.replication.chunks import Store, simulate_stores
+from tests.support.replication.world import World, error_of
 
 
 def test_a_changed_setting_is_visible_at_once_through_another_gateway() -> None:

@@ -12,10 +12,10 @@ from peer.objects.store import Objects
 from peer.replication.chunks.rows import decode_reference
 from peer.replication.messages import ACCEPT
 from peer.replication.registers.gates import GateRefused
-from tests.support.objects_world import MANIFESTED, Body, objects_of, put, whole
-from tests.support.replication_chunks import LARGE, Store, simulate_stores
-from tests.support.replication_datasets import watch
-from tests.support.replication_world import POWER, World
+from tests.support.objects.world import MANIFESTED, Body, objects_of, put, whole
+from tests.support.replication.chunks import LARGE, Store, simulate_stores
+from tests.support.replication.datasets import watch
+from tests.support.replication.world import POWER, World
 from tests.support.waiting import until
 
 

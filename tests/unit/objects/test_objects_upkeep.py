@@ -20,9 +20,9 @@ from peer.replication.keys import HISTORY, PART, UPLOAD, unescaped
 from peer.replication.messages import ACCEPT
 from peer.replication.registers.coordinator import Assign
 from peer.replication.registers.gates import CLOSED, GateRefused
-from tests.support.objects_tended import DAY_S, Cluster, complete
-from tests.support.replication_chunks import LARGE, Store, simulate_stores
-from tests.support.replication_world import POWER, World, error_of
+from tests.support.objects.tended import DAY_S, Cluster, complete
+from tests.support.replication.chunks import LARGE, Store, simulate_stores
+from tests.support.replication.world import POWER, World, error_of
 
 
 def simulate(scenario: Callable[[Cluster], Awaitable[None]], versioning: int = NEVER) -> None:

@@ -18,7 +18,7 @@ from peer.objects.heads import CHUNKS, INLINE, MANIFEST
 from peer.objects.upload import Upload, Uploads
 from peer.runtime.realenv import LoopEnv
 from tests.support.effort import examples
-from tests.support.pools import OverwritingPool
+from tests.support.replication.pools import OverwritingPool
 
 CHUNK = 4096  # 128 names to a manifest
 

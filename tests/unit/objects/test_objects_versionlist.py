@@ -21,10 +21,10 @@ from peer.replication.registers import scan
 from peer.replication.registers.coordinator import Assign
 from peer.replication.value import encode_row, wrap
 from tests.support.effort import examples
-from tests.support.objects_versioned import KEY, Versioned, simulate
-from tests.support.objects_world import Body, objects_of, put
-from tests.support.replication_chunks import Store, simulate_stores
-from tests.support.replication_world import POWER, World, ballot_at, error_of
+from tests.support.objects.versioned import KEY, Versioned, simulate
+from tests.support.objects.world import Body, objects_of, put
+from tests.support.replication.chunks import Store, simulate_stores
+from tests.support.replication.world import POWER, World, ballot_at, error_of
 from tests.support.waiting import until
 
 KEYS = (b"a", b"a\0", b"a/1", b"a/2", b"b/\xc3\xa9", b"c")

@@ -18,9 +18,9 @@ from peer.replication.env import durable
 from peer.replication.messages import ACCEPT, PREPARE
 from peer.replication.registers.acceptor import FULL_FOR_S
 from peer.replication.registers.coordinator import Assign
-from tests.support.objects_versioned import KEY, Versioned, simulate
-from tests.support.replication_chunks import LARGE, Store, simulate_stores
-from tests.support.replication_world import World, error_of
+from tests.support.objects.versioned import KEY, Versioned, simulate
+from tests.support.replication.chunks import LARGE, Store, simulate_stores
+from tests.support.replication.world import World, error_of
 from tests.support.waiting import until
 
 

@@ -20,7 +20,7 @@ from peer.backup.target.store import Address, TargetError
 from peer.base.times import DAY_US
 from peer.errors import Conflict, Invalid
 from tests import ROOT
-from tests.support.copier_world import ODD_KEYS, SALT, START_US, CopierWorld, restored
+from tests.support.backup.copier_world import ODD_KEYS, SALT, START_US, CopierWorld, restored
 from tests.support.effort import examples
 from tools.lab.sim.backup.target import Change, File, MemoryStore
 

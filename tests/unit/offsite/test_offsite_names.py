@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from peer.backup.target import names
 from peer.backup.target.names import Content, Gone, Record, Sent, folder_of, key_of, parse, prefix_of
 from peer.backup.target.store import PREFIX_BYTES
-from tests.support.copier_world import ODD_KEYS
+from tests.support.backup.copier_world import ODD_KEYS
 
 GARAGE_BYTES = 479
 """The longest key that Garage takes with its default database, LMDB."""

@@ -30,7 +30,7 @@ from peer.replication.value import encode_row, wrap
 from peer.runtime.realenv import LoopEnv
 from peer.storage.sqlite import SqliteRows
 from tests.support.effort import few, only
-from tests.support.replication_world import ballot_at
+from tests.support.replication.world import ballot_at
 
 Figure = Callable[[str, object], None]
 POWER = 12

@@ -12,8 +12,8 @@ from peer.replication.chunks.get import HEDGE_READ_S
 from peer.replication.chunks.ranges import GET_RANGE
 from peer.replication.fragments.names import fragment_name
 from peer.replication.messages import LOCATE, Repair
-from tests.support.replication_chunks import BULK, Store, name_of
-from tests.support.replication_fragments import (
+from tests.support.replication.chunks import BULK, Store, name_of
+from tests.support.replication.fragments import (
     DATA,
     NAME,
     attempts,
@@ -24,7 +24,7 @@ from tests.support.replication_fragments import (
     set_code,
     simulate_coded,
 )  # fmt: skip
-from tests.support.replication_world import World, error_of
+from tests.support.replication.world import World, error_of
 
 SIZE = 12_544
 """Of a fragment of DATA, with k = 4."""

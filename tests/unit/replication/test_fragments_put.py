@@ -14,8 +14,8 @@ from peer.replication.fragments.put import BEHIND_S
 from peer.replication.messages import ADD_FRAGMENT_REFS
 from peer.storage.records import TRAILER_BYTES
 from ring.changes import joint_of, removed
-from tests.support.replication_chunks import CHUNK_BYTES, LARGE, Store, holding, name_of
-from tests.support.replication_fragments import (
+from tests.support.replication.chunks import CHUNK_BYTES, LARGE, Store, holding, name_of
+from tests.support.replication.fragments import (
     DATA,
     LEAST,
     NAME,
@@ -27,7 +27,7 @@ from tests.support.replication_fragments import (
     set_code,
     simulate_coded,
 )  # fmt: skip
-from tests.support.replication_world import World, error_of
+from tests.support.replication.world import World, error_of
 
 ALL = [[(4, index)] for index in range(6)]
 

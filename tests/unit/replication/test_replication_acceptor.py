@@ -14,8 +14,8 @@ from peer.replication.messages import ABSTAIN, BUSY, CONFLICT, IS_FULL, OK
 from peer.replication.registers.acceptor import FULL_FOR_S
 from peer.replication.value import encode_side, payload_of
 from tests.support.effort import examples
-from tests.support.replication_owner import Owner
-from tests.support.replication_world import KEY, SPACE, ballot_at
+from tests.support.replication.owner import Owner
+from tests.support.replication.world import KEY, SPACE, ballot_at
 
 OTHER = SPACE.row_key(b"other")
 HIGH = 10_000_000

@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 
 from peer.replication.ballot import BALLOT_BYTES, NONE, BallotClock, ceiling, counter_of
 from tests.support.effort import examples
-from tests.support.replication_world import ballot_at
+from tests.support.replication.world import ballot_at
 from tools.lab.sim.machine.env import SimEnv
 from tools.lab.sim.machine.loop import VirtualLoop
 

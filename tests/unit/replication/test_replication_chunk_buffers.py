@@ -10,7 +10,7 @@ import pytest
 
 from peer.replication.chunks.put import SEND_S, SILENT_STRAGGLE_S, STRAGGLE_S
 from peer.replication.messages import ADD_REF
-from tests.support.replication_chunks import (
+from tests.support.replication.chunks import (
     BULK,
     BYTES,
     LARGE,
@@ -22,7 +22,7 @@ from tests.support.replication_chunks import (
     owners_first,
     simulate_stores,
 )
-from tests.support.replication_world import World
+from tests.support.replication.world import World
 from tests.support.waiting import until
 
 

@@ -15,7 +15,7 @@ from peer.replication.chunks.rows import QUARANTINED, chunk_key, decode_chunk_ro
 from peer.replication.messages import ADD_REF, FAILED, IS_FULL, MISSING, OK, STORE_CHUNK
 from peer.runtime.dispatch import answer
 from peer.storage.records import Extent
-from tests.support.replication_chunks import (
+from tests.support.replication.chunks import (
     BULK,
     BYTES,
     LARGE,
@@ -28,7 +28,7 @@ from tests.support.replication_chunks import (
     owners_first,
     simulate_stores,
 )
-from tests.support.replication_world import POWER, World, error_of
+from tests.support.replication.world import POWER, World, error_of
 from tests.support.waiting import until
 
 # --- storing

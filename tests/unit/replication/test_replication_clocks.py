@@ -15,7 +15,7 @@ from peer.jobs.setbacks import MAX_SPANS, STEP_S
 from peer.replication import messages
 from peer.replication.messages import FAILED, OK
 from peer.replication.timekeeper import EVERY_S, FORGET_S, KEEP_EVERY_S, PATIENCE_S, Timekeeper
-from tests.support.replication_world import Peer, World, simulate
+from tests.support.replication.world import Peer, World, simulate
 from tests.support.waiting import until
 from tools.lab.sim.machine.env import WALL_START_S
 

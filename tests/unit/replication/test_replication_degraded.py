@@ -15,7 +15,7 @@ from peer.replication.keys import partition_in
 from peer.replication.messages import ACCEPT, NO_GATE, PREPARE, READ, READ_ONLY, REGISTERS
 from peer.replication.quorum import agreed_by_most
 from peer.replication.selection import AVOIDED, Preference
-from tests.support.replication_chunks import (
+from tests.support.replication.chunks import (
     LARGE,
     SMALL,
     Store,
@@ -24,7 +24,7 @@ from tests.support.replication_chunks import (
     owners_first,
     simulate_stores,
 )
-from tests.support.replication_world import KEY, SPACE, Peer, World, ballot_at, error_of, simulate
+from tests.support.replication.world import KEY, SPACE, Peer, World, ballot_at, error_of, simulate
 from tests.support.waiting import until
 
 

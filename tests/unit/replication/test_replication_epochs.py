@@ -34,7 +34,7 @@ from peer.runtime.join import admit, enter
 from peer.runtime.settings import PeerConfig
 from ring.changes import aborted, joined, removed, with_replicas
 from ring.epoch import Epoch
-from tests.support.replication_world import (
+from tests.support.replication.world import (
     KEY,
     POWER,
     ROW_REQUESTS,

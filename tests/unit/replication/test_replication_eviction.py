@@ -12,8 +12,8 @@ from peer.replication.messages import EPOCH_ACCEPT, MERGED, OK, Info
 from ring.changes import Arrival, admitted, drained, joined, with_replicas
 from ring.eviction import PAUSE_S, STALLED_S, TURN_S
 from ring.members import ACTIVE
-from tests.support.replication_healed import AFTER_S, Healed
-from tests.support.replication_world import KEY, Peer, World, member, simulate
+from tests.support.replication.healed import AFTER_S, Healed
+from tests.support.replication.world import KEY, Peer, World, member, simulate
 from tests.support.waiting import until
 
 

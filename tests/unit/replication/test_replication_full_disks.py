@@ -16,7 +16,7 @@ from peer.replication.quorum import HEDGE_S
 from peer.replication.registers.acceptor import FULL_FOR_S
 from peer.replication.registers.coordinator import Assign, Current, FullDisks
 from peer.replication.registers.gates import OPEN, gate_payload
-from tests.support.replication_world import POWER, Peer, World, error_of, simulate
+from tests.support.replication.world import POWER, Peer, World, error_of, simulate
 from tests.support.waiting import until
 
 SPACE = Space(OBJECT, b"bucket-1", 1, POWER)

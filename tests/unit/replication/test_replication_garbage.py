@@ -14,9 +14,9 @@ from peer.replication.garbage.attempts import OPEN, OVER, UNKNOWN, Attempts, pla
 from peer.replication.keys import OBJECT, Space
 from peer.replication.messages import CHUNKS
 from ring.changes import joint_of, removed
-from tests.support.replication_chunks import LARGE, SMALL, Store, name_of, owners_first, simulate_stores
-from tests.support.replication_collected import PASS_S, Collected, collected
-from tests.support.replication_world import KEY, POWER, SPACE, World, ballot_at, error_of, ring_of, rot
+from tests.support.replication.chunks import LARGE, SMALL, Store, name_of, owners_first, simulate_stores
+from tests.support.replication.collected import PASS_S, Collected, collected
+from tests.support.replication.world import KEY, POWER, SPACE, World, ballot_at, error_of, ring_of, rot
 from tests.support.waiting import until
 from tools.lab.sim.machine.env import SimEnv
 from tools.lab.sim.machine.loop import VirtualLoop

@@ -17,8 +17,8 @@ from peer.replication.registers.coordinator import Assign, Current
 from peer.replication.registers.gates import BEHIND, CLOSED, OPEN, GateRefused, gate_payload
 from peer.replication.registers.scan import answer_scan
 from peer.replication.value import encode_row, payload_of, wrap
-from tests.support.replication_owner import Owner
-from tests.support.replication_world import POWER, Peer, World, ballot_at, error_of, simulate
+from tests.support.replication.owner import Owner
+from tests.support.replication.world import POWER, Peer, World, ballot_at, error_of, simulate
 from tests.support.waiting import until
 
 SPACE = Space(OBJECT, b"bucket-1", 1, POWER)

@@ -32,10 +32,10 @@ from peer.replication.healing.storage import Storage
 from peer.replication.keys import OBJECT
 from peer.replication.messages import AUDIT, DROP, HELD
 from peer.replication.registers.coordinator import Assign
-from tests.support.accounts_world import accounts_of
-from tests.support.objects_world import Body
-from tests.support.replication_chunks import CHUNK_BYTES, Store, simulate_stores
-from tests.support.replication_world import World
+from tests.support.accounts.world import accounts_of
+from tests.support.objects.world import Body
+from tests.support.replication.chunks import CHUNK_BYTES, Store, simulate_stores
+from tests.support.replication.world import World
 from tests.support.waiting import until
 
 HOUR_S, DAY_S = 8.0, 1000.0

@@ -22,7 +22,7 @@ from peer.replication.keys import partition_in
 from peer.replication.messages import ADD_REF, CHUNKS, STORE_CHUNK
 from peer.replication.registers.coordinator import Assign
 from ring.placement import place
-from tests.support.replication_chunks import (
+from tests.support.replication.chunks import (
     BULK,
     BYTES,
     LARGE,
@@ -33,8 +33,8 @@ from tests.support.replication_chunks import (
     owners_first,
     simulate_stores,
 )
-from tests.support.replication_datasets import dataset_of, watch
-from tests.support.replication_world import KEY, POWER, Peer, World, ring_of, simulate
+from tests.support.replication.datasets import dataset_of, watch
+from tests.support.replication.world import KEY, POWER, Peer, World, ring_of, simulate
 from tests.support.waiting import until
 
 

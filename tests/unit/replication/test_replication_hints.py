@@ -14,7 +14,7 @@ from peer.replication.agreement.proposals import renumbered
 from peer.replication.healing.chunksync import ChunkDataset
 from peer.replication.hints import REGISTER
 from peer.replication.messages import HINTED, HINTS
-from tests.support.replication_chunks import (
+from tests.support.replication.chunks import (
     BYTES,
     LARGE,
     SMALL,
@@ -24,8 +24,8 @@ from tests.support.replication_chunks import (
     owners_first,
     simulate_stores,
 )
-from tests.support.replication_healers import Healers, handing_off, keys
-from tests.support.replication_world import KEY, World, error_of, ring_of
+from tests.support.replication.healers import Healers, handing_off, keys
+from tests.support.replication.world import KEY, World, error_of, ring_of
 from tests.support.waiting import until
 
 # --- registers

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from peer.replication import hints as hints_module
-from tests.support.replication_chunks import (
+from tests.support.replication.chunks import (
     BYTES,
     SMALL,
     Store,
@@ -16,9 +16,9 @@ from tests.support.replication_chunks import (
     owners_first,
     simulate_stores,
 )
-from tests.support.replication_datasets import watch
-from tests.support.replication_healers import Healers, keys
-from tests.support.replication_world import World, ring_of
+from tests.support.replication.datasets import watch
+from tests.support.replication.healers import Healers, keys
+from tests.support.replication.world import World, ring_of
 from tests.support.waiting import until
 
 

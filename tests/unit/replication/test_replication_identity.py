@@ -15,7 +15,7 @@ from peer.replication.messages import ABSTAIN, BOOTS, NO_GATE, OK, PREPARE
 from peer.runtime.dispatch import answer
 from ring.changes import removed, revised
 from ring.epoch import Epoch
-from tests.support.replication_world import KEY, Peer, World, error_of, simulate
+from tests.support.replication.world import KEY, Peer, World, error_of, simulate
 from tests.support.waiting import until
 from tools.lab.sim.machine.disk import SimDisk
 

@@ -15,7 +15,7 @@ from peer.replication.agreement.levels import READS, needs
 from peer.replication.messages import EPOCH_ACCEPT, EPOCH_DECIDED, EPOCH_PREPARE, OK
 from ring.changes import ChangeRefused, joined, upgraded
 from ring.epoch import Epoch
-from tests.support.replication_world import Peer, World, error_of, member, ring_of, simulate
+from tests.support.replication.world import Peer, World, error_of, member, ring_of, simulate
 from tests.support.waiting import until
 from tools.lab.sim.machine.disk import SimDisk
 

@@ -14,7 +14,7 @@ from peer.jobs.workers import Workers
 from peer.replication import meta
 from peer.replication.agreement.proposals import renumbered
 from peer.replication.messages import NO_GATE, PREPARE
-from tests.support.replication_world import KEY, Peer, World, ballot_at, simulate
+from tests.support.replication.world import KEY, Peer, World, ballot_at, simulate
 from tools.lab.sim.machine.disk import SimDisk, SimRows
 from tools.lab.sim.machine.env import SimEnv
 from tools.lab.sim.machine.loop import VirtualLoop

@@ -15,7 +15,7 @@ from peer.replication.registers.acceptor import FULL_FOR_S
 from peer.replication.registers.coordinator import Assign, Current, Keep
 from peer.replication.registers.gates import OPEN, gate_payload
 from peer.replication.value import wrap
-from tests.support.replication_world import (
+from tests.support.replication.world import (
     KEY,
     POWER,
     Peer,

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from peer.errors import AtollError
-from tests.support.replication_world import SPACE, Peer, World, simulate
+from tests.support.replication.world import SPACE, Peer, World, simulate
 from tests.support.waiting import until
 
 

@@ -11,8 +11,8 @@ from peer.replication.messages import CONFLICT, IS_FULL, OK
 from peer.replication.registers import promises as module
 from peer.replication.registers.promises import AHEAD_US, Promises
 from peer.replication.value import encode_side
-from tests.support.replication_owner import Owner
-from tests.support.replication_world import KEY, SPACE, ballot_at
+from tests.support.replication.owner import Owner
+from tests.support.replication.world import KEY, SPACE, ballot_at
 
 HOUR_US = 3_600_000_000
 

@@ -22,9 +22,9 @@ from peer.replication.registers.coordinator import Keep, _Change
 from peer.replication.registers.floors import Floors
 from ring.changes import drained
 from ring.epoch import Epoch
-from tests.support.replication_owner import Owner
-from tests.support.replication_purging import purging, rows_of
-from tests.support.replication_world import KEY, SPACE, Peer, World, error_of, simulate
+from tests.support.replication.owner import Owner
+from tests.support.replication.purging import purging, rows_of
+from tests.support.replication.world import KEY, SPACE, Peer, World, error_of, simulate
 from tests.support.waiting import until
 from tools.lab.sim.control import answering
 from tools.lab.sim.objects.controls import OBJECT_CONTROLS

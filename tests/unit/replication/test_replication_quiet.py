@@ -21,9 +21,9 @@ from peer.replication.env import durable
 from peer.replication.healing.service import Healing, HealingOptions
 from peer.replication.healing.storage import Storage
 from peer.replication.keys import HISTORY, OBJECT, UPLOAD
-from tests.support.objects_tended import Cluster
-from tests.support.replication_chunks import LARGE, Store, name_of, simulate_stores
-from tests.support.replication_world import World
+from tests.support.objects.tended import Cluster
+from tests.support.replication.chunks import LARGE, Store, name_of, simulate_stores
+from tests.support.replication.world import World
 from tests.support.waiting import until
 
 HOUR_S, DAY_S = 4.0, 100.0

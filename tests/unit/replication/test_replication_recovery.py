@@ -13,9 +13,9 @@ from peer.replication.keys import SYSTEM, Space
 from peer.replication.messages import BALLOT, NO_GATE, NOT_OWNER
 from ring.epoch import Epoch
 from ring.placement import place
-from tests.support.replication_chunks import LARGE, Store, name_of, owners_first, simulate_stores
-from tests.support.replication_datasets import dataset_of
-from tests.support.replication_world import KEY, POWER, Peer, World, error_of, simulate
+from tests.support.replication.chunks import LARGE, Store, name_of, owners_first, simulate_stores
+from tests.support.replication.datasets import dataset_of
+from tests.support.replication.world import KEY, POWER, Peer, World, error_of, simulate
 from tests.support.waiting import until
 
 

@@ -12,8 +12,8 @@ from peer.errors import AtollError, Unavailable
 from peer.objects.heads import MANIFEST
 from peer.objects.store import Objects
 from peer.replication.messages import ADD_REF, ADD_REFS, OK, STORE_CHUNK
-from tests.support.objects_world import MANIFESTED, Body
-from tests.support.replication_chunks import (
+from tests.support.objects.world import MANIFESTED, Body
+from tests.support.replication.chunks import (
     BULK,
     BYTES,
     LARGE,
@@ -24,8 +24,8 @@ from tests.support.replication_chunks import (
     owners_first,
     simulate_stores,
 )
-from tests.support.replication_collected import collected
-from tests.support.replication_world import KEY, World, error_of
+from tests.support.replication.collected import collected
+from tests.support.replication.world import KEY, World, error_of
 from tests.support.waiting import until
 
 

@@ -14,7 +14,7 @@ from peer.replication.messages import ACCEPT, BALLOT, CONFLICT, OK, PREPARE, REA
 from peer.replication.registers import coordinator
 from peer.replication.registers.coordinator import Current, Keep
 from peer.replication.value import encode_side
-from tests.support.replication_world import KEY, SPACE, Peer, World, appended, create, error_of, rot, simulate
+from tests.support.replication.world import KEY, SPACE, Peer, World, appended, create, error_of, rot, simulate
 from tests.support.waiting import until
 
 # --- the plain case

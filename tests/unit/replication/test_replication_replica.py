@@ -23,7 +23,7 @@ from peer.replication.messages import (
 )
 from peer.replication.registers.coordinator import Assign
 from ring.epoch import Epoch
-from tests.support.replication_world import (
+from tests.support.replication.world import (
     KEY,
     ROW_REQUESTS,
     SPACE,

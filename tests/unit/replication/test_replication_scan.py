@@ -20,7 +20,7 @@ from peer.replication.registers.scan import DIGEST, ROWS, Page, digest_of
 from peer.replication.value import encode_row, wrap
 from ring.epoch import Epoch
 from tests.support.effort import examples, only
-from tests.support.replication_world import POWER, Peer, World, ballot_at, error_of, rot, simulate
+from tests.support.replication.world import POWER, Peer, World, ballot_at, error_of, rot, simulate
 from tests.support.waiting import until
 
 THREE = Space(SYSTEM, b"scanning", 3, POWER)

@@ -14,9 +14,9 @@ from peer.replication.healing.scrub import Scrub
 from peer.replication.healing.storage import Storage
 from peer.replication.keys import partition_in
 from peer.replication.messages import ABSTAIN, CHUNKS, NO_GATE, READ, REFERENCES
-from tests.support.replication_chunks import LARGE, SMALL, Store, name_of, simulate_stores
-from tests.support.replication_collected import Collected
-from tests.support.replication_world import KEY, POWER, SPACE, World, rot
+from tests.support.replication.chunks import LARGE, SMALL, Store, name_of, simulate_stores
+from tests.support.replication.collected import Collected
+from tests.support.replication.world import KEY, POWER, SPACE, World, rot
 from tests.support.waiting import until
 
 EVERY_S = 30.0

@@ -13,8 +13,8 @@ from peer.replication.messages import OK, Info
 from ring.changes import drained, rebalanced, removed, revised, undrained, with_code
 from ring.code import Code
 from ring.eviction import obstacles
-from tests.support.replication_healed import AFTER_S, Healed
-from tests.support.replication_world import Peer, World, simulate
+from tests.support.replication.healed import AFTER_S, Healed
+from tests.support.replication.world import Peer, World, simulate
 from tests.support.ring_samples import TB, coded_ring, disks, ids, machines, members
 from tests.support.waiting import until
 

@@ -28,9 +28,9 @@ from peer.replication.registers.seek import FOLDER, View
 from peer.replication.value import encode_row, is_marker, wrap
 from ring.changes import upgraded
 from tests.support.effort import examples
-from tests.support.objects_world import objects_of, put
-from tests.support.replication_chunks import Store, simulate_stores
-from tests.support.replication_world import POWER, Peer, World, ballot_at, error_of, rot, simulate
+from tests.support.objects.world import objects_of, put
+from tests.support.replication.chunks import Store, simulate_stores
+from tests.support.replication.world import POWER, Peer, World, ballot_at, error_of, rot, simulate
 from tools.lab.sim.judges.listing import is_indexed
 from tools.lab.sim.machine.disk import SimRows
 

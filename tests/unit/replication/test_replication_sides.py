@@ -5,8 +5,8 @@ from __future__ import annotations
 from peer.replication.messages import ABSTAIN, OK
 from peer.replication.registers.coordinator import Keep
 from peer.replication.value import decode_side
-from tests.support.replication_owner import Owner
-from tests.support.replication_world import KEY, Peer, World, ballot_at, simulate
+from tests.support.replication.owner import Owner
+from tests.support.replication.world import KEY, Peer, World, ballot_at, simulate
 from tests.support.waiting import until
 from tools.lab.sim.machine.disk import SimDisk
 

@@ -10,8 +10,8 @@ import pytest
 from peer.errors import Unavailable
 from peer.replication.selection import SILENT_S, LastHeard, Watchdog
 from peer.rpc.bulksocket import LONGEST_S
-from tests.support.replication_chunks import CHUNK_BYTES, Store, name_of, simulate_stores
-from tests.support.replication_world import World, error_of, simulate
+from tests.support.replication.chunks import CHUNK_BYTES, Store, name_of, simulate_stores
+from tests.support.replication.world import World, error_of, simulate
 from tests.support.waiting import until
 
 SIZES = pytest.mark.parametrize("size", [1000, CHUNK_BYTES])

@@ -12,8 +12,8 @@ from peer.replication.keys import partition_in
 from peer.replication.registers.sums import Sums, Weight
 from peer.replication.value import decode_row, payload_of
 from tests.support.effort import examples
-from tests.support.replication_owner import Owner
-from tests.support.replication_world import SPACE, ballot_at
+from tests.support.replication.owner import Owner
+from tests.support.replication.world import SPACE, ballot_at
 from tools.lab.sim.machine.disk import DiskTraits
 
 KEYS = [SPACE.row_key(b"%d" % number) for number in range(8)]

@@ -17,8 +17,8 @@ from peer.replication.messages import ACCEPT, COPY_LEAVES, COPY_LIST, NO_GATE, O
 from peer.replication.registers.coordinator import Assign, Current
 from peer.replication.value import encode_row, encode_side, wrap
 from tests.support.effort import examples
-from tests.support.replication_digests import slices
-from tests.support.replication_world import KEY, POWER, SPACE, Peer, World, ballot_at, rot, simulate
+from tests.support.replication.digests import slices
+from tests.support.replication.world import KEY, POWER, SPACE, Peer, World, ballot_at, rot, simulate
 from tests.support.waiting import until
 
 PARTITION = partition_in(KEY)

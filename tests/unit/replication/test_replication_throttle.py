@@ -8,7 +8,7 @@ import pytest
 from peer.errors import Unavailable
 from peer.jobs.throttle import BUSY_PER_S, REST_MOST_S, SAMPLE_S, SHARE, Activity, Throttle
 from peer.replication.selection import AVOIDED, TRIAL_S, Lateness
-from tests.support.replication_world import Peer, World, error_of, simulate
+from tests.support.replication.world import Peer, World, error_of, simulate
 
 
 class Work:

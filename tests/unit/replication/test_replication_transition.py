@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from peer.replication.copying.reconcile import CopyFailed
 from peer.replication.healing.transition import SHUN_S, Transition
-from tests.support.replication_world import Peer, World, member, ring_of, simulate
+from tests.support.replication.world import Peer, World, member, ring_of, simulate
 
 
 def test_a_source_that_failed_is_tried_again_only_if_it_stays_in_the_ring() -> None:

@@ -22,7 +22,7 @@ from peer.replication.value import (
     wrap,
 )
 from tests.support.effort import examples
-from tests.support.replication_world import ballot_at
+from tests.support.replication.world import ballot_at
 
 PAYLOADS = st.none() | st.binary(max_size=60)
 OP_IDS = st.binary(min_size=8, max_size=8)

@@ -14,7 +14,7 @@ from peer.replication.messages import FAILED, OK, Join, decode
 from peer.runtime.join import JOIN_LEVEL, admit, request
 from ring.changes import Arrival, aborted, admitted, completed, drained, joined
 from ring.epoch import Epoch
-from tests.support.replication_world import Peer, World, member, ring_of, simulate
+from tests.support.replication.world import Peer, World, member, ring_of, simulate
 
 
 @dataclass

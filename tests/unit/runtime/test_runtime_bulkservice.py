@@ -14,8 +14,8 @@ from peer.base.buffers import BufferPool, Lease
 from peer.replication.messages import ABSTAIN, FAILED, MISSING, OK, STALE
 from peer.runtime.bulkservice import BulkService
 from peer.storage.records import payload_name
-from tests.support.real_store import TAG, Owner, owner_in
-from tests.support.replication_world import member, ring_of
+from tests.support.replication.world import member, ring_of
+from tests.support.storage.real_store import TAG, Owner, owner_in
 
 
 @pytest.fixture

@@ -11,8 +11,8 @@ from peer.replication.chunks.rows import LIVE, NAME_END, encode_chunk_row
 from peer.runtime import census
 from peer.storage.chunkfiles import ChunkFiles
 from peer.storage.records import Extent
-from tests.support.replication_chunks import Store, simulate_stores
-from tests.support.replication_world import World
+from tests.support.replication.chunks import Store, simulate_stores
+from tests.support.replication.world import World
 
 
 def test_each_row_is_counted_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -23,8 +23,8 @@ from peer.replication.value import wrap
 from peer.runtime.dispatch import answer
 from peer.runtime.realenv import LoopEnv
 from tests.support.effort import examples
-from tests.support.replication_chunks import Store
-from tests.support.replication_world import (
+from tests.support.replication.chunks import Store
+from tests.support.replication.world import (
     KEY,
     OP_ID,
     POWER,

@@ -25,8 +25,8 @@ from peer.replication.messages import FAILED, IS_FULL, MISSING, OK, STALE
 from peer.storage.offline import OfflineRows, OfflineSegments
 from peer.storage.records import Extent, pack_header, pack_trailer
 from peer.storage.segments import MIB, Limits
-from tests.support.real_store import ROOMY, TAG, Owner, owner_in
-from tests.support.replication_world import member
+from tests.support.replication.world import member
+from tests.support.storage.real_store import ROOMY, TAG, Owner, owner_in
 
 CHUNK = blake3(b"chunk").digest(40_000)
 NAME, ATTEMPT, BACK, SENDER = blake3(CHUNK).digest(), b"a" * 20, b"\0" * 20, member(2).id

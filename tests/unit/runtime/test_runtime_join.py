@@ -22,7 +22,7 @@ from peer.runtime.settings import MAX_CHUNK_BYTES, PeerConfig
 from peer.storage.datadir import DataDir
 from ring.epoch import Epoch
 from ring.members import LEAVING
-from tests.support.replication_world import World, grown, member, ring_of, simulate
+from tests.support.replication.world import World, grown, member, ring_of, simulate
 
 RING = ring_of(*(member(number) for number in range(1, 25)))
 ME = member(1).id

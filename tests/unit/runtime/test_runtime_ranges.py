@@ -33,8 +33,8 @@ from peer.storage.records import (
 )
 from peer.storage.segmentdir import SegmentDir
 from ring.code import MAX_DATA, MAX_PARITY
-from tests.support.real_store import TAG, Owner, owner_in
-from tests.support.replication_world import member
+from tests.support.replication.world import member
+from tests.support.storage.real_store import TAG, Owner, owner_in
 
 DATA = blake3(b"ranges").digest(9 * BLOCK_BYTES + 3072)
 """Its sums need one more page than the record had without them."""

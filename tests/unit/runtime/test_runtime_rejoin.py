@@ -23,7 +23,7 @@ from peer.storage.datadir import RETURN_FILE, DataDir
 from peer.storage.sqlite import SqliteRows
 from ring.epoch import Epoch
 from ring.members import Member
-from tests.support.replication_world import member, ring_of
+from tests.support.replication.world import member, ring_of
 
 FORMER, NEW = "f" * 16, "0" * 15 + "9"
 RING = ring_of(member(1), member(2), member(9))

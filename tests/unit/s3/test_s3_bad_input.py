@@ -24,7 +24,7 @@ from peer.base import failures
 from peer.s3.errors import CODES
 from peer.s3.routes import BUCKET, OBJECT, SERVICE, Operation
 from tests.support.effort import examples, few
-from tests.support.s3_inside import ACCESS_KEY, HOST, Answer, Inside, presigned, request_of, signing_key
+from tests.support.s3.inside import ACCESS_KEY, HOST, Answer, Inside, presigned, request_of, signing_key
 
 NAMESPACE = "http://s3.amazonaws.com/doc/2006-03-01/"
 LATER = "2030-01-01T00:00:00Z"

@@ -3,7 +3,7 @@
 import gc
 
 from peer.http.context import Call
-from tests.support.s3_inside import Inside
+from tests.support.s3.inside import Inside
 
 
 def test_a_request_is_freed_without_the_collector() -> None:

@@ -10,7 +10,7 @@ import pytest
 
 from peer.s3 import minio
 from tests.support.documents import parse
-from tests.support.s3_inside import HOST, Answer, Inside, request_of
+from tests.support.s3.inside import HOST, Answer, Inside, request_of
 
 LIVE = "/minio/health/live"
 ADD_KEY = "/minio/admin/v3/add-service-account"

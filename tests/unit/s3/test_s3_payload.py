@@ -22,9 +22,9 @@ from peer.s3.auth.signature import Payload, Seed, Signed, authenticate
 from peer.s3.checksums import ALGORITHMS, algorithm
 from peer.s3.errors import S3Error
 from peer.s3.payload import BATCH_BYTES, MAX_LINE_BYTES, MAX_TRAILER_BYTES, S3Body
-from tests.support import s3_vectors
-from tests.support.s3_calls import Recorder, Wire, call_for, call_of, run, secret_of
-from tests.support.s3_vectors import EXAMPLES
+from tests.support.s3 import vectors as s3_vectors
+from tests.support.s3.calls import Recorder, Wire, call_for, call_of, run, secret_of
+from tests.support.s3.vectors import EXAMPLES
 
 SEED = Seed(
     hmac.new(b"key", digestmod="sha256"), "20260101T000000Z", "20260101/us-east-1/s3/aws4_request", "0" * 64

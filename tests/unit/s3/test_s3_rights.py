@@ -14,7 +14,7 @@ from peer.objects import pages
 from peer.objects.buckets import BucketChanged
 from peer.objects.heads import ACL, Head
 from peer.replication.registers import scan
-from tests.support.s3_inside import Inside
+from tests.support.s3.inside import Inside
 
 PUBLIC = {"x-amz-acl": "public-read"}
 

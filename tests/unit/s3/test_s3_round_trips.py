@@ -15,8 +15,8 @@ import pytest
 
 from peer.objects.events import DONE, EVENTS_ID, Event
 from peer.replication.keys import OBJECT, PREFIX_BYTES
-from tests.support.objects_world import Body
-from tests.support.s3_inside import Answer, Inside
+from tests.support.objects.world import Body
+from tests.support.s3.inside import Answer, Inside
 from tools.lab.sim.machine.disk import DiskTraits
 
 ROUND_TRIP_S = 0.041

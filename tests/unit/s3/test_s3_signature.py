@@ -19,9 +19,9 @@ from hypothesis import strategies as st
 
 from peer.s3.auth.signature import MAX_SKEW_S, Signed, authenticate, authenticate_form
 from peer.s3.errors import S3Error
-from tests.support import s3_vectors
-from tests.support.s3_calls import ACCESS_KEY, SECRET_KEY, Recorder, Wire, call_for, call_of, secret_of
-from tests.support.s3_vectors import EXAMPLES, Example
+from tests.support.s3 import vectors as s3_vectors
+from tests.support.s3.calls import ACCESS_KEY, SECRET_KEY, Recorder, Wire, call_for, call_of, secret_of
+from tests.support.s3.vectors import EXAMPLES, Example
 
 KEY = "a b/ü+(~)'=&"
 REQUESTS: list[tuple[str, dict[str, Any]]] = [

@@ -17,7 +17,7 @@ from hypothesis import strategies as st
 
 from peer.objects.metadata import REDIRECT
 from peer.objects.store import Objects
-from tests.support.s3_inside import SITES, Answer, Inside, request_of
+from tests.support.s3.inside import SITES, Answer, Inside, request_of
 
 HOST = f"box.{SITES}"
 INDEX = "<IndexDocument><Suffix>index.html</Suffix></IndexDocument>"

@@ -26,7 +26,7 @@ from ring.members import DRAINING
 from ring.placement import place
 from ring.seats import first_seats
 from tests.support.ring_samples import POWER
-from tests.support.status_machines import SETTLED, Machines
+from tests.support.status.machines import SETTLED, Machines
 from tools.cli.cluster import text
 from tui import reading
 from tui.partitions import found

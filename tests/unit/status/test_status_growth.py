@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from peer.errors import Full
 from peer.status.timeline import growth
 from peer.status.timeline.growth import DAY_S, DAYS, WEEK, daily, days_left, growth_a_day, merged
-from tests.support.status_machines import SETTLED, Machines
+from tests.support.status.machines import SETTLED, Machines
 
 NOW_S = 1_800_000_000
 GB = 10**9

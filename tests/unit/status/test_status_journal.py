@@ -26,7 +26,7 @@ from peer.status.timeline.journal import (
 from peer.status.timeline.reporter import Reporter
 from ring.changes import completed, drained, joint_of
 from ring.members import ACTIVE
-from tests.support.status_rings import FINAL, JOINT, PEERS
+from tests.support.status.rings import FINAL, JOINT, PEERS
 
 
 class Clock:

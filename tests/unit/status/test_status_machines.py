@@ -18,7 +18,7 @@ from peer.status.members import TLS
 from peer.status.timeline.health_journal import HealthJournal
 from ring.changes import drained, joined, joint_of, removed
 from tests.support.effort import examples
-from tests.support.status_machines import Machines, ring_of
+from tests.support.status.machines import Machines, ring_of
 from tools.cli.cluster import text
 
 

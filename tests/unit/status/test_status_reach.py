@@ -16,7 +16,7 @@ from peer.alerts.faults import faults_in
 from peer.reports.records import Cluster
 from ring.changes import drained, joint_of
 from tests.support.effort import examples
-from tests.support.status_machines import Machines
+from tests.support.status.machines import Machines
 
 RINGS = [
     ((1, 1, 1), 3, ""),

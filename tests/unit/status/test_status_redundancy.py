@@ -11,7 +11,7 @@ from peer.status.members import Snapshot
 from peer.status.verdict.redundancy import Redundancy
 from ring.changes import completed, drained, joined, joint_of, removed
 from ring.epoch import Epoch
-from tests.support.replication_world import member, ring_of
+from tests.support.replication.world import member, ring_of
 
 THREE = ring_of(*(member(index) for index in range(1, 4)))
 FIVE = ring_of(*(member(index) for index in range(1, 6)))

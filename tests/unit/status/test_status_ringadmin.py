@@ -18,9 +18,9 @@ from peer.status.placement.ringadmin import SUSPECT_S, RingAdmin
 from ring.changes import aborted, completed, joined, revised
 from ring.epoch import Epoch
 from ring.members import ACTIVE, DRAINING, LEAVING, Member
-from tests.support import replication_world
-from tests.support.replication_healed import Healed
-from tests.support.replication_world import Peer, World, error_of, member, simulate
+from tests.support.replication import world as replication_world
+from tests.support.replication.healed import Healed
+from tests.support.replication.world import Peer, World, error_of, member, simulate
 from tests.support.waiting import until
 
 

@@ -11,7 +11,7 @@ from peer.status.placement.ringview import RingView, bitmap
 from ring.changes import completed
 from ring.epoch import Epoch
 from tests.support.ring_samples import POWER
-from tests.support.status_rings import FINAL, JOINT, PEERS, pending_in
+from tests.support.status.rings import FINAL, JOINT, PEERS, pending_in
 
 ME = PEERS[1].id
 

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from ring.changes import joint_of, replaced
-from tests.support.status_machines import Machines
+from tests.support.status.machines import Machines
 from tools.cli.cluster import text
 from tui.dashboard import facts
 from tui.model import cluster_of

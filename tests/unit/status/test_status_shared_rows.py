@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.support.status_machines import Machines
+from tests.support.status.machines import Machines
 
 
 @pytest.mark.parametrize(

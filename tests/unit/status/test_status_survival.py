@@ -21,7 +21,7 @@ from ring.changes import ChangeRefused, drained, joint_of, rebalanced, removed, 
 from ring.code import CODES_LEVEL, Code
 from ring.epoch import Epoch
 from ring.eviction import obstacles
-from tests.support.status_machines import Machines
+from tests.support.status.machines import Machines
 from tools.cli.cluster import checkup, text
 from tools.lab.sim import space_table
 from tui import reading

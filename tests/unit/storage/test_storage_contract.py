@@ -17,8 +17,8 @@ from peer.storage.records import Extent
 from peer.storage.segments import Limits
 from peer.storage.sqlite import SqliteRows
 from peer.storage.sqlite_connections import SqliteOptions
-from tests.support.storage_contract import CHUNKS_CONTRACT, ROWS_CONTRACT, ChunksBench, RowsBench
-from tests.support.storage_tools import limit_growth, settle, unexpected
+from tests.support.storage.contract import CHUNKS_CONTRACT, ROWS_CONTRACT, ChunksBench, RowsBench
+from tests.support.storage.tools import limit_growth, settle, unexpected
 
 KIB = 1024
 

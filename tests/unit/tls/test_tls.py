@@ -19,7 +19,7 @@ from peer.runtime.tls_options import RENEWED_AT, check, names_of
 from peer.status import reasons
 from peer.tls.authority import LIFE, Authority
 from peer.tls.certificates import Certificates, Files, Issued, Pair, Unusable, context_of, names_in
-from tests.support.certificates import key_pem, new_authority, new_key, put_pair
+from tests.support.network.certificates import key_pem, new_authority, new_key, put_pair
 
 KEY = bytes(range(32))
 NOW_S = datetime(2030, 6, 1, tzinfo=UTC).timestamp()

@@ -27,7 +27,7 @@ from peer.status.placement.partitions import (
     table_of,
     with_pending,
 )
-from tests.support.tui_canned import JSON, cluster, node, ring
+from tests.support.terminal.canned import JSON, cluster, node, ring
 from tui import reading
 from tui.model import cluster_of
 from tui.partitions.heatmap import (

@@ -16,7 +16,7 @@ from peer.status.placement.partitions import (
     table_of,
     with_pending,
 )
-from tests.support.tui_canned import JSON, cluster, degraded, node, ring
+from tests.support.terminal.canned import JSON, cluster, degraded, node, ring
 from tui import reading
 from tui.dashboard.circle import Arc, draw, texture_of
 from tui.dashboard.reasons import reason_lines

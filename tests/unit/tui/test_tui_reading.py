@@ -9,8 +9,8 @@ import pytest
 
 from peer.client import Event
 from peer.status.placement.partitions import standing_of
-from tests.support.tui_obeying import MOVES
-from tests.support.tui_snapshots import told
+from tests.support.terminal.obeying import MOVES
+from tests.support.terminal.snapshots import told
 from tui import reading
 from tui.background.workers import WORKER_COLUMNS, detail_lines, lines_of, summary
 from tui.commands.actions import ACTIONS, impact

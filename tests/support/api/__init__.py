@@ -1,0 +1,1 @@
+"""The JSON API: requests, its description, and stand-ins."""

@@ -1,0 +1,17 @@
+"""Real peers whose backups wait less: `python -m tests.support.backup.brisk ...` is `atoll ...` with the periods of BRISK."""
+
+from __future__ import annotations
+
+import runpy
+from dataclasses import replace
+from functools import partial
+
+from peer.backup.options import DEFAULT
+from peer.backup.service import Backups
+from peer.runtime import assembly
+
+BRISK = replace(DEFAULT, round_s=0.4, absent_s=2.0)
+
+if __name__ == "__main__":
+    assembly.Backups = partial(Backups, options=BRISK)
+    runpy.run_module("tools.cli", run_name="__main__", alter_sys=True)

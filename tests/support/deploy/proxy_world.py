@@ -1,0 +1,203 @@
+"""nginx and Caddy on loopback with the files of deploy/, in which only addresses, ports and paths are replaced."""
+
+from __future__ import annotations
+
+import http.client
+import json
+import os
+import re
+import shutil
+import ssl
+import subprocess
+import sys
+import tempfile
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import boto3
+import pytest
+from botocore.config import Config
+
+from tests import ROOT
+from tests.support.cluster.world import Answer, ClusterWorld
+from tests.support.network.certificates import new_authority, put_pair
+from tests.support.ports import free_port
+from tests.support.waiting import wait_until
+from tools.dev.cluster import LAUNCHER
+
+DEPLOY = ROOT / "deploy"
+S3, FILES, DOMAIN = "127.0.0.1", "localhost", "s3.localhost"
+"""What stands for s3.example.org, for files.example.org, and for the domain of buckets."""
+CLIENT = "127.0.9.9"
+"""The address from which `Proxy.call` connects. The proxy connects from 127.0.0.1."""
+NGINX = """
+daemon off;
+master_process off;
+pid {home}/nginx.pid;
+events {{}}
+http {{
+    gzip on;  # as in Debian's nginx.conf
+    access_log {home}/access.log;
+    {paths}
+    include {home}/atoll.conf;
+}}
+"""
+
+
+class Machines(ClusterWorld):
+    """Peer i is at 127.0.0.(i+1), and all have the same ports, as on separate machines. They trust the proxy."""
+
+    def command(self, index: int) -> list[str]:
+        words = super().command(index)
+        if "--host" in words:
+            words[words.index("--host") + 1] = f"127.0.0.{index + 1}"
+            words[words.index("--port") + 1] = str(self.place(0).port)
+            words += ["--trusted-proxies", "127.0.0.1", "--domain", DOMAIN]
+        return words
+
+    def connection(self, index: int, timeout_s: float) -> http.client.HTTPConnection:
+        return http.client.HTTPConnection(f"127.0.0.{index + 1}", self.place(0).api_port, timeout=timeout_s)
+
+
+@dataclass(frozen=True)
+class Proxy:
+    """A running proxy. It keeps all of its files in `home`."""
+
+    name: str
+    world: Machines
+    home: Path
+    port: int
+
+    @property
+    def ca_file(self) -> Path:
+        return self.home / "ca.pem"
+
+    @property
+    def log(self) -> Path:
+        return self.world.layout.data / f"{self.name}.log"
+
+    def wait_until_missed(self, *dead: int, after: int = 0) -> None:
+        """Wait until requests with a body pass these dead peers. With nginx they do at once. Caddy 2.6 must have
+        checked both ports, which three failed checks show, in its log from the byte `after` on."""
+
+        def missed(index: int) -> bool:
+            lines = self.log.read_bytes()[after:].decode().splitlines()
+            checks = [line for line in lines if "health_checker.active" in line and "request failed" in line]
+            return sum(f'"host":"127.0.0.{index + 1}:' in line for line in checks) >= 3
+
+        wait_until(lambda: self.name == "nginx" or all(map(missed, dead)), "Caddy finds the dead peers")
+
+    def url(self, host: str) -> str:
+        return f"https://{host}:{self.port}"
+
+    def boto(self, **options: Any) -> Any:
+        """A boto3 client that sends no request twice, so that it hides no failure."""
+        access, secret = self.world.credentials
+        return boto3.client(
+            "s3", "us-east-1", endpoint_url=self.url(S3), verify=str(self.ca_file), aws_access_key_id=access,
+            aws_secret_access_key=secret, config=Config(retries={"total_max_attempts": 1}, **options),
+        )  # fmt: skip
+
+    def connection(self, host: str) -> http.client.HTTPSConnection:
+        trust = ssl.create_default_context(cafile=self.ca_file)
+        trust.verify_flags &= ~ssl.VERIFY_X509_STRICT  # the test authority's certificates have few extensions
+        return http.client.HTTPSConnection(
+            host, self.port, timeout=60, source_address=(CLIENT, 0), context=trust
+        )
+
+    def call(self, host: str, method: str, path: str, body: Any = None, **headers: str) -> Answer:
+        """Send a request from CLIENT. `_` in the name of a header stands for `-`."""
+        with closing(self.connection(host)) as connection:
+            connection.request(
+                method, path, body, {name.replace("_", "-"): one for name, one in headers.items()}
+            )
+            answer = connection.getresponse()
+            return Answer(
+                answer.status, {name.lower(): one for name, one in answer.getheaders()}, answer.read()
+            )
+
+
+@contextmanager
+def proxy_for(world: Machines, name: str, more: str = "") -> Iterator[Proxy]:
+    """Run "nginx" or "caddy" in front of the peers. In a cluster of fewer than three, the others count as dead.
+    `more`: lines for the Caddyfile. With them, the page is at files.example.org, too."""
+    program = shutil.which(name) or shutil.which(name, path="/usr/sbin")
+    if program is None:
+        pytest.skip(f"{name} is missing; make test-deps installs it")
+    with tempfile.TemporaryDirectory() as folder:  # a short path, as it holds a socket
+        proxy, authority = Proxy(name, world, Path(folder), free_port()), new_authority()
+        proxy.ca_file.write_bytes(authority.pem)
+        put_pair(proxy.home, authority.issue(S3, FILES, "*.example.org", "*.sites.example.net"))
+        arguments = _nginx(proxy) if name == "nginx" else _caddy(proxy, program, more)
+        log = proxy.log
+        with log.open("ab") as output:
+            process = subprocess.Popen(
+                [sys.executable, "-I", "-S", LAUNCHER, str(os.getpid()), program, *arguments],
+                env={"HOME": folder}, cwd=folder, stdin=subprocess.DEVNULL, stdout=output, stderr=output,
+            )  # fmt: skip
+
+        def answers() -> bool:
+            assert process.poll() is None, log.read_text()
+            try:
+                return proxy.call(FILES, "GET", "/health").status == 200
+            except OSError:
+                return False
+
+        try:
+            wait_until(answers, f"{name} answers; see {log}")
+            proxy.wait_until_missed(*range(world.layout.peers, 3))
+            yield proxy
+        finally:
+            process.kill()
+            process.wait()
+
+
+def _placed(proxy: Proxy, file: str, more: str = "") -> str:
+    """A file of deploy/ with this test's addresses, ports and paths."""
+    first = proxy.world.place(0)
+    here = {
+        "10.0.0.": "127.0.0.", "7400": str(first.port), "7401": str(first.api_port),
+        "listen 443": f"listen 127.0.0.1:{proxy.port}", "[::]:443": f"127.0.0.2:{proxy.port}", ":443": f":{proxy.port}",
+        "0.0.0.0": "127.0.0.1", "*.s3.example.org": f"*.{DOMAIN}", "s3.example.org": S3, "files.example.org": FILES,
+        "/etc/ssl/atoll": str(proxy.home), "/var/lib/caddy": str(proxy.home),
+    }  # fmt: skip
+    return re.sub(
+        "|".join(map(re.escape, here)), lambda found: here[found[0]], (DEPLOY / file).read_text() + more
+    )
+
+
+def _nginx(proxy: Proxy) -> list[str]:
+    """Write the configuration, check that it stays on loopback, and return nginx's arguments."""
+    home, site = proxy.home, _placed(proxy, "nginx/atoll.conf")
+    assert all(
+        one.startswith("127.") for one in re.findall(r"^ *(?:listen|server) ([^{ ]+)", site, re.MULTILINE)
+    )
+    (home / "atoll.conf").write_text(site)
+    kinds = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
+    paths = " ".join(f"{kind}_temp_path {home}/{kind};" for kind in kinds)
+    (home / "nginx.conf").write_text(NGINX.format(home=home, paths=paths))
+    return ["-e", "stderr", "-p", str(home), "-c", str(home / "nginx.conf")]
+
+
+def _caddy(proxy: Proxy, program: str, more: str) -> list[str]:
+    """Write the configuration and return Caddy's arguments. Check first that it stays on loopback, asks for no
+    certificate, makes no authority for the machine's trust store, and has no admin port."""
+    file = proxy.home / "Caddyfile"
+    text, page = _placed(proxy, "caddy/Caddyfile", more), proxy.url(FILES)
+    if more:  # in a block of its own, as Caddy makes policies for certificates if one has both kinds of names
+        block = text.partition(page)[2].partition("\n}\n")[0]
+        text += f"{proxy.url('files.example.org')}{block}\n}}\n"
+    file.write_text(text)
+    told = subprocess.check_output(
+        [program, "adapt", "--config", file], env={"HOME": str(proxy.home)}, text=True
+    )
+    adapted = json.loads(told)
+    (server,) = adapted["apps"]["http"]["servers"].values()
+    assert server["listen"] == [f"127.0.0.1:{proxy.port}"] and server["automatic_https"] == {"disable": True}
+    assert set(adapted["apps"]) == {"http", "tls"} and set(adapted["apps"]["tls"]) == {"certificates"}
+    assert adapted["admin"] == {"listen": f"unix/{proxy.home}/admin.sock"}
+    assert all(one.startswith("127.") for one in re.findall(r'"dial":"([^"]*)"', told))
+    return ["run", "--config", str(file)]

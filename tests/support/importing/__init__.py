@@ -1,0 +1,1 @@
+"""Other stores, and imports from them."""

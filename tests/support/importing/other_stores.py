@@ -1,0 +1,191 @@
+"""MinIO, Garage and SeaweedFS, as processes on this machine that call nobody."""
+
+from __future__ import annotations
+
+import json
+import secrets
+import subprocess
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import pytest
+
+from tests.support.ports import free_base
+from tests.support.s3.comparison import Account
+from tests.support.s3.programs import found
+from tests.support.waiting import wait_until
+
+START_S = 120
+VERSIONING = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
+
+
+def _program(name: str) -> str:
+    return found(name) or pytest.skip(f"{name} is missing; make clients installs it")
+
+
+def _run(home: Path, *command: str | Path, **environment: str) -> str:
+    done = subprocess.run(
+        command, env={"HOME": str(home), **environment}, capture_output=True, text=True, timeout=START_S
+    )
+    assert done.returncode == 0, f"{command}: {done.stdout}\n{done.stderr}"
+    return done.stdout
+
+
+@contextmanager
+def _started(home: Path, *command: str | Path, **environment: str) -> Iterator[subprocess.Popen[bytes]]:
+    with (home / "log").open("w") as log:
+        server = subprocess.Popen(command, env={"HOME": str(home), **environment}, stdout=log, stderr=log)
+    try:
+        yield server
+    finally:
+        server.kill()
+        server.wait()
+
+
+def _wait(server: subprocess.Popen[bytes], home: Path, account: Account) -> None:
+    def answers() -> bool:
+        assert server.poll() is None, (home / "log").read_text()
+        with suppress(OSError):
+            return account.send("GET", "").status < 500
+        return False
+
+    wait_until(answers, f"the start of {server.args!r}", START_S)
+
+
+@contextmanager
+def _serving(home: Path, account: Account, *command: str | Path, **environment: str) -> Iterator[None]:
+    with _started(home, *command, **environment) as server:
+        _wait(server, home, account)
+        yield
+
+
+def _minio_server(root: Account, *drives: str | Path) -> tuple[list[str | Path], dict[str, str]]:
+    """The command and the environment of a server at the URL of `root`."""
+    return [_program("minio"), "server", "--quiet", "--address", root.url.removeprefix("http://"), *drives], {
+        "MINIO_UPDATE": "off", "MINIO_BROWSER": "off", "MINIO_CALLHOME_ENABLE": "off",
+        "MINIO_ROOT_USER": root.access, "MINIO_ROOT_PASSWORD": root.secret,
+    }  # fmt: skip
+
+
+@contextmanager
+def minio(home: Path) -> Iterator[Account]:
+    """Start MinIO with one drive, `home`/drive; yield its root user."""
+    root = Account(f"http://127.0.0.1:{free_base(1)}", "root", secrets.token_hex(16))
+    command, environment = _minio_server(root, home / "drive")
+    home.mkdir(parents=True, exist_ok=True)
+    with _started(home, *command, **environment) as server:
+        _wait(server, home, root)
+        yield root
+
+
+@contextmanager
+def minio_cluster(home: Path, hosts: Sequence[str]) -> Iterator[tuple[list[Account], list[int]]]:
+    """Start a server with one drive at each address, with one parity fragment; yield the root user of each, and their pids.
+    MinIO takes no loopback addresses for that."""
+    secret, homes = secrets.token_hex(16), [home / host for host in hosts]
+    roots = [Account(f"http://{host}:{9000 + at}", "root", secret) for at, host in enumerate(hosts)]
+    drives = [f"{root.url}{its}/drive" for root, its in zip(roots, homes, strict=True)]
+    more = {"MINIO_STORAGE_CLASS_STANDARD": "EC:1", "MINIO_CI_CD": "on"}  # drives may be mere directories
+    with ExitStack() as running:
+        servers = []
+        for root, its in zip(roots, homes, strict=True):
+            (its / "drive").mkdir(parents=True)
+            command, environment = _minio_server(root, *drives)
+            servers.append(running.enter_context(_started(its, *command, **environment, **more)))
+        for one in zip(servers, homes, roots, strict=True):
+            _wait(*one)
+        yield roots, [server.pid for server in servers]
+
+
+def minio_admin(root: Account, home: Path, *command: str) -> None:
+    """Run `mc admin`, for which the server is called `old`."""
+    alias = root.url.replace("//", f"//{root.access}:{root.secret}@")
+    mc = (_program("mc"), "--config-dir", home / "mc")
+    _run(home, *mc, "admin", *command, MC_HOST_old=alias, MC_UPDATE="off", PATH="/usr/bin:/bin")
+
+
+def minio_lines(root: Account, home: Path, alias: str, lines: str) -> None:
+    """Run lines of a shell in `home`, where `mc` knows the server by this alias."""
+    host = {f"MC_HOST_{alias}": root.url.replace("//", f"//{root.access}:{root.secret}@")}
+    path = f"{Path(_program('mc')).parent}:/usr/bin:/bin"
+    _run(home, "/bin/bash", "-ec", f"cd; {lines}", MC_UPDATE="off", PATH=path, **host)
+
+
+def minio_user(root: Account, home: Path, name: str, *actions: str) -> Account:
+    """Make a user of MinIO who may do only these actions."""
+    user = Account(root.url, name, secrets.token_hex(16))
+    statement = {"Effect": "Allow", "Action": actions, "Resource": ["arn:aws:s3:::*"]}
+    (home / "policy.json").write_text(json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
+    for command in (
+        ("user", "add", "old", name, user.secret),
+        ("policy", "create", "old", name, str(home / "policy.json")),
+        ("policy", "attach", "old", name, "--user", name),
+    ):
+        minio_admin(root, home, *command)
+    return user
+
+
+@contextmanager
+def garage(home: Path, database: str = "lmdb") -> Iterator[Account]:
+    """Start Garage with its usual region and, by default, database; yield a key that may create buckets."""
+    port = free_base(1)
+    key = Account(f"http://127.0.0.1:{port}", f"GK{secrets.token_hex(12)}", secrets.token_hex(32), "garage")
+    (home / "garage.toml").write_text(
+        f'metadata_dir = "{home}/meta"\ndata_dir = "{home}/data"\ndb_engine = "{database}"\nreplication_factor = 1\n'
+        f'rpc_bind_addr = "127.0.0.1:{port + 1}"\nrpc_public_addr = "127.0.0.1:{port + 1}"\n'
+        f'rpc_secret = "{secrets.token_hex(32)}"\n[s3_api]\ns3_region = "garage"\napi_bind_addr = "127.0.0.1:{port}"\n'
+    )
+    program = (_program("garage"), "-c", home / "garage.toml")
+    with _serving(home, key, *program, "server"):
+        node = _run(home, *program, "node", "id", "-q").partition("@")[0]
+        _run(home, *program, "layout", "assign", "-z", "here", "-c", "1G", node)
+        _run(home, *program, "layout", "apply", "--version", "1")
+        _run(home, *program, "key", "import", "--yes", "-n", "old", key.access, key.secret)
+        _run(home, *program, "key", "allow", "--create-bucket", "old")
+        yield key
+
+
+@contextmanager
+def seaweedfs(home: Path) -> Iterator[Account]:
+    """Start master, volume server, filer and S3 gateway of SeaweedFS as one process; yield a key that may do all."""
+    with seaweedfs_cluster(home, 1) as ((key,), _):
+        yield key
+
+
+@contextmanager
+def seaweedfs_cluster(
+    home: Path, copies: int, volume_mb: int = 64
+) -> Iterator[tuple[list[Account], list[int]]]:
+    """As `seaweedfs`, with a further volume server for each further copy; yield the key, and the pids of all servers."""
+    port = free_base(2)
+    key = Account(f"http://127.0.0.1:{port}", "root", secrets.token_hex(16))
+    pair = {"accessKey": key.access, "secretKey": key.secret}
+    identity = {"name": "root", "credentials": [pair], "actions": ["Admin"]}
+    (home / "data").mkdir(parents=True)
+    (home / "s3.json").write_text(json.dumps({"identities": [identity]}))
+    ports = [f"{part}.port{kind}" for part in ("s3", "master", "volume", "filer") for kind in ("", ".grpc")]
+    with TemporaryDirectory() as sockets, ExitStack() as running:  # the paths of sockets must be short
+        first = running.enter_context(_started(
+            home, _program("weed"), f"-logdir={home}", "server", f"-dir={home}/data", "-ip=127.0.0.1",
+            "-master.telemetry=false", "-master.peers=none", f"-master.volumeSizeLimitMB={volume_mb}", "-volume.max=1000",
+            f"-master.defaultReplication=00{copies - 1}", "-s3", f"-s3.config={home}/s3.json", "-s3.port.iceberg=0",
+            *(f"-{name}={port + at}" for at, name in enumerate(ports)),
+            *(f"-{part}.localSocket={sockets}/{part}" for part in ("s3", "filer")),
+        ))  # fmt: skip
+        _wait(first, home, key)
+        pids = [first.pid]
+        for number in range(1, copies):
+            (its := home / f"volume{number}").mkdir()
+            own = port + len(ports) + 2 * number
+            pids.append(running.enter_context(_started(
+                its, _program("weed"), f"-logdir={its}", "volume", f"-dir={its}", "-ip=127.0.0.1", "-max=1000",
+                f"-port={own}", f"-port.grpc={own + 1}", f"-master=127.0.0.1:{port + 2}.{port + 3}",
+            )).pid)  # fmt: skip
+        master = Account(f"http://127.0.0.1:{port + 2}", "", "")
+        wait_until(
+            lambda: master.send("GET", "dir/status", signed=False).body.count(b'"Url"') == copies,
+            "all volume servers have joined", START_S,
+        )  # fmt: skip
+        yield [key], pids

@@ -1,0 +1,1 @@
+"""Gossip, calls between peers, and TLS."""

@@ -1,0 +1,1 @@
+"""Objects on simulated clusters."""

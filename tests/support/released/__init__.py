@@ -1,0 +1,1 @@
+"""Released versions: their code, their interface, and the makers of their fixtures."""

@@ -1,0 +1,1 @@
+"""Registers, chunks and workers on virtual time."""

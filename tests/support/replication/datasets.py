@@ -1,0 +1,43 @@
+"""The chunks with which healing is tested."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from peer.jobs.workers import Workers
+from peer.replication.garbage.attempt_state import Pair
+from peer.replication.healing.antientropy import AntiEntropy
+from peer.replication.healing.chunksync import ChunkDataset
+from peer.replication.messages import CHUNKS
+from tests.support.replication.chunks import (
+    Store,
+)
+from tests.support.replication.world import Peer
+
+
+class AllNamed:
+    """Attempts of which a head names each one."""
+
+    async def wanted(self, pairs: Sequence[Pair]) -> list[bool | None]:
+        return [True] * len(pairs)
+
+    def known_dead(self, attempt: bytes) -> bool:
+        return False
+
+
+def dataset_of(store: Store) -> ChunkDataset:
+    """Let this peer compare and copy its chunks, too. Returns their dataset."""
+    peer = store.peer
+    side = ChunkDataset(peer.env, store.chunks, AllNamed(), lambda key, back: None, peer.replica.throttle)
+    peer.replica.copies.add(CHUNKS, side)
+    return side
+
+
+def watch(peer: Peer, alive: set[str]) -> tuple[Workers, AntiEntropy]:
+    """Start anti-entropy on a peer. It considers the members in `alive` alive."""
+    workers = Workers(peer.env, peer.replica.notes, peer.replica.throttle)
+    worker = AntiEntropy(
+        peer.env, peer.id, peer.replica.copies, lambda: peer.replica.epochs.current, alive.__contains__
+    )
+    workers.add(worker)
+    return workers, worker

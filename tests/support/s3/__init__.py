@@ -1,0 +1,1 @@
+"""Clients of S3, and what they are compared with."""

@@ -1,0 +1,1 @@
+"""Clusters as status sees them."""
