@@ -61,8 +61,8 @@ VERDICTS: Mapping[str, Look] = {
 class Peer:
     """A peer's record, and its place in the table. `behind`: its epoch is older than the cluster's.
 
-    `tui.members.machines` makes those of the other kinds: a machine with its `members`, whose id is what the API takes, and a
-    disk without a member. `inside`: it is listed below its machine.
+    `tui.members.machines` makes those of the other kinds: a machine with its `members`, whose id is what the API takes,
+    and a disk without a member. `inside`: it is listed below its machine.
     """
 
     node: records.Node

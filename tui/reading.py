@@ -43,7 +43,8 @@ def views(data: object) -> Views:
 
 
 def ring(data: object) -> Ring:
-    """The rows of owners are not checked: there may be 65,536, and `peer.status.placement.partitions` marks the invalid ones."""
+    """The rows of owners are not checked: there may be 65,536, and `peer.status.placement.partitions` marks the invalid
+    ones."""
     return cast("Ring", _read("Ring", data))
 
 

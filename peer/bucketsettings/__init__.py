@@ -8,6 +8,6 @@
     website    a website's documents and redirects: their check, and which rule applies
     rules      the JSON of lifecycle and notification rules
 
-`peer.api.data.settings` and `peer.s3.subresources.settings` make their routes and operations from the table. The command line and the page
-use those routes. May import `peer.access`, `peer.notifications` and everything below them.
+`peer.api.data.settings` and `peer.s3.subresources.settings` make their routes and operations from the table. The
+command line and the page use those routes. May import `peer.access`, `peer.notifications` and everything below them.
 """

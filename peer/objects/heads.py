@@ -48,7 +48,8 @@ SUMS = "sums"
 """The optional field of a head, or of a part, that holds its checksums: name of the algorithm -> base64."""
 BUCKET_ID_BYTES = 8
 ACL = "acl"
-"""The optional field of a head, or of an upload in parts, that says who else may read the object (`peer.s3.subresources.acls`)."""
+"""The optional field of a head, or of an upload in parts, that says who else may read the object
+(`peer.s3.subresources.acls`)."""
 USER = "user"
 """The optional field of a head, or of a part, that names the user who stored it. The root key belongs to no user."""
 HOLDER = "attempt"

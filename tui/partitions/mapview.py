@@ -99,8 +99,8 @@ class MapView(Widget, can_focus=True):
     # --- what is shown
 
     def show(self, ranks: bytes, marks: Marks, *, dim: bool) -> None:
-        """Replace the contents; `ranks` has each partition's rank (`peer.status.placement.partitions`). Draws nothing if they are the
-        same as before."""
+        """Replace the contents; `ranks` has each partition's rank (`peer.status.placement.partitions`). Draws nothing
+        if they are the same as before."""
         if ranks == self._ranks and marks == self._marks and dim == self._dim:
             return
         self._ranks, self._marks, self._dim = ranks, marks, dim

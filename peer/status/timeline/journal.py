@@ -1,8 +1,8 @@
 """The journal: the newest events that matter to an operator, in memory.
 
-Every peer writes its own journal (`reporter`, `health_journal`, `peer.api.operators.admin`). The peer that a client asks merges
-those of all peers. The log of a process has more details and is still there after the process has ended. The journal
-has only the important events, in one format, and every peer can show it.
+Every peer writes its own journal (`reporter`, `health_journal`, `peer.api.operators.admin`). The peer that a client
+asks merges those of all peers. The log of a process has more details and is still there after the process has ended.
+The journal has only the important events, in one format, and every peer can show it.
 """
 
 from __future__ import annotations

@@ -8,9 +8,9 @@ tests/data/level-5.tar.xz has the three disks of a machine with the code 2+1, wi
 tests/data/level-6.tar.xz is one disk of 0.12.0. LIMITED was applied to it, "ann/a" and "bob/a" were put, and the root key
 was replaced by "second" with the secret GIVEN.
 
-`tests.support.released.level_fixture` describes and makes tests/data/level-7.tar.xz, `tests.support.released.key_fixture` level-8.tar.xz,
-`tests.support.released.share_fixture` level-9.tar.xz, `tests.support.released.content_fixture` level-10.tar.xz, and
-`tests.support.released.serial_fixture` level-11.tar.xz.
+`tests.support.released.level_fixture` describes and makes tests/data/level-7.tar.xz,
+`tests.support.released.key_fixture` level-8.tar.xz, `tests.support.released.share_fixture` level-9.tar.xz,
+`tests.support.released.content_fixture` level-10.tar.xz, and `tests.support.released.serial_fixture` level-11.tar.xz.
 """
 
 from __future__ import annotations

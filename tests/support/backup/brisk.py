@@ -1,4 +1,5 @@
-"""Real peers whose backups wait less: `python -m tests.support.backup.brisk ...` is `atoll ...` with the periods of BRISK."""
+"""Real peers whose backups wait less: `python -m tests.support.backup.brisk ...` is `atoll ...` with the periods of
+BRISK."""
 
 from __future__ import annotations
 

@@ -1,4 +1,5 @@
-"""Real peers whose alerts wait less: `python -m tests.support.cluster.alert_world ...` is `atoll ...` with the times of HASTY."""
+"""Real peers whose alerts wait less: `python -m tests.support.cluster.alert_world ...` is `atoll ...` with the times of
+HASTY."""
 
 from __future__ import annotations
 

@@ -12,8 +12,8 @@ internal method. If a new Python calls that with other arguments, every command 
 Other commands are executed normally, as are those that run under another program (`strace`) or with other settings of
 Python. Tests of how a program starts use `subprocess`.
 
-`python -m tests.support.cluster.forked DESCRIPTOR ROOM` is the process that is copied. Each process that starts others has its
-own. It has one thread, no event loop, and nothing open but its socket and a pipe.
+`python -m tests.support.cluster.forked DESCRIPTOR ROOM` is the process that is copied. Each process that starts others
+has its own. It has one thread, no event loop, and nothing open but its socket and a pipe.
 """
 
 from __future__ import annotations

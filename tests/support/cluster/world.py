@@ -67,8 +67,8 @@ class ClusterWorld:
     `options` go to the founding peer (`--chunk-size 64KiB`), `environment` to all peers. `under(index)` is a command to run
     the peer under, which must turn into the peer (`strace -D`, `env`). `tls`: "auto" for certificates of the cluster's own
     authority. `ca_file`: the authority of certificates that the environment names. `executed`: start processes as users do,
-    and not as copies (`tests.support.cluster.forked`), with the default number of partitions. Otherwise the ring has 256, unless
-    an option sets another number.
+    and not as copies (`tests.support.cluster.forked`), with the default number of partitions. Otherwise the ring has
+    256, unless an option sets another number.
     """
 
     def __init__(

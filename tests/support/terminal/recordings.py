@@ -1,5 +1,5 @@
-"""`python -m tests.support.terminal.recordings [NAME ...]` records tests/data/events-NAME.jsonl again, from real clusters of five
-peers.
+"""`python -m tests.support.terminal.recordings [NAME ...]` records tests/data/events-NAME.jsonl again, from real
+clusters of five peers.
 
 The tests of the screens use these events, which have the order and pauses of real ones. Most `repair` events are left out,
 as they have most of the bytes. All recordings take a few minutes.
