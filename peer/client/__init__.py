@@ -6,22 +6,16 @@
 Both have the same methods (AsyncClient also follows events). They learn the addresses of all peers, spread requests over
 them, go on at another peer when one dies, and verify uploads and downloads.
 
-    sync  aio               the two clients: start reading at `Client` in sync.py
-    buckets  objects  people  policies  providers  cluster  backups   what both can do, by subject; written once, without I/O
-    operations  calls       how such an operation becomes a method of both; one request, and how to read its answer
-    core  wire              what both share: credentials and known peers, the meaning of answers. No I/O
-    attempts  peers  pulse  when to retry a request, which peer to ask, and which peers are silent. No I/O
-    once                    writes that are never sent twice, and how the client finds out whether they were done
-    watching  aio_watching  run `pulse`, with a thread or with tasks
-    connections  slots  aio_connections  forks   open connections, their number, and what to do after os.fork()
-    bodies  transfer        where the bytes of a put come from; checks of what was transferred
-    parts  pieces  assembly   large bodies in parts: the sizes, the parts of a body, and the state of an upload
-    uploading  aio_uploading  send the parts, several at a time
-    deletions  past         deletes many objects with one request; rewinds them
-    restoring               the steps of a restore from a backup
-    download  aio_download  files   reading an object, and the file that it is saved to
-    following  aio_events   events of the cluster
-    model  profile  trust   records for the caller; profiles; certificates
+    sync  aio       the two clients: start reading at `Client` in sync.py
+    model           records for the caller
+    profile  trust  profiles; certificates
+    forks           what to do after os.fork()
+    methods/        what both clients can do, by subject; written once, without I/O
+    transfers/      downloads, and uploads in parts
+    events/         following the events of the cluster
+    network/        connections, and probes of silent peers
+    protocol/       requests, answers, retries and the choice of a peer, without I/O
+    content/        an object's bytes on the caller's side: memory, streams and files
 
 Of the rest of `peer/` this package imports only `errors` and a few modules of `base`. The names below are loaded when they
 are first used, because the command line must not wait until aiohttp is imported.
@@ -31,12 +25,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from peer.base import moved
+
 if TYPE_CHECKING:
     from peer.client.aio import AsyncClient
-    from peer.client.aio_download import AsyncDownload
-    from peer.client.backups import BackupInfo
-    from peer.client.download import Download
-    from peer.client.following import Event
+    from peer.client.events.following import Event
+    from peer.client.methods.backups import BackupInfo
+    from peer.client.methods.past import Change, RewindPage
+    from peer.client.methods.people import Grant, KeyInfo, SignInLink, TargetInfo, TenantInfo, UserInfo
+    from peer.client.methods.policies import GroupInfo, PolicyInfo
     from peer.client.model import (
         BucketInfo,
         ClusterInfo,
@@ -53,11 +50,10 @@ if TYPE_CHECKING:
         VersionInfo,
         name_of,
     )
-    from peer.client.past import Change, RewindPage
-    from peer.client.people import Grant, KeyInfo, SignInLink, TargetInfo, TenantInfo, UserInfo
-    from peer.client.policies import GroupInfo, PolicyInfo
     from peer.client.profile import Profile, load_profile, load_profiles
     from peer.client.sync import Client
+    from peer.client.transfers.aio_download import AsyncDownload
+    from peer.client.transfers.download import Download
     from peer.errors import (
         AtollError,
         Conflict,
@@ -71,13 +67,22 @@ if TYPE_CHECKING:
         UnknownOutcome,
     )
 
+moved.keep(
+    __name__,
+    "methods",
+    "operations buckets objects deletions past people policies providers cluster backups restoring",
+)
+moved.keep(__name__, "transfers", "transfer download aio_download assembly uploading aio_uploading")
+moved.keep(__name__, "events", "following aio_events")
+moved.keep(__name__, "network", "connections aio_connections slots watching aio_watching")
+moved.keep(__name__, "protocol", "core wire calls attempts once peers pulse")
+moved.keep(__name__, "content", "bodies parts pieces files")
+
 _HOMES = (
     "peer.errors",
-    *(
-        f"peer.client.{name}"
-        for name in ("profile", "model", "sync", "download", "past", "backups", "people", "policies")
-    ),
-    *(f"peer.client.{name}" for name in ("following", "aio")),
+    *(f"peer.client.{name}" for name in ("profile", "model", "sync")),
+    *(f"peer.client.methods.{name}" for name in ("past", "backups", "people", "policies")),
+    *(f"peer.client.{name}" for name in ("events.following", "aio")),
 )
 """The modules that have the public names, those that are quick to import first."""
 

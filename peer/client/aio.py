@@ -20,40 +20,40 @@ from typing import Any, Self, TypeVar
 import aiohttp
 from yarl import URL
 
-from peer.client import cluster, objects
-from peer.client.aio_connections import Connector, Patience, close_with_loop, queue_signals
-from peer.client.aio_download import BROKEN, AsyncDownload, AsyncMetered, lower, read_whole
-from peer.client.aio_events import stream
-from peer.client.aio_uploading import AsyncUploading
-from peer.client.aio_watching import AsyncWatcher
-from peer.client.assembly import Assembly
-from peer.client.attempts import PATIENCE_S, AttemptError, Fate
-from peer.client.backups import BackupOperations
-from peer.client.bodies import AsyncData, AsyncSource, Data, MemorySource, Progress, source_of
-from peer.client.buckets import BucketOperations
-from peer.client.calls import Call, Steps
-from peer.client.cluster import ClusterOperations
-from peer.client.core import PROGRESS_BYTES
-from peer.client.following import Event, Following, events_request
+from peer.client.content.bodies import AsyncData, AsyncSource, Data, MemorySource, Progress, source_of
+from peer.client.content.parts import worth_parts
+from peer.client.events.aio_events import stream
+from peer.client.events.following import Event, Following, events_request
 from peer.client.forks import in_child
+from peer.client.methods import cluster, objects
+from peer.client.methods.backups import BackupOperations
+from peer.client.methods.buckets import BucketOperations
+from peer.client.methods.cluster import ClusterOperations
+from peer.client.methods.objects import ObjectOperations
+from peer.client.methods.operations import CoroutineClient
+from peer.client.methods.people import AccountOperations
+from peer.client.methods.policies import PolicyOperations
+from peer.client.methods.providers import ProviderOperations
 from peer.client.model import (
     ObjectInfo,
     Prefix,
     Stored,
     VersionInfo,
 )
-from peer.client.objects import ObjectOperations
-from peer.client.once import once
-from peer.client.operations import CoroutineClient
-from peer.client.parts import worth_parts
-from peer.client.people import AccountOperations
-from peer.client.policies import PolicyOperations
-from peer.client.providers import ProviderOperations
-from peer.client.pulse import Waiting
-from peer.client.slots import most_connections
-from peer.client.transfer import Incoming, check_put, same_bytes
+from peer.client.network.aio_connections import Connector, Patience, close_with_loop, queue_signals
+from peer.client.network.aio_watching import AsyncWatcher
+from peer.client.network.slots import most_connections
+from peer.client.protocol.attempts import PATIENCE_S, AttemptError, Fate
+from peer.client.protocol.calls import Call, Steps
+from peer.client.protocol.core import PROGRESS_BYTES
+from peer.client.protocol.once import once
+from peer.client.protocol.pulse import Waiting
+from peer.client.protocol.wire import STREAM_SILENCE_S, Repeat, Request
+from peer.client.transfers.aio_download import BROKEN, AsyncDownload, AsyncMetered, lower, read_whole
+from peer.client.transfers.aio_uploading import AsyncUploading
+from peer.client.transfers.assembly import Assembly
+from peer.client.transfers.transfer import Incoming, check_put, same_bytes
 from peer.client.trust import for_aiohttp, refusal
-from peer.client.wire import STREAM_SILENCE_S, Repeat, Request
 from peer.errors import AtollError, Unavailable
 
 T = TypeVar("T")

@@ -10,34 +10,34 @@ from datetime import datetime
 from types import TracebackType
 from typing import Any, Self, TypeVar
 
-from peer.client import cluster, objects, restoring
-from peer.client.assembly import Assembly
-from peer.client.attempts import PATIENCE_S, AttemptError
-from peer.client.backups import BackupOperations
-from peer.client.bodies import BodyError, Data, MemorySource, Progress, source_of
-from peer.client.buckets import BucketOperations
-from peer.client.calls import Call, Steps
-from peer.client.cluster import ClusterOperations
-from peer.client.connections import Connections
-from peer.client.core import PROGRESS_BYTES, Metered
-from peer.client.download import Download
+from peer.client.content.bodies import BodyError, Data, MemorySource, Progress, source_of
+from peer.client.content.parts import worth_parts
 from peer.client.forks import in_child
+from peer.client.methods import cluster, objects, restoring
+from peer.client.methods.backups import BackupOperations
+from peer.client.methods.buckets import BucketOperations
+from peer.client.methods.cluster import ClusterOperations
+from peer.client.methods.objects import ObjectOperations
+from peer.client.methods.operations import BlockingClient
+from peer.client.methods.people import AccountOperations
+from peer.client.methods.policies import PolicyOperations
+from peer.client.methods.providers import ProviderOperations
 from peer.client.model import (
     ObjectInfo,
     Prefix,
     Stored,
     VersionInfo,
 )
-from peer.client.objects import ObjectOperations
-from peer.client.once import once
-from peer.client.operations import BlockingClient
-from peer.client.parts import worth_parts
-from peer.client.people import AccountOperations
-from peer.client.policies import PolicyOperations
-from peer.client.providers import ProviderOperations
-from peer.client.transfer import Incoming, check_put, same_bytes
-from peer.client.watching import Watcher
-from peer.client.wire import Repeat
+from peer.client.network.connections import Connections
+from peer.client.network.watching import Watcher
+from peer.client.protocol.attempts import PATIENCE_S, AttemptError
+from peer.client.protocol.calls import Call, Steps
+from peer.client.protocol.core import PROGRESS_BYTES, Metered
+from peer.client.protocol.once import once
+from peer.client.protocol.wire import Repeat
+from peer.client.transfers.assembly import Assembly
+from peer.client.transfers.download import Download
+from peer.client.transfers.transfer import Incoming, check_put, same_bytes
 from peer.errors import AtollError
 
 T = TypeVar("T")
@@ -172,7 +172,7 @@ class Client(
         source = source_of(data)
         self._learn(transfer=not (isinstance(source, MemorySource) and (source.size or 0) < PROGRESS_BYTES))
         if parts and worth_parts(source.size):
-            from peer.client.uploading import Uploading  # only here: short commands need no threads
+            from peer.client.transfers.uploading import Uploading  # only here: short commands need no threads
 
             given = if_match, if_none_match
             self._run(objects.check(bucket, key, given))

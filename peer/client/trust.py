@@ -15,7 +15,7 @@ from typing import Final, Literal
 from urllib.parse import urlsplit
 
 from peer.base.textfile import plain_bytes
-from peer.client.peers import normal_url
+from peer.client.protocol.peers import normal_url
 from peer.errors import AtollError, Denied, Invalid, NotFound, Unavailable
 
 CA_FILE_VARIABLE: Final = "ATOLL_CA_FILE"

@@ -68,6 +68,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "peer.base.backoff",
         "peer.base.documents",
         "peer.base.etag",
+        "peer.base.moved",
         "peer.base.textfile",
         "peer.base.uncoded",
     ),

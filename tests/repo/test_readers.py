@@ -28,7 +28,7 @@ peer/access/public.py peer/access/rules.py peer/api/description.py peer/backup/c
 peer/backup/restore/buckets.py:2 peer/backup/restore/readers.py peer/backup/states.py peer/backup/target/escaping.py:2
 peer/backup/target/inventory.py peer/backup/target/marks.py peer/backup/target/records.py:2
 peer/backup/target/s3_faults.py peer/backup/target/s3_store.py peer/base/machine.py peer/bucketsettings/cors.py
-peer/bucketsettings/table.py peer/bucketsettings/website.py peer/client/following.py peer/client/wire.py:2
+peer/bucketsettings/table.py peer/bucketsettings/website.py peer/client/events/following.py peer/client/protocol/wire.py:2
 peer/console/lab.py peer/console/web/buckets/one.js peer/console/web/control/backups.js:2
 peer/console/web/control/coding.js peer/console/web/control/growth.js peer/console/web/control/objects.js
 peer/console/web/control/overview.js peer/console/web/drive/carried.js peer/console/web/drive/listing.js

@@ -10,8 +10,8 @@ from pathlib import Path
 import click
 
 from peer.client.model import NodeInfo
-from peer.client.peers import normal_url
 from peer.client.profile import Profile
+from peer.client.protocol.peers import normal_url
 from peer.errors import Denied, Invalid, Unavailable
 from tools.clikit.common_options import connects, current, lists
 from tools.clikit.output import write

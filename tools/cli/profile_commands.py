@@ -9,8 +9,8 @@ from typing import Any
 
 import click
 
-from peer.client.peers import normal_url
 from peer.client.profile import Profile, config_path, read_profiles
+from peer.client.protocol.peers import normal_url
 from peer.client.sync import Client
 from peer.errors import AtollError, Invalid
 from tools.clikit import profiles

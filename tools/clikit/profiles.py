@@ -18,8 +18,8 @@ from pathlib import Path
 from typing import Any
 
 from peer.base.documents import BadDocument, parse_toml
-from peer.client.peers import normal_url
 from peer.client.profile import config_path, parse_config, text_of_config
+from peer.client.protocol.peers import normal_url
 from peer.errors import Invalid, NotFound
 
 _BARE = re.compile(r"[A-Za-z0-9_-]+")

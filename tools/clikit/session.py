@@ -17,9 +17,9 @@ import click
 from peer.base.documents import BadDocument, parse_json
 from peer.base.textfile import read_text, text_of
 from peer.base.uncoded import MISSING_BUCKET
-from peer.client.attempts import PATIENCE_S
-from peer.client.peers import normal_url
 from peer.client.profile import Profile, config_path, load_profile, read_profiles
+from peer.client.protocol.attempts import PATIENCE_S
+from peer.client.protocol.peers import normal_url
 from peer.client.sync import Client
 from peer.errors import AtollError, Denied, Invalid, NotFound
 from tools.clikit.common_options import Settings, current

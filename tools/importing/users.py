@@ -21,7 +21,7 @@ from typing import Final, NamedTuple
 from peer.accounts.keys import MOST as KEYS_MOST
 from peer.accounts.shelf import ATTACHED_MOST
 from peer.client import Client, KeyInfo, UserInfo
-from peer.client.people import GivenKey
+from peer.client.methods.people import GivenKey
 from peer.errors import Conflict, Invalid, NotFound
 from tools.importing.minio_accounts import ON, Accounts, Key, Person
 from tools.importing.minio_export import Export

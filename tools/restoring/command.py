@@ -12,8 +12,8 @@ from urllib.parse import urlsplit
 
 from peer.backup.target.ciphers import Cipher
 from peer.backup.target.records import Described
-from peer.client.backups import BackupInfo
-from peer.client.restoring import EntryResult
+from peer.client.methods.backups import BackupInfo
+from peer.client.methods.restoring import EntryResult
 from peer.client.sync import Client
 from peer.errors import AtollError, Invalid, NotFound
 from tools.clikit.common_options import current

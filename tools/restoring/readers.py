@@ -8,7 +8,7 @@ from typing import Any
 
 from peer.backup.target.names import ACCOUNTS, BUCKETS, folder_of
 from peer.backup.target.records import Described
-from peer.client.restoring import Reader
+from peer.client.methods.restoring import Reader
 from peer.client.sync import Client
 from peer.errors import Conflict, Invalid, NotFound, UnknownArgument
 from tools.clikit.output import clean

@@ -12,8 +12,8 @@ from typing import Any, NamedTuple
 from peer.backup.target.folders import Folder
 from peer.backup.target.names import ACCOUNTS, BUCKETS, Record, prefix_of
 from peer.backup.target.records import Described
+from peer.client.methods.restoring import EntryResult
 from peer.client.model import BucketInfo
-from peer.client.restoring import EntryResult
 from peer.client.sync import Client
 from peer.errors import (
     AtollError,

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 import pytest
 
 from peer.client import Client
-from peer.client.people import Grant
+from peer.client.methods.people import Grant
 from peer.errors import UnknownArgument
 from tests.support.backup.drills import Target, claimed_at_target, site, succeed
 from tests.support.cli.runner import Atoll, Ran

@@ -15,7 +15,7 @@ from blake3 import blake3
 
 from peer.base.etag import etag_of
 from peer.client import Client
-from peer.client.restoring import EntryResult
+from peer.client.methods.restoring import EntryResult
 from tests.support.api.openapi_check import check
 from tests.support.cluster.world import ClusterWorld
 from tests.support.s3.world import boto

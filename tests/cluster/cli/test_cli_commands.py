@@ -272,7 +272,7 @@ def test_common_options_act_alike_before_and_after_the_command_name(
 ) -> None:
     """Goal: common options work before and after the command's name. A command that cannot use one refuses it in both
     places."""
-    monkeypatch.setattr("peer.client.attempts.QUIET_PATIENCE_S", 0.0)
+    monkeypatch.setattr("peer.client.protocol.attempts.QUIET_PATIENCE_S", 0.0)
     started = started_peers(monkeypatch)
     atoll.use(cluster)
     nobody = ("--endpoint", dead)

@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
+from peer.client.methods.people import KeyInfo
 from peer.client.model import format_time, parse_time
-from peer.client.people import KeyInfo
 from peer.reports.records import Node
 from peer.runtime import examine
 from peer.runtime.examine import OK, PROBLEM, WARNING, Finding

@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 
 from peer.base.filetimes import mtime_text
-from peer.client import bodies
+from peer.client.content import bodies
 from peer.client.model import META_PREFIX as META
 from tests.support.api.fake_api import FakeCluster, fake_cluster
 from tests.support.cli.runner import Atoll

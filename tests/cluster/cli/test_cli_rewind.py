@@ -18,7 +18,7 @@ import pytest
 
 from peer.client import Client, NotFound, ObjectInfo
 from peer.client.model import format_time
-from peer.client.wire import error_of
+from peer.client.protocol.wire import error_of
 from tests.support.cli.runner import Atoll, Ran
 from tests.support.cli.watching import interruptible
 from tests.support.cluster.world import ClusterWorld

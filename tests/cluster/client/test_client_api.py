@@ -25,8 +25,8 @@ from peer.client import (
     UnknownOutcome,
     name_of,
 )
-from peer.client.buckets import BucketOperations
-from peer.client.operations import BlockingClient
+from peer.client.methods.buckets import BucketOperations
+from peer.client.methods.operations import BlockingClient
 from tests.support.api.fake_api import CHUNK_BYTES, FakeCluster, fake_cluster
 from tests.support.client.adapter import BlockingAsyncClient
 from tests.support.client.tools import BIG, open_client

@@ -18,16 +18,16 @@ from peer.client import (
     NotFound,
     Unavailable,
     UnknownOutcome,
-    calls,
 )
-from peer.client.attempts import AttemptError, Fate
-from peer.client.calls import Call
-from peer.client.cluster import ClusterOperations
-from peer.client.core import Core
-from peer.client.deletions import Deletions
-from peer.client.once import once
-from peer.client.people import AccountOperations
-from peer.client.wire import Repeat
+from peer.client.methods.cluster import ClusterOperations
+from peer.client.methods.deletions import Deletions
+from peer.client.methods.people import AccountOperations
+from peer.client.protocol import calls
+from peer.client.protocol.attempts import AttemptError, Fate
+from peer.client.protocol.calls import Call
+from peer.client.protocol.core import Core
+from peer.client.protocol.once import once
+from peer.client.protocol.wire import Repeat
 from tests.support.api.fake_api import ACCESS_KEY, SECRET_KEY, FakeCluster, fake_cluster
 
 

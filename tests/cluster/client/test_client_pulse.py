@@ -11,10 +11,10 @@ from typing import Any
 import pytest
 
 from peer.client import AsyncClient, Client, UnknownOutcome
-from peer.client.attempts import AttemptError, Attempts, Fate
-from peer.client.peers import PeerBook
-from peer.client.pulse import AGAIN_S, PROBE, PROBE_S, SILENT_AGAIN, SILENT_S, Pulse, Waiting
-from peer.client.wire import Repeat, Request
+from peer.client.protocol.attempts import AttemptError, Attempts, Fate
+from peer.client.protocol.peers import PeerBook
+from peer.client.protocol.pulse import AGAIN_S, PROBE, PROBE_S, SILENT_AGAIN, SILENT_S, Pulse, Waiting
+from peer.client.protocol.wire import Repeat, Request
 from tests.support.api.fake_api import FakeCluster, fake_cluster
 from tests.support.client.adapter import BlockingAsyncClient
 from tests.support.client.tools import BIG, Clock, open_client
@@ -312,7 +312,7 @@ def test_the_watcher_thread_ends_when_the_client_is_idle(
     cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Goal: the thread that looks for silent peers ends when there are no requests, also after a later request."""
-    monkeypatch.setattr("peer.client.watching.IDLE_S", 0.05)
+    monkeypatch.setattr("peer.client.network.watching.IDLE_S", 0.05)
     client = open_client(Client, cluster)
     for _ in range(2):
         client.put("box", "k", BIG)

@@ -18,7 +18,8 @@ from typing import Any
 import pytest
 
 from peer.base.etag import etag_of
-from peer.client import AsyncClient, Client, NotFound, UnknownOutcome, parts
+from peer.client import AsyncClient, Client, NotFound, UnknownOutcome
+from peer.client.content import parts
 from tests.support.api.losing_relay import Relay, losing_relay
 from tests.support.api.webhook_world import Hook
 from tests.support.client.adapter import BlockingAsyncClient

@@ -18,7 +18,7 @@ import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from peer.client.connections import _shut
+from peer.client.network.connections import _shut
 from peer.client.profile import Profile, load_profile
 from peer.client.trust import UNTRUSTED, Trust, fetch_authority, for_aiohttp, refusal, trust
 from peer.errors import Denied, Invalid

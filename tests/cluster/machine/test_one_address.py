@@ -233,7 +233,7 @@ def test_with_tls_all_peers_show_one_certificate_and_sighup_stops_none(tmp_path:
 def test_a_client_of_one_machine_gets_past_its_connections_to_a_frozen_peer(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("peer.client.connections.IDLE_S", 1000.0)
+    monkeypatch.setattr("peer.client.network.connections.IDLE_S", 1000.0)
     with MachineWorld(tmp_path, disks=3) as world:
         machine = world.machines[0]
         with Client(machine.url, access_key=ACCESS, secret_key=SECRET, pin=True) as client:

@@ -24,7 +24,7 @@ from botocore.exceptions import BotoCoreError, ClientError
 from pyrage import x25519
 
 from peer.client import Client
-from peer.client.people import Grant
+from peer.client.methods.people import Grant
 from tests.support.cluster.world import ClusterWorld
 from tests.support.s3.comparison import Account
 from tests.support.waiting import wait_until

@@ -27,8 +27,8 @@ import click
 import pytest
 
 from peer.client import AsyncClient, Client, Event, Profile
-from peer.client.calls import Call
 from peer.client.model import TAGS
+from peer.client.protocol.calls import Call
 from peer.machine.settings import MachineConfig
 from peer.reports.records import Backup, BackupCheck
 from peer.runtime.settings import PeerConfig

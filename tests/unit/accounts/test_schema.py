@@ -14,7 +14,7 @@ import pytest
 
 from peer.accounts import records, schema
 from peer.client import Client, GroupInfo, KeyInfo, TenantInfo, UserInfo
-from peer.client.people import AccountOperations
+from peer.client.methods.people import AccountOperations
 from tools.cli.admin import tenants, users
 
 ANN = records.User(b"u", "ann", "", "", "a hash", "user", b"t", 1)

@@ -15,7 +15,7 @@ from peer.accounts.schema import UserChange
 from peer.accounts.service import Accounts
 from peer.accounts.users import NewUser
 from peer.api.accounts.users import change_user
-from peer.client.people import UserInfo
+from peer.client.methods.people import UserInfo
 from peer.errors import Conflict
 from tests.support.accounts.world import accounts_of
 from tests.support.replication.world import Peer, World, simulate

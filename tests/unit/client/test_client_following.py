@@ -12,7 +12,15 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.client.following import CONNECTED, UNREACHABLE, Event, Following, Parser, Silent, events_request
+from peer.client.events.following import (
+    CONNECTED,
+    UNREACHABLE,
+    Event,
+    Following,
+    Parser,
+    Silent,
+    events_request,
+)
 from peer.errors import Corrupt, Denied, Invalid
 
 A, B, C = (f"http://h{i}:7401" for i in range(3))

@@ -20,17 +20,15 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from peer.base.etag import etag_of
-from peer.client import AsyncClient, Client, KeyInfo, objects
-from peer.client.aio_download import AsyncMetered
-from peer.client.assembly import is_gone
-from peer.client.attempts import PATIENCE_S, AttemptError, Attempts, Fate
-from peer.client.bodies import KEPT_BYTES, AsyncSource, source_of
-from peer.client.core import Core
+from peer.client import AsyncClient, Client, KeyInfo
+from peer.client.content.bodies import KEPT_BYTES, AsyncSource, source_of
+from peer.client.methods import objects
 from peer.client.model import ClusterInfo, NodeInfo, ObjectInfo, Page, Prefix, name_of
-from peer.client.peers import PeerBook, normal_url
 from peer.client.profile import load_profile, load_profiles
-from peer.client.transfer import Incoming
-from peer.client.wire import (
+from peer.client.protocol.attempts import PATIENCE_S, AttemptError, Attempts, Fate
+from peer.client.protocol.core import Core
+from peer.client.protocol.peers import PeerBook, normal_url
+from peer.client.protocol.wire import (
     STREAM_SILENCE_S,
     Repeat,
     Request,
@@ -41,6 +39,9 @@ from peer.client.wire import (
     retry_after_s,
     tags_header,
 )
+from peer.client.transfers.aio_download import AsyncMetered
+from peer.client.transfers.assembly import is_gone
+from peer.client.transfers.transfer import Incoming
 from peer.errors import (
     AtollError,
     Conflict,

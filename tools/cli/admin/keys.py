@@ -9,8 +9,8 @@ from typing import Any
 
 import click
 
+from peer.client.methods.people import Grant, KeyInfo
 from peer.client.model import parse_time
-from peer.client.people import Grant, KeyInfo
 from peer.errors import Denied
 from tools.cli.admin.policies import at_creation, policy_option
 from tools.cli.admin.policy_files import Document, read_policy

@@ -10,8 +10,8 @@ from urllib.parse import urlsplit
 
 import click
 
-from peer.client.peers import normal_url
 from peer.client.profile import Profile, read_profiles
+from peer.client.protocol.peers import normal_url
 from peer.errors import Denied, Invalid, NotFound
 from tools.clikit import profiles
 from tools.clikit.common_options import KEYS, connects, current

@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 
 import click
 
-from peer.client.policies import GroupInfo, PolicyInfo
+from peer.client.methods.policies import GroupInfo, PolicyInfo
 from peer.client.sync import Client
 from peer.errors import NotFound
 from tools.cli.admin.policy_files import names_in, read_policy

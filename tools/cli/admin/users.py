@@ -8,8 +8,8 @@ from typing import Any
 
 import click
 
+from peer.client.methods.people import UserInfo
 from peer.client.model import parse_time
-from peer.client.people import UserInfo
 from tools.cli.admin.policies import at_creation, group_option, policy_option
 from tools.cli.admin.policy_files import names_in
 from tools.clikit.candidates import tenants, users

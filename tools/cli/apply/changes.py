@@ -34,8 +34,8 @@ from peer.bucketsettings.table import (
     POLICY,
     VERSIONING,
 )
+from peer.client.methods.people import GivenKey, TenantInfo, UserInfo
 from peer.client.model import BucketInfo
-from peer.client.people import GivenKey, TenantInfo, UserInfo
 from peer.client.sync import Client
 from peer.errors import AtollError, Conflict, Denied, Invalid, NotFound, Unavailable, UnknownArgument
 from peer.objects.levels import need

@@ -25,7 +25,7 @@ from peer.accounts.shelf import ATTACHED_MOST
 from peer.accounts.signin.passwords import check_password
 from peer.api.arguments import decode
 from peer.bucketsettings.table import checked_title
-from peer.client.people import Grant
+from peer.client.methods.people import Grant
 from peer.errors import Invalid
 from peer.objects.names import check_bucket_name
 from tools.cli.admin import keys, policies, tenants, users

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, cast
 import click
 
 from peer.base.backoff import Backoff
-from peer.client.backups import BackupInfo
+from peer.client.methods.backups import BackupInfo
 from peer.client.sync import Client
 from peer.errors import AtollError, Invalid, NotFound
 from tools.cli.backup import text as backup_text

@@ -15,7 +15,7 @@ from itertools import count, takewhile
 from typing import TYPE_CHECKING, Any
 
 from peer.base.words import seconds_text
-from peer.client.following import CONNECTED, UNREACHABLE, Event
+from peer.client.events.following import CONNECTED, UNREACHABLE, Event
 from tools.cli.cluster import text as cluster_text
 
 if TYPE_CHECKING:

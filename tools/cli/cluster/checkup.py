@@ -8,8 +8,8 @@ from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING, Any, cast
 
+from peer.client.methods.people import KeyInfo
 from peer.client.model import ClusterInfo, NodeInfo, parse_time
-from peer.client.people import KeyInfo
 from peer.client.sync import Client
 from peer.errors import AtollError, Denied, Unavailable
 from peer.runtime.examine import OK, PROBLEM, WARNING, Finding

@@ -10,8 +10,8 @@ from typing import Any, TypeVar
 import click
 
 from peer.client.model import ObjectInfo, Page, Prefix
+from peer.client.protocol.wire import is_unknown
 from peer.client.sync import Client
-from peer.client.wire import is_unknown
 from peer.errors import AtollError, Conflict, NotFound
 from tools.clikit.moments import PastTime, moment_text
 from tools.clikit.output import clean

@@ -15,10 +15,10 @@ import click
 
 from peer.base.filetimes import modified_ns
 from peer.base.system import is_dir
-from peer.client.download import Download
-from peer.client.files import open_stream, through_links
+from peer.client.content.files import open_stream, through_links
 from peer.client.model import ObjectInfo, Prefix
 from peer.client.sync import Client
+from peer.client.transfers.download import Download
 from peer.errors import AtollError, NotFound
 from tools.cli.data.describing import of_version
 from tools.cli.data.earlier import Earlier, at_time

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from peer.client.peers import normal_url
+from peer.client.protocol.peers import normal_url
 from peer.errors import AtollError, NotFound, Unavailable
 from tools.cli.env_command import s3_access
 from tools.clikit.audience import Audience

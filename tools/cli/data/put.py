@@ -14,9 +14,9 @@ import click
 
 from peer.base.filetimes import with_time
 from peer.base.system import is_dir, is_file
-from peer.client.bodies import SHRANK
+from peer.client.content.bodies import SHRANK
+from peer.client.content.parts import worth_parts
 from peer.client.model import Stored
-from peer.client.parts import worth_parts
 from peer.client.sync import Client
 from peer.errors import Invalid, NotFound
 from tools.cli.data.describing import headers_in, pairs_in

@@ -14,8 +14,8 @@ from functools import partial
 
 import click
 
+from peer.client.methods.past import Change, RewindPage
 from peer.client.model import UsageInfo, format_time
-from peer.client.past import Change, RewindPage
 from peer.client.sync import Client
 from peer.errors import AtollError, Denied, Invalid, NotFound
 from tools.cli.data.earlier import Warnings, needing_rewind

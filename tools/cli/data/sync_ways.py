@@ -13,8 +13,8 @@ from typing import Generic, Self, TypeVar
 from peer.base.filetimes import MTIME, modified_ns, with_time
 from peer.base.system import is_dir
 from peer.client.model import ObjectInfo
+from peer.client.protocol.wire import quote_key
 from peer.client.sync import Client
-from peer.client.wire import quote_key
 from peer.errors import AtollError, Invalid, NotFound
 from tools.cli.data.get import Fetch, fetch
 from tools.cli.data.places import Below

@@ -1,0 +1,536 @@
+"""Objects, their versions, tags and share links: the operations of both clients. No I/O.
+
+The functions make the calls for what each client does in its own way: to put objects, and to list versions.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+from typing import Any, TypeVar
+from urllib.parse import quote
+
+from peer.client.methods import past
+from peer.client.methods.deletions import pages
+from peer.client.methods.operations import Operation
+from peer.client.methods.past import RewindPage
+from peer.client.model import (
+    DESCRIBED,
+    MARKER,
+    SHARE_LIFE,
+    TAGS,
+    VERSION,
+    Deleted,
+    Moved,
+    ObjectInfo,
+    Page,
+    ShareInfo,
+    Stored,
+    UploadInfo,
+    VersionsPage,
+    format_time,
+    unquoted,
+)
+from peer.client.protocol import wire
+from peer.client.protocol.calls import (
+    Call,
+    Headers,
+    Steps,
+    Trace,
+    given,
+    json_request,
+    nothing,
+    read,
+    revoke,
+    send,
+    without_retries,
+)
+from peer.client.protocol.wire import Repeat, Request, is_unknown, parse_json
+from peer.errors import AtollError, Conflict, Invalid, UnknownOutcome
+
+T = TypeVar("T")
+Conditions = tuple[str | None, str | None]
+"""The ETags for If-Match and If-None-Match."""
+
+
+class ObjectOperations:
+    """What a client can do with objects, apart from transfers and whole listings."""
+
+    @Operation
+    def stat(self, bucket: str, key: str, *, version: str | None = None) -> Call[ObjectInfo]:
+        """Size, ETag, metadata and so on of an object, or of one of its versions. Raises NotFound."""
+
+        def parse(status: int, headers: Headers, body: bytes) -> ObjectInfo:
+            """Make the ObjectInfo from the answer's headers."""
+            return ObjectInfo.from_headers(bucket, key, headers, int(headers.get("content-length", "0")))
+
+        path = wire.object_path(bucket, key, version)
+        return Call(Request("HEAD", path, f"stat {bucket}/{key}", Repeat.FREELY), parse)
+
+    @Operation
+    def list_page(
+        self,
+        bucket: str,
+        prefix: str = "",
+        *,
+        delimiter: str | None = None,
+        after: str | None = None,
+        limit: int | None = None,
+        metadata: bool = False,
+        at: datetime | None = None,
+    ) -> Steps[Page]:
+        """One page of a listing, sorted by the keys' bytes. For the next page, pass the `next` of this one as `after`.
+        A page may be short or empty although more follow. `limit`: the most entries, from 1 to 1,000.
+
+        With `metadata`, objects have their user metadata. Peers of older versions leave it out.
+
+        With `at`, the objects are those of that time, in a bucket that keeps versions. To read one, `get` its `version`,
+        from the name in `now` if it has that. Peers of version 0.10.0 and earlier refuse it (Invalid).
+        """
+        if limit is not None and limit < 1:
+            raise Invalid(f"limit {limit}: a page has room for at least one name", code="InvalidArgument")
+
+        asked = {
+            "prefix": prefix or None,
+            "delimiter": delimiter or None,
+            "after": after or None,
+            "limit": limit,
+        }
+
+        def ask(metadata: bool) -> Call[dict[str, Any]]:
+            more = {"metadata": "true" if metadata else None, "at": format_time(at) if at else None}
+            path = f"{wire.bucket_path(bucket)}/objects{wire.query({**asked, **more})}"
+            return read(path, f"list {bucket}/{prefix}", dict[str, Any])
+
+        try:
+            answer = yield ask(metadata)
+        except AtollError as refused:
+            if not (metadata and is_unknown(refused)):
+                raise
+            answer = yield ask(False)
+        errors = ((one["key"], one["error"]) for one in answer.get("missing", ()))
+        missing = {key: wire.error_of_one(error, f"{bucket}/{key}") for key, error in errors}
+        return replace(Page.from_json(bucket, answer), missing=missing)
+
+    @Operation
+    def delete(
+        self, bucket: str, key: str, *, if_match: str | None = None, version: str | None = None
+    ) -> Call[Deleted]:
+        """Remove an object. It is no error if there is none, but a missing bucket raises NotFound. With `if_match`,
+        raises NotFound if there is no object, and Conflict if it has another ETag.
+
+        In a bucket that keeps versions, the object stays as an older version behind a delete marker. While versioning
+        is suspended, the "null" version is lost instead. With `version`, that version is removed for good; a locked one
+        raises Denied. The result does not say whether the object existed (`existed` is None).
+        """
+        conditions = wire.conditions(if_match, None)
+        repeat = Repeat.NEVER if conditions else wire.repeat_of_deletion([version])
+        headers = conditions | wire.operation_header()
+        path = wire.object_path(bucket, key, version)
+        request = Request("DELETE", path, f"delete {bucket}/{key}", repeat, headers)
+
+        def parse(status: int, answered: Headers, body: bytes) -> Deleted:
+            """Read from the headers which version was removed, or which delete marker was made."""
+            return Deleted(bucket, key, version=answered.get(VERSION), marker=MARKER in answered)
+
+        return Call(request, parse, ok=(200, 204))
+
+    @Operation
+    def delete_many(self, bucket: str, keys: Iterable[str | tuple[str, str]]) -> Steps[Sequence[Deleted]]:
+        """Remove many objects as `delete` does, up to 1,000 with one request. Returns a result for each, in no
+        particular order.
+
+        An object that could not be removed has an `error` in its result. A pair of a key and a version's id removes
+        that version for good. If the peers are too old for this request, plain keys are removed one by one, and pairs
+        raise the peer's error. Raises NotFound if there is no such bucket, Invalid for a malformed key, and Denied for
+        a key that your grants do not cover. After an error, objects that were deleted before stay deleted.
+        """
+        found: list[Deleted] = []
+        for page in pages(bucket, keys):
+            while page.left:
+                try:
+                    page.take((yield page.call()))
+                except AtollError as error:
+                    refused = error
+                    if isinstance(error, UnknownOutcome) and isinstance(error.__cause__, AtollError):
+                        refused = error.__cause__  # of the retry, which may have reached an older peer
+                        page.note_doubt()
+                    if not is_unknown(refused) or any(version for _, version in page.left):
+                        raise
+                    page.take((yield from self._delete_each(bucket, [key for key, _ in page.left])))
+                if page.left:
+                    yield page.pause_s
+            found += page.results
+        return found
+
+    @Operation
+    def copy(
+        self,
+        bucket: str,
+        key: str,
+        to_bucket: str,
+        to_key: str,
+        *,
+        version: str | None = None,
+        source_if_match: str | None = None,
+        if_match: str | None = None,
+        if_none_match: str | None = None,
+        content_type: str | None = None,
+        metadata: Mapping[str, str] | None = None,
+        tags: Mapping[str, str] | None = None,
+    ) -> Call[Stored]:
+        """Copy an object, or one of its versions, within the cluster. This program does not transfer the bytes.
+
+        Content type, metadata and tags are those of the source unless they are given. The source's ACL and lock are not
+        copied. An object at the target is replaced, as by `put`. `if_match` and `if_none_match` are conditions on the
+        target, as for `put`, and `source_if_match` is one on the source. Raises NotFound, and Conflict if a condition
+        does not hold.
+        """
+        asked = given(
+            version=version,
+            if_match=source_if_match,
+            content_type=content_type,
+            metadata=metadata,
+            tags=tags,
+        )
+        conditions = wire.conditions(if_match, if_none_match)
+        return _copying("copy", (bucket, key), (to_bucket, to_key), conditions, asked, _stored)
+
+    @Operation
+    def move(
+        self,
+        bucket: str,
+        key: str,
+        to_bucket: str,
+        to_key: str,
+        *,
+        source_if_match: str | None = None,
+        if_match: str | None = None,
+        if_none_match: str | None = None,
+        rename: bool = False,
+    ) -> Call[Moved]:
+        """Move an object to another key or bucket. It is copied as by `copy`, then removed as by `delete`, so its older
+        versions do not move. After a crash or an error in between, both objects are there.
+
+        A source that was replaced or changed meanwhile, even in its tags, stays (`Moved.removed` is False). Conditions
+        and errors are those of `copy`. Raises Invalid if source and target are the same.
+
+        With `rename` the object keeps its time and its user, and the version is removed from the old name, so that it
+        needs no room. Calling it again finishes an interrupted rename. A locked version is refused (Denied).
+        """
+
+        def parse(answer: Mapping[str, Any]) -> Moved:
+            """Read from the answer what was stored at the target, and whether the source was removed."""
+            stored = _stored(answer)
+            removed = bool(answer.get("removed"))
+            return Moved(to_bucket, to_key, stored.size, stored.etag, stored.version, removed=removed)
+
+        conditions = wire.conditions(if_match, if_none_match)
+        asked = given(if_match=source_if_match, rename=rename or None)
+        return _copying("move", (bucket, key), (to_bucket, to_key), conditions, asked, parse)
+
+    @Operation
+    def rewind_page(
+        self,
+        bucket: str,
+        to: datetime,
+        *,
+        prefix: str = "",
+        key: str | None = None,
+        after: str | None = None,
+        as_of: datetime | None = None,
+    ) -> Call[RewindPage]:
+        """Make the keys that begin with `prefix`, or the one `key`, what they were at the time `to`: one page of them.
+        For the next page, pass the `next` of this one as `after`. A time without a zone is local.
+
+        Without `as_of` nothing changes: that is the preview. To act, go through the pages again with the `as_of` of the
+        preview's first page. Keys that were written after it are left alone; they and others that fail have an `error`.
+        Only versions and delete markers are added, and a repeated call adds none.
+        """
+        return past.rewind_page(bucket, to, prefix, key, after, as_of)
+
+    @Operation
+    def tags(self, bucket: str, key: str, *, version: str | None = None) -> Call[Mapping[str, str]]:
+        """The tags of an object, or of one of its versions. Raises NotFound."""
+        path = wire.object_path(bucket, key, version, route="tags")
+        return read(path, f"tags of {bucket}/{key}", lambda answer: dict(answer.get("tags") or {}))
+
+    @Operation
+    def set_tags(
+        self, bucket: str, key: str, tags: Mapping[str, str], *, version: str | None = None
+    ) -> Call[None]:
+        """Replace all tags of an object, or of one of its versions: at most 10, with names of up to 128 characters and
+        values of up to 256. Raises NotFound, Invalid."""
+        path = wire.object_path(bucket, key, version, route="tags")
+        body = {"tags": dict(tags)}
+        trace = Trace(path, lambda found: found is not None and found.get("tags") == body["tags"])
+        return Call(json_request("PUT", path, f"tag {bucket}/{key}", body), nothing, trace=trace)
+
+    @Operation
+    def share(
+        self,
+        bucket: str,
+        key: str | None = None,
+        *,
+        prefix: str | None = None,
+        version: str | None = None,
+        life: timedelta | None = SHARE_LIFE,
+        password: str | None = None,
+        downloads: int | None = None,
+        receive: int | None = None,
+    ) -> Call[ShareInfo]:
+        """Create a link with which people without an account can read an object, or all with a `prefix`.
+
+        The link expires after `life`; None: never. If your access key expires earlier, the link expires with it.
+        `password`: visitors have to enter it. `downloads`: the most downloads, counted over all peers. Raises NotFound,
+        Invalid, Conflict if you have 1,000 links, and Denied if your access key has only some of your rights.
+
+        With `receive`, the link shows nothing: visitors send files into the folder `prefix`, up to so many bytes in all.
+        """
+        asked = given(
+            key=key, prefix=prefix, version=version, password=password, downloads=downloads, receive=receive
+        )
+        if life is None:
+            asked["forever"] = True
+        else:
+            asked["expires"] = _end_of(life)
+        what = f"share {bucket}/{key or prefix or ''}"
+        return send("POST", "/v1/shares", what, {"bucket": bucket, **asked}, ShareInfo.from_json)
+
+    @Operation
+    def share_with(
+        self,
+        bucket: str,
+        key: str | None = None,
+        *,
+        prefix: str | None = None,
+        user: str | None = None,
+        group: str | None = None,
+        edit: bool = False,
+        life: timedelta | None = None,
+        forever: bool = False,
+    ) -> Call[ShareInfo]:
+        """Let a `user` (a name or an e-mail address) or a `group` (NAME or TENANT/NAME) view an object or a folder.
+
+        With `edit` they may also store, rename and delete; the bucket must keep versions. The share has no end unless you
+        give a `life`, or your access key expires. Sharing the same name with them again sets `edit`, and with `life` or
+        `forever` the end. Raises NotFound, Invalid, Conflict, Denied.
+        """
+        if user is None and group is None:  # the peer would make a link
+            raise Invalid("name a user or a group to share with", code="InvalidArgument")
+        expires = None if life is None else _end_of(life)
+        asked = given(key=key, prefix=prefix, user=user, group=group, expires=expires)
+        asked |= {"bucket": bucket, "edit": edit, "forever": forever}
+        return send("POST", "/v1/shares", f"share {bucket}/{key or prefix or ''}", asked, ShareInfo.from_json)
+
+    @Operation
+    def shares(
+        self, *, people: bool = False, received: bool = False, bucket: str | None = None, brief: bool = False
+    ) -> Call[Sequence[ShareInfo]]:
+        """Your share links, the newest first, including those that expired in the last 30 days. `people`: also your shares
+        with users and groups. `received`: instead, what others share with you. `bucket`: those of all users into it.
+        With `brief`, the request is tried at most once at each known peer."""
+
+        def parse(answer: Mapping[str, Any]) -> Sequence[ShareInfo]:
+            """Read the links from the answer."""
+            return [ShareInfo.from_json(entry) for entry in answer.get("shares", ())]
+
+        asked = {"people": "true" if people else None, "received": "true" if received else None}
+        call = read("/v1/shares" + wire.query(asked | {"bucket": bucket}), "share links", parse)
+        return without_retries(call) if brief else call
+
+    @Operation
+    def revoke_share(self, share: str) -> Call[None]:
+        """Revoke one of your share links, given by its id or its address. After 5 seconds no peer accepts it. A share
+        with people, given by its id, ends at once. Raises NotFound."""
+        name = share.rpartition("/s/")[2].partition("/")[0].partition("?")[0]
+        return revoke(f"/v1/shares/{quote(name, safe='')}", f"revoke the link {name}")
+
+    @Operation
+    def announce_moves(
+        self, bucket: str, steps: Mapping[str, str | None], stage: str, *, to_bucket: str | None = None
+    ) -> Call[Sequence[Mapping[str, Any]]]:
+        """Let the share links of all users follow objects that you `move` with `rename`.
+
+        `steps`: up to 1,000 keys, or folders with a final slash, each with its new name, or None if you delete it.
+        `stage`: "begin" before the first object goes, "end" after the last, or "plan" to change nothing. Returns the
+        links concerned, as POST /v1/shares/moves does.
+        """
+        listed = [{"key": key, "to_key": to} for key, to in steps.items()]
+        asked = {"bucket": bucket, "to_bucket": to_bucket, "steps": listed, "stage": stage}
+        what = f"move the links into {bucket}"
+        return send(
+            "POST", "/v1/shares/moves", what, asked, lambda answer: answer["shares"], Repeat.SAME_RESULT
+        )
+
+    @Operation
+    def uploads(self, bucket: str, prefix: str = "") -> Steps[Sequence[UploadInfo]]:
+        """The unfinished uploads in parts to keys that begin with `prefix`. Sorted by key, then the oldest first."""
+        found: list[UploadInfo] = []
+        after: Mapping[str, str] | None = {}
+        while after is not None:
+            page, after = yield uploads_page(bucket, prefix, after)
+            found += page
+        return found
+
+    @Operation
+    def abort_upload(self, bucket: str, key: str, upload: str) -> Call[None]:
+        """Remove an unfinished upload and its parts. `upload` is its id. Raises NotFound if there is no such upload,
+        and Conflict while it is being completed."""
+        path = wire.object_path(bucket, key, route="uploads") + wire.query({"upload": upload})
+        return revoke(path, f"abort the upload of {bucket}/{key}")
+
+    @staticmethod
+    def _delete_each(bucket: str, keys: Sequence[str]) -> Steps[list[Deleted]]:
+        """Delete objects one by one, at peers that cannot delete several at a time. Returns a result for each key, in
+        order; an AtollError is put into the result, not raised."""
+        found = []
+        for key in keys:
+            try:
+                found.append((yield ObjectOperations.delete.make(None, bucket, key)))
+            except AtollError as problem:
+                found.append(Deleted(bucket, key, error=problem))
+        return found
+
+
+def put(
+    name: str,
+    key: str,
+    content_type: str | None,
+    metadata: Mapping[str, str] | None,
+    if_match: str | None,
+    if_none_match: str | None,
+    described: Sequence[str | None] = (),
+    tags: Mapping[str, str] | None = None,
+) -> Call[Stored]:
+    """Build the call that stores an object in the bucket `name`. The body is passed separately. `described`: values for
+    the headers in DESCRIBED, in that order.
+
+    The result's size is -1 if the peer does not report it. The call raises AtollError (501) if an older peer has stored
+    the object without its tags.
+    """
+    conditions = wire.conditions(if_match, if_none_match)
+    headers = conditions | kept_headers(content_type, metadata, described, tags) | wire.operation_header()
+    repeat = Repeat.NEVER if conditions else Repeat.SAME_RESULT
+    what = f"put {name}/{key}"
+
+    def parse(status: int, answered: Headers, body: bytes) -> Stored:
+        """Read from the answer what was stored. Raises AtollError (501) if `tags` were sent but are not confirmed."""
+        answer = parse_json(body, what)
+        etag = unquoted(str(answer.get("etag") or answered.get("etag", "")))
+        if tags and TAGS not in answered:
+            raise AtollError(
+                f"{what}: the object is stored, but without its tags; upgrade all peers", status=501
+            )
+        return Stored(name, key, int(answer.get("size", -1)), etag, answered.get(VERSION))
+
+    path = wire.object_path(name, key)
+    silence_s = wire.STREAM_SILENCE_S if conditions else wire.UPLOAD_SILENCE_S
+    request = Request("PUT", path, what, repeat, headers, silence_s=silence_s)
+    return Call(request, parse, ok=(200, 201), learns=False)
+
+
+def check(name: str, key: str, given: Conditions) -> Call[None]:
+    """Build the call that precedes a large upload to the bucket `name`, so that no bytes are sent in vain.
+
+    If `given` has no conditions, the call raises NotFound for a missing bucket. Otherwise it checks only the
+    conditions, and raises Conflict if one does not hold. An access key that may not read passes that check; the
+    completion of the upload decides then.
+    """
+    conditions, what = wire.conditions(*given), f"put {name}/{key}"
+    if not conditions:
+        return Call(Request("GET", wire.bucket_path(name), what, Repeat.FREELY), nothing)
+
+    def parse(status: int, headers: Headers, body: bytes) -> None:
+        """Raise Conflict for the status 304 or 412, and for 404 if If-Match was given."""
+        if status not in (200, 403) and (status != 404 or "If-Match" in conditions):
+            raise Conflict(f"{what}: the present object does not meet the condition")
+
+    request = Request("HEAD", wire.object_path(name, key), what, Repeat.FREELY, conditions)
+    return Call(request, parse, ok=(200, 304, 403, 404, 412))
+
+
+def kept_headers(
+    content_type: str | None,
+    metadata: Mapping[str, str] | None,
+    described: Sequence[str | None],
+    tags: Mapping[str, str] | None,
+) -> dict[str, str]:
+    """The headers that a peer stores with an object. `described`: values for the headers in DESCRIBED, in that order.
+    Raises Invalid for a name or value that cannot be sent."""
+    names = [name.replace("_", "-").title() for name in ("content_type", *DESCRIBED)]
+    kept = wire.metadata_headers(metadata, dict(zip(names, (content_type, *described), strict=False)))
+    return kept | wire.tags_header(tags)
+
+
+def versions_page(
+    name: str, prefix: str, after: tuple[str, str | None] | None, limit: int | None
+) -> Call[VersionsPage]:
+    """The call for one page of the versions in the bucket `name`. `after`: the `next` of the page before."""
+    key, version = after or (None, None)
+    asked = {"prefix": prefix or None, "after": key, "after_version": version, "limit": limit}
+    path = f"{wire.bucket_path(name)}/versions{wire.query(asked)}"
+    return read(path, f"versions of {name}/{prefix}", lambda answer: VersionsPage.from_json(name, answer))
+
+
+def uploads_page(
+    name: str, prefix: str, after: Mapping[str, str]
+) -> Call[tuple[list[UploadInfo], Mapping[str, str] | None]]:
+    """The call for a page of the unfinished uploads in the bucket `name`. `after` is {} for the first page. The result
+    is the uploads and the `after` for the next page, None at the end."""
+    path = f"{wire.bucket_path(name)}/uploads{wire.query({'prefix': prefix or None, **after})}"
+
+    def parse(answer: dict[str, Any]) -> tuple[list[UploadInfo], Mapping[str, str] | None]:
+        """Read the uploads, and the `after` for the next page."""
+        return [UploadInfo.from_json(name, entry) for entry in answer.get("uploads", ())], answer.get("next")
+
+    return read(path, f"uploads to {name}/{prefix}", parse)
+
+
+def _copying(
+    verb: str,
+    source: tuple[str, str],
+    target: tuple[str, str],
+    conditions: dict[str, str],
+    asked: Mapping[str, Any],
+    parse: Callable[[dict[str, Any]], T],
+) -> Call[T]:
+    """The call for a copy or a move. `source` and `target` are a bucket and a key. `conditions`: headers with the conditions
+    on the target. `asked`: the other fields of the request."""
+    (bucket, key), (to_bucket, to_key) = source, target
+    wire.quote_key(key)
+    wire.object_path(to_bucket, to_key)
+    what = f"{verb} {bucket}/{key} to {to_bucket}/{to_key}"
+    request = Request(
+        "POST",
+        f"{wire.bucket_path(bucket)}/{verb}",
+        what,
+        Repeat.NEVER if conditions and not asked.get("rename") else Repeat.SAME_RESULT,
+        {"Content-Type": "application/json"} | conditions | wire.operation_header(),
+        json.dumps({"key": key, **asked, "to_bucket": to_bucket, "to_key": to_key}).encode(),
+        silence_s=wire.UPLOAD_SILENCE_S,
+    )
+    return Call(request, lambda status, headers, body: parse(parse_json(body, what)))
+
+
+def _stored(answer: Mapping[str, Any]) -> Stored:
+    """The result of a copy or a move, from its JSON."""
+    version = answer.get("version")
+    return Stored(
+        str(answer.get("bucket")),
+        str(answer.get("key")),
+        int(answer.get("size", -1)),
+        unquoted(str(answer.get("etag", ""))),
+        None if version in (None, "null") else str(version),
+    )
+
+
+def _end_of(life: timedelta) -> str:
+    try:
+        return format_time(datetime.now(UTC) + life)
+    except OverflowError:
+        raise Invalid(
+            "the link would expire after the year 9999; give a shorter time", code="InvalidArgument"
+        ) from None

@@ -1,0 +1,142 @@
+"""Methods that `Client` and `AsyncClient` have in common. Each is written once, as an operation that does no I/O.
+
+An operation returns the Call that does it, or yields several steps (`Steps`). Its decorator turns it into a method of
+both clients, with the same arguments and docstring: one that blocks, and a coroutine.
+
+    @Operation
+    def bucket(self, name: str) -> Call[BucketInfo]: ...
+
+    info = client.bucket("photos")                  # of a Client
+    info = await async_client.bucket("photos")      # of an AsyncClient
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine, Sequence
+from functools import wraps
+from inspect import isgeneratorfunction
+from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar, overload
+
+from peer.client.profile import Profile, load_profile
+from peer.client.protocol.calls import Call, Steps
+from peer.client.protocol.core import Core
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+
+class Operation(Generic[P, T]):
+    """A decorator: makes a function that returns a call, or a generator of steps, a method of both clients."""
+
+    def __init__(self, make: Callable[Concatenate[Any, P], Call[T] | Steps[T]]) -> None:
+        """Keep `make`, and change its return annotation from Call[T] or Steps[T] to T, for help()."""
+        self.make: Callable[Concatenate[Any, P], Any] = make
+        returned = make.__annotations__["return"]  # Call[T] or Steps[T], but help() shall show T
+        make.__annotations__["return"] = returned[returned.index("[") + 1 : -1]
+
+    # These are the types of the methods. `BlockingClient` and `CoroutineClient` replace the operations by them.
+
+    @overload
+    def __get__(self, client: None, owner: type[BlockingClient]) -> Callable[Concatenate[Any, P], T]: ...
+    @overload
+    def __get__(
+        self, client: None, owner: type[CoroutineClient]
+    ) -> Callable[Concatenate[Any, P], Coroutine[Any, Any, T]]: ...
+    @overload
+    def __get__(self, client: None, owner: type) -> Operation[P, T]: ...
+    @overload
+    def __get__(self, client: BlockingClient, owner: type) -> Callable[P, T]: ...
+    @overload
+    def __get__(self, client: CoroutineClient, owner: type) -> Callable[P, Coroutine[Any, Any, T]]: ...
+    def __get__(self, client: object, owner: type) -> Any:
+        """Return the operation itself. The overloads only give the types of the methods that replace it in the clients."""
+        return self
+
+
+def _add_methods(client: type, method: Callable[[Callable[..., Any], str], Callable[..., Any]]) -> None:
+    """Replace each Operation of the direct bases of the class `client` by a method, set on `client`. `method` makes it
+    from the operation's function and the name of the client's method that runs its result. Names that the class defines
+    itself are left alone."""
+    own = frozenset(vars(client))
+    for base in client.__bases__:
+        for name, found in vars(base).items():
+            if isinstance(found, Operation) and name not in own:
+                make = found.make
+                made = wraps(make)(method(make, "_run_steps" if isgeneratorfunction(make) else "_run"))
+                made.__annotations__ = make.__annotations__  # from 3.14 on, `wraps` copies the unchanged ones
+                setattr(client, name, made)
+
+
+class ClientBase:
+    """What both clients have besides operations."""
+
+    def __init__(self, endpoints: str | Sequence[str], **options: Any) -> None:
+        """`options`: the other arguments of `Core`."""
+        self._core = Core(endpoints, **options)
+
+    @classmethod
+    def from_profile(cls, name: str | Profile | None = None, **options: Any) -> Self:
+        """A client for a profile in config.toml, which is in ~/.config/atoll by default; without a name, for the
+        default profile, or the only one. `name` may also be a Profile. `options`: further arguments of the client, such
+        as `pin`. Raises NotFound if there is no such profile, and Invalid for a mistake in it or in the file."""
+        profile = name if isinstance(name, Profile) else load_profile(name)
+        return cls(
+            profile.endpoints,
+            access_key=profile.access_key,
+            secret_key=profile.secret_key,
+            token=profile.token,
+            tls=profile.tls_context(),
+            **options,
+        )
+
+    def on_trouble(self, tell: Callable[[str], None]) -> None:
+        """Register `tell` for messages to the user, in place of an earlier one. A Client may call it from any thread.
+
+        It is called when a retry has to pause or a write in doubt is sent again, every 2 s at most; retries of
+        downloads are not reported. It also gets the messages about resumed and unfinished uploads.
+        """
+        self._core.on_trouble = tell
+
+
+class BlockingClient(ClientBase):
+    """A client whose operations are methods that block."""
+
+    def __init_subclass__(cls, **options: Any) -> None:
+        """Turn the operations of the subclass's direct bases into blocking methods."""
+        super().__init_subclass__(**options)
+        _add_methods(cls, _blocking)
+
+    def _run(self, call: Call[T], body: Any = None) -> T:
+        raise NotImplementedError
+
+    def _run_steps(self, steps: Steps[T]) -> T:
+        raise NotImplementedError
+
+
+class CoroutineClient(ClientBase):
+    """A client whose operations are coroutines."""
+
+    def __init_subclass__(cls, **options: Any) -> None:
+        """Turn the operations of the subclass's direct bases into coroutine methods."""
+        super().__init_subclass__(**options)
+        _add_methods(cls, _coroutine)
+
+    async def _run(self, call: Call[T], body: Any = None) -> T:
+        raise NotImplementedError
+
+    async def _run_steps(self, steps: Steps[T]) -> T:
+        raise NotImplementedError
+
+
+def _blocking(make: Callable[..., Any], runner: str) -> Callable[..., Any]:
+    def run(self: Any, *args: Any, **named: Any) -> Any:
+        return getattr(self, runner)(make(self, *args, **named))
+
+    return run
+
+
+def _coroutine(make: Callable[..., Any], runner: str) -> Callable[..., Any]:
+    async def run(self: Any, *args: Any, **named: Any) -> Any:
+        return await getattr(self, runner)(make(self, *args, **named))
+
+    return run

@@ -1,0 +1,584 @@
+"""Users, tenants, access keys and targets of notifications: records, and the operations of both clients. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Any
+from urllib.parse import quote
+
+from peer.client.methods.operations import Operation
+from peer.client.methods.policies import names
+from peer.client.model import Challenge, Record, format_time
+from peer.client.protocol import wire
+from peer.client.protocol.calls import (
+    Call,
+    Headers,
+    Steps,
+    Trace,
+    every,
+    given,
+    json_request,
+    limits,
+    nothing,
+    patch,
+    read,
+    remove,
+    revoke,
+    send,
+)
+from peer.client.protocol.core import Core
+from peer.client.protocol.wire import Repeat, parse_json
+from peer.errors import AtollError, Denied, Invalid
+
+
+@dataclass(frozen=True, slots=True)
+class UserInfo(Record):
+    """A user account."""
+
+    name: str
+    email: str
+    phone: str
+    role: str
+    """user, viewer or operator."""
+    tenant: str
+    """The tenant whose buckets the user shares."""
+    state: str
+    """new (the e-mail address is not confirmed yet), active or disabled."""
+    created: datetime
+    max_bytes: int = 0
+    """The most bytes that this user may store; 0: no limit. `max_objects` likewise."""
+    max_objects: int = 0
+    password: bool = False
+    """Whether the user has a password."""
+    factors: tuple[str, ...] = ()
+    """The kinds of the user's second factors. If there are any, one is needed to sign in."""
+    signed_in: datetime | None = None
+    """The last sign-in, to a minute. None: never, or before peers recorded it."""
+    policies: tuple[str, ...] = ()
+    groups: tuple[str, ...] = ()
+    confined: bool = False
+    """Whether the user may do nothing, instead of everything in its tenant, without policies and groups."""
+    warning: str = ""
+    """Only from `change_user`: that no policy limits the user any more, or that a provider's rules will undo it."""
+    sso: bool = False
+    """Whether the user signs in through a provider."""
+    lapsed: bool = False
+    """Whether the last sign-in is older than the provider's lapse, so that no session or key works until the next."""
+
+    _IF_SET = ("policies", "groups", "confined", "sso", "warning", "lapsed")
+
+    @staticmethod
+    def _implied(entry: Mapping[str, Any]) -> dict[str, Any]:
+        return {"role": entry.get("role") or "user"}
+
+
+@dataclass(frozen=True, slots=True)
+class TenantInfo(Record):
+    """A tenant, which owns buckets. Its users share them."""
+
+    name: str
+    state: str
+    """active or disabled."""
+    created: datetime
+    max_bytes: int = 0
+    """The most bytes that all its buckets together may hold; 0: no limit. `max_objects` likewise."""
+    max_objects: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class Grant(Record):
+    """A right of an access key: to read or write the objects whose keys begin with `prefix`, in one bucket, or in all
+    buckets of the tenant (None)."""
+
+    bucket: str | None = None
+    prefix: str = ""
+    read: bool = False
+    write: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class KeyInfo(Record):
+    """An access key, with which programs can act for a user."""
+
+    access_key: str
+    user: str
+    label: str
+    created: datetime
+    expires: datetime | None
+    grants: tuple[Grant, ...] | None
+    """All that the key allows; None: everything that the user may do."""
+    secret_key: str | None = None
+    """Only the result of `create_access_key` has it."""
+    unlock: bool = False
+    """Whether it may lift legal holds and bypass governance where it may write."""
+    policies: tuple[str, ...] = ()
+    policy: str = ""
+    """The text of a policy of its own."""
+    made_by: str = ""
+    """The key with policies that made it. It has the present limits of that key as well, and ends with it."""
+    warning: str = ""
+    """Only from `create_access_key`: that some actions in its policy have no effect."""
+    lapsed: bool = False
+    """Only from `access_keys`: whether the key does not work until its user signs in again."""
+
+    _IF_SET = ("policies", "policy", "made_by", "secret_key", "lapsed")
+    _READ_ONLY = ("warning",)
+
+    @staticmethod
+    def _implied(entry: Mapping[str, Any]) -> dict[str, Any]:
+        return {"unlock": entry.get("unlock", entry.get("grants") is None)}
+
+
+@dataclass(frozen=True, slots=True)
+class GivenKey:
+    """The result of `give_access_key`."""
+
+    key: KeyInfo
+    new: bool
+    changed: tuple[str, ...]
+    """The fields in which a key that existed was changed."""
+    warning: str = ""
+    """That the key has lost its last policy, or that actions in its own have no effect."""
+
+    @classmethod
+    def from_json(cls, entry: Mapping[str, Any]) -> GivenKey:
+        """Make it from the API's answer."""
+        return cls(
+            KeyInfo.from_json({**entry, "warning": ""}),
+            bool(entry.get("new")),
+            tuple(entry.get("changed") or ()),
+            str(entry.get("warning") or ""),
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class SignInLink(Record):
+    """A link that signs a user in once."""
+
+    url: str
+    expires: datetime
+
+
+@dataclass(frozen=True, slots=True)
+class TargetInfo(Record):
+    """A webhook that buckets may notify. Only operators get more than its name."""
+
+    name: str
+    url: str = ""
+    local: bool = False
+    """Whether its address may be a loopback or link-local one."""
+    tenant: str | None = None
+    """The tenant whose buckets may use it; None: all tenants."""
+    created: datetime | None = None
+    secret: str | None = None
+    """The key with which notifications are signed. Only the result of `create_target` has it."""
+
+    _IF_SET = ("secret",)
+
+
+class AccountOperations:
+    """What a client can do with sessions, accounts and webhooks."""
+
+    _core: Core
+
+    @Operation
+    def sign_in(
+        self, user: str, password: str, code: Callable[[tuple[str, ...]], str] | None = None
+    ) -> Steps[str]:
+        """Sign a user in, and act for this user from now on. Returns the session's token, for `token=` of other
+        clients.
+
+        If a code is needed as well, `code(factors)` is called. It gets the kinds of factors that are accepted, and
+        returns a code of one of them. After many wrong passwords, even a user without a second factor may need a mailed
+        code. Raises Denied for a wrong name, password or code, for a disabled account, and if a code is needed but
+        `code` is None. Raises Unavailable (TooManyTries) after too many wrong tries.
+        """
+        # A repeated request makes a second session. Nobody can use the first, whose token was lost with the answer.
+        body = {"user": user, "password": password}
+        request = json_request("POST", "/v1/auth/login", "sign in", body, Repeat.SAME_RESULT)
+        found = yield Call(request, _signed_in, ok=(200, 401))
+        if isinstance(found, Challenge):
+            if code is None:
+                raise Denied(f"sign in: a code is needed as well: {' or '.join(found.factors)}", status=401)
+            answer = {"challenge": found.ticket, "code": code(found.factors)}
+            found = yield Call(
+                json_request("POST", "/v1/auth/code", "enter the code", answer, Repeat.NEVER), _token
+            )
+        self._core.act_with(found)
+        return str(found)
+
+    @Operation
+    def sign_in_providers(self) -> Call[list[str]]:
+        """The names of the providers through which people can sign in. Needs no credentials."""
+
+        def parse(status: int, headers: Headers, body: bytes) -> list[str]:
+            return [str(one["name"]) for one in parse_json(body, "providers").get("providers", ())]
+
+        return Call(wire.Request("POST", "/v1/console", "providers", Repeat.FREELY), parse)
+
+    @Operation
+    def sign_in_by_link(self, code: str, verifier: str) -> Steps[str]:
+        """As `sign_in`, with the code that single sign-on has sent to a command, and its verifier. A code works once."""
+        body = {"link": code, "verifier": verifier}
+        token = yield Call(json_request("POST", "/v1/auth/link", "sign in", body, Repeat.NEVER), _token)
+        self._core.act_with(token)
+        return str(token)
+
+    @Operation
+    def sign_out(self, *, everywhere: bool = False) -> Call[None]:
+        """End the session of this client, or with `everywhere` all sessions of its user. The client goes on sending the
+        ended token until the next `sign_in`. With an access key and without `everywhere`, nothing ends. Raises Denied
+        for the root key, and for an access key with grants."""
+        path = "/v1/auth/logout" + wire.query({"everywhere": "true" if everywhere else None})
+        request = json_request(
+            "POST", path, "sign out", {}, Repeat.ONCE if everywhere else Repeat.SAME_RESULT
+        )
+        return Call(request, nothing, ok=(204,), done_if=None if everywhere else Denied)
+
+    @Operation
+    def audit(
+        self,
+        since: datetime,
+        until: datetime | None = None,
+        *,
+        user: str | None = None,
+        kind: str | None = None,
+        after: str | None = None,
+    ) -> Call[tuple[list[dict[str, Any]], str | None]]:
+        """One page of the audit log, for operators, and the `after` for the next page, None at the end. A page may be
+        empty although more follow.
+
+        The oldest entry comes first. `user`: only entries about what this user did, or what was done to the user.
+        `kind`: only kinds that begin with this text, as in "session". Times without a time zone are local times.
+        """
+        asked = {
+            "since": format_time(since), "until": None if until is None else format_time(until),
+            "user": user, "kind": kind, "after": after,
+        }  # fmt: skip
+        path = "/v1/audit" + wire.query(asked)
+        return read(path, "audit log", lambda answer: (list(answer["events"]), answer.get("next")))
+
+    @Operation
+    def users(self, *, tenant: str | None = None, search: str | None = None) -> Steps[Sequence[UserInfo]]:
+        """All users, by name. `tenant`: only its users. `search`: only users with this text in their name or e-mail
+        address. Giving both raises Invalid. For operators, like all methods that change users and tenants."""
+        found = yield from every(
+            "/v1/users", "users", "users", UserInfo.from_json, tenant=tenant, search=search
+        )
+        return sorted(found, key=lambda user: user.name.casefold())
+
+    @Operation
+    def user(self, name: str) -> Call[UserInfo]:
+        """One user, by name or e-mail address. For operators. Raises NotFound."""
+        return read(_path("users", name), f"user {name}", UserInfo.from_json)
+
+    @Operation
+    def create_user(
+        self,
+        name: str,
+        *,
+        password: str | None = None,
+        email: str | None = None,
+        phone: str | None = None,
+        role: str | None = None,
+        tenant: str | None = None,
+        max_bytes: int | None = None,
+        max_objects: int | None = None,
+        policies: Iterable[str] | None = None,
+        groups: Iterable[str] | None = None,
+        confined: bool = False,
+    ) -> Call[UserInfo]:
+        """Create a user, who can sign in if a password is given. `role` is "user" (the default), "viewer" or
+        "operator".
+
+        Without `tenant`, a new tenant is created for a user or viewer, and an operator belongs to the tenant of the
+        operators. Raises Invalid, NotFound for an unknown tenant, Conflict if the name or the e-mail address is taken,
+        and UnknownOutcome after a lost answer.
+
+        With `policies` or `groups`, or if `confined`, the user may only do what one of its policies allows.
+        """
+        body = given(name=name, password=password, email=email, phone=phone, role=role, tenant=tenant)
+        body |= given(
+            policies=names(policies) or None, groups=names(groups) or None, confined=confined or None
+        )
+        body |= limits(max_bytes, max_objects)
+        return send("POST", "/v1/users", f"create user {name}", body, UserInfo.from_json)
+
+    @Operation
+    def change_user(
+        self,
+        name: str,
+        *,
+        email: str | None = None,
+        phone: str | None = None,
+        role: str | None = None,
+        tenant: str | None = None,
+        state: str | None = None,
+        max_bytes: int | None = None,
+        max_objects: int | None = None,
+        reset_factors: bool = False,
+        end_sessions: bool = False,
+        policies: Iterable[str] | None = None,
+        groups: Iterable[str] | None = None,
+        confined: bool | None = None,
+    ) -> Call[UserInfo]:
+        """Change a user. What is not given stays as it is, except that a demoted operator moves from the operators'
+        tenant to a new one. Buckets stay in their tenant. A tenant that was made for the user is deleted if the user
+        leaves it empty.
+
+        `state` is "active", or "disabled", which also ends the user's sessions. A limit of 0 means no limit.
+        `reset_factors` removes the second factors of a user who has lost them. `end_sessions` signs the user out
+        everywhere. Raises NotFound, Invalid, and Conflict, as when you would demote or disable yourself. After an
+        error, some changes may have been made.
+
+        `policies` and `groups` replace the present ones. A user who moves to another tenant needs them anew.
+        """
+        body = given(
+            email=email, phone=phone, role=role, tenant=tenant, state=state,
+            reset_factors=reset_factors or None, end_sessions=end_sessions or None,
+            policies=names(policies), groups=names(groups), confined=confined,
+        )  # fmt: skip
+        body |= limits(max_bytes, max_objects)
+        return patch(_path("users", name), f"change user {name}", body, UserInfo.from_json)
+
+    @Operation
+    def set_user_password(self, name: str, password: str) -> Call[None]:
+        """Set a user's password. All sessions of the user end within 5 seconds; access keys and share links stay valid.
+        Raises NotFound, Invalid."""
+        path, what = f"{_path('users', name)}/password", f"set the password of {name}"
+        return Call(json_request("PUT", path, what, {"password": password}), nothing, ok=(204,))
+
+    @Operation
+    def make_sign_in_link(self, name: str, *, invite: bool = False) -> Call[SignInLink]:
+        """Create a link that signs a user in without the password, once, within 15 minutes. The user still needs the
+        second factor, if there is one. The link becomes void if all sessions of the user are ended, as by a new
+        password. Raises NotFound, and Denied if the account is disabled or not confirmed yet.
+
+        With `invite`, the link lets a user who has no password choose one, within 7 days."""
+        body = {"invite": True} if invite else {}
+        return send(
+            "POST", f"{_path('users', name)}/link", f"make a link for {name}", body, SignInLink.from_json
+        )
+
+    @Operation
+    def delete_user(self, name: str) -> Call[None]:
+        """Remove a user with all access keys, sessions and share links. Buckets stay, because they belong to the
+        tenant. A tenant that was made for the user is removed if it is empty. Raises NotFound, and Conflict for your
+        own account."""
+        return remove(_path("users", name), f"delete user {name}")
+
+    @Operation
+    def tenants(self) -> Steps[Sequence[TenantInfo]]:
+        """All tenants, sorted by name. For operators."""
+        found = yield from every("/v1/tenants", "tenants", "tenants", TenantInfo.from_json)
+        return sorted(found, key=lambda tenant: tenant.name.casefold())
+
+    @Operation
+    def tenant(self, name: str) -> Call[TenantInfo]:
+        """One tenant. For operators. Raises NotFound."""
+        return read(_path("tenants", name), f"tenant {name}", TenantInfo.from_json)
+
+    @Operation
+    def create_tenant(
+        self, name: str, *, max_bytes: int | None = None, max_objects: int | None = None
+    ) -> Call[TenantInfo]:
+        """Create a tenant, whose users share buckets. Raises Invalid, Conflict if the name is taken, and UnknownOutcome
+        after a lost answer."""
+        body = {"name": name} | limits(max_bytes, max_objects)
+        return send("POST", "/v1/tenants", f"create tenant {name}", body, TenantInfo.from_json)
+
+    @Operation
+    def change_tenant(
+        self,
+        name: str,
+        *,
+        state: str | None = None,
+        max_bytes: int | None = None,
+        max_objects: int | None = None,
+    ) -> Call[TenantInfo]:
+        """Change a tenant. What is not given stays as it is. `state` is "active", or "disabled" to lock its users out.
+        A limit of 0 means no limit. Raises Conflict if you would disable your own tenant."""
+        body = given(state=state) | limits(max_bytes, max_objects)
+        return patch(_path("tenants", name), f"change tenant {name}", body, TenantInfo.from_json)
+
+    @Operation
+    def delete_tenant(self, name: str) -> Call[None]:
+        """Remove a tenant. Raises Conflict if it still has users or buckets, and Denied for the operators' tenant."""
+        return remove(_path("tenants", name), f"delete tenant {name}")
+
+    @Operation
+    def access_keys(self, *, user: str | None = None, everybody: bool = False) -> Steps[Sequence[KeyInfo]]:
+        """Your access keys, the oldest first, including those that expired in the last week. Operators can ask for
+        those of another user, or of all users (`everybody`). Raises Denied if your key has grants, and Invalid for the
+        root key without one of these arguments."""
+        asked = {"user": user, "all": "true" if everybody else None}
+        found = yield from every("/v1/keys", "access keys", "keys", KeyInfo.from_json, **asked)
+        return sorted(found, key=lambda key: key.created)
+
+    @Operation
+    def create_access_key(
+        self,
+        *,
+        label: str = "",
+        expires: datetime | None = None,
+        grants: Iterable[Grant] | None = None,
+        user: str | None = None,
+        unlock: bool = False,
+        policies: Iterable[str] | None = None,
+        policy: str | None = None,
+    ) -> Call[KeyInfo]:
+        """Create an access key, with which a program can act for you. Only this result has its secret.
+
+        `grants`: all that the key allows; None: everything that you may do. `expires` needs a time zone. If you act
+        with a key that expires, the new one expires with it by default, and a later time raises Denied. Operators can
+        create a key for another user. Raises Invalid, Conflict if the user has 100 keys (recently expired ones count),
+        and Denied if your key has grants.
+
+        `unlock` lets a key with grants lift legal holds and bypass governance where it may write. `policies`
+        (names) and `policy` (a text) narrow the key to what one of them allows.
+        """
+        if expires is not None and expires.tzinfo is None:
+            raise Invalid("expires needs a time zone, as in datetime.now(UTC) + timedelta(days=90)")
+        body = given(
+            user=user,
+            label=label or None,
+            expires=None if expires is None else format_time(expires),
+            grants=None if grants is None else [grant.to_json() for grant in grants],
+            unlock=unlock or None,
+            policies=names(policies) or None,
+            policy=policy,
+        )
+        return send("POST", "/v1/keys", "create an access key", body, KeyInfo.from_json)
+
+    @Operation
+    def give_access_key(
+        self,
+        access_key: str,
+        secret_key: str,
+        *,
+        user: str,
+        label: str | None = None,
+        lifetime_s: float | None = None,
+        grants: Iterable[Grant] | None = None,
+        unlock: bool = False,
+        replace: bool = False,
+        plan: bool = False,
+        policies: Iterable[str] | None = None,
+        policy: str | None = None,
+    ) -> Steps[GivenKey]:
+        """Give a user an access key that a program has already. For operators. Said twice, it changes nothing.
+
+        `lifetime_s` counts from the key's creation. `grants`: all that the key allows; empty: everything that the user
+        may do. `replace`: change a key that exists and differs; what is None stays as it is. `plan`: only find the
+        result. Raises Conflict for the root key, another user's key, and a revoked one (KeyRevoked).
+
+        `policies` and `policy` are as for `create_access_key`; empty ones remove those that the key has.
+        """
+        body = given(
+            user=user, secret_key=secret_key, label=label, lifetime_s=lifetime_s, unlock=unlock or None
+        )
+        body |= {"replace": replace, "plan": plan} | given(policies=names(policies), policy=policy)
+        if grants is not None:
+            body["grants"] = [grant.to_json() for grant in grants] or None
+        path, what = _path("keys", access_key), f"give access key {access_key}"
+        repeat = Repeat.FREELY if plan else Repeat.ONCE if replace else Repeat.SAME_RESULT
+        try:
+            found: GivenKey = yield send("PUT", path, what, body, GivenKey.from_json, repeat)
+        except Invalid as error:
+            if error.status != 405:
+                raise
+            advice = "upgrade all peers first, then run `atoll ring upgrade`"
+            raise AtollError(
+                f"{what}: this peer cannot; {advice}", code="NotImplemented", status=501
+            ) from None
+        return found
+
+    @Operation
+    def note_applied(
+        self, file: str, entries: Mapping[str, str], *, done: bool = False, newest: bool = False
+    ) -> Call[list[str]]:
+        """Tell the cluster of a file of `atoll apply`, and return those of its entries that are still to be applied. For
+        operators. `file` and the values of `entries` are digests. `done`: these entries were just applied. `newest`: the
+        file is newer than all others, even if it was seen before."""
+        body = {"file": file, "entries": dict(entries), "done": done, "newest": newest}
+        return send(
+            "POST",
+            "/v1/applied",
+            "note what is applied",
+            body,
+            lambda answer: list(answer["due"]),
+            Repeat.SAME_RESULT,
+        )
+
+    @Operation
+    def revoke_access_key(self, access_key: str) -> Call[None]:
+        """Revoke one of your access keys; operators can revoke any. After 5 seconds no peer accepts it. Raises NotFound."""
+        return revoke(_path("keys", access_key), f"revoke access key {access_key}")
+
+    @Operation
+    def targets(self) -> Steps[Sequence[TargetInfo]]:
+        """The webhooks that your buckets may notify, sorted by name. Operators get all webhooks, with their
+        addresses."""
+        found = yield from every("/v1/targets", "targets", "targets", TargetInfo.from_json)
+        return sorted(found, key=lambda target: target.name)
+
+    @Operation
+    def create_target(
+        self, name: str, url: str, *, local: bool = False, tenant: str | None = None
+    ) -> Call[TargetInfo]:
+        """Allow a webhook as a target of notifications. Only this result has its secret. For operators.
+
+        `local`: its address may be a loopback or link-local one. `tenant`: only buckets of this tenant may use it.
+        Raises Invalid, Conflict, NotFound for an unknown tenant, and UnknownOutcome after a lost answer.
+        """
+        body = {"name": name, "url": url, "local": local} | given(tenant=tenant)
+        return send("POST", "/v1/targets", f"create target {name}", body, TargetInfo.from_json)
+
+    @Operation
+    def delete_target(self, name: str) -> Call[None]:
+        """Remove a webhook, and the events that wait for it. For operators. Raises NotFound."""
+
+        def lacks(found: Mapping[str, Any] | None) -> bool:
+            return bool(
+                found and not found.get("next") and all(one["name"] != name for one in found["targets"])
+            )
+
+        return remove(_path("targets", name), f"delete target {name}", Trace("/v1/targets", lacks))
+
+    @Operation
+    def test_target(self, name: str) -> Call[str]:
+        """Send a test event to a webhook. Returns "" if the webhook took it, else the reason why not. For operators.
+        Raises NotFound."""
+
+        def parse(answer: Mapping[str, Any]) -> str:
+            """Read why the webhook did not take the event; "" if it did."""
+            return str(answer.get("problem") or "")
+
+        path = f"{_path('targets', name)}/test"
+        return send("POST", path, f"test target {name}", None, parse, silence_s=wire.STREAM_SILENCE_S)
+
+
+def _path(kind: str, name: str) -> str:
+    """The path of one record, such as a user. Raises Invalid for an empty or blank name."""
+    if not wire.text("a name", name).strip():
+        raise Invalid("a name has at least one character", code="InvalidArgument")
+    return f"/v1/{kind}/{quote(name, safe='')}"
+
+
+def _signed_in(status: int, headers: Headers, body: bytes) -> str | Challenge:
+    """Read the answer to a name and a password: the token of a session, or a Challenge if a code is needed. Raises the
+    answer's error otherwise, such as Denied."""
+    if status == 200:
+        return _token(status, headers, body)
+    error = wire.error_of(status, headers, body, "sign in")
+    if error.code != "SecondFactorRequired":
+        raise error
+    answer = parse_json(body, "sign in")["error"]
+    return Challenge(str(answer["challenge"]), tuple(map(str, answer["factors"])))
+
+
+def _token(status: int, headers: Headers, body: bytes) -> str:
+    """The session's token in the answer to a successful sign-in."""
+    return str(parse_json(body, "sign in")["token"])

@@ -1,0 +1,6 @@
+"""Connections, and probes of silent peers.
+
+connections  aio_connections  open connections, and sending one request
+slots                         the limit on their number
+watching  aio_watching        run `pulse`, with a thread or with tasks
+"""

@@ -1,0 +1,7 @@
+"""Downloads, and uploads in parts.
+
+transfer                  checks of what was transferred; the state of a download
+download  aio_download    reading an object
+assembly                  the state of an upload in parts, and how it is resumed
+uploading  aio_uploading  sending the parts, several at a time
+"""

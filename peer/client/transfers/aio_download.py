@@ -1,0 +1,231 @@
+"""The asynchronous download of one object, and the body of an asynchronous upload."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from types import TracebackType
+from typing import Any, Self
+
+import aiohttp
+
+from peer.client.content.bodies import AsyncSource, Bytes, IterableSource, MemorySource, Progress, Source
+from peer.client.content.files import output_file, write_all
+from peer.client.protocol.attempts import AttemptError, Attempts, Fate
+from peer.client.protocol.core import Meter
+from peer.client.protocol.pulse import Waiting
+from peer.client.protocol.wire import Request
+from peer.client.transfers.transfer import DownloadBase, Incoming
+from peer.errors import AtollError, Unavailable
+
+BROKEN = (aiohttp.ClientError, OSError, TimeoutError)
+"""The errors that aiohttp raises if a connection fails."""
+Send = Callable[[str, Request, Waiting], Awaitable[aiohttp.ClientResponse]]
+Wait = Callable[[str, Attempts], Waiting]
+
+
+class AsyncDownload(DownloadBase):
+    """The bytes of one object: iterate over its blocks, or call `read` or `save`. Each closes it at the end. If a peer
+    fails, another one delivers the rest. `Download` lists the errors."""
+
+    def __init__(
+        self, send: Send, wait: Wait, incoming: Incoming, attempts: Attempts, progress: Progress | None
+    ) -> None:
+        """`send` is `AsyncClient.send`, `wait` is `Core.waiting`. No request is sent before `open`."""
+        super().__init__(incoming, attempts, progress)
+        self._send = send
+        self._wait = wait
+        self._response: aiohttp.ClientResponse | None = None
+        self._loop = asyncio.get_running_loop()
+
+    async def __aiter__(self) -> AsyncIterator[bytes]:
+        """Yield the remaining bytes in blocks. Closes the download at the end, or after an error."""
+        try:
+            while block := await self._next():
+                yield block
+        finally:
+            self.close()
+
+    async def read(self) -> bytes:
+        """Return all remaining bytes, which must fit in memory."""
+        return b"".join([block async for block in self])
+
+    async def save(self, path: str | os.PathLike[str], *, overwrite: bool = True) -> int:
+        """Save all remaining bytes to a file. Returns their number.
+
+        The file appears at `path` only after all bytes were received and, if possible, compared with the ETag. A device
+        or a pipe gets the bytes as they arrive. The file is not synced to disk. With `overwrite` False, raises
+        FileExistsError if something is at `path` by then.
+        """
+        total = 0
+        with ExitStack() as stack:
+            stack.callback(self.close)
+            # In a thread, because opening a pipe waits for its reader.
+            file = await asyncio.to_thread(stack.enter_context, output_file(Path(path), overwrite=overwrite))
+            async for block in self:
+                await asyncio.to_thread(write_all, file, memoryview(block))
+                total += len(block)
+        return total
+
+    def close(self) -> None:
+        """End the download. Bytes that were not read are dropped. Idempotent."""
+        self._end_wait()
+        if self._response is not None:
+            self._response.close()
+            self._response = None
+            self._attempts.abandoned()
+
+    def __del__(self) -> None:
+        """If the download is still open, have its event loop close it."""
+        if self._response is not None:
+            with suppress(RuntimeError):  # the loop and its connections are closed already
+                self._loop.call_soon_threadsafe(self.close)  # the garbage collector may run in any thread
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        """Close the download."""
+        self.close()
+
+    async def open(self) -> None:
+        """Request the missing bytes, with retries at other peers, until the head of a 200 or 206 answer arrives. Raises
+        the AtollError of a final refusal, or when the retries are used up."""
+        while self._response is None:
+            url = self._attempts.pick()
+            waiting = self._waiting = self._wait(url, self._attempts)
+            try:
+                await self._accept(await self._send(url, self._incoming.request(), waiting))
+            except AttemptError as error:
+                await asyncio.sleep(self._pause_after(error))
+            except BaseException as error:
+                self._give_up(error)
+                raise
+
+    async def _accept(self, response: aiohttp.ClientResponse) -> None:
+        """Keep a 200 or 206 answer as the source of the next bytes, unless `Incoming.accept` raises. For any other
+        status, raises AttemptError if a retry may help, else the answer's AtollError."""
+        headers = lower(response.headers)
+        if response.status in (200, 206):
+            try:
+                self._incoming.accept(response.status, headers)
+            except AtollError:
+                response.close()
+                raise
+            self._response = response
+            return
+        raise self._incoming.refusal(response.status, headers, await read_whole(response))
+
+    async def _next(self) -> bytes:
+        """Return the next bytes, b"" after the last one. Reports progress, and goes on at another peer if the
+        connection breaks.
+
+        Raises Corrupt instead of returning the last bytes if the ETag does not match, ValueError if the download was
+        closed early, RuntimeError on another event loop than its own, and the errors of `open`.
+        """
+        while not self._incoming.complete:
+            if self._response is None or self._waiting is None:
+                raise ValueError("this download is closed")
+            if self._loop is not asyncio.get_running_loop():
+                raise RuntimeError(
+                    "this download belongs to the event loop it was opened on; get the object again"
+                )
+            self._waiting.expect()
+            try:
+                block = await self._response.content.readany()
+                if not block:
+                    raise ConnectionError("the answer ended early")
+            except BROKEN as problem:
+                self._response.close()
+                self._response = None
+                await asyncio.sleep(self._pause_after(AttemptError(Fate.LOST, problem)))
+                await self.open()
+                continue
+            self._waiting.rest()
+            self._take(block)
+            if self._incoming.complete:
+                self._finish()
+            return block
+        if self._response is not None:
+            self._finish()
+        return b""
+
+    def _finish(self) -> None:
+        """End the last attempt, and release its connection. Raises Corrupt if the bytes do not match the ETag."""
+        response, self._response = self._response, None
+        if response is not None:
+            response.release()
+            self._attempts.answered()
+        self._end_wait()
+        self._incoming.finish()
+
+
+class AsyncMetered(Meter[Source | AsyncSource]):
+    """The body of a put for aiohttp. `stream` yields the bytes of a source, and counts and hashes them anew with each
+    attempt."""
+
+    def __init__(self, source: Source | AsyncSource, chunk_bytes: int, progress: Progress | None) -> None:
+        """`chunk_bytes` is the cluster's chunk size, from which the ETag is computed."""
+        super().__init__(source, chunk_bytes, progress)
+        self._reading = False
+        """Whether a read of a stream has begun and not returned. If it is cancelled, bytes are lost: a generator ends,
+        and a thread goes on to take the next block from a pipe."""
+        self.error: Exception | None = None
+        """The error that reading the source has raised. aiohttp raises another one instead."""
+
+    def can_repeat(self) -> bool:
+        """Whether the body can be sent again in full; False while a read of a source of unknown size is unfinished."""
+        return not self._reading and self._source.can_repeat()
+
+    async def stream(self, alive: Any) -> AsyncIterator[Bytes]:
+        """Begin a new attempt, and yield the blocks of the body, counted and hashed. Calls `alive()` after the
+        connection has taken a block. Raises the error of the source or of `progress`, or Unavailable if the body cannot
+        be read again. That error is also kept in `error`."""
+        self.restart()
+        try:
+            if not self.can_repeat():  # the last attempt may have read on after the retry was decided
+                raise Unavailable("the connection broke, and the body cannot be read again; put it again")
+            self._reading = self.size is None
+            inline = isinstance(self._source, MemorySource | IterableSource)  # other sources read from a disk
+            async for block in blocks_of(self._source, inline=inline):
+                self._reading = False
+                self.passed(block)
+                # A copy: aiohttp may still hold the block when the source fills its buffer again.
+                yield bytes(block)
+                alive()
+                self._reading = self.size is None
+            self._reading = False
+            self.ended = True
+        except Exception as problem:
+            self.error = problem
+            raise
+
+
+async def blocks_of(source: Source | AsyncSource, *, inline: bool) -> AsyncIterator[Bytes]:
+    """The blocks of a source. One that is not asynchronous is read in threads, unless `inline`."""
+    if isinstance(source, AsyncSource):
+        async for block in source.blocks():
+            yield block
+        return
+    blocks = source.blocks()
+    while (block := next(blocks, b"") if inline else await asyncio.to_thread(next, blocks, b"")) != b"":
+        yield block
+
+
+def lower(headers: Mapping[str, str]) -> dict[str, str]:
+    """The headers with their names in lower case."""
+    return {name.lower(): value for name, value in headers.items()}
+
+
+async def read_whole(response: aiohttp.ClientResponse) -> bytes:
+    """Return the whole body of an answer. Raises AttemptError if it is cut off."""
+    try:
+        return await response.read()
+    except BROKEN as problem:
+        response.close()
+        raise AttemptError(Fate.LOST, problem) from problem

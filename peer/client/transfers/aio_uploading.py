@@ -1,0 +1,96 @@
+"""Sends one body in parts for an AsyncClient, in the same way as `uploading`."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+
+from peer.client.content.bodies import AsyncSource, Bytes, MemorySource, Source
+from peer.client.content.pieces import Cutter, Piece
+from peer.client.methods.operations import CoroutineClient
+from peer.client.model import Stored
+from peer.client.transfers.aio_download import AsyncMetered, blocks_of
+from peer.client.transfers.assembly import is_whole, joined
+from peer.client.transfers.transfer import check_put
+from peer.client.transfers.uploading import UploadBase
+from peer.errors import AtollError
+
+
+class AsyncUploading(UploadBase[CoroutineClient]):
+    """One upload of an AsyncClient, with a task for each part that is being sent."""
+
+    async def run(self) -> Stored | Source | AsyncSource:
+        """Send the body in parts, and return what was stored. If the upload cannot be used any more (`is_gone`), it is
+        begun anew once, unless the body is a stream.
+
+        If the body is a short stream, or the peers are too old to take parts, nothing is stored. The result is then a
+        source of the whole body, which the caller has to put with one request.
+        """
+        pieces = self._every()
+        first = await anext(pieces, None)
+        if first is None:
+            return MemorySource(b"")
+        if self._streams and is_whole(first):
+            return first.source
+        if not await self._client._run_steps(self._begin(first)):
+            return AsyncSource(_joined(first, pieces)) if self._streams else self._source
+        try:
+            return await self._send(first, pieces)
+        except AtollError as problem:
+            await self._client._run_steps(self._begin_again(problem))
+        pieces = self._every()
+        return await self._send(await anext(pieces), pieces)
+
+    async def _every(self) -> AsyncIterator[Piece]:
+        """All parts of the body, in order. A stream is consumed by this; other bodies can be cut again."""
+        known = self._pieces()
+        if known is not None:
+            for piece in known:
+                yield piece
+            return
+        cutter = Cutter()
+        async for block in blocks_of(self._source, inline=False):
+            for piece in cutter.take(block):
+                yield piece
+        last = cutter.end()
+        if last is not None:
+            yield last
+
+    async def _send(self, first: Piece, pieces: AsyncIterator[Piece]) -> Stored:
+        """Send the parts that the peers do not have, then complete the upload. `pieces`: the parts after `first`. If a
+        part fails, the others are cancelled, and its error is raised."""
+        turns = asyncio.Semaphore(self._at_once)
+        try:
+            async with asyncio.TaskGroup() as group:
+                piece: Piece | None = first
+                while piece is not None:
+                    await turns.acquire()
+                    group.create_task(self._send_one(piece, turns))
+                    piece = await anext(pieces, None)
+        except BaseExceptionGroup as failed:
+            raise failed.exceptions[0] from None
+        return await self._client._run_steps(self._complete())
+
+    async def _send_one(self, piece: Piece, turns: asyncio.Semaphore) -> None:
+        """Send one part, unless the peers have it already, and record it for the completion. Raises Corrupt if the peer
+        stored other bytes. In any case closes `piece` and releases `turns`, which the caller has acquired."""
+        try:
+            if await asyncio.to_thread(self._assembly.has, piece):
+                self._note(piece.size)
+                return
+            body = AsyncMetered(piece.source, self._assembly.chunk_bytes, self._note)
+            part = await self._client._run(self._assembly.put(piece.number), body)
+            check_put(body.hasher, part.etag, part.size, self._assembly.what)
+            self._assembly.stored(part)
+        finally:
+            piece.close()
+            turns.release()
+
+
+async def _joined(first: Piece, pieces: AsyncIterator[Piece]) -> AsyncIterator[Bytes]:
+    """The bytes of all parts as one stream, for peers of older versions, which take no parts."""
+    for block in joined(iter([first])):
+        yield block
+    async for piece in pieces:
+        for block in joined(iter([piece])):
+            yield block

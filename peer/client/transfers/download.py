@@ -1,0 +1,183 @@
+"""A blocking download of one object. If a peer fails, it goes on at another one."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from types import TracebackType
+from typing import BinaryIO, Self
+
+from peer.client.content.bodies import Progress
+from peer.client.content.files import output_file, write_all
+from peer.client.network.connections import Answer, Connections
+from peer.client.protocol.attempts import AttemptError, Attempts
+from peer.client.protocol.core import Core
+from peer.client.protocol.wire import MAX_ERROR_BYTES
+from peer.client.transfers.transfer import DownloadBase, Incoming
+from peer.errors import AtollError
+
+BLOCK_BYTES = 256 * 1024
+"""Size of a block: large enough for few calls, small enough to stay in the processor's cache."""
+
+
+class Download(DownloadBase):
+    """The bytes of one object: iterate over its blocks, or call `read`, `save` or `write_to`. Each closes it at the
+    end.
+
+    `info` describes the object, and `length` is the number of bytes to come. Errors can be raised while reading:
+    Corrupt if the bytes do not match the ETag, Conflict if it has to go on at another peer and the object was replaced
+    (NotFound if it was deleted), Unavailable if no peer can deliver the rest. Blocks that were returned before may then
+    be wrong; `save` leaves no file. A download is also closed when its iteration is left, or when it is
+    garbage-collected.
+    """
+
+    _answer: Answer | None = None
+
+    def __init__(
+        self,
+        core: Core,
+        connections: Connections,
+        sleep: Callable[[float], None],
+        incoming: Incoming,
+        attempts: Attempts,
+        progress: Progress | None,
+    ) -> None:
+        """Send the first request, with retries, and wait for the head of its answer. Raises the AtollError of a
+        refusal, or when the retries are used up."""
+        super().__init__(incoming, attempts, progress)
+        self._core = core
+        self._connections = connections
+        self._sleep = sleep
+        self._closed = False
+        self._open()
+
+    def on_progress(self, progress: Progress) -> None:
+        """Call `progress` from now on with the number of bytes of each block, in place of an earlier callback. For
+        callers that need `length` first."""
+        self._progress = progress
+
+    def __iter__(self) -> Iterator[bytes]:
+        """Yield the remaining bytes in blocks of at most BLOCK_BYTES. The download is closed when the iteration ends."""
+        with self:
+            yield from map(bytes, self._blocks())
+
+    def read(self) -> bytes:
+        """Return all remaining bytes, which must fit in memory, and close the download."""
+        return b"".join(self)
+
+    def write_to(self, file: BinaryIO) -> int:
+        """Write all remaining bytes to an open binary file, and close the download, but not the file. Returns their
+        number."""
+        total = 0
+        with self:
+            for block in self._blocks():
+                write_all(file, block)
+                total += len(block)
+        return total
+
+    def save(self, path: str | os.PathLike[str], *, overwrite: bool = True) -> int:
+        """Save all remaining bytes to a file, by default in place of an existing one, and close the download. Returns
+        their number.
+
+        The file appears at `path` only after all bytes were received and, if possible (`verified`), compared with the
+        ETag. Links are followed; a device or a pipe gets the bytes at once. With `overwrite` False, raises
+        FileExistsError if something is at `path` by then, and changes nothing.
+        """
+        with self, output_file(Path(path), overwrite=overwrite) as file:
+            return self.write_to(file)
+
+    def close(self) -> None:
+        """End the download. Bytes that were not read are dropped. Idempotent."""
+        self._closed = True
+        self._end_wait()
+        if self._answer is not None:
+            self._answer.close()
+            self._answer = None
+            self._attempts.abandoned()
+
+    def __del__(self) -> None:
+        """Close the download if it still has a connection."""
+        if self._answer is not None:
+            self.close()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        """Close the download."""
+        self.close()
+
+    def _open(self) -> None:
+        """Request the missing bytes, with retries at other peers, until the head of a 200 or 206 answer arrives. Raises
+        the AtollError of a final refusal, or when the retries are used up."""
+        while self._answer is None:
+            url = self._attempts.pick()
+            request = self._incoming.request()
+            waiting = self._waiting = self._core.waiting(url, self._attempts)
+            headers, connect_s = self._core.headers(request), self._core.connect_s()
+            try:
+                self._accept(self._connections.send(url, request, headers, None, waiting, connect_s))
+            except AttemptError as error:
+                self._sleep(self._pause_after(error))
+            except BaseException as error:
+                self._give_up(error)
+                raise
+
+    def _accept(self, answer: Answer) -> None:
+        """Keep a 200 or 206 answer as the source of the next bytes, unless `Incoming.accept` raises. For any other
+        status, raises AttemptError if a retry may help, else the answer's AtollError."""
+        if answer.status in (200, 206):
+            try:
+                self._incoming.accept(answer.status, answer.headers)
+            except AtollError:
+                answer.close()
+                raise
+            self._answer = answer
+            return
+        raise self._incoming.refusal(answer.status, answer.headers, answer.read(MAX_ERROR_BYTES))
+
+    def _blocks(self) -> Iterator[memoryview]:
+        """The remaining bytes, in blocks that reuse one buffer."""
+        room = memoryview(bytearray(min(BLOCK_BYTES, max(1, self.length))))
+        while got := self._read_into(room):
+            yield room[:got]
+
+    def _read_into(self, room: memoryview) -> int:
+        """Read the next bytes into `room`. Returns their number, 0 after the last one. Reports progress, and goes on at
+        another peer if the connection breaks.
+
+        Raises Corrupt after reading the last bytes if the ETag does not match, ValueError if the download was closed
+        early, and the errors of `_open`.
+        """
+        while not self._incoming.complete:
+            if self._closed:
+                raise ValueError("this download is closed")
+            assert self._answer is not None
+            try:
+                got = self._answer.read_into(room)
+                if not got:
+                    raise AssertionError("an answer of known length ended early without an error")
+            except AttemptError as failure:
+                self._answer = None
+                self._sleep(self._pause_after(failure))
+                self._open()
+                continue
+            self._take(room[:got])
+            if self._incoming.complete:
+                self._finish()
+            return got
+        if self._answer is not None:
+            self._finish()
+        return 0
+
+    def _finish(self) -> None:
+        """End the last attempt, and release its connection. Raises Corrupt if the bytes do not match the ETag."""
+        answer, self._answer = self._answer, None
+        if answer is not None:
+            answer.read_into(memoryview(bytearray(1)))  # lets the connection be reused
+            self._attempts.answered()
+        self._end_wait()
+        self._incoming.finish()
