@@ -19,6 +19,7 @@ Layers, upper ones import lower ones only (tests/repo/test_layers.py keeps it so
     accounts                     users and access keys: who sends a request
     objects                      buckets, objects, listings
     replication                  registers, chunks, epochs, identity, copying, healing: a room each
+    outgoing                     requests to other services, and the guard on their addresses
     storage  rpc  membership  tls     one machine's disk | one connection | gossip on real sockets | certificates
     jobs                         background work: workers and supervised loops
     base  errors  reports        for all rooms; `reports` has the records of the cluster's state
@@ -41,3 +42,4 @@ moved.keep(
 )
 moved.keep("peer", "base", "system textfile times")
 moved.MOVED["peer.s3.policy"] = "peer.access.policy"
+moved.MOVED["peer.notifications.guard"] = "peer.outgoing.guard"

@@ -5,5 +5,5 @@ faults      which faults are told, and the words of a message
 receivers   the mail addresses and webhooks
 service     looks at the cluster, and carries out what the tellers decide
 
-May import `peer.status`, `peer.accounts`, `peer.notifications`, `peer.replication`.
+May import `peer.status`, `peer.accounts`, `peer.outgoing`, `peer.replication`.
 """

@@ -16,8 +16,8 @@ from peer.accounts.names import deliverable
 from peer.alerts.faults import Message
 from peer.base.textfile import read_text
 from peer.errors import AtollError, Invalid, StartupError
-from peer.notifications.guard import check_url
-from peer.notifications.webhook import Webhooks
+from peer.outgoing.guard import check_url
+from peer.outgoing.webhook import Webhooks
 
 RECEIVERS_MOST: Final = 16
 DEADLINE_S: Final = 25.0

@@ -3,7 +3,7 @@
     records       the rows of backups
     setup         adds, changes and removes one
     trial         tries a new target
-    reaching      opens a target behind the guard of webhooks
+    reaching      opens a target behind the guard for outgoing requests
     service       this peer's part in all backups; who leads
     options       periods and bounds
     journal       the rows that this peer has committed lately

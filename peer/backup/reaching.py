@@ -1,4 +1,4 @@
-"""How a peer reaches a target: behind the guard of webhooks (GUARD-1, GUARD-2)."""
+"""How a peer reaches a target: behind the guard for outgoing requests (GUARD-1, GUARD-2)."""
 
 from __future__ import annotations
 
@@ -9,8 +9,7 @@ from pathlib import Path
 from peer.backup.target.escaping import EscapingStore
 from peer.backup.target.opening import open_store
 from peer.backup.target.store import Address, Credentials, Store
-from peer.notifications.guard import check_target, guarded_socket
-from peer.notifications.webhook import Resolver
+from peer.outgoing.guard import Resolver, check_target, guarded_socket
 
 
 def guarded_store(

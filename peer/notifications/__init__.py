@@ -1,11 +1,10 @@
 """Notifications: sends events about the objects of buckets to targets.
 
     targets      the webhooks that operators allow
-    guard        which addresses they may have
-    webhook      the requests that they get, and the signature
+    webhook      the JSON that they get for an event
     sender       the worker that sends events
     settling     finds out whether a change happened, if its coordinator died
 
-May import `peer.accounts`, `peer.objects`, `peer.replication`, `peer.rpc.resolver`. Coordinators put events into the queue
+May import `peer.accounts`, `peer.objects`, `peer.replication`, `peer.outgoing`. Coordinators put events into the queue
 (`peer.objects.events`). Start at `sender`.
 """

@@ -12,9 +12,9 @@ from typing import Any, Final, NamedTuple
 from peer.accounts.sealing import Sealer
 from peer.accounts.tables import Page, Table
 from peer.errors import Conflict, Invalid, NotFound
-from peer.notifications.guard import check_target
-from peer.notifications.webhook import Webhooks, new_secret
 from peer.objects.notifications import TARGET, Rule
+from peer.outgoing.guard import check_target
+from peer.outgoing.webhook import Webhooks, new_secret
 from peer.replication.replica import Replica
 
 SPACE: Final = 15
@@ -31,7 +31,7 @@ class Target(NamedTuple):
     sealed: bytes
     """The secret that signs what it gets, sealed."""
     local: bool
-    """Whether it may have a loopback or link-local address (`peer.notifications.guard`)."""
+    """Whether it may have a loopback or link-local address (`peer.outgoing.guard`)."""
     tenant: bytes | None
     """The tenant whose buckets may use it; None: the buckets of every tenant may."""
     created_us: int

@@ -23,8 +23,7 @@ from peer import __version__
 from peer.accounts.providers import Provider
 from peer.base.authorities import as_named
 from peer.errors import Invalid, Unavailable
-from peer.notifications.guard import check_url, guarded_socket
-from peer.notifications.webhook import Resolver
+from peer.outgoing.guard import Resolver, check_url, guarded_socket
 from peer.replication.env import Env
 
 DEADLINE_S: Final = 8.0

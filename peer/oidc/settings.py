@@ -14,8 +14,8 @@ from peer.accounts.builtin import BUILT_IN
 from peer.accounts.providers import Provider, Rule
 from peer.accounts.records import OPERATOR
 from peer.errors import Invalid
-from peer.notifications.guard import refusal
 from peer.oidc.remote import refusal_of
+from peer.outgoing.guard import refusal
 
 NAME: Final = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")
 _SCOPE: Final = re.compile(r"[!#-\[\]-~]+")

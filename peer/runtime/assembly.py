@@ -35,11 +35,11 @@ from peer.machine.mounts import shares_disk
 from peer.metrics.page import Metrics
 from peer.notifications.sender import Sender
 from peer.notifications.targets import Targets
-from peer.notifications.webhook import Webhooks
 from peer.objects.damage_search import DamageSearch
 from peer.objects.lifecycle.upkeep import Upkeep
 from peer.objects.references import NAMING
 from peer.objects.store import Objects
+from peer.outgoing.webhook import Webhooks
 from peer.replication import messages, meta
 from peer.replication.agreement.levels import SEEKS_LEVEL
 from peer.replication.chunks.coordinator import Chunks

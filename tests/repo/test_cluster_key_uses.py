@@ -79,7 +79,7 @@ USES = {
     "peer/backup/target/marks.py": (1, OTHER),
     "peer/backup/target/records.py": (1, OTHER),
     "peer/base/sigv4.py": (2, OTHER),
-    "peer/notifications/webhook.py": (1, OTHER),
+    "peer/outgoing/webhook.py": (1, OTHER),
     "peer/objects/encryption/ciphers.py": (4, OTHER),
     "peer/objects/encryption/customer.py": (1, OTHER),
     "peer/objects/encryption/masters.py": (2, OTHER),

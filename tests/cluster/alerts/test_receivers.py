@@ -12,7 +12,7 @@ import pytest
 from peer.alerts.faults import Message
 from peer.alerts.receivers import Receiver, addresses_in, body_of
 from peer.errors import StartupError
-from peer.notifications import guard
+from peer.outgoing import guard
 from peer.runtime.settings import PEER_FILE, PeerConfig, remembered
 from tests.support.api.webhook_world import Hook
 from tests.support.cli.runner import Atoll, started_peers

@@ -21,7 +21,6 @@ from peer.accounts.sealing import Sealer
 from peer.bucketsettings.table import NOTIFICATIONS
 from peer.errors import AtollError, Conflict, Invalid, NotFound, UnknownOutcome
 from peer.notifications import sender
-from peer.notifications.guard import check_url, refusal
 from peer.notifications.sender import KEPT_S, LANE_MOST, Sender
 from peer.notifications.targets import FRESH_S, Targets
 from peer.notifications.webhook import Webhooks, body_of, id_of, signature
@@ -30,6 +29,7 @@ from peer.objects.events import CLIENT, DONE, Event, column_of, events_space
 from peer.objects.heads import ENABLED
 from peer.objects.notifications import Rule
 from peer.objects.store import Objects
+from peer.outgoing.guard import check_url, refusal
 from peer.replication.messages import ACCEPT, NO_GATE
 from peer.replication.registers import scan
 from peer.status.reasons import warnings_of

@@ -25,8 +25,7 @@ from peer.backup.target import s3_requests, s3_store
 from peer.backup.target.opening import open_store
 from peer.backup.target.store import Address, Credentials, Store, TargetError
 from peer.errors import Invalid
-from peer.notifications.guard import guarded_socket
-from peer.notifications.webhook import Resolver
+from peer.outgoing.guard import Resolver, guarded_socket
 from tests.support.backup.scripted_store import (
     KEYS,
     Heard,

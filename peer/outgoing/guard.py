@@ -1,4 +1,4 @@
-"""Which addresses a target may have, so that a webhook cannot reach services that trust the peer's own machine (SSRF).
+"""Which addresses a target may have, so that a request cannot reach services that trust the peer's own machine (SSRF).
 
 GUARD-1  An address is checked when a target is created, and again at the start of each connection, after its name was
     resolved: the name may have another address by then.
@@ -17,9 +17,10 @@ import socket
 from typing import Final
 from urllib.parse import urlsplit
 
-from aiohttp.abc import AbstractResolver
+from aiohttp.abc import AbstractResolver, ResolveResult
 
 from peer.errors import Invalid
+from peer.rpc.resolver import resolve
 
 Address = ipaddress.IPv4Address | ipaddress.IPv6Address
 METADATA: Final = frozenset(
@@ -92,6 +93,21 @@ def check_url(url: str) -> tuple[str, int]:
             code="InvalidArgument",
         )
     return parts.hostname, port or (443 if parts.scheme == "https" else 80)
+
+
+class Resolver(AbstractResolver):
+    """Resolves host names without the event loop's threads, which a silent name server would block."""
+
+    async def resolve(self, host: str, port: int = 0, family: int = 0) -> list[ResolveResult]:
+        """Return the addresses of a host in aiohttp's form. Raises OSError, as `peer.rpc.resolver.resolve`."""
+        found = await resolve(host, port, socket.SOCK_STREAM, family)
+        return [
+            ResolveResult(hostname=host, host=address[0], port=port, family=kind, proto=protocol, flags=0)
+            for kind, _, protocol, _, address in found
+        ]
+
+    async def close(self) -> None:
+        pass
 
 
 async def check_target(url: str, local: bool, resolver: AbstractResolver) -> None:

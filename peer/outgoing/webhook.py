@@ -1,0 +1,86 @@
+"""Sends JSON to a webhook, signed as in Standard Webhooks (standardwebhooks.com).
+
+webhook-id           names the event; the same each time it is sent
+webhook-timestamp    seconds since 1970, when it was sent
+webhook-signature    v1, and the base64 of HMAC-SHA256(secret, "id.timestamp.body")
+"""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import hmac
+import secrets
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+import aiohttp
+from aiohttp.abc import AbstractResolver
+
+from peer import __version__
+from peer.outgoing.guard import Resolver, guarded_socket
+
+DEADLINE_S: Final = 10.0
+SECRET: Final = "whsec_"
+"""What a secret begins with; the rest is its bytes in base64."""
+SECRET_BYTES: Final = 32
+PROBLEM_CHARACTERS: Final = 300
+
+
+def new_secret() -> str:
+    """Return a random secret for the signatures of a new target."""
+    return SECRET + base64.b64encode(secrets.token_bytes(SECRET_BYTES)).decode()
+
+
+def signature(secret: str, id: str, time_s: int, body: bytes) -> str:
+    """Return the value of the header `webhook-signature`. It signs `body`, `id` (the `webhook-id`) and `time_s` (the
+    `webhook-timestamp`) with the target's `secret`."""
+    key = base64.b64decode(secret.removeprefix(SECRET))
+    digest = hmac.digest(key, f"{id}.{time_s}.".encode() + body, hashlib.sha256)
+    return f"v1,{base64.b64encode(digest).decode()}"
+
+
+class Webhooks:
+    """Sends signed requests to webhooks."""
+
+    def __init__(self, resolver: Callable[[], AbstractResolver] = Resolver) -> None:
+        """`resolver` creates the resolver of host names. It is called on the event loop that uses the resolver."""
+        self.resolver = resolver
+
+    async def send(self, url: str, secret: str, id: str, time_s: int, body: bytes, *, local: bool) -> str:
+        """POST one signed body, without retries. `id` and `time_s` (seconds since 1970) become `webhook-id` and
+        `webhook-timestamp`. Return "" if the webhook accepted it (2xx) within DEADLINE_S, otherwise the problem.
+        `local` allows loopback and link-local addresses (GUARD-2). Redirects are not followed, as they could lead to
+        any address. Without a `secret` the request is not signed."""
+        headers = {
+            "Content-Type": "application/json",
+            "User-Agent": f"Atoll/{__version__}",
+            "webhook-id": id,
+            "webhook-timestamp": str(time_s),
+        }
+        if secret:
+            headers["webhook-signature"] = signature(secret, id, time_s, body)
+        connector = aiohttp.TCPConnector(
+            resolver=self.resolver(), socket_factory=partial(guarded_socket, local), force_close=True
+        )
+        try:
+            async with (
+                aiohttp.ClientSession(
+                    connector=connector,
+                    timeout=aiohttp.ClientTimeout(total=DEADLINE_S),
+                    cookie_jar=aiohttp.DummyCookieJar(),
+                ) as session,
+                session.post(url, data=body, headers=headers, allow_redirects=False) as answer,
+            ):
+                return "" if 200 <= answer.status < 300 else f"it answered {answer.status}"
+        except TimeoutError:
+            return f"it did not answer within {DEADLINE_S:g} s"
+        except aiohttp.ClientResponseError:  # its text has the URL, which may be a secret
+            return "its answer is not HTTP"
+        except aiohttp.InvalidURL:  # likewise
+            return "its address is not valid"
+        except aiohttp.ClientConnectorError as error:
+            return f"no connection: {error.strerror or error.os_error}"[:PROBLEM_CHARACTERS]
+        except (OSError, aiohttp.ClientError, ValueError) as error:
+            return f"{type(error).__name__}: {error}"[:PROBLEM_CHARACTERS]
