@@ -29,7 +29,8 @@ moved.keep(
     "data",
     "buckets settings objects versions tags details uploads forms copies bulk rewind archives previews",
 )
-moved.keep(__name__, "sharing", "shares opening receiving")
+moved.keep(__name__, "sharing", "shares receiving")
+moved.MOVED["peer.api.opening"] = "peer.api.sharing.guests"
 moved.keep(
     __name__, "accounts", "auth sso providers users tenants policies keys checks applied usage console"
 )

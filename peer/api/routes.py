@@ -19,7 +19,7 @@ from aiohttp import web
 from peer.access.actions import Action
 from peer.api.context import Call
 from peer.api.declare import DECLARED, JSON, LINKS, Answer, Route, route
-from peer.api.sharing.opening import for_people
+from peer.api.sharing.guests import for_people
 from peer.errors import NotFound
 from peer.http.errors import MethodNotAllowed
 from peer.http.urls import decode_name, decode_segment

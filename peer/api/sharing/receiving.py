@@ -1,4 +1,4 @@
-"""Stores what a guest sends to a link that receives files. `opening` has the route, `peer.accounts.intake` the size.
+"""Stores what a guest sends to a link that receives files. `guests` has the route, `peer.accounts.intake` the size.
 
 DROP-1  Such a link shows nothing of its folder, and no answer depends on the names in it. Its token is longer than those
     of other links, so an earlier version, which would open it for reading, takes it for no token.
