@@ -1,6 +1,9 @@
 """Share links, and shares with people.
 
-shares     /v1/shares: share links, for their users
+shares     /v1/shares: creates, lists, changes and revokes them
+moves      /v1/shares/moves: lets them follow renamed files
+bodies     the JSON of /v1/shares
+parties    the sender of a request, and a share's maker and recipient
 guests     /s/...: share links, for people who have one
 receiving  stores the files that guests send to a link
 """

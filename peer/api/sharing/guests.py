@@ -36,8 +36,8 @@ from peer.api.data.objects import BYTES, Listing, listing_of, permitted_page, te
 from peer.api.data.previews import NO_PREVIEW, PreviewSize, answer_preview
 from peer.api.declare import JSON, OPERATION, Answer, Raw, Reply, route
 from peer.api.headers import CONTENT, DIGESTS, OF_GET, OF_HEAD, RANGE, RANGES, VALIDATORS
+from peer.api.sharing.parties import scene_of
 from peer.api.sharing.receiving import Arrival
-from peer.api.sharing.shares import scene_of
 from peer.base.filetimes import changed_us
 from peer.base.shapes import Count, about
 from peer.base.times import SECOND_US

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import Annotated, Final, Literal
+from typing import Annotated, Final
 
-from msgspec import UNSET, Meta, Struct, UnsetType
+from msgspec import UNSET, UnsetType
 
 from peer.access import following
 from peer.access.actions import Action
-from peer.access.facts import PLAIN, Ask, Does
-from peer.access.following import Follower, Obstacle, Scene, all_settled, each, taken_by
-from peer.access.gate import Forbidden, Sight, restated
+from peer.access.facts import Does
+from peer.access.following import Follower, all_settled, each
+from peer.access.gate import Sight
 from peer.accounts.intake import Intake
 from peer.accounts.links import ID_CHARACTERS, LinkTarget, id_text
 from peer.accounts.policies import is_within, narrowing, need_within
@@ -23,8 +23,10 @@ from peer.api.arguments import time_us
 from peer.api.context import Call, links_url
 from peer.api.data.objects import text_of
 from peer.api.declare import Later, route
+from peer.api.sharing.bodies import NewShare, Share, ShareChange, SharedWith, Shares
+from peer.api.sharing.parties import maker_of, recipient_of, scene_of, sender_id
 from peer.api.sharing.receiving import keep_folder
-from peer.base.shapes import Count, Time, about
+from peer.base.shapes import about
 from peer.base.times import SECOND_US, iso_time
 from peer.bucketsettings.table import TITLE
 from peer.errors import Conflict, Denied, Invalid, KeyNeeded, NotFound
@@ -35,195 +37,8 @@ from peer.replication.agreement.levels import SHARES_LEVEL
 
 LIFE_S: Final = 7 * 86_400
 """A link ends after this time if the request does not give another one."""
-STEPS_MOST: Final = 1000
-RECEIVE_MOST: Final = 10**15
 
 Named = Annotated[str, about("The link's id, or the token in its address.")]
-
-
-class NewShare(Struct):
-    bucket: str
-    key: str | None = None
-    """Share this object, which must exist."""
-    prefix: str | None = None
-    """Or all objects whose keys begin so, also later ones; empty for the whole bucket."""
-    version: str | None = None
-    """With a key: this version, instead of whatever the object is at the time."""
-    expires: Annotated[str, about(format="date-time")] | None = None
-    """The end of the link; by default seven days from now. A link that an access key makes ends with that key."""
-    forever: bool = False
-    """The link does not expire."""
-    password: Annotated[str, about(minLength=8)] | None = None
-    """Must be given to open the link, as the password of HTTP Basic."""
-    downloads: Annotated[int, about(minimum=1, maximum=1_000_000)] | None = None
-    """So many downloads at most, exactly, through all peers."""
-    user: str | None = None
-    """Instead of a link: share with the user who has exactly this name or e-mail address."""
-    group: str | None = None
-    """Or with this group: NAME in your tenant, or TENANT/NAME."""
-    edit: bool = False
-    """The user or group may also store, rename and delete. The bucket must keep versions."""
-    receive: Annotated[int, about(minimum=1, maximum=RECEIVE_MOST)] | None = None
-    """The link shows nothing, and takes files into the folder `prefix`: so many bytes and 10,000 files at most."""
-
-    @property
-    def is_for_people(self) -> bool:
-        return self.user is not None or self.group is not None
-
-    def _check_people(self) -> None:
-        if self.user is not None and self.group is not None:
-            raise Invalid("a share is for one user or one group; make one for each", code="InvalidArgument")
-        if (self.version, self.password, self.downloads) != (None, None, None):
-            raise Invalid(
-                "only a link has a version, a password or a limit of downloads; leave these out to share with people",
-                code="InvalidArgument",
-            )
-        if not _is_folder(self.prefix or ""):
-            raise Invalid("a folder that is shared with people ends with a slash", code="InvalidArgument")
-        if self.key is not None and self.key.endswith("/"):
-            # Its editor could lead another share to that folder (`announce_moves`).
-            raise Invalid(
-                "a key that ends with a slash is a folder; give it as prefix", code="InvalidArgument"
-            )
-
-    def _check_receiving(self, size: int) -> None:
-        if not 1 <= size <= RECEIVE_MOST:
-            raise Invalid("a link can receive from 1 byte to 1 PB", code="InvalidArgument")
-        if self.prefix is None or not _is_folder(self.prefix):
-            raise Invalid(
-                "a link receives into a folder; give a prefix that ends with a slash", code="InvalidArgument"
-            )
-        if self.is_for_people or self.downloads is not None:
-            raise Invalid(
-                "a link that receives has no user, group or downloads; leave these out",
-                code="InvalidArgument",
-            )
-
-    def __post_init__(self) -> None:
-        if self.receive is not None:
-            self._check_receiving(self.receive)
-        if self.is_for_people:
-            self._check_people()
-        elif self.edit:
-            raise Invalid("a link cannot allow editing; name a user or a group", code="InvalidArgument")
-        if (self.key is None) == (self.prefix is None):
-            raise Invalid("a share names a bucket, and in it a key or a prefix", code="InvalidArgument")
-        if self.version is not None and self.key is None:
-            raise Invalid("a version belongs to a key; a prefix has none", code="InvalidArgument")
-        if self.forever and self.expires is not None:
-            raise Invalid("a link either expires or lasts forever", code="InvalidArgument")
-        if self.downloads is not None and self.downloads < 1:
-            raise Invalid("a link allows at least one download", code="InvalidArgument")
-        if self.password == "":
-            raise Invalid(
-                "the password is empty; leave it out for a link without one", code="InvalidArgument"
-            )
-
-
-class ShareChange(Struct):
-    expires: Annotated[str, about(format="date-time")] | UnsetType | None = UNSET
-    """The end of the link; null for never. With an access key, it ends with that key at the latest."""
-    password: Annotated[str, about(minLength=8)] | UnsetType | None = UNSET
-    """Null for none. Whoever has entered the former one is asked again."""
-    edit: bool | UnsetType = UNSET
-    """For a share with people: whether they may change files."""
-
-    def __post_init__(self) -> None:
-        if self.expires is UNSET and self.password is UNSET and self.edit is UNSET:
-            raise Invalid("give what to change: expires, password or edit", code="InvalidArgument")
-        if self.password == "":
-            raise Invalid("the password is empty; give null for a link without one", code="InvalidArgument")
-
-
-class Step(Struct):
-    key: str
-    """An object; or a folder, which ends with a slash, or is empty for the whole bucket."""
-    to_key: str | None = None
-    """Its new name; null if it is deleted."""
-
-    def __post_init__(self) -> None:
-        if self.to_key is not None and _is_folder(self.key) != _is_folder(self.to_key):
-            raise Invalid("a folder and its new name both end with a slash", code="InvalidArgument")
-
-
-class Moves(Struct):
-    bucket: str
-    steps: Annotated[list[Step], Meta(max_length=STEPS_MOST)]
-    stage: Literal["plan", "begin", "end"]
-    """`plan` only asks. Send `begin` before the first object goes, also when you continue, and `end` when you stop."""
-    to_bucket: str | None = None
-    """The same bucket if it is missing."""
-
-
-class SharedWith(Struct):
-    """A user, or a group as TENANT/NAME."""
-
-    user: str | UnsetType = UNSET
-    group: str | UnsetType = UNSET
-
-
-class Concerned(Struct):
-    """A link to what is moved or deleted."""
-
-    id: str
-    user: str | None
-    """Who made it; null if you did."""
-    key: str
-    """The object or prefix that it opens."""
-    obstacle: Obstacle | None
-    """Why it ends; null if it follows. It is to one `version`; opens nothing (`empty`); would be `merged` with other
-    files; or its user may not read the new place (`unreadable`)."""
-    to: SharedWith | UnsetType = UNSET
-    """If it is a share with people."""
-
-
-class AllConcerned(Struct):
-    shares: list[Concerned]
-
-
-class Share(Struct, kw_only=True):
-    """A share link, or a share with people."""
-
-    id: str
-    """Names the link, and does not open it."""
-    url: str
-    """Whoever has this address can open it. Empty for a share with people, for the link of another user, and for one
-    that your access key has not made, if that has policies."""
-    user: str | UnsetType = UNSET
-    """Who made it, if not you."""
-    bucket: str
-    key: str | UnsetType = UNSET
-    prefix: str | UnsetType = UNSET
-    version: str | None
-    created: Time
-    expires: Time | None
-    expired: bool | UnsetType = UNSET
-    """By the cluster's clock."""
-    password: bool
-    """Whether one is needed."""
-    downloads: int | None
-    """The most there may be; null for any number."""
-    used: int | None
-    """Downloads so far. Without a limit, the count may be a few seconds behind."""
-    files_gone: bool | UnsetType = UNSET
-    """It has ended, because its files were deleted, or went where it could not follow. It works again if their
-    delete markers are removed while nothing newer is at its name. A copy of an old version counts as newer."""
-    to: SharedWith | UnsetType = UNSET
-    """For a share with people, unless you have received it as a member of a group."""
-    edit: bool | UnsetType = UNSET
-    """For a share with people: whether they may change files."""
-    title: str | UnsetType = UNSET
-    """That of the bucket, if you have received all of it."""
-    receive: Count | UnsetType = UNSET
-    """For a link that receives files: the most bytes."""
-    received: Count | UnsetType = UNSET
-    """With `receive`: the bytes that have arrived, also if they were deleted since."""
-
-
-class Shares(Struct):
-    """The links."""
-
-    shares: list[Share]
 
 
 @route(
@@ -314,7 +129,7 @@ async def _share_with(call: Call, asked: NewShare, target: LinkTarget, until_us:
                 break
         else:
             share = await accounts.shares.create(user, target, to, asked.edit, until_us, narrowed)
-    return _share(call, share, to=await _recipient(call, share))
+    return _share(call, share, to=await recipient_of(call, share))
 
 
 def _audit_share(call: Call, kind: str, name: str, whom: str, *, edit: bool) -> None:
@@ -364,13 +179,13 @@ async def list_shares(
 
     async def described(one: Follower) -> Share | None:
         if one.link.to is None:
-            return _share(call, one.link, _other(call, one))
+            return _share(call, one.link, maker_of(call, one))
         if not people:
             return None
-        if (to := await _recipient(call, one.link)) is UNSET:
+        if (to := await recipient_of(call, one.link)) is UNSET:
             await call.context.accounts.shares.revoke(one.link)  # its recipient is gone for good
             return None
-        return _share(call, one.link, _other(call, one), to)
+        return _share(call, one.link, maker_of(call, one), to)
 
     return Shares(await each(described, found))
 
@@ -388,9 +203,9 @@ async def _received(call: Call) -> list[Share]:
     shares = []
     for one in found:
         link, bucket = one.link, buckets.get(one.link.bucket)
-        if bucket and bucket.id == link.bucket_id and one.opens(bucket) and link.user != _sender(call):
+        if bucket and bucket.id == link.bucket_id and one.opens(bucket) and link.user != sender_id(call):
             to = SharedWith(user=call.principal.name) if _is_given(call, link) else UNSET
-            share = _share(call, link, _other(call, one), to)
+            share = _share(call, link, maker_of(call, one), to)
             share.edit = link.edit and bucket.versioning == ENABLED
             share.title = UNSET if link.key else (bucket.more or {}).get(TITLE.name, UNSET)
             shares.append(share)
@@ -429,7 +244,7 @@ async def change_share(call: Call, share: Named, body: ShareChange) -> Share:
         password=None if body.password is UNSET else body.password or "",
         edit=None if body.edit is UNSET else body.edit,
     )
-    return _share(call, link, to=await _recipient(call, link))
+    return _share(call, link, to=await recipient_of(call, link))
 
 
 @route("DELETE /v1/shares/{share}", "change_account", Action.Authenticated)
@@ -453,7 +268,7 @@ async def revoke_share(call: Call, share: Named) -> None:
 
 
 def _is_given(call: Call, share: Link) -> bool:
-    return share.to == Recipient(_sender(call))
+    return share.to == Recipient(sender_id(call))
 
 
 async def _could_make(call: Call, share: Link) -> bool:
@@ -473,95 +288,9 @@ async def _could_make(call: Call, share: Link) -> bool:
 
 
 async def _audit_known(call: Call, kind: str, share: Link, *, edit: bool) -> None:
-    to = await _recipient(call, share)
+    to = await recipient_of(call, share)
     whom = (to.user or f"group {to.group}") if to else "nobody"
     _audit_share(call, kind, f"{share.bucket}/{text_of(share.key)}", whom, edit=edit)
-
-
-@route(
-    "POST /v1/shares/moves", "change_account", Action.DeleteObject, by_handler=True,
-    errors=[404, (409, "LinkChanged: try again. TooManyLinks.")],
-)  # fmt: skip
-async def announce_moves(call: Call, body: Moves) -> AllConcerned:
-    """Announce that you rename or delete objects and folders, so that the links of all users to them follow or end.
-
-    A link goes to the new name when its last file has left, if they were moved with `rename`. If they go anywhere else,
-    or are deleted, it ends. So it never shows what later takes the old name, also if you are interrupted. The
-    answer has the links to names that you may list; none in what is shared with you. There, they follow only within
-    one shared folder, and you cannot rename what is itself shared with you."""
-    source = await _reached(call, body.bucket)
-    target = await _reached(call, body.to_bucket or body.bucket)
-    is_own = source.tenant == call.principal.caller.tenant
-    leaves = target.id != source.id and not (is_own and target.tenant == source.tenant)  # no rename does
-    steps = {step.key.encode(): step for step in body.steps}
-    for key, step in steps.items():
-        call.context.gate.check(call.principal, Action.DeleteObject, source.name, key)
-        if not is_own:  # whether or not a link leads there (PEOPLE-5)
-            await call.need(Action.DeleteObject, source.name, key)
-            # Otherwise a share could be led to a folder above the editor's.
-            if step.to_key is not None and not leaves:
-                await call.need(Action.PutObject, source.name, step.to_key.encode())
-    links = call.context.accounts.links
-    found = await all_settled(scene_of(call), await links.into(source, _sender(call), fresh=True))
-    found = [one for one in found if one.link.bucket_id == source.id and not one.link.lost_files]
-    named = {one: name for one in found if (name := taken_by(steps, one.link)) is not None}
-    found = list(named)
-    held = [] if is_own else await following.received(scene_of(call), call.principal.caller, source)
-    folders = [one.link.key for one in held if one.link.edit and one.link.is_prefix and one.opens(source)]
-    if body.stage != "end" and not leaves:
-        _keep_in_place([one.link for one in held if one.opens(source)], steps)
-    for one in found:
-        try:
-            await call.need(Action.DeleteObject, source.name, one.link.key)
-        except Forbidden as error:  # its message names what is shared
-            ask = Ask(call.principal, Action.DeleteObject, source.name, named[one], None, call, PLAIN)
-            raise restated(error, ask) from None
-    sight = Sight(call.context.gate, call.principal, call)
-    seen = {key for key in {one.link.key for one in found} if is_own and await sight.has(source.name, key)}
-
-    async def note(one: Follower) -> Concerned | None:
-        link, step = one.link, steps[named[one]]
-        if body.stage == "end":
-            await one.settle(over=True)
-            return None
-        to_key = (step.to_key or "").encode() + link.key[len(named[one]) :]
-        within = is_own or any(
-            link.key.startswith(top) and to_key.startswith(top) for top in folders
-        )  # PEOPLE-7
-        plan = await one.plan(target if step.to_key is not None and within and not leaves else None, to_key)
-        if plan is not None and body.stage == "begin":
-            await links.announce(link, plan[0])
-        if plan is None or link.key not in seen or not one.opens(source):
-            return None
-        to = await _recipient(call, link)
-        if link.to is not None and to is UNSET:
-            return None
-        return Concerned(id_text(link), _other(call, one), text_of(link.key), plan[1], to)
-
-    if found and body.stage == "begin":
-        call.audit("share.move", f"{source.name}/{text_of(found[0].link.key)}")
-    return AllConcerned(await each(note, found))
-
-
-def _keep_in_place(received: list[Link], steps: dict[bytes, Step]) -> None:
-    """Raise Denied if a step renames one of the sender's received shares (PEOPLE-7)."""
-    for share in received:
-        if (name := taken_by(steps, share)) is not None and steps[name].to_key is not None:
-            raise Denied(
-                f"{text_of(share.key)[:80]!r} is itself shared with you, so only its owner can rename or move it"
-            )
-
-
-async def _recipient(call: Call, share: Link) -> SharedWith | UnsetType:
-    """UNSET for a link, and if the user or group is gone."""
-    to = share.to
-    if to is None or (name := await call.context.accounts.shares.name_of(to)) is None:
-        return UNSET
-    return SharedWith(user=name) if to.user else SharedWith(group=name)
-
-
-def _is_folder(key: str) -> bool:
-    return not key or key.endswith("/")
 
 
 async def _bucket(call: Call, name: str) -> Bucket:
@@ -569,25 +298,6 @@ async def _bucket(call: Call, name: str) -> Bucket:
     permit = await call.need(Action.DescribeBucket, name)
     await call.context.gate.find(call.principal, name, fresh=True)
     return await permit.objects.buckets.find(name)
-
-
-async def _reached(call: Call, name: str) -> Bucket:
-    """As `_bucket`, or one in which the sender has a share."""
-    await call.need(Action.DescribeBucket, name)
-    return (await call.context.gate.reach(call.principal, name, call, fresh=True))[0]
-
-
-def scene_of(call: Call) -> Scene:
-    return Scene(call.context.gate, call.context.accounts, call.context.replica, call)
-
-
-def _other(call: Call, follower: Follower) -> str | None:
-    """The name of the link's user; None if that is the sender."""
-    return None if follower.user is None or follower.link.user == _sender(call) else follower.user.name
-
-
-def _sender(call: Call) -> bytes:
-    return call.principal.caller.user or ROOT_USER
 
 
 def _user(call: Call) -> bytes:
