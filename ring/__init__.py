@@ -12,6 +12,7 @@ Start at `placement`, whose docstring states the rules. It rests on `shares` (wh
 - `placement`  `place(previous, members, replicas, partition_power) -> Table`
 - `code`       an erasure code, k+m, and its limits
 - `seats`      the second table: which member holds which fragment of a partition's chunks
+- `levels`     the table of format levels: what each allows, and what a peer needs for it
 - `epoch`      the record a ring change decides: members, table, seats, voters; its versioned encoding
 - `space`      how much a ring holds, which losses it survives, and the best code for it
 - `room`       whether members have the room for their shares

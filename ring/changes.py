@@ -26,8 +26,9 @@ from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
-from ring.code import CODES_LEVEL, LEAST_BYTES, Code, tolerated_losses
+from ring.code import LEAST_BYTES, Code, tolerated_losses
 from ring.epoch import KEY_PRINT_BYTES, Epoch
+from ring.levels import CODES_LEVEL
 from ring.members import ACTIVE, DRAINING, LEAVING, Member
 from ring.placement import place
 from ring.room import overfull

@@ -5,8 +5,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 
-CODES_LEVEL = 5
-"""From this format level on an epoch may have a code."""
+from ring.levels import CODES_LEVEL as CODES_LEVEL  # released name
 
 LEAST_BYTES = 256 * 1024
 """Chunks up to this length keep their copies: their fragments would cost more in rows and seeks than they save."""

@@ -29,8 +29,10 @@ from typing import Any, Literal
 
 import msgpack
 
-from ring.code import CODES_LEVEL, Code, tolerated_losses
+from ring.code import Code, tolerated_losses
 from ring.hashing import check_partition_power
+from ring.levels import CLUSTER_KEY_LEVEL, CODES_LEVEL, MACHINES_LEVEL
+from ring.levels import SEEKS_LEVEL as SEEKS_LEVEL  # released name
 from ring.members import ACTIVE, Member, by_id
 from ring.seats import Seats
 from ring.table import Table, check_replicas
@@ -38,14 +40,7 @@ from ring.table import Table, check_replicas
 VOTERS = 5
 """A majority of this many members of epoch e decides epoch e+1; with fewer members, a majority of all."""
 
-MACHINES_LEVEL = 4
-"""From this format level on an epoch may have `wanted_replicas`, and its voters outlast a machine (VOTE-1, VOTE-2)."""
 
-SEEKS_LEVEL = 7
-"""The format level of the records, rows and messages that spare a hard disk its seeks."""
-
-CLUSTER_KEY_LEVEL = 8
-"""From this format level on an epoch may have a `key_record`."""
 KEY_PRINT_BYTES = 8
 """A `key_record` begins with so many bytes that identify its key."""
 

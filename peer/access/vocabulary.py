@@ -14,8 +14,9 @@ import re
 from typing import Final, NamedTuple
 
 from peer.access.actions import NOT_OF_S3, Action
+from ring.levels import VOCABULARY_LEVEL
 
-LEVEL: Final = 8
+LEVEL: Final = VOCABULARY_LEVEL
 ACTION, KEY, VARIABLE = "action", "condition key", "variable"
 WORKS, OF_SENDER, DENIABLE, LACKING = "works", "of sender", "deniable", "lacking"
 """OF_SENDER works, except in a bucket's policy. DENIABLE needs no Allow, and obeys a Deny."""

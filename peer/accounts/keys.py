@@ -34,13 +34,14 @@ from peer.accounts.records import (
     updated,
 )
 from peer.accounts.sealing import Sealer
-from peer.accounts.tables import GIVEN_LEVEL, IDENTITY_LEVEL, Page, Tables, in_batches
+from peer.accounts.tables import Page, Tables, in_batches
 from peer.base.times import SECOND_US
 from peer.base.words import is_one_line
 from peer.errors import AtollError, Conflict, Denied, Invalid, NotFound
 from peer.objects.levels import need
 from peer.objects.names import check_bucket_name
 from peer.replication.replica import Replica
+from ring.levels import GIVEN_LEVEL, IDENTITY_LEVEL
 
 MOST: Final = 100
 """Keys of one user."""

@@ -53,8 +53,8 @@ from peer.base.times import SECOND_US
 from peer.errors import AtollError, Conflict, Denied, Invalid, NotFound
 from peer.objects.callers import ID_BYTES
 from peer.objects.heads import Bucket
-from peer.replication.agreement.levels import SEEKS_LEVEL
 from peer.replication.env import Env
+from ring.levels import SEEKS_LEVEL
 
 SECRET_BYTES: Final = 16
 RECEIVING_BYTES: Final = 19

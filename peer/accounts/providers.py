@@ -17,11 +17,12 @@ from peer.accounts.fresh import Fresh
 from peer.accounts.records import OPERATOR, ROLES, SSO, USER, Reference, User
 from peer.accounts.sealing import Sealer
 from peer.accounts.signin.throttles import signed_in_us
-from peer.accounts.tables import IDENTITY_LEVEL, Table
+from peer.accounts.tables import Table
 from peer.base.times import SECOND_US
 from peer.errors import Conflict, NotFound
 from peer.objects.levels import need
 from peer.replication.replica import Replica
+from ring.levels import IDENTITY_LEVEL, LAPSE_LEVEL
 
 SPACE: Final = 23
 SUBJECTS_SPACE: Final = 24
@@ -29,8 +30,6 @@ MOST: Final = 32
 WHOLE_TENANT: Final = "readwrite"
 LAPSE: Final = "lapse_s"
 """The optional field of a provider, and of a user whose provider is gone (PROVIDER-2)."""
-LAPSE_LEVEL: Final = 8
-"""Earlier peers would let lapsed keys in."""
 _ALL: Final = b"providers"
 
 

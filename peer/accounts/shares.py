@@ -23,8 +23,8 @@ from peer.accounts.users import Users
 from peer.errors import AtollError, Conflict, Invalid, NotFound
 from peer.objects.callers import ID_BYTES, Caller
 from peer.objects.heads import Bucket
-from peer.replication.agreement.levels import SHARES_LEVEL
 from peer.replication.env import Env
+from ring.levels import SHARES_LEVEL
 
 INTO_MOST: Final = 100
 """Shares with one user or group in one bucket. Each of their requests for the bucket reads them all."""

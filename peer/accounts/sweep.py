@@ -25,7 +25,7 @@ from peer.accounts.removal import delete_tenant, delete_user
 from peer.accounts.service import Accounts
 from peer.accounts.shares import row_of_share
 from peer.accounts.shelf import row_of
-from peer.accounts.tables import LEVEL, SHARDS, Table
+from peer.accounts.tables import SHARDS, Table
 from peer.accounts.tenants import MADE_FOR
 from peer.accounts.users import KIND
 from peer.base.times import SECOND_US
@@ -37,6 +37,7 @@ from peer.replication.env import RowStore, warm_rows
 from peer.replication.keys import PREFIX_BYTES
 from peer.replication.ownrows import ROWS_A_PAGE, OwnRows
 from peer.replication.replica import Replica
+from ring.levels import ACCOUNTS_LEVEL
 
 PASS_EVERY_S: Final = 3600.0
 PASSES: Final = 24
@@ -144,7 +145,7 @@ class Sweep(PassWorker):
         """Examine the next records, and remove those that have expired or lost their owner. Do nothing unless a pass is
         due, the ring is not changing, and its format level allows accounts. Return whether to go on at once."""
         epoch = self._replica.epoch
-        if epoch.previous is not None or epoch.format_level < LEVEL or not self._enter_pass():
+        if epoch.previous is not None or epoch.format_level < ACCOUNTS_LEVEL or not self._enter_pass():
             return False  # while owners change, a new one may not have its rows yet
         if self._rule == len(self._rules):
             self._end()

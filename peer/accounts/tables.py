@@ -53,21 +53,16 @@ from peer.accounts.records import (
 from peer.errors import AtollError
 from peer.objects.callers import ID_BYTES
 from peer.objects.levels import need
-from peer.replication.agreement.levels import SEEKS_LEVEL, SHARES_LEVEL
 from peer.replication.keys import SYSTEM, Space, prefix_end
 from peer.replication.messages import NO_GATE
 from peer.replication.registers.coordinator import Assign, Current, Keep
 from peer.replication.replica import Replica
 from ring.epoch import Epoch
+from ring.levels import ACCOUNTS_LEVEL, GIVEN_LEVEL, IDENTITY_LEVEL, SEEKS_LEVEL, SHARES_LEVEL
 
 SHARDS: Final = 64
 READS_AT_ONCE: Final = 16
-LEVEL: Final = 3
-"""The format level that accounts need. Earlier peers know only the root key, and would ignore the rights of users."""
-GIVEN_LEVEL: Final = 4
-"""The format level that given access keys and the notes of applied files need."""
-IDENTITY_LEVEL: Final = 6
-"""The format level that policies and groups need. Earlier peers would pass over them."""
+LEVEL: Final = ACCOUNTS_LEVEL  # released name
 
 A = TypeVar("A")
 T = TypeVar("T")
@@ -89,7 +84,7 @@ def level_of(record: object) -> int:
     """The format level that the optional fields of a record need."""
     if needs_shares_level(record):
         return SHARES_LEVEL
-    return IDENTITY_LEVEL if has_policies(record) else LEVEL
+    return IDENTITY_LEVEL if has_policies(record) else ACCOUNTS_LEVEL
 
 
 class Page(NamedTuple, Generic[R]):
@@ -103,7 +98,12 @@ class Table(Generic[R]):
     """The records of one kind."""
 
     def __init__(
-        self, replica: Replica, space: int, kind: type[R], first: int | None = ID_BYTES, level: int = LEVEL
+        self,
+        replica: Replica,
+        space: int,
+        kind: type[R],
+        first: int | None = ID_BYTES,
+        level: int = ACCOUNTS_LEVEL,
     ) -> None:
         """`space`: the kind's number in the module's table. `first`: the length in bytes of the key's first field,
         which decides the shard; None: the whole key decides it. `level`: the format level that changes need."""

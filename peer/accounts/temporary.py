@@ -29,7 +29,6 @@ from peer.accounts.principal import Layer, Named, Principal
 from peer.accounts.providers import Providers, WebIdentity, subject_key
 from peer.accounts.records import ACTIVE
 from peer.accounts.sealing import Sealer, url_text
-from peer.accounts.tables import IDENTITY_LEVEL
 from peer.accounts.tenants import Tenants
 from peer.accounts.users import Users
 from peer.base.times import SECOND_US, iso_time
@@ -37,6 +36,7 @@ from peer.errors import Corrupt, Denied
 from peer.objects.callers import ID_BYTES, Caller
 from peer.objects.levels import need
 from peer.replication.replica import Replica
+from ring.levels import IDENTITY_LEVEL
 
 LEAST_S: Final = 900
 USUAL_S: Final = 3600

@@ -20,9 +20,10 @@ from peer.backup.target.store import Credentials
 from peer.errors import NotFound
 from peer.replication.keys import PREFIX_BYTES
 from peer.replication.replica import Replica
+from ring.levels import FIRST_LEVEL
 
 SPACE: Final = 20
-LEVEL: Final = 1
+LEVEL: Final = FIRST_LEVEL
 """No format level is needed: an earlier peer stores these rows, and never looks at them."""
 ROWS_MOST: Final = 1000
 WAS_COMPLETE, WITNESSES, FAILING, LEFT = "was_complete_us", "witnesses", "failing", "left"

@@ -10,8 +10,8 @@ from peer.bucketsettings.setting import Change
 from peer.objects.buckets import Buckets
 from peer.objects.heads import Bucket
 from peer.objects.lifecycle.rules import SETTING, Lifecycle
-from peer.objects.rights import LEVEL as RIGHTS_LEVEL
 from peer.objects.store import Objects
+from ring.levels import RIGHTS_LEVEL
 
 COPIED_MOST: Final = 32 << 10
 

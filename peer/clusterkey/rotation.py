@@ -25,7 +25,7 @@ from peer.replication.env import Reply
 from peer.replication.quorum import ask
 from peer.replication.replica import Replica
 from ring.changes import with_cluster_key
-from ring.epoch import CLUSTER_KEY_LEVEL
+from ring.levels import CLUSTER_KEY_LEVEL
 
 ANSWER_S: Final = 5.0
 SETTLE_S: Final = GRACE_S + 15.0

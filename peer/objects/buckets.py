@@ -45,6 +45,7 @@ from peer.replication.registers.coordinator import Assign, Current, Keep
 from peer.replication.registers.gates import BEHIND, CLOSED, OPEN, GateRefused, gate_payload
 from peer.replication.replica import Replica
 from peer.replication.value import REMOVING
+from ring.levels import ACCOUNTS_LEVEL, ENCRYPTION_LEVEL, VERSIONS_LEVEL
 
 log = logging.getLogger(__name__)
 
@@ -232,7 +233,7 @@ class Buckets:
         """Make a bucket keep the versions that writes replace (ENABLED), or stop keeping them (SUSPENDED). When this
         returns, no peer writes by the old setting. Raises NotFound, Unavailable, Conflict for SUSPENDED in a bucket
         with object lock, and 501 below format level 2."""
-        need(self._replica.epoch, 2)
+        need(self._replica.epoch, VERSIONS_LEVEL)
 
         def changed(bucket: Bucket) -> Bucket:
             """Return the record with the new versioning state."""
@@ -249,7 +250,7 @@ class Buckets:
         """Give a bucket to another tenant. The caller must be able to see the bucket. When
         this returns, the former one cannot reach its objects, even through a peer that has the old record cached.
         Raises NotFound, Unavailable, and 501 below format level 3."""
-        need(self._replica.epoch, 3)
+        need(self._replica.epoch, ACCOUNTS_LEVEL)
         bucket = await self.find(name, fresh=True)
         if bucket.tenant == tenant:
             return bucket
@@ -264,7 +265,7 @@ class Buckets:
         no peer stores plain bytes as an object of the bucket. Does nothing if it is encrypted already, or if this
         instance has no `keys`. Raises NotFound, MissingMaster (also if encryption is not set up), Unavailable, and 501
         below format level 3."""
-        need(self._replica.epoch, 3)
+        need(self._replica.epoch, ENCRYPTION_LEVEL)
         bucket = await self.find(name, fresh=True)
         if bucket.key_number or self._keys is None:
             return bucket

@@ -20,9 +20,9 @@ import msgpack
 
 from peer.errors import Invalid
 from peer.objects.heads import Bucket
+from ring.levels import EVENTS_LEVEL
 
-LEVEL: Final = 3
-"""The format level that rules need: earlier peers would send no events."""
+LEVEL: Final = EVENTS_LEVEL  # released name
 RULES: Final = "notify"
 """The optional field of a bucket's record that holds its rules."""
 MOST: Final = 100

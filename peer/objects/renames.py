@@ -63,6 +63,7 @@ from peer.objects.versions.locks import LOCKED, Default, Lock
 from peer.objects.writes import Writes
 from peer.replication.keys import SYSTEM, Space
 from peer.replication.registers.coordinator import Assign, Current, Keep
+from ring.levels import VERSIONS_LEVEL
 
 RENAMES_ID: Final = (19).to_bytes(8, "big")
 SHARDS: Final = 64
@@ -130,7 +131,7 @@ class Renames:
         check_move(source, bucket, key)
         head = source.head
         changes = Changes(metadata=_with_time(head))
-        if self._replica.epoch.format_level < 2:
+        if self._replica.epoch.format_level < VERSIONS_LEVEL:
             return await self._copies.move(
                 source, bucket, key, changes, conditions=conditions, operation=operation
             )

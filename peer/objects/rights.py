@@ -29,9 +29,9 @@ from peer.objects.heads import Bucket
 from peer.objects.levels import need
 from peer.objects.settings import Settings
 from peer.replication.replica import Replica
+from ring.levels import RIGHTS_LEVEL
 
-LEVEL: Final = 3
-"""The format level that rights need: earlier peers would not obey them."""
+LEVEL: Final = RIGHTS_LEVEL  # released name
 CACHED: Final = 1000
 TRIES: Final = 8
 NONE: Final[Mapping[str, str]] = {}
@@ -80,7 +80,7 @@ class Rights:
         returns, every peer obeys the change. Raises NotFound,
         Invalid if the rights together exceed `settings.MOST_BYTES`, Unavailable, and 501 below format level 3. After
         Unavailable the change may have taken effect."""
-        need(self._replica.epoch, LEVEL)
+        need(self._replica.epoch, RIGHTS_LEVEL)
         if (judged := (JUDGED.get() or {}).get(name)) is not None:
             judged.rights_id = None  # so that this request does not fail because of its own change
         for _ in range(TRIES):

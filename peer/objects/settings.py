@@ -20,6 +20,7 @@ from peer.objects.levels import need
 from peer.replication.keys import SYSTEM, Space
 from peer.replication.registers.coordinator import Assign, Current
 from peer.replication.replica import Replica
+from ring.levels import SETTINGS_LEVEL
 
 SETTINGS_ID: Final = (9).to_bytes(8, "big")
 SHARDS: Final = 64
@@ -58,7 +59,7 @@ class Settings:
                 f"the setting {name!r} has {len(content):,} bytes; at most {MOST_BYTES:,} are kept with a bucket",
                 code="EntityTooLarge",
             )
-        need(self._replica.epoch, 2)
+        need(self._replica.epoch, SETTINGS_LEVEL)
         found = await self._buckets.find(bucket, fresh=True)
         wanted = Assign(None) if content is None else Assign(_HERE, content)
 

@@ -60,10 +60,10 @@ from peer.objects.versions.listing import VersionLister, VersionsPage
 from peer.objects.versions.locks import UNLOCKED, Default, Lock, no_locks
 from peer.objects.versions.rewind import Rewinding
 from peer.objects.writes import Writes
-from peer.replication.agreement.levels import CONTENT_LEVEL
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.env import Work, here
 from peer.replication.replica import Replica
+from ring.levels import CONTENT_LEVEL, VERSIONS_LEVEL
 
 INLINE_MAX = 24 * 1024
 LISTED_BY = "`atoll repair damaged` lists all damaged objects, and how to mend them"
@@ -217,7 +217,7 @@ class Objects:
         """Return the optional fields of a new head: ACL, class, checksums, user and lock; None if it has none.
         Checksums are left out at format level 1."""
         more = labelled(storage_class) | ({ACL: acl} if acl else {})
-        if sealed.sums and self._replica.epoch.format_level >= 2:
+        if sealed.sums and self._replica.epoch.format_level >= VERSIONS_LEVEL:
             more[SUMS] = sealed.sums
         if sealed.envelope:
             more[CUSTOMER] = sealed.envelope

@@ -29,9 +29,9 @@ from peer.objects.encryption.ciphers import BucketCipher
 from peer.objects.encryption.customer import CustomerKey
 from peer.objects.heads import INLINE, Bucket
 from peer.objects.layout import NO_SALT, Lists, Piece, largest
-from peer.replication.agreement.levels import CONTENT_LEVEL
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.env import Env, Ring, Work, here
+from ring.levels import CONTENT_LEVEL
 
 GATHER_BYTES = 256 * 1024
 IN_FLIGHT = 3

@@ -27,11 +27,11 @@ from peer.objects.levels import need
 from peer.objects.metadata import redirects
 from peer.objects.notifications import COPY
 from peer.objects.versions.history import GarbageCan, History
-from peer.replication.agreement.levels import CONTENT_LEVEL
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.chunks.rows import split_names
 from peer.replication.registers.gates import GateRefused
 from peer.replication.replica import Replica
+from ring.levels import CONTENT_LEVEL, VERSIONS_LEVEL
 
 log = logging.getLogger(__name__)
 
@@ -102,7 +102,7 @@ class Writes:
         """Return the head, or raise 501 (NotImplemented) if the ring's format level is too low for it. What needs
         level 3 is not checked here."""
         if head.needs_level_2:
-            need(self.replica.epoch, 2)
+            need(self.replica.epoch, VERSIONS_LEVEL)
         if redirects(head.metadata):
             need(self.replica.epoch, CONTENT_LEVEL)
         return head

@@ -30,7 +30,6 @@ from peer.jobs.throttle import Activity, Throttle
 from peer.replication import messages, meta
 from peer.replication.agreement.epochs import Epochs
 from peer.replication.agreement.identity import Amnesia, Identity
-from peer.replication.agreement.levels import SEEKS_LEVEL
 from peer.replication.agreement.progress import CLEAN, Progress
 from peer.replication.agreement.proposals import Proposals, RingRefused
 from peer.replication.agreement.sizes import copy_size
@@ -50,6 +49,7 @@ from ring.changes import ChangeRefused
 from ring.circle import Circle
 from ring.epoch import Epoch
 from ring.hashing import partition_of
+from ring.levels import SEEKS_LEVEL
 
 _MERGED = b"merged"
 _UNCLEAN, _ANSWERS = 1, 2

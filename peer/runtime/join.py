@@ -23,7 +23,6 @@ from peer.base.addresses import address_text
 from peer.base.rootkey import new_root_key
 from peer.errors import AtollError, Conflict, Full, Invalid, NotFound, Refused, StartupError, Unavailable
 from peer.membership.service import Membership
-from peer.replication.agreement.levels import READS
 from peer.replication.agreement.removal import admit_all
 from peer.replication.env import Reply
 from peer.replication.messages import EPOCH_GET, FAILED, JOIN, OK, Join
@@ -36,12 +35,13 @@ from peer.storage.datadir import KEY_FILE
 from ring.changes import Arrival
 from ring.epoch import Epoch
 from ring.eviction import lost_majorities
+from ring.levels import FIRST_LEVEL, READS
 from ring.members import LEAVING, Member
 from ring.placement import place
 
 log = logging.getLogger(__name__)
 
-JOIN_LEVEL = 1
+JOIN_LEVEL = FIRST_LEVEL
 """The format level in every JOIN message. Seeds of an early version (commit ba79f91) admit no other. The level that the
 joining peer supports is in its hello; a ring of a higher level refuses the peer by that."""
 JOIN_FOR_S = 30.0

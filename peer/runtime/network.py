@@ -6,12 +6,12 @@ from typing import Any
 
 from peer.errors import Unavailable
 from peer.membership.addressbook import AddressBook
-from peer.replication.agreement import levels
 from peer.replication.env import Done
 from peer.replication.replica import Replica
 from peer.rpc.hello import WIRE_LEVEL, Hello
 from peer.rpc.peers import Peers
 from peer.status.local.sources import Running
+from ring import levels
 
 
 class Network:

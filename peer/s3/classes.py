@@ -5,9 +5,9 @@ from __future__ import annotations
 from peer.base.labels import LABELS
 from peer.objects.classes import STANDARD
 from peer.objects.levels import need
-from peer.replication.agreement.levels import CONTENT_LEVEL
 from peer.s3.context import S3Call
 from peer.s3.errors import S3Error
+from ring.levels import CONTENT_LEVEL
 
 HEADER = "x-amz-storage-class"
 ARCHIVES = ("GLACIER", "DEEP_ARCHIVE")

@@ -30,12 +30,12 @@ from peer.objects.buckets import BucketChanged
 from peer.objects.heads import Found
 from peer.objects.metadata import REDIRECT
 from peer.objects.names import check_key
-from peer.replication.agreement.levels import CONTENT_LEVEL
 from peer.s3.auth.signature import Payload, Signed
 from peer.s3.context import S3Call
 from peer.s3.errors import S3Error, translated
 from peer.s3.headers import METADATA
 from peer.s3.subresources import cors
+from ring.levels import CONTENT_LEVEL
 
 _UNSIGNED: Final = Signed(None, Payload(), False, CIMultiDict())
 _IN_URLS: Final = "!#$%&'()*+,/:;=?@[]"

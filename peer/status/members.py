@@ -18,7 +18,6 @@ from peer.base.addresses import address_text
 from peer.base.words import names
 from peer.membership.service import MemberView
 from peer.replication.agreement.epochs import tag_of
-from peer.replication.agreement.levels import READS
 from peer.reports.records import Addresses, State
 from peer.reports.report import CodingReport, HealingReport, Report
 from peer.status import reasons
@@ -27,6 +26,7 @@ from peer.status.disks import Disks
 from peer.status.standing import LIVING
 from peer.status.tolerance.reach import CUT_S, Place, Reach
 from ring.epoch import Epoch
+from ring.levels import READS
 from ring.members import Member
 
 TLS = "tls"

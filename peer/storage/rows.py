@@ -28,6 +28,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from peer.errors import AtollError
+from ring.levels import CODES_LEVEL, NEEDS, SEEKS_LEVEL
 
 Key = bytes | int
 Write = tuple[str, Key, bytes | None]
@@ -36,8 +37,8 @@ Write = tuple[str, Key, bytes | None]
 Done = Callable[[AtollError | None], None]
 
 FRAGMENT_TABLES = ("fragments", "fragment_refs")
-FRAGMENTS_FORMAT = 7
-LATER_TABLES = {**dict.fromkeys(FRAGMENT_TABLES, FRAGMENTS_FORMAT), "keys": 9}
+FRAGMENTS_FORMAT = NEEDS[CODES_LEVEL].database
+LATER_TABLES = {**dict.fromkeys(FRAGMENT_TABLES, FRAGMENTS_FORMAT), "keys": NEEDS[SEEKS_LEVEL].database}
 """A database of a lower format lacks such a table. It reads as empty, and a write to it needs this format (ROW-9)."""
 
 BYTES_TABLES = ("rows", "chunks", "refs", "hints", "meta", *LATER_TABLES)

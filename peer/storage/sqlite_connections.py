@@ -19,8 +19,9 @@ from peer.base.system import exists
 from peer.errors import Corrupt, StartupError
 from peer.storage.durable import sync_directory
 from peer.storage.rows import BYTES_TABLES, INT_TABLES, LATER_TABLES, TABLES, Key, Write
+from ring.levels import NEEDS
 
-FORMATS = (3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13)
+FORMATS = tuple(needed.database for needed in NEEDS.values())
 """The database formats that this version opens. A new database has the first; `Writer.write` may raise it.
 
 Format 1 had no checksums in `meta` and `commits`, format 2 none in `refs`. Later formats are as 3, but hold rows

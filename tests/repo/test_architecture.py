@@ -10,11 +10,11 @@ from pathlib import Path
 import pytest
 
 from peer.replication import meta
-from peer.replication.agreement import levels
 from peer.rpc import hello
 from peer.status import members
 from peer.status.local import vitals
 from peer.storage import records, sqlite_connections
+from ring import levels
 from tests import ROOT
 
 PAGES = sorted((ROOT / "docs" / "internals").glob("*.md"))

@@ -24,6 +24,7 @@ from peer.errors import (
     UnknownArgument,
     destination_changed,
 )
+from ring.levels import SHARES_LEVEL
 from tools.clikit.parallel import Tally, run_parallel
 from tools.clikit.progress import Item, Transfers
 from tools.restoring.plan import Part, Plan, Scope, label_of, listed, size_of, unrecorded
@@ -44,7 +45,7 @@ OVERTAKEN = EntryResult(
     "left", "it was written here during the restore, and stays; run this again to replace it"
 )
 CHANGED = "DestinationChanged"
-ALL_ACCOUNTS_LEVEL = 9
+ALL_ACCOUNTS_LEVEL = SHARES_LEVEL
 """From this format level on, a ring takes every kind of account."""
 BEFORE_BUCKETS, AFTER_BUCKETS = (b"1", b"2", b"3"), (b"4",)
 """The first bytes of the keys of `.accounts`, in the order in which they must be restored."""

@@ -9,12 +9,12 @@ from __future__ import annotations
 from functools import partial
 from typing import Final
 
-from peer.accounts.tables import LEVEL
 from peer.jobs.workers import Worker
 from peer.objects.weights import weigh
 from peer.replication.env import read_rows
 from peer.replication.registers.sums import Sums
 from peer.replication.replica import Replica
+from ring.levels import ACCOUNTS_LEVEL
 
 ROWS_A_STEP: Final = 1000
 PARTITIONS_A_STEP: Final = 64
@@ -36,7 +36,7 @@ class Counting(Worker):
         level is too low for accounts. The first access makes the acceptor keep the totals. The first access after each
         change of the ring also tells them which partitions this peer owns."""
         epoch = self._replica.epochs.current
-        if epoch is None or epoch.format_level < LEVEL:
+        if epoch is None or epoch.format_level < ACCOUNTS_LEVEL:
             return None
         acceptor = self._replica.acceptor
         sums = acceptor.sums or acceptor.weigh(weigh)

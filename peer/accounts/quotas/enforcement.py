@@ -27,7 +27,6 @@ from typing import Final, NamedTuple, TypeVar
 from peer.accounts.fresh import Fresh
 from peer.accounts.quotas.usage import NOTHING, Amount, Totals, Usage
 from peer.accounts.records import UNLIMITED, Limits, Tenant, User, limits_of
-from peer.accounts.tables import LEVEL
 from peer.accounts.tenants import Tenants
 from peer.accounts.users import Users
 from peer.base.caches import remember
@@ -37,6 +36,7 @@ from peer.objects.callers import CALLER, PAYER, SYSTEM, as_system
 from peer.objects.heads import Bucket
 from peer.objects.weights import bucket_label, user_label
 from peer.replication.replica import Replica
+from ring.levels import ACCOUNTS_LEVEL
 
 SETTLE_S: Final = 0.5
 SLOT_S: Final = SETTLE_S / 5
@@ -154,7 +154,7 @@ class Quotas:
         Return None if none of the three has limits, if the ring's format level is too low for accounts, or if no client
         caused the write, as in upkeep. If a tenant or user cannot be read, its last known limits apply, if any.
         """
-        if CALLER.get() is SYSTEM or self._replica.epoch.format_level < LEVEL:
+        if CALLER.get() is SYSTEM or self._replica.epoch.format_level < ACCOUNTS_LEVEL:
             return None
         found = []
         limits = limits_of(bucket)

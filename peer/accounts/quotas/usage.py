@@ -16,18 +16,17 @@ from collections.abc import Callable, Collection, Sequence
 from typing import Final, NamedTuple
 
 from peer.accounts.quotas.counting import Counting
-from peer.accounts.tables import LEVEL
 from peer.errors import Unavailable
 from peer.objects.heads import BUCKET_ID_BYTES
 from peer.objects.levels import need
 from peer.objects.weights import detail_labels
 from peer.replication import messages
-from peer.replication.agreement.levels import SEEKS_LEVEL
 from peer.replication.env import Reply
 from peer.replication.healing.service import Healing
 from peer.replication.messages import OK, STALE, USAGE
 from peer.replication.quorum import Poll
 from peer.replication.replica import Replica
+from ring.levels import ACCOUNTS_LEVEL, SEEKS_LEVEL
 
 ASK_S: Final = 1.0
 PASSED_OVER_S: Final = 5.0
@@ -176,7 +175,7 @@ class Usage:
         3.
         """
         replica = self._replica
-        need(replica.epoch, LEVEL)
+        need(replica.epoch, ACCOUNTS_LEVEL)
         behind = self._behind
         for _ in range(TRIES):
             members = {member.id for member in replica.epoch.everybody}

@@ -35,7 +35,7 @@ from peer.http.dispositions import disposition_of
 from peer.http.headers import cookie_of
 from peer.http.urls import decode_name, decode_segment
 from peer.objects.names import check_key
-from peer.replication.agreement.levels import CONTENT_LEVEL
+from ring.levels import CONTENT_LEVEL
 
 PAGES: Final = frozenset({"/", "/admin"})
 FAVICON: Final = "/favicon.ico"

@@ -12,7 +12,6 @@ from peer.access.actions import Action
 from peer.accounts import providers as stored
 from peer.accounts.records import FOUNDERS, NO_USER, OPERATOR, SSO, USER, encode, updated
 from peer.accounts.schema import LIFETIME_MOST_S, Role, shown
-from peer.accounts.tables import IDENTITY_LEVEL
 from peer.accounts.users import check_role
 from peer.api.accounts.sso import redirect_urls
 from peer.api.accounts.users import locked_out
@@ -23,6 +22,7 @@ from peer.errors import Invalid
 from peer.objects.levels import need
 from peer.oidc import checkup, settings
 from peer.oidc.people import People
+from ring.levels import IDENTITY_LEVEL, LAPSE_LEVEL
 
 RULES_MOST: Final = 200
 STORED_BYTES: Final = 48 << 10
@@ -142,7 +142,7 @@ async def set_provider(
     if body.lapse_s is not UNSET:
         new = updated(new, {stored.LAPSE: math.ceil(body.lapse_s)})
     if new.lapse_s:
-        need(call.context.replica.epoch, stored.LAPSE_LEVEL)  # also for a plan
+        need(call.context.replica.epoch, LAPSE_LEVEL)  # also for a plan
     settings.check(new, list(others.values()), old)
     if len(encode(new)) > STORED_BYTES:
         raise Invalid(f"`ca` and the rules are larger than {STORED_BYTES >> 10} KiB", code="InvalidArgument")

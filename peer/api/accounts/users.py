@@ -39,7 +39,7 @@ from peer.accounts.schema import (
 )
 from peer.accounts.signin.flow import INVITED_S, LINK_S
 from peer.accounts.signin.throttles import signed_in_us
-from peer.accounts.tables import IDENTITY_LEVEL, in_batches
+from peer.accounts.tables import in_batches
 from peer.accounts.users import NewUser, check_role
 from peer.accounts.wording import user_changes
 from peer.api.context import Call, links_url
@@ -52,6 +52,7 @@ from peer.errors import AtollError, Conflict, Invalid
 from peer.objects.callers import OPERATORS
 from peer.objects.levels import need
 from peer.objects.weights import user_label
+from ring.levels import IDENTITY_LEVEL
 
 Named: TypeAlias = Annotated[str, about("A name, or an e-mail address.")]
 _PLAIN: Final = tuple(name for name in USER_FIELDS if name not in ("email", "role", "tenant"))

@@ -17,7 +17,6 @@ from peer.accounts.keys import ID, SECRET_LEAST, SECRET_MOST
 from peer.accounts.principal import ROOT
 from peer.accounts.records import ACTIVE, OPERATOR, ROOT_USER, User
 from peer.accounts.service import Accounts
-from peer.accounts.tables import IDENTITY_LEVEL
 from peer.api.context import Call
 from peer.api.declare import route
 from peer.api.operators.admin import noted
@@ -26,6 +25,7 @@ from peer.errors import AtollError, Conflict, Invalid
 from peer.objects.levels import need
 from ring.changes import rekeyed
 from ring.epoch import Epoch
+from ring.levels import IDENTITY_LEVEL
 
 _BUSY: Final = "ChangeUnderWay: the ring is being changed. RootKeyChanged: somebody else was first."
 

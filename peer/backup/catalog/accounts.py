@@ -31,7 +31,7 @@ from peer.accounts.sealing import Sealer
 from peer.accounts.signin.factors import TOTP
 from peer.accounts.signin.proofs import APP, MARKING, RECOVERY, marking_of
 from peer.accounts.signin.throttles import NETWORKS, SIGNED_IN
-from peer.accounts.tables import GIVEN_LEVEL, IDENTITY_LEVEL, LEVEL, SHARDS, Table
+from peer.accounts.tables import SHARDS, Table
 from peer.accounts.tenants import MADE_FOR
 from peer.accounts.users import WANTED
 from peer.backup.catalog.states import Reading, State, rows_in, to_json, without
@@ -42,9 +42,9 @@ from peer.notifications import targets
 from peer.objects.callers import ID_BYTES
 from peer.objects.encryption.bucketkeys import KEYS_ID, Policy, policy_row
 from peer.objects.heads import Bucket
-from peer.replication.agreement.levels import SHARES_LEVEL
 from peer.replication.keys import PREFIX_BYTES, SYSTEM, Space
 from peer.replication.replica import Replica
+from ring.levels import ACCOUNTS_LEVEL, GIVEN_LEVEL, IDENTITY_LEVEL, SHARES_LEVEL
 
 ENCRYPTION: Final = b"3/encryption"
 NEEDED_LEVEL: Final = "level"
@@ -66,7 +66,7 @@ class Kind(NamedTuple):
     space: int
     record: type[Any]
     first: int | None = ID_BYTES
-    level: int = LEVEL
+    level: int = ACCOUNTS_LEVEL
 
     def table(self, replica: Replica) -> Table[Any]:
         return Table(replica, self.space, self.record, self.first, self.level)

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from peer.accounts import tenants, users
 from peer.accounts.names import MOST_CHARACTERS, Index, folded
-from peer.accounts.providers import LAPSE, LAPSE_LEVEL, Provider
+from peer.accounts.providers import LAPSE, Provider
 from peer.accounts.records import (
     ROOT_USER,
     AccessKey,
@@ -42,8 +42,8 @@ from peer.objects.callers import OPERATORS
 from peer.objects.encryption.masters import MissingMaster
 from peer.objects.levels import need
 from peer.objects.store import Objects
-from peer.replication.agreement.levels import READS
 from peer.replication.replica import Replica
+from ring.levels import LAPSE_LEVEL, READS
 
 NAMES_TRIED: Final = 100
 NO_PASSWORD: Final = (

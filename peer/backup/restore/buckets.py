@@ -37,8 +37,9 @@ from peer.objects.store import Objects
 from peer.objects.versions.from_backup import destination_of
 from peer.objects.versions.locks import LOCK, Default
 from peer.replication.replica import Replica
+from ring.levels import RESTORE_LEVEL
 
-LEVEL: Final = 3
+LEVEL: Final = RESTORE_LEVEL  # released name
 NOT_FOR_OTHERS: Final = "without its policy, ACL, lifecycle rules and notifications"
 EXPIRES: Final = (
     "restored versions keep their age, so a lifecycle rule that covers them may delete them again soon"
@@ -113,7 +114,7 @@ class BucketsRestore:
         bucket = await self._find(wanted.record.name)
         is_new = bucket is None
         if bucket is None:
-            need(self._replica.epoch, LEVEL)
+            need(self._replica.epoch, RESTORE_LEVEL)
             if dry:
                 return Outcome("missing", wanted.note)
             encrypted = wanted.encrypted or (not everything and await self._encrypts_new())

@@ -17,7 +17,6 @@ from typing import Final
 
 from peer.accounts.records import OPERATOR
 from peer.accounts.service import Accounts
-from peer.accounts.tables import GIVEN_LEVEL
 from peer.backup.catalog.accounts import TENANTS, USERS
 from peer.backup.catalog.states import State, rows_in
 from peer.backup.records import LEFT, BackupTable, Restored, Secrets, seal
@@ -33,6 +32,7 @@ from peer.objects.levels import need
 from peer.objects.store import Objects
 from peer.objects.versions.from_backup import destination_of
 from peer.replication.replica import Replica
+from ring.levels import GIVEN_LEVEL
 
 AT_ONCE: Final = 8
 LEFT_MOST: Final = 100

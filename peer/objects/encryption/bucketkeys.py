@@ -47,13 +47,13 @@ from peer.replication.registers import judges
 from peer.replication.registers.coordinator import Assign, Current, Keep
 from peer.replication.replica import Replica
 from peer.reports.report import MasterKeys
+from ring.levels import ENCRYPTION_LEVEL
 
 log = logging.getLogger(__name__)
 
 KEYS_ID: Final = (10).to_bytes(8, "big")
 SHARDS: Final = 64
-LEVEL: Final = 3
-"""The format level that encryption needs: earlier peers would store plain bytes, and send ciphertext to clients."""
+LEVEL: Final = ENCRYPTION_LEVEL  # released name
 CACHED: Final = 10_000
 RENEWED_EVERY_S: Final = 5.0
 """If a key does not open, the masters are read again, but at most this often."""
@@ -217,8 +217,8 @@ class BucketKeys:
 
     async def check_master(self) -> None:
         """Check whether this peer has the master key that the cluster uses, and update `lacking`; a missing one raises
-        no error. Does nothing without a policy, or below LEVEL. Raises Unavailable."""
-        if self._replica.epoch.format_level < LEVEL or (policy := await self.policy()) is None:
+        no error. Does nothing without a policy, or below ENCRYPTION_LEVEL. Raises Unavailable."""
+        if self._replica.epoch.format_level < ENCRYPTION_LEVEL or (policy := await self.policy()) is None:
             return
         with suppress(MissingMaster):
             await self._have(policy.master)
@@ -227,14 +227,14 @@ class BucketKeys:
     async def set_policy(self, new_buckets: bool) -> Policy:
         """Set whether new buckets are encrypted from their creation on. Return the new policy. If there was none, this
         also sets up encryption, with this peer's newest master. Raises MissingMaster, Unavailable, and 501 below
-        LEVEL."""
-        need(self._replica.epoch, LEVEL)
+        ENCRYPTION_LEVEL."""
+        need(self._replica.epoch, ENCRYPTION_LEVEL)
         return await self._change_policy(lambda old: old._replace(new_buckets=new_buckets))
 
     async def set_up(self) -> None:
         """Allow buckets to be encrypted, with keys that this peer's newest master seals. An existing policy stays as it
         is. Call it when all peers have that master. Raises as `set_policy`."""
-        need(self._replica.epoch, LEVEL)
+        need(self._replica.epoch, ENCRYPTION_LEVEL)
         await self._change_policy(lambda old: old)
 
     async def _change_policy(self, change: Callable[[Policy], Policy]) -> Policy:
@@ -264,7 +264,7 @@ class BucketKeys:
     async def number_for_new(self, bucket: bytes) -> int:
         """Make the key of a bucket that is being created, if the policy says so. Return the key's number, 0 if the
         bucket is not encrypted. Raises MissingMaster, Unavailable, Full."""
-        if self._replica.epoch.format_level < LEVEL:
+        if self._replica.epoch.format_level < ENCRYPTION_LEVEL:
             return 0
         policy = await self.policy()
         if policy is None and self.founding:
@@ -277,8 +277,8 @@ class BucketKeys:
     async def make(self, key: KeyId) -> None:
         """Make a random key, unless the bucket has one with this number. When this returns, the key is durable and
         sealed by the policy's master (KEY-1). Raises MissingMaster, also if `set_up` was never called, Unavailable,
-        Full, and 501 below LEVEL."""
-        need(self._replica.epoch, LEVEL)
+        Full, and 501 below ENCRYPTION_LEVEL."""
+        need(self._replica.epoch, ENCRYPTION_LEVEL)
         policy = await self.policy()
         if policy is None:
             raise MissingMaster(
@@ -340,8 +340,8 @@ class BucketKeys:
         have it, which is not checked before the policy changes. Return how many keys had been sealed with another
         master. Objects are not touched. If there was no policy, this also sets up encryption. If this fails, run it
         again: the older masters are needed until it has succeeded. Raises MissingMaster, Unavailable, and 501 below
-        LEVEL."""
-        need(self._replica.epoch, LEVEL)
+        ENCRYPTION_LEVEL."""
+        need(self._replica.epoch, ENCRYPTION_LEVEL)
         await self._change_policy(lambda old: old._replace(master=master))
         sealed, start = 0, b""
         while True:

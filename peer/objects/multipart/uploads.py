@@ -76,11 +76,11 @@ from peer.objects.upload import (
     incomplete,
 )
 from peer.objects.writes import Writes
-from peer.replication.agreement.levels import CONTENT_LEVEL
 from peer.replication.ballot import counter_of
 from peer.replication.chunks.rows import split_names
 from peer.replication.keys import escaped, first_column, unescaped
 from peer.replication.registers.seek import FOLDER
+from ring.levels import CONTENT_LEVEL, PARTS_LEVEL
 
 log = logging.getLogger(__name__)
 
@@ -178,7 +178,7 @@ class Multipart:
     ) -> str:  # fmt: skip
         """Begin an upload, and return its id. `more`: optional fields of the object's head. `customer`: the key that
         each part must bring. Raises Invalid for a malformed key, NotFound, Unavailable, and 501 at format level 1."""
-        need(self._replica.epoch, CONTENT_LEVEL if redirects(metadata) else 2)
+        need(self._replica.epoch, CONTENT_LEVEL if redirects(metadata) else PARTS_LEVEL)
         if customer is not None:
             need(self._replica.epoch, CONTENT_LEVEL)
             more = (more or {}) | {CUSTOMER: customer.envelope()}

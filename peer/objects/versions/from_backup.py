@@ -81,12 +81,11 @@ from peer.objects.versions.history import (
 )
 from peer.objects.versions.locks import COMPLIANCE, UNLOCKED, Default, Lock
 from peer.objects.writes import Writes
-from peer.replication.agreement.levels import CONTENT_LEVEL
 from peer.replication.ballot import NONE, counter_of
 from peer.replication.registers.coordinator import Assign, Current, Keep
+from ring.levels import CONTENT_LEVEL, RESTORE_LEVEL
 
-LEVEL: Final = 3
-"""Peers of lower format levels know no holder, and would collect the chunks."""
+LEVEL: Final = RESTORE_LEVEL  # released name
 FRESH_US: Final = 7 * DAY_US
 """For so long a restored version is not read again, so that an interrupted restore goes on quickly."""
 MENDED: Final = "a damaged object is mended"
@@ -168,7 +167,7 @@ class Restoring:
         A version that is there is mended if it is listed as damaged or, with `read`, cannot be read. `only_mend`: mend it
         in any case, and do nothing else."""
         check_key(key)
-        need(self.writes.replica.epoch, LEVEL)
+        need(self.writes.replica.epoch, RESTORE_LEVEL)
         if counter_of(saved.head.place) > self.writes.replica.env.wall_us() + AHEAD_MOST_US:
             raise Invalid(
                 "this version cannot be restored: its id lies too far in the future", code="InvalidArgument"

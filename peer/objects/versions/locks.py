@@ -17,9 +17,9 @@ from typing import Any, Final, NamedTuple
 from peer.base.times import DAY_US, SECOND_US, iso_time
 from peer.errors import Denied, Invalid
 from peer.objects.heads import Bucket, Head
+from ring.levels import LOCKS_LEVEL
 
-LEVEL: Final = 3
-"""The format level that locks need."""
+LEVEL: Final = LOCKS_LEVEL  # released name
 LOCK: Final = "lock"
 """The optional field of a head with its lock, and of a bucket with the default of its locks."""
 GOVERNANCE: Final = "governance"

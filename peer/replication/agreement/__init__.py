@@ -2,7 +2,6 @@
 
 epochs          one peer's epoch, and its vote on the next; start here
 proposals       has the next epoch decided; says why a change of owners is safe while rows are written
-levels          what all members can read, and what a peer needs for it
 earlier         the tables of earlier epochs, which show where chunks may still be
 removal         has members admitted, and dead ones removed or replaced, also during a change that waits for them
 sizes           asks how much the ring holds, for changes that need room
@@ -12,3 +11,7 @@ identity        keeps a peer that was started from an old copy of its data from 
 May import `ring`, the modules directly in `peer.replication`, and the base modules of `peer`.
 docs/internals/consensus.md describes a change of the ring step by step.
 """
+
+from peer.base.moved import MOVED
+
+MOVED[f"{__name__}.levels"] = "ring.levels"

@@ -36,13 +36,13 @@ import msgpack
 
 from peer.errors import AtollError, Refused
 from peer.replication import messages, meta
-from peer.replication.agreement import levels
 from peer.replication.agreement.earlier import Earlier
 from peer.replication.ballot import NONE
 from peer.replication.env import Env, Reply, RowStore, Write, durable
 from peer.replication.messages import CONFLICT, EPOCH_GET, FAILED, OK, status_of
 from peer.replication.quorum import Send, ask
 from peer.reports.records import PastEpoch
+from ring import levels
 from ring.epoch import Epoch
 
 HISTORY_KEPT = 1000

@@ -35,7 +35,8 @@ from peer.replication.fragments.names import fragment_name
 from peer.replication.fragments.search import part_of
 from peer.replication.fragments.seating import Seating
 from peer.replication.messages import OK, REPAIR
-from ring.code import CODES_LEVEL, LEAST_BYTES
+from ring.code import LEAST_BYTES
+from ring.levels import ADD_REFS_LEVEL, CODES_LEVEL
 
 HASH_S = 60.0
 REPAIR_S = 10.0
@@ -145,7 +146,7 @@ class Chunks:
     async def refer_all(self, names: Sequence[bytes], attempt: bytes, back: bytes) -> None:
         """As `refer`, for many chunks. From format level 2 on, holders and then owners commit up to NAMES_MOST at once,
         and only the remaining chunks are taken one by one. After an error, references already added stay."""
-        if self._ring.epoch.format_level < 2:
+        if self._ring.epoch.format_level < ADD_REFS_LEVEL:
             return await self._refer_each(names, attempt, back)
         for at in range(0, len(names), NAMES_MOST):
             if copies := await self.fragments.refer(names[at : at + NAMES_MOST], attempt, back):

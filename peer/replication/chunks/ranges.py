@@ -17,7 +17,7 @@ from peer.replication.chunks.shared import Shared, error_of
 from peer.replication.env import Cancellable
 from peer.replication.messages import OK
 from peer.storage.records import FRAGMENT_NAME_BYTES, NAME_BYTES, TRAILER_BYTES, range_sum, unpack_trailer
-from ring.epoch import SEEKS_LEVEL
+from ring.levels import SEEKS_LEVEL
 
 GET_RANGE = "get-range"
 _Offset = Annotated[int, f.whole(0, 2**31 - 1)]

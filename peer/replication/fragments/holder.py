@@ -18,8 +18,8 @@ from peer.replication.env import Reply
 from peer.replication.fragments.names import COPY, fragment_name
 from peer.replication.messages import BUSY, OK
 from peer.storage.records import TRAILER_BYTES, pack_trailer, payload_name, sum_in, unpack_trailer
-from ring.code import CODES_LEVEL
 from ring.epoch import Epoch
+from ring.levels import CODES_LEVEL
 
 PUT_FRAGMENT, GET_FRAGMENT = "put-fragment", "get-fragment"
 REFERENCES_MOST = 256

@@ -35,7 +35,7 @@ from peer.replication.messages import AUDIT, OK
 from peer.replication.quorum import ask
 from peer.replication.registers.acceptor import Stored
 from peer.replication.value import payload_of
-from ring.epoch import SEEKS_LEVEL
+from ring.levels import SEEKS_LEVEL
 
 NOTES_MOST = 20_000
 NOTES_A_STEP = 256

@@ -57,7 +57,7 @@ from peer.replication.value import (
     payload_of,
     without_tombstones,
 )
-from ring.epoch import SEEKS_LEVEL
+from ring.levels import SEEKS_LEVEL, WALK_LEVEL
 
 ROWS, DIGEST = 0, 1  # what a SCAN message asks for
 ROWS_MOST = 1_000  # the longest page, in rows
@@ -67,8 +67,6 @@ ROW_BYTES = 1_536
 """The most bytes of an answer, for each row of its limit. SHARDS_A_MESSAGE shards that share 3/2 of a page's rows make
 about 3 MiB. A message may have 4 MiB, which leaves room to send the first row of each shard however large it is
 (SCAN-5)."""
-WALK_LEVEL = 2
-"""The format level from which on all peers can walk."""
 WALK_ROWS = 8_000
 """The most rows that an owner walks for one message, shared evenly by its shards. They take about 8 ms."""
 STEP_LEAST = 64

@@ -19,7 +19,6 @@ from peer.access.identity import check_policy, need_level
 from peer.access.vocabulary import ASSUME, ASSUME_BY_TOKEN
 from peer.accounts.credentials import Holder
 from peer.accounts.providers import WebIdentity
-from peer.accounts.tables import IDENTITY_LEVEL
 from peer.accounts.temporary import LEAST_S, MOST_S, USUAL_S, Issued
 from peer.base.times import SECOND_US, iso_time
 from peer.errors import AtollError, Denied, Invalid, Refused
@@ -28,6 +27,7 @@ from peer.s3.auth.senders import holder_of
 from peer.s3.auth.signature import Payload, Signed, authenticate_sts
 from peer.s3.context import S3Call
 from peer.s3.xml import Xml, document, element
+from ring.levels import IDENTITY_LEVEL
 
 VERSION: Final = "2011-06-15"
 NAMESPACE: Final = f"https://sts.amazonaws.com/doc/{VERSION}/"

@@ -11,7 +11,6 @@ from typing import Final
 
 from peer.base.words import names
 from peer.errors import Invalid, NotFound
-from peer.replication.agreement.levels import READS
 from peer.replication.agreement.proposals import RingRefused
 from peer.replication.agreement.removal import remove_dead, without_dead
 from peer.replication.replica import Replica
@@ -34,6 +33,7 @@ from ring.changes import (
 )
 from ring.epoch import Epoch
 from ring.eviction import lost_fragments, lost_majorities
+from ring.levels import READS
 from ring.members import ACTIVE, LEAVING, Member
 from ring.space import recoverable
 from ring.wishes import AUTO, understood, with_wish

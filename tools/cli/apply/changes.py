@@ -21,7 +21,6 @@ from peer.accounts.builtin import BUILT_IN
 from peer.accounts.fresh import TRUSTED_S
 from peer.accounts.names import folded
 from peer.accounts.records import ACTIVE, DISABLED, FOUNDERS, NARROWING, NEW, OPERATOR
-from peer.accounts.tables import IDENTITY_LEVEL
 from peer.base.denials import policy_warnings
 from peer.bucketsettings import policies
 from peer.bucketsettings.table import (
@@ -39,6 +38,7 @@ from peer.client.model import BucketInfo
 from peer.client.sync import Client
 from peer.errors import AtollError, Conflict, Denied, Invalid, NotFound, Unavailable, UnknownArgument
 from peer.objects.levels import need
+from ring.levels import IDENTITY_LEVEL
 from tools.cli.apply.providers import FIELDS
 from tools.cli.apply.rights import Rights, found_by
 from tools.cli.apply.settings import DOCUMENTS, Ambiguous

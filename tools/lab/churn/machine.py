@@ -17,7 +17,6 @@ from gossip.swim import Swim
 from peer.errors import AtollError
 from peer.jobs.workers import Workers
 from peer.replication.agreement.identity import Amnesia
-from peer.replication.agreement.levels import READS
 from peer.replication.healing.departure import Departure, Removed
 from peer.replication.healing.eviction import Eviction
 from peer.replication.healing.transition import Transition
@@ -29,6 +28,7 @@ from peer.runtime.dispatch import answer
 from peer.runtime.join import LeftOut, admit, check_membership, join
 from peer.runtime.settings import PeerConfig
 from ring.epoch import Epoch
+from ring.levels import READS
 from ring.members import Member
 from tools.lab.sim.gossip.air import Air, Node, address_of, machine_at
 from tools.lab.sim.machine.disk import SimDisk, SimRows

@@ -6,8 +6,8 @@ from collections.abc import Iterator, Sequence
 from itertools import chain
 
 from ring.changes import joined, rebalanced, with_code
-from ring.code import CODES_LEVEL
 from ring.epoch import Epoch
+from ring.levels import CODES_LEVEL
 from ring.members import Member
 from ring.placement import place
 from ring.space import choose_code, survives, usable_bytes, with_five_replicas

@@ -5,8 +5,8 @@ from __future__ import annotations
 from functools import lru_cache
 from hashlib import blake2b
 
-from peer.replication.agreement.levels import READS
 from ring.epoch import Epoch
+from ring.levels import READS
 from ring.members import Member
 from ring.placement import place
 

@@ -19,7 +19,6 @@ import msgpack
 from peer.errors import AtollError, Conflict, Full, NotFound, Unavailable, UnknownOutcome
 from peer.jobs.workers import Workers
 from peer.replication.agreement.identity import Amnesia
-from peer.replication.agreement.levels import READS
 from peer.replication.healing.antientropy import AntiEntropy
 from peer.replication.healing.departure import Departure, Removed
 from peer.replication.healing.eviction import Eviction
@@ -31,6 +30,7 @@ from peer.replication.replica import Replica
 from peer.runtime import dispatch
 from ring.changes import joined
 from ring.epoch import Epoch
+from ring.levels import READS
 from ring.members import LEAVING
 from tools.lab.sim.cluster import spell
 from tools.lab.sim.cluster.first_ring import REPLICAS, founding_epoch, member

@@ -12,9 +12,9 @@ import random
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 
-from peer.replication.agreement.levels import READS
 from peer.replication.registers.index import INDEX_TABLE
 from ring.changes import upgraded
+from ring.levels import READS
 from tools.lab.sim.cluster.first_ring import REPLICAS
 from tools.lab.sim.cluster.peers import Cluster, SimPeer, links_between
 from tools.lab.sim.faults.codes import CODE_FAULTS, CodeFaults

@@ -10,7 +10,7 @@ import random
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 
-from peer.replication.agreement.levels import SEEKS_LEVEL
+from ring.levels import SEEKS_LEVEL
 from tools.lab.sim.cluster.damage import damaged_partitions
 from tools.lab.sim.cluster.first_ring import REPLICAS
 from tools.lab.sim.cluster.holdings import rows_apart
