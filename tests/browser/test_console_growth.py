@@ -66,7 +66,7 @@ def test_the_forecast_outlives_the_peer_that_had_the_samples(tmp_path: Path) -> 
             titled = page.evaluate(
                 """async () => {
                   const { src } = document.querySelector("script[type=module]");
-                  return Object.keys((await import(new URL("control/work.js", src))).WORK);
+                  return Object.keys((await import(new URL("control/repair/work.js", src))).WORK);
                 }"""
             )
             assert {one["worker"] for one in world.json_of("/v1/cluster/workers")["workers"]} <= set(titled)

@@ -20,7 +20,8 @@ CHECKED_OR_STORED = """
 peer/base/denials.py
 peer/access/identity.py:3 peer/access/policy.py:3 tools/cli/admin/policy_files.py tools/cli/apply/changes.py:3
 tools/cli/apply/settings.py tools/importing/minio_policies.py
-peer/console/web/buckets/policy.js:3 peer/console/web/control/policies.js peer/console/web/control/statements.js
+peer/console/web/buckets/policy.js:3 peer/console/web/control/accounts/policies.js
+peer/console/web/control/accounts/statements.js
 """
 """People wrote it, and it has passed the reader (on the page: `repeatIn`), or an earlier version has stored it."""
 WRITTEN_BY_PROGRAMS = """
@@ -29,10 +30,11 @@ peer/backup/restore/buckets.py:2 peer/backup/restore/readers.py peer/backup/stat
 peer/backup/target/inventory.py peer/backup/target/marks.py peer/backup/target/records.py:2
 peer/backup/target/s3_faults.py peer/backup/target/s3_store.py peer/base/machine.py peer/bucketsettings/cors.py
 peer/bucketsettings/table.py peer/bucketsettings/website.py peer/client/events/following.py peer/client/protocol/wire.py:2
-peer/console/lab.py peer/console/web/buckets/one.js peer/console/web/control/backups.js:2
-peer/console/web/control/coding.js peer/console/web/control/growth.js peer/console/web/control/objects.js
-peer/console/web/control/overview.js peer/console/web/drive/carried.js peer/console/web/drive/listing.js
-peer/console/web/drive/moves.js:2 peer/console/web/link/events.js peer/console/web/upload/worker.js
+peer/console/lab.py peer/console/web/buckets/one.js peer/console/web/control/backups/backups.js:2
+peer/console/web/control/ring/coding.js peer/console/web/control/overview/growth.js
+peer/console/web/control/ring/objects.js peer/console/web/control/overview/overview.js
+peer/console/web/drive/file-list/carried.js peer/console/web/drive/listing/listing.js
+peer/console/web/drive/move-copy-delete/moves.js:2 peer/console/web/link/events.js peer/console/web/upload/worker.js
 peer/machine/looking.py peer/machine/roster.py:2 peer/objects/encryption/customer.py peer/objects/rights.py
 peer/oidc/remote.py peer/oidc/tokens.py peer/runtime/faults.py peer/runtime/settings.py peer/s3/subresources/lifecycle.py
 peer/storage/datadir.py tools/container/ask.py tools/dev/cluster.py tools/dev/layout.py:3 tools/dev/server.py:2

@@ -1,4 +1,4 @@
-"""Parses Markdown into a tree in JSON, of which the page makes elements (`web/drive/markdown.js`).
+"""Parses Markdown into a tree in JSON, of which the page makes elements (`web/drive/preview/markdown.js`).
 
 The tree is a list of nodes. A node is a text, or `[tag, attributes, children]`. Of HTML in the source only the text, the
 line breaks and the pictures are kept. Addresses are as the author wrote them: the page judges them.

@@ -1,5 +1,5 @@
 """Ranks the partitions of a ring by the state of their copies, for a map of them. Pure: clients rank from the answers
-about ring and nodes. The page's `control/partitions.js` is held to the same classes by a test.
+about ring and nodes. The page's `control/ring/partitions.js` is held to the same classes by a test.
 
 A rank is one byte that holds a partition's health class and its number of live replicas. A greater rank is worse.
 

@@ -23,10 +23,10 @@ from tests.support.terminal.canned import node, ring
 from tui.widgets.newest import SEVERAL
 
 SCRIPT = """
-import { CLASSES, ranked } from "./partitions.js";
-import { fragmentsOf, freeOf, isDown, usedPart } from "./judged.js";
-import { beliefOf } from "./opinions.js";
-import { SEVERAL } from "./folding.js";
+import { CLASSES, ranked } from "./ring/partitions.js";
+import { fragmentsOf, freeOf, isDown, usedPart } from "./health/judged.js";
+import { beliefOf } from "./health/opinions.js";
+import { SEVERAL } from "./log/folding.js";
 const given = await new Response(Deno.stdin.readable).json();
 const classes = ([ring, nodes]) => {
   const { order, runs } = ranked(ring, nodes);

@@ -3,10 +3,10 @@
 import { h, show } from "../core/dom.js";
 import { size } from "../core/format.js";
 import { icon } from "../core/icons.js";
-import { drives } from "../drive/drives.js";
-import { DRIVES_MOST } from "../drive/marks.js";
-import { targetOf } from "../drive/reach.js";
-import { linksInto } from "../drive/shared.js";
+import { drives } from "../drive/drives/drives.js";
+import { DRIVES_MOST } from "../drive/sharing/marks.js";
+import { targetOf } from "../drive/sharing/reach.js";
+import { linksInto } from "../drive/sharing/shared.js";
 import { publicPart } from "./public.js";
 
 /** @typedef {import("./known.js").Bucket} Bucket */

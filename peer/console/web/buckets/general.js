@@ -4,7 +4,7 @@ import { h, show } from "../core/dom.js";
 import { listed } from "../core/format.js";
 import { icon } from "../core/icons.js";
 import { signal } from "../core/signal.js";
-import { quotaOf, setQuota } from "../control/accounts.js";
+import { quotaOf, setQuota } from "../control/accounts/accounts.js";
 import { ask, at, user } from "../link/api.js";
 import { field } from "../ui/dialog.js";
 import { PLAIN } from "../ui/fields.js";

@@ -2,7 +2,7 @@
 
 import { counted, size } from "../core/format.js";
 import { signal } from "../core/signal.js";
-import { howLong } from "../drive/retention.js";
+import { howLong } from "../drive/drives/retention.js";
 import { encrypts } from "../link/api.js";
 import { field } from "../ui/dialog.js";
 import { oneOf, only, pair, PLAIN } from "../ui/fields.js";

@@ -15,7 +15,7 @@ const PAGE = 1000;
 export const TOO_OLD = cannot("tell");
 
 /** A page of the buckets of the user's tenant, or of all tenants, and the tenant's totals.
- * @param {boolean} all @param {string} after @returns {Promise<{buckets: Bucket[], next: string, tenant?: import("../drive/usage.js").Line}>} */
+ * @param {boolean} all @param {string} after @returns {Promise<{buckets: Bucket[], next: string, tenant?: import("../drive/drives/usage.js").Line}>} */
 export async function readBuckets(all, after) {
   const asked = query({ all: all ? "true" : "", after, limit: PAGE });
   const [listed, usage] = await Promise.all([

@@ -3,7 +3,7 @@
 import { h } from "../core/dom.js";
 import { listed } from "../core/format.js";
 import { effect, scope, signal } from "../core/signal.js";
-import { versionPages } from "../link/versions.js";
+import { versionPages } from "../drive/listing/version-pages.js";
 import { field } from "../ui/dialog.js";
 import { pair, PLAIN, tick } from "../ui/fields.js";
 import { change } from "./change.js";

@@ -4,7 +4,7 @@ import { h } from "../core/dom.js";
 import { to } from "../core/route.js";
 import { signal } from "../core/signal.js";
 import { askAndRemove } from "../drive/drive-menu.js";
-import { learnDrive } from "../drive/fresh.js";
+import { learnDrive } from "../drive/drives/fresh.js";
 import { fail } from "../ui/toast.js";
 import { bucketList } from "./list.js";
 import { oneBucket } from "./one.js";

@@ -16,18 +16,18 @@ import { elsewhere } from "../ui/elsewhere.js";
 import { lastLine, shell } from "../ui/shell.js";
 import { fail } from "../ui/toast.js";
 import { waiting } from "../ui/waiting.js";
-import { mayAct } from "./act.js";
-import { backupsPage } from "./backups.js";
+import { mayAct } from "./ring/act.js";
+import { backupsPage } from "./backups/backups.js";
 import { buckets } from "./buckets.js";
-import { isDown } from "./judged.js";
-import { backButtons, dev, lab, watch } from "./lab.js";
-import { log } from "./log.js";
-import { objects } from "./objects.js";
-import { overview } from "./overview.js";
-import { peers } from "./peers.js";
-import { people } from "./people.js";
-import { repair } from "./repair.js";
-import { ringPage } from "./map.js";
+import { isDown } from "./health/judged.js";
+import { backButtons, dev, lab, watch } from "./lab/lab.js";
+import { log } from "./log/log.js";
+import { objects } from "./ring/objects.js";
+import { overview } from "./overview/overview.js";
+import { peers } from "./peers/peers.js";
+import { people } from "./accounts/people.js";
+import { repair } from "./repair/repair.js";
+import { ringPage } from "./ring/map.js";
 
 /** @typedef {import("../core/dom.js").Child} Child */
 /** `build` makes the page. `aside`: phones have no tab for it, and show it under "More". `when`: whether the page exists

@@ -7,13 +7,13 @@ import { dialog, field } from "../ui/dialog.js";
 import { progress } from "../ui/progress.js";
 import { fail, toast } from "../ui/toast.js";
 import { renameDrive } from "../you/drives.js";
-import { backItems } from "./acts.js";
-import { removeDrive } from "./carry.js";
-import { loadDrives } from "./drives.js";
+import { backItems } from "./file-list/acts.js";
+import { removeDrive } from "./move-copy-delete/carry.js";
+import { loadDrives } from "./drives/drives.js";
 import { share } from "./later.js";
-import { folderOf } from "./names.js";
+import { folderOf } from "./listing/names.js";
 
-/** @typedef {import("./drives.js").Drive} Drive */
+/** @typedef {import("./drives/drives.js").Drive} Drive */
 
 /** Deletes a drive. The user must type its name first, because it cannot be restored.
  * @param {{name: string, title: string}} drive */

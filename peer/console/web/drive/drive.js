@@ -14,11 +14,11 @@ import { lastLine, shell } from "../ui/shell.js";
 import { fail } from "../ui/toast.js";
 import { waiting } from "../ui/waiting.js";
 import { stored, uploadWorker } from "../upload/queue.js";
-import { dropTarget } from "./carried.js";
-import { drives, KEPT_DAYS, loadDrives, make } from "./drives.js";
-import { outside } from "./ended.js";
-import { narrow } from "./files.js";
-import { foundPage } from "./find.js";
+import { dropTarget } from "./file-list/carried.js";
+import { drives, KEPT_DAYS, loadDrives, make } from "./drives/drives.js";
+import { outside } from "./shared-with-me/ended.js";
+import { narrow } from "./file-list/files.js";
+import { foundPage } from "./search/find.js";
 import { folderPage } from "./folder.js";
 import {
   account,
@@ -35,8 +35,8 @@ import {
   tray,
   withMe,
 } from "./later.js";
-import { isForeign, mayEdit, received, shareAt } from "./received.js";
-import { learnUsage, usageBar } from "./usage.js";
+import { isForeign, mayEdit, received, shareAt } from "./drives/received.js";
+import { learnUsage, usageBar } from "./drives/usage.js";
 
 /** Pages other than folders. Their names in the address begin with `~`, which no bucket name contains. */
 const PAGES = /** @type {const} */ ({
@@ -183,7 +183,7 @@ export function room() {
   });
   const bucket = () => addressed().bucket;
   const shared = () => ({ ...page("~shared"), here: here("~shared") || Boolean(rights.value) });
-  /** Files can be dropped on a drive in the rail, and it has a menu. @param {import("./drives.js").Drive} drive */
+  /** Files can be dropped on a drive in the rail, and it has a menu. @param {import("./drives/drives.js").Drive} drive */
   const more = (drive) => ({
     ...dropTarget({ bucket: drive.name, prefix: "" }, (carried, target) => put(carried, target).catch(fail)),
     oncontextmenu(/** @type {MouseEvent} */ event) {

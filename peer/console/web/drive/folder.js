@@ -13,25 +13,25 @@ import { toStorage } from "../ui/to-storage.js";
 import { fail } from "../ui/toast.js";
 import { chosen, droppedFiles } from "../upload/pick.js";
 import { stored } from "../upload/queue.js";
-import { actsOf, backItems } from "./acts.js";
-import { cut, dropTarget, filesIn } from "./carried.js";
-import { follow } from "./changes.js";
-import { order, sortItems } from "./columns.js";
-import { drives } from "./drives.js";
-import { narrow } from "./files.js";
-import { searchField } from "./find.js";
-import { typeOf } from "./kinds.js";
+import { actsOf, backItems } from "./file-list/acts.js";
+import { cut, dropTarget, filesIn } from "./file-list/carried.js";
+import { follow } from "./listing/changes.js";
+import { order, sortItems } from "./file-list/columns.js";
+import { drives } from "./drives/drives.js";
+import { narrow } from "./file-list/files.js";
+import { searchField } from "./search/find.js";
+import { typeOf } from "./listing/kinds.js";
 import { aboutFolder, driveItems, marks, newFolder, place, seenBy, upload } from "./later.js";
-import { layoutButton } from "./layout.js";
-import { openFolder } from "./listing.js";
-import { entryOf, folderAround, folderOf } from "./names.js";
-import { listPage } from "./page.js";
-import { isForeign, mayEdit, rootOf } from "./received.js";
-import { learnUsage, usage, whyFull } from "./usage.js";
+import { layoutButton } from "./file-list/layout.js";
+import { openFolder } from "./listing/listing.js";
+import { entryOf, folderAround, folderOf } from "./listing/names.js";
+import { listPage } from "./file-list/page.js";
+import { isForeign, mayEdit, rootOf } from "./drives/received.js";
+import { learnUsage, usage, whyFull } from "./drives/usage.js";
 
-/** @typedef {import("./names.js").Entry} Entry */
-/** @typedef {import("./reading.js").Reading} Reading */
-/** @typedef {import("./carried.js").Target} Target */
+/** @typedef {import("./listing/names.js").Entry} Entry */
+/** @typedef {import("./listing/reading.js").Reading} Reading */
+/** @typedef {import("./file-list/carried.js").Target} Target */
 /** @typedef {import("../ui/menu.js").Item} Item */
 /** `root`: the prefix of the shared folder; "" in a drive. `title`: of that folder or the drive. `name`: of this folder.
  * @typedef {Target & {root: string, title: string, name: string}} Place */
@@ -40,7 +40,7 @@ const GATHER_MS = 250;
 /** The folder that was left last, as "bucket/key". */
 let left = "";
 
-const put = (/** @type {import("./carried.js").Carried} */ carried, /** @type {Target} */ target) =>
+const put = (/** @type {import("./file-list/carried.js").Carried} */ carried, /** @type {Target} */ target) =>
   place(carried, target).catch(fail);
 
 /** Adds uploaded files to the list, many at a time. @param {Reading} reading @param {Target} here */

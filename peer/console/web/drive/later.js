@@ -31,76 +31,76 @@ function part(load) {
   return { ready, run, view, beside };
 }
 
-const organise = part(() => import("./organise.js"));
-const looks = part(() => import("./preview.js"));
-const grid = part(() => import("./grid.js"));
-const places = part(() => import("./places.js"));
-const bin = part(() => import("./deleted.js"));
-const space = part(() => import("./storage.js"));
+const organise = part(() => import("./move-copy-delete/organise.js"));
+const looks = part(() => import("./preview/preview.js"));
+const grid = part(() => import("./preview/grid.js"));
+const places = part(() => import("./recent.js"));
+const bin = part(() => import("./deleted/deleted.js"));
+const space = part(() => import("./storage/storage.js"));
 const settings = part(() => import("../buckets/own.js"));
 const you = part(() => import("../you/account.js"));
 const start = part(() => import("../upload/start.js"));
 const uploads = part(() => import("../upload/tray.js"));
-const sharing = part(() => import("./share.js"));
-const lent = part(() => import("./with-me.js"));
-const marking = part(() => import("./marks.js"));
-const facts = part(() => import("./details.js"));
-const saving = part(() => import("./download.js"));
-const all = part(() => import("./all.js"));
+const sharing = part(() => import("./sharing/share.js"));
+const lent = part(() => import("./shared-with-me/with-me.js"));
+const marking = part(() => import("./sharing/marks.js"));
+const facts = part(() => import("./details/details.js"));
+const saving = part(() => import("./download/download.js"));
+const all = part(() => import("./all-drives.js"));
 const whole = part(() => import("./drive-menu.js"));
-const past = part(() => import("./rewind.js"));
+const past = part(() => import("./rewind/rewind.js"));
 
 export function rest() {
   wake();
   return Promise.all(parts.map((ready) => ready()));
 }
 
-/** @type {typeof import("./organise.js").place} */
+/** @type {typeof import("./move-copy-delete/organise.js").place} */
 export const place = (...given) => organise.run((its) => its.place(...given));
-/** @type {typeof import("./organise.js").newFolder} */
+/** @type {typeof import("./move-copy-delete/organise.js").newFolder} */
 export const newFolder = (...given) => organise.run((its) => its.newFolder(...given));
-/** @type {typeof import("./organise.js").rename} */
+/** @type {typeof import("./move-copy-delete/organise.js").rename} */
 export const rename = (...given) => organise.run((its) => its.rename(...given));
-/** @type {typeof import("./organise.js").bring} */
+/** @type {typeof import("./move-copy-delete/organise.js").bring} */
 export const bring = (...given) => organise.run((its) => its.bring(...given));
-/** @type {typeof import("./organise.js").remove} */
+/** @type {typeof import("./move-copy-delete/organise.js").remove} */
 export const remove = (...given) => organise.run((its) => its.remove(...given));
 /** @type {typeof import("../upload/start.js").upload} */
 export const upload = (...given) => start.run((its) => its.upload(...given));
 /** @type {typeof import("../upload/start.js").again} */
 export const again = (...given) => start.run((its) => its.again(...given));
 
-/** @type {typeof import("./preview.js").viewer} */
+/** @type {typeof import("./preview/preview.js").viewer} */
 export const viewer = (...given) => void looks.run((its) => its.viewer(...given)).catch(fail);
 
-/** @type {typeof import("./grid.js").thumbnail} */
+/** @type {typeof import("./preview/grid.js").thumbnail} */
 export const thumbnail = (...given) => void grid.run((its) => its.thumbnail(...given)).catch(() => {});
 
-/** @type {typeof import("./preview.js").preview} */
+/** @type {typeof import("./preview/preview.js").preview} */
 export function preview(...given) {
   const box = h("div", { class: "preview" });
   looks.ready().then((its) => box.replaceWith(its.preview(...given)), () => {});
   return box;
 }
 
-/** @type {typeof import("./share.js").share} */
+/** @type {typeof import("./sharing/share.js").share} */
 export const share = (...given) => sharing.run((its) => its.share(...given));
-/** @type {typeof import("./with-me.js").openShared} */
+/** @type {typeof import("./shared-with-me/with-me.js").openShared} */
 export const openShared = (...given) => lent.run((its) => its.openShared(...given));
-/** @type {typeof import("./download.js").download} */
+/** @type {typeof import("./download/download.js").download} */
 export const download = (...given) => saving.run((its) => its.download(...given));
-/** @type {typeof import("./rewind.js").rewind} */
+/** @type {typeof import("./rewind/rewind.js").rewind} */
 export const rewind = (...given) => past.run((its) => its.rewind(...given));
-/** The menu of a drive; empty if its module cannot be loaded. @param {import("./drives.js").Drive} drive */
+/** The menu of a drive; empty if its module cannot be loaded. @param {import("./drives/drives.js").Drive} drive */
 export const driveItems = (drive) => whole.run((its) => its.driveItems(drive)).catch(() => []);
 
-/** @param {Parameters<typeof import("./details.js").details>} given */
+/** @param {Parameters<typeof import("./details/details.js").details>} given */
 export const details = (...given) => facts.view((its) => its.details(...given));
-/** @param {Parameters<typeof import("./details.js").aboutFolder>} given */
+/** @param {Parameters<typeof import("./details/details.js").aboutFolder>} given */
 export const aboutFolder = (...given) => facts.beside((its) => its.aboutFolder(...given));
-/** @param {Parameters<typeof import("./marks.js").marks>} given */
+/** @param {Parameters<typeof import("./sharing/marks.js").marks>} given */
 export const marks = (...given) => marking.beside((its) => its.marks(...given));
-/** @param {Parameters<typeof import("./marks.js").seenBy>} given */
+/** @param {Parameters<typeof import("./sharing/marks.js").seenBy>} given */
 export const seenBy = (...given) => marking.beside((its) => its.seenBy(...given));
 export const tray = () => uploads.beside((its) => its.tray());
 

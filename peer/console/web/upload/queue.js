@@ -1,8 +1,8 @@
 /** The list of uploads. A row is a file, a folder, or several small files. The worker sends them; this module knows the
  * state of each row, and keeps it while the user opens other folders. */
 
-import { typeOf } from "../drive/kinds.js";
-import { isForeign } from "../drive/received.js";
+import { typeOf } from "../drive/listing/kinds.js";
+import { isForeign } from "../drive/drives/received.js";
 import { random } from "../core/random.js";
 import { effect, signal, untracked } from "../core/signal.js";
 import { credentials, renewPass, uploading, user } from "../link/api.js";

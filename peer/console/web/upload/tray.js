@@ -5,7 +5,7 @@ import { count, counted, duration, size } from "../core/format.js";
 import { icon } from "../core/icons.js";
 import { place } from "../core/route.js";
 import { derived, effect, untracked } from "../core/signal.js";
-import { isForeign } from "../drive/received.js";
+import { isForeign } from "../drive/drives/received.js";
 import { dialog } from "../ui/dialog.js";
 import { toStorage } from "../ui/to-storage.js";
 import { fail } from "../ui/toast.js";

@@ -4,7 +4,7 @@
 import { h } from "../core/dom.js";
 import { effect, signal, untracked } from "../core/signal.js";
 import { counted, size, when } from "../core/format.js";
-import { beside, choose } from "../drive/clash.js";
+import { beside, choose } from "../drive/move-copy-delete/clash.js";
 import { ask, at, query, request, user } from "../link/api.js";
 import { forget, kept } from "../link/kept.js";
 import { toast } from "../ui/toast.js";

@@ -1,6 +1,6 @@
 /** Explains an upload that was refused because its share has ended or changed. */
 
-import { noLonger, onlyView } from "../drive/ended.js";
+import { noLonger, onlyView } from "../drive/shared-with-me/ended.js";
 import {
   editShareAt,
   formerShareAt,
@@ -9,7 +9,7 @@ import {
   nameOfShare,
   received,
   shareAt,
-} from "../drive/received.js";
+} from "../drive/drives/received.js";
 
 /** Why the user can no longer store this in another's drive; "" if a share still allows it.
  * @param {string} bucket @param {string} key */

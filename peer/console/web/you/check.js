@@ -2,7 +2,7 @@
 
 import { h, show } from "../core/dom.js";
 import { signal } from "../core/signal.js";
-import { drives } from "../drive/drives.js";
+import { drives } from "../drive/drives/drives.js";
 import { ask } from "../link/api.js";
 import { cannot, isOlder } from "../link/older.js";
 import { sentence } from "../link/words.js";

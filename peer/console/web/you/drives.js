@@ -4,13 +4,13 @@ import { h, show } from "../core/dom.js";
 import { counted, size } from "../core/format.js";
 import { to } from "../core/route.js";
 import { signal } from "../core/signal.js";
-import { drives, loadDrives } from "../drive/drives.js";
-import { marks } from "../drive/marks.js";
+import { drives, loadDrives } from "../drive/drives/drives.js";
+import { marks } from "../drive/sharing/marks.js";
 import { ask, at } from "../link/api.js";
 import { dialog, field } from "../ui/dialog.js";
 import { fail, toast } from "../ui/toast.js";
 
-/** Asks for a new title, and gives it to the drive. @param {import("../drive/drives.js").Drive} drive */
+/** Asks for a new title, and gives it to the drive. @param {import("../drive/drives/drives.js").Drive} drive */
 export async function renameDrive(drive) {
   const title = signal(drive.given);
   const done = await dialog(
@@ -36,7 +36,7 @@ export function ownDrives() {
   const used = signal(/** @type {any} */ (null));
   ask("/v1/usage?limit=1000").then((told) => (used.value = told), () => {});
   if (!drives.value) loadDrives().catch(fail);
-  const row = (/** @type {import("../drive/drives.js").Drive} */ one) => {
+  const row = (/** @type {import("../drive/drives/drives.js").Drive} */ one) => {
     const held = used.value?.buckets.find((/** @type {any} */ known) => known.name === one.name);
     return h(
       "tr",

@@ -4,7 +4,7 @@ import { h, show } from "../core/dom.js";
 import { DAY_MS, listed, when } from "../core/format.js";
 import { icon } from "../core/icons.js";
 import { signal } from "../core/signal.js";
-import { drives, loadDrives } from "../drive/drives.js";
+import { drives, loadDrives } from "../drive/drives/drives.js";
 import { ask, query, request } from "../link/api.js";
 import { home, members } from "../link/members.js";
 import { allOf, BUILT_IN, explained } from "../link/policies.js";

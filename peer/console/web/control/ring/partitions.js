@@ -1,0 +1,151 @@
+/** Ranks the partitions of the ring by the state of their copies, as `peer/status/placement/partitions.py` does. Pure.
+ *
+ * A partition is never shown better than it is: during a change of the ring the worse of its two sets of owners
+ * counts, and a copy counts only if its peer is not down, and is not reported to lack anything. */
+
+import { isDown } from "../health/judged.js";
+
+/** @typedef {Record<string, any>} Told */
+/** Classes of partitions, the worst last. In MOVED and MOVING no copy is missing. A new owner must still fetch a MOVING
+ * partition. A MOVED one waits for the end of the change. */
+export const CLASSES = ["full", "moved", "moving", "degraded", "unavailable", "unknown"];
+export const [FULL, MOVED, MOVING, DEGRADED, UNAVAILABLE, UNKNOWN] = /** @type {const} */ ([0, 1, 2, 3, 4, 5]);
+const LIVE_MOST = 31;
+const OF_SEATS = 32;
+const RANKS = 64 * CLASSES.length;
+
+/** Partitions with the same state, which lie side by side on the map. `seats`: `live` counts fragments, not copies.
+ * @typedef {{kind: number, seats: boolean, live: number, count: number}} Run */
+/** `order`: the numbers of all partitions, the worst first. @typedef {{order: Uint32Array, runs: Run[]}} Ranked */
+
+/** The rank of a partition; the greater, the worse. It consists of the class, and of how few copies live.
+ * @param {number} kind @param {number} live */
+const rank = (kind, live) => (kind << 6) | (LIVE_MOST - Math.min(live, LIVE_MOST));
+
+/** The rank of a partition by one set of owners. Without a majority of living owners it is UNAVAILABLE.
+ * @param {number[]} owners @param {boolean[]} whole @param {boolean[]} votes */
+function rankOf(owners, whole, votes) {
+  let [live, voting] = [0, 0];
+  for (const owner of owners) {
+    if (whole[owner]) live += 1;
+    if (votes[owner]) voting += 1;
+  }
+  if (!owners.length) return rank(UNKNOWN, 0);
+  if (2 * voting <= owners.length) return rank(UNAVAILABLE, live);
+  return rank(live === owners.length ? FULL : DEGRADED, live);
+}
+
+/** The rank of a partition by its holders, of which `k` restore a chunk; 0 if all are whole.
+ * @param {(number | null)[]} holders @param {number} k @param {boolean[]} whole @param {boolean[]} votes */
+function rankOfSeats(holders, k, whole, votes) {
+  const among = (/** @type {boolean[]} */ marks) => holders.filter((one) => one !== null && marks[one]).length;
+  const live = among(whole);
+  return live === holders.length ? 0 : rank(among(votes) < k ? UNAVAILABLE : DEGRADED, live) | OF_SEATS;
+}
+
+/** Whether a change of the ring gives a partition other owners, or more.
+ * @param {number[] | undefined} before @param {number[]} owners */
+const differ = (before, owners) =>
+  before !== undefined && (before.length !== owners.length || before.some((owner) => !owners.includes(owner)));
+
+/** Returns a function that tells whether a bitmap contains a partition.
+ * @param {string | undefined} bitmap In base64; partition p is bit p & 7 of byte p >> 3. */
+function pendingIn(bitmap) {
+  const bytes = atob(bitmap ?? "");
+  return (/** @type {number} */ partition) => ((bytes.charCodeAt(partition >> 3) >> (partition & 7)) & 1) === 1;
+}
+
+/** Ranks all partitions, and sorts them with the worst first.
+ * @param {Told} ring The answer of GET /v1/cluster/ring. @param {Told[]} nodes @returns {Ranked} */
+export function ranked(ring, nodes) {
+  const known = new Map(nodes.map((node) => [node.id, node]));
+  const states = ring.members.map((/** @type {Told} */ one) => known.get(one.id));
+  const votes = states.map((/** @type {Told | undefined} */ one) => Boolean(one && !isDown(one)));
+  const whole = states.map((/** @type {Told | undefined} */ one, /** @type {number} */ at) =>
+    votes[at] && one?.whole !== false
+  );
+  const is_pending = pendingIn(ring.pending);
+  const total = ring.owners.length;
+  const k = parseInt(ring.code ?? "0");
+  const ranks = new Uint16Array(total);
+  const counts = new Uint32Array(RANKS);
+  for (let at = 0; at < total; at += 1) {
+    const owners = /** @type {number[]} */ (ring.owners[at]);
+    let found = rankOf(owners, whole, votes);
+    const before = ring.before?.[at];
+    if (differ(before, owners)) {
+      found = Math.max(found, rankOf(before, whole, votes), rank(MOVED, owners.length));
+    }
+    if (is_pending(at)) found = Math.max(found, rank(MOVING, owners.length));
+    if (ring.holders) found = Math.max(found, rankOfSeats(ring.holders[at], k, whole, votes));
+    ranks[at] = found;
+    counts[found] = (counts[found] ?? 0) + 1;
+  }
+  return inOrder(ranks, counts);
+}
+
+/** Sorts the partitions by their ranks. `counts` has how many partitions have each rank.
+ * @param {Uint16Array} ranks @param {Uint32Array} counts @returns {Ranked} */
+function inOrder(ranks, counts) {
+  const starts = new Uint32Array(RANKS);
+  /** @type {Run[]} */
+  const runs = [];
+  let start = 0;
+  for (let found = RANKS - 1; found >= 0; found -= 1) {
+    starts[found] = start;
+    const count = counts[found] ?? 0;
+    start += count;
+    if (count) runs.push({ kind: found >> 6, seats: Boolean(found & OF_SEATS), live: LIVE_MOST - (found & 31), count });
+  }
+  const order = new Uint32Array(ranks.length);
+  ranks.forEach((found, partition) => {
+    const place = starts[found] ?? 0;
+    order[place] = partition;
+    starts[found] = place + 1;
+  });
+  return { order, runs };
+}
+
+/** How far a change is: how many partitions have moved, and how many have to; null if there is no change.
+ * @param {Told} ring */
+export function moved(ring) {
+  if (!ring.before && !ring.pending) return null;
+  const is_pending = pendingIn(ring.pending);
+  let [all, left] = [0, 0];
+  ring.owners.forEach((/** @type {number[]} */ owners, /** @type {number} */ at) => {
+    const waits = is_pending(at);
+    if (waits) left += 1;
+    if (waits || differ(ring.before?.[at], owners)) all += 1;
+  });
+  return { all, done: all - left };
+}
+
+/** The members whose copies do not count, each with the number of partitions that it owns or has a seat in,
+ * the highest first.
+ * @param {Told} ring @param {Told[]} nodes */
+export function missing(ring, nodes) {
+  const known = new Map(nodes.map((node) => [node.id, node]));
+  const counts = new Uint32Array(ring.members.length);
+  ring.owners.forEach((/** @type {number[]} */ owners, /** @type {number} */ at) => {
+    const all = ring.holders ? new Set([...owners, ...ring.holders[at]]) : owners;
+    for (const one of all) if (one !== null) counts[one] = (counts[one] ?? 0) + 1;
+  });
+  return ring.members
+    .map((/** @type {Told} */ one, /** @type {number} */ at) => ({
+      peer: known.get(one.id) ?? { ...one, state: "unknown" },
+      count: counts[at] ?? 0,
+    }))
+    .filter((/** @type {{peer: Told, count: number}} */ one) =>
+      one.count && (isDown(one.peer) || one.peer.whole === false)
+    )
+    .sort((/** @type {Told} */ a, /** @type {Told} */ b) => b.count - a.count);
+}
+
+/** The outline of the cells from `from` to before `to`, as the path of an SVG.
+ * @param {number} from @param {number} to @param {number} columns */
+export function outline(from, to, columns) {
+  const [row, column] = [Math.floor(from / columns), from % columns];
+  const [last, end] = [Math.floor((to - 1) / columns), ((to - 1) % columns) + 1];
+  if (row === last) return `M${column} ${row}H${end}V${row + 1}H${column}Z`;
+  return `M${column} ${row}H${columns}V${last}H${end}V${last + 1}H0V${row + 1}H${column}Z`;
+}

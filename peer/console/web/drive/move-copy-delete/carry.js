@@ -1,0 +1,171 @@
+/** Moves, copies, deletes and restores many objects. A folder stands for all objects in it, and each is handled by
+ * itself. So an operation can stop half way; repeating it does the rest. */
+
+import { random } from "../../core/random.js";
+import { ask, at, Problem, query, request } from "../../link/api.js";
+import { isOlder } from "../../link/older.js";
+import { sentence } from "../../link/words.js";
+import { everything } from "../listing/listing.js";
+import { spellings } from "../../upload/names.js";
+import { folderAround } from "../listing/names.js";
+
+/** `folder`: stands for every object whose key begins with `key`. @typedef {{key: string, folder: boolean}} Item */
+/** @typedef {Item & {to: string, replace?: boolean}} Step */
+/** Reports how many are done, and of how many (0 if unknown). @typedef {(done: number, total: number) => void} Tell */
+/** A delete marker, which hides an object. @typedef {{key: string, version: string}} Marker */
+
+const AT_ONCE = 6;
+const KEYS_MOST = 1000;
+const MARKERS_MOST = 50_000;
+
+/** Runs `work` on all items, six at a time. After an error no further item begins, and it is thrown when those that
+ * have begun have ended.
+ * @template T @param {T[]} items @param {(item: T) => Promise<unknown>} work */
+export async function each(items, work) {
+  const left = [...items];
+  const lane = async () => {
+    for (let item = left.shift(); item !== undefined; item = left.shift()) {
+      await work(item).catch((error) => {
+        left.length = 0;
+        throw error;
+      });
+    }
+  };
+  const ends = await Promise.allSettled(Array.from({ length: AT_ONCE }, lane));
+  for (const end of ends) if (end.status === "rejected") throw end.reason;
+}
+
+/** The object with this key or, if it ends with a slash, the first one in the folder; undefined if there is none.
+ * @param {string} bucket @param {string} key */
+async function listed(bucket, key) {
+  const [first] = (await ask(at(bucket, "objects") + query({ prefix: key, limit: 1 }))).objects;
+  return key.endsWith("/") || first?.key === key ? first : undefined;
+}
+
+/** The key of the file or folder that has this name, in any of its spellings; "" if the name is free.
+ * @param {string} bucket @param {string} key */
+export async function takenAs(bucket, key) {
+  const around = folderAround(key);
+  for (const name of spellings(key.slice(around.length))) if (await listed(bucket, around + name)) return around + name;
+  return "";
+}
+
+/** The objects that the steps stand for, in pages, each with its new key. `modified` is missing for single files.
+ * @param {string} bucket @param {Step[]} steps @param {AbortSignal} ended
+ * @returns {AsyncGenerator<(Omit<Step, "folder"> & {modified?: string})[]>} */
+export async function* sources(bucket, steps, ended) {
+  yield steps.filter((one) => !one.folder);
+  for (const { key: from, to, replace } of steps.filter((one) => one.folder)) {
+    for await (const page of everything(bucket, from, ended)) {
+      yield page.map(({ key, modified }) => ({ key, to: to + key.slice(from.length), replace, modified }));
+    }
+  }
+}
+
+/** Moves or copies files and folders one object at a time. Throws if a name is taken and must not be replaced. Repeating
+ * it after an error does the rest. Returns the objects that are still under their old name, because they were stored
+ * meanwhile or after `until`; none that was stored after `until` is replaced either.
+ * @param {string} bucket @param {string} to_bucket @param {Step[]} steps @param {"move" | "copy"} way @param {Tell} tell @param {AbortSignal} ended */
+export async function carry(bucket, to_bucket, steps, way, tell, ended, until = Infinity) {
+  const total = steps.some((one) => one.folder) ? 0 : steps.length;
+  const stayed = { count: 0, first: "" };
+  let done = 0;
+  const newer = async (/** @type {string} */ where, /** @type {string} */ key, modified = "") =>
+    until < Infinity && Date.parse(modified || (await listed(where, key))?.modified) > until;
+  /** Whether the object has left. @param {Omit<Step, "folder"> & {modified?: string}} step */
+  const one = async ({ key, to, replace, modified }) => {
+    if (await newer(bucket, key, modified)) return false;
+    const replaces = replace && !(await newer(to_bucket, to));
+    const headers = /** @type {Record<string, string>} */ (replaces ? {} : { "if-none-match": "*" });
+    const json = { key, to_bucket, to_key: to, rename: way === "move" || undefined };
+    try {
+      return (await ask(at(bucket, way), { method: "POST", json, headers })).removed !== false;
+    } catch (error) {
+      if (error instanceof Problem && error.status === 412) throw new Error(`“${to}” exists already.`);
+      if (way === "move" && error instanceof Problem && error.code === "NoSuchKey") return true; // it has moved already
+      throw error;
+    }
+  };
+  for await (const page of sources(bucket, steps, ended)) {
+    await each(page, async (step) => {
+      ended.throwIfAborted();
+      if (!(await one(step))) [stayed.count, stayed.first] = [stayed.count + 1, stayed.first || step.key];
+      tell(done += 1, total);
+    });
+  }
+  return stayed;
+}
+
+/** Deletes objects, or versions of them, in one request. Returns what became of each. Throws the first error; others may
+ * be deleted then. @param {string} bucket @param {{key: string, version?: string}[]} objects @param {string} [batch] A label for the markers, if the peer knows labels. @returns {Promise<any[]>} */
+async function deleteTogether(bucket, objects, batch) {
+  const send = (/** @type {object} */ json) => ask(at(bucket, "delete"), { method: "POST", json });
+  const { results } = await send({ objects, batch }).catch((error) =>
+    batch && isOlder(error) ? send({ objects }) : Promise.reject(error)
+  );
+  const wrong = results.find((/** @type {any} */ one) => one.error);
+  if (wrong) throw new Error(sentence(wrong.error.message, wrong.error.code));
+  return results;
+}
+
+/** Deletes files and folders. If the drive keeps old versions, the returned markers can restore them; null if there are
+ * too many to remember.
+ * @param {string} bucket @param {Item[]} items @param {Tell} tell @param {AbortSignal} ended @returns {Promise<Marker[] | null>} */
+export async function removeAll(bucket, items, tell, ended) {
+  /** @type {Marker[]} */
+  const markers = [];
+  const files = items.filter((one) => !one.folder);
+  const total = files.length === items.length ? files.length : 0;
+  let done = 0;
+  const some = async (/** @type {{key: string}[]} */ objects, batch = "") => {
+    ended.throwIfAborted();
+    for (const one of await deleteTogether(bucket, objects, batch || undefined)) {
+      if (one.marker && markers.length <= MARKERS_MOST) markers.push({ key: one.key, version: one.version });
+    }
+    done += objects.length;
+    tell(done, total);
+  };
+  for (let start = 0; start < files.length; start += KEYS_MOST) {
+    await some(files.slice(start, start + KEYS_MOST).map(({ key }) => ({ key })));
+  }
+  for (const { key } of items.filter((one) => one.folder)) {
+    const batch = `${key.split("/").length - 1}.${random(4)}`; // by this, Deleted shows it as one entry
+    for await (const page of everything(bucket, key, ended)) {
+      if (page.length) await some(page.map(({ key }) => ({ key })), batch);
+    }
+  }
+  return markers.length > MARKERS_MOST ? null : markers;
+}
+
+/** Removes delete markers, so that the objects that they hide exist again.
+ * @param {string} bucket @param {Marker[]} markers @param {Tell} [tell] */
+export async function removeMarkers(bucket, markers, tell = () => {}) {
+  for (let start = 0; start < markers.length; start += KEYS_MOST) {
+    const objects = markers.slice(start, start + KEYS_MOST).map(({ key, version }) => ({ key, version }));
+    await deleteTogether(bucket, objects);
+    tell(start + objects.length, markers.length);
+  }
+}
+
+/** Deletes everything in a drive, including old versions and unfinished uploads, then the drive. If it stops half way,
+ * calling it again does the rest. @param {string} bucket @param {Tell} tell @param {AbortSignal} ended */
+export async function removeDrive(bucket, tell, ended) {
+  for (let done = 0;;) {
+    const { versions } = await ask(at(bucket, "versions") + query({ limit: KEYS_MOST }), { signal: ended });
+    if (!versions.length) break;
+    await deleteTogether(bucket, versions.map((/** @type {any} */ { key, version }) => ({ key, version })));
+    done += versions.length;
+    tell(done, 0);
+  }
+  /** Where the next page begins. @type {Record<string, string> | null} */
+  let next = {};
+  while (next) {
+    const page = await ask(at(bucket, "uploads") + query(next), { signal: ended });
+    await each(
+      /** @type {{key: string, upload: string}[]} */ (page.uploads),
+      ({ key, upload }) => request(at(bucket, "uploads", key) + query({ upload }), { method: "DELETE" }),
+    );
+    next = page.next;
+  }
+  await request(at(bucket), { method: "DELETE" });
+}

@@ -1,0 +1,70 @@
+/** What a recipient sees when a share is taken back, changed or moved while the page is open. */
+
+import { h } from "../../core/dom.js";
+import { icon } from "../../core/icons.js";
+import { file, go, place, to } from "../../core/route.js";
+import { Problem, refusals, user } from "../../link/api.js";
+import { fail } from "../../ui/toast.js";
+import { openShared } from "../later.js";
+import { formerShareAt, isForeign, loadReceived, nameOfShare, received, shareAt, unread } from "../drives/received.js";
+
+/** @typedef {import("../drives/received.js").Received} Received */
+
+const EVERY_MS = 10_000;
+
+/** @param {Received} share */
+export const noLonger = (share) => `“${nameOfShare(share)}” is no longer shared with you`;
+/** @param {Received} share */
+export const onlyView = (share) => `You can now only view “${nameOfShare(share)}”.`;
+
+/** Shown for a folder of another's drive that no share covers. @param {string} bucket @param {string} prefix */
+export function outside(bucket, prefix) {
+  const former = formerShareAt(bucket, prefix);
+  const moved = received.value.find((one) => one.id === former?.id);
+  if (moved) {
+    location.replace(to(moved.bucket, ...`${moved.prefix}${prefix.slice(former?.prefix?.length)}`.split("/")));
+    return "";
+  }
+  if (!former) {
+    const single = file.value && shareAt(bucket, prefix + file.value);
+    addEventListener("hashchange", () => single && openShared(single).catch(fail), { once: true });
+    location.replace(to("~shared"));
+    return "";
+  }
+  for (const one of document.querySelectorAll("dialog")) one.close();
+  return h(
+    "div",
+    { class: "empty", role: "status" },
+    icon("people"),
+    h("h2", {}, noLonger(former)),
+    h("p", { class: "soft" }, `${former.user} has stopped sharing it, or has deleted it.`),
+    h("button", { onclick: () => go("~shared") }, "Shared with me"),
+  );
+}
+
+// The peers tell a former recipient no more than a stranger, so the page finds out why they refuse.
+refusals.explain = async (error, path, json) => {
+  const bucket = /^\/v1\/buckets\/([^/?]+)/.exec(path)?.[1] ?? json?.bucket;
+  if (!isForeign(bucket) || !(error.status === 403 || error.code === "NoSuchBucket")) {
+    if (error.code !== "NoSuchBucket" || !path.includes("/objects?")) return error;
+    return new Problem("This drive does not exist, or is not shared with you.", error.code, error.status);
+  }
+  // Without its code, the message gets no link to the user's own storage.
+  if (error.code === "QuotaExceeded") return new Problem("The owner's storage is full.", "", error.status);
+  const before = received.value.filter((one) => one.bucket === bucket);
+  await loadReceived();
+  const now = (/** @type {Received} */ share) => received.value.find((one) => one.id === share.id);
+  const [gone, lowered] = [before.find((one) => !now(one)), before.find((one) => one.edit && !now(one)?.edit)];
+  const words = gone
+    ? `${noLonger(gone)}.`
+    : lowered
+    ? onlyView(lowered)
+    : error.code === "NoSuchBucket" && (unread.value || "This is no longer shared with you.");
+  return words ? new Problem(words, error.code, error.status, error.more) : error;
+};
+
+setInterval(() => {
+  const [first = "", second = ""] = place.value;
+  const looks = first === "~shared" || isForeign(first === "~find" ? second : first);
+  if (looks && user.value && !document.hidden) loadReceived();
+}, EVERY_MS);

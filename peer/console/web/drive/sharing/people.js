@@ -1,0 +1,152 @@
+/** Shares with people: the Share dialog, in which the owner adds, changes and removes them. */
+
+import { h, show } from "../../core/dom.js";
+import { icon } from "../../core/icons.js";
+import { to } from "../../core/route.js";
+import { signal } from "../../core/signal.js";
+import { ask, query } from "../../link/api.js";
+import { orOlder } from "../../link/older.js";
+import { dialog } from "../../ui/dialog.js";
+import { PLAIN } from "../../ui/fields.js";
+import { say } from "../../ui/say.js";
+import { driveNamed } from "../drives/drives.js";
+import { opens, recipient, targetOf } from "./reach.js";
+import { linksInto, nameAt, noted, reload, revoke } from "./shared.js";
+
+/** @typedef {import("./reach.js").Link} Link */
+
+const explained = orOlder("share with people");
+
+/** @param {Link} share */
+export const whoOf = (share) => recipient(share.to ?? {}).replace(/^the group/, "Group");
+
+/** @param {string} bucket @param {boolean} edit @param {string} label @param {(edit: boolean) => void} chosen */
+function rightChoice(bucket, edit, label, chosen) {
+  const onchange = (/** @type {Event} */ event) =>
+    chosen(/** @type {HTMLSelectElement} */ (event.target).value === "edit");
+  return h(
+    "select",
+    { "aria-label": label, onchange },
+    h("option", { value: "view", selected: !edit }, "Can view"),
+    h("option", { value: "edit", selected: edit, disabled: !edit && !driveNamed(bucket)?.versions }, "Can edit"),
+  );
+}
+
+/** @param {Link} share */
+async function takeBack(share) {
+  await revoke(share);
+  // An earlier peer answers as if the share had ended, but refuses this request.
+  /** @type {{shares: Link[]}} */
+  const { shares } = await ask(`/v1/shares${query({ people: "true", bucket: share.bucket })}`).catch(explained);
+  if (shares.some((one) => one.id === share.id)) {
+    throw new Error(`This is still shared with ${whoOf(share)}. Try again.`);
+  }
+  noted(share, null);
+  say(`No longer shared with ${whoOf(share)}`);
+}
+
+/** The controls of a share. Only its maker can change it. @param {Link} share @param {(error: Error) => void} failed */
+export function shareControls(share, failed) {
+  const who = whoOf(share);
+  const change = (/** @type {boolean} */ edit) =>
+    ask(`/v1/shares/${share.id}`, { method: "PATCH", json: { edit } })
+      .catch(explained)
+      .then((now) => noted(share, now), (error) => {
+        /** @type {HTMLSelectElement} */ (right).value = share.edit ? "edit" : "view";
+        failed(error);
+      });
+  const right = share.user
+    ? h("span", { class: "soft" }, `Can ${share.edit ? "edit" : "view"}, by ${share.user}`)
+    : rightChoice(share.bucket, Boolean(share.edit), `What ${who} can do`, change);
+  const name = `Stop sharing with ${who}`;
+  const onclick = () => void takeBack(share).catch(failed);
+  return [
+    right,
+    h("button", { type: "button", class: "bare only-icon", title: name, "aria-label": name, onclick }, icon("close")),
+  ];
+}
+
+/** Who has a file or folder, also through a folder above.
+ * @param {string} bucket @param {string} key @param {(error: Error) => void} failed */
+function holders(bucket, key, failed) {
+  const row = (/** @type {Link} */ one) =>
+    h(
+      "li",
+      {},
+      icon(one.to?.group ? "people" : "person"),
+      h("span", { class: "who" }, whoOf(one)),
+      targetOf(one) === key
+        ? shareControls(one, failed)
+        : h("span", { class: "soft" }, `Can ${one.edit ? "edit" : "view"} all of “${nameAt(bucket, targetOf(one))}”`),
+    );
+  return show(
+    h("ul", { class: "holders", "aria-label": "Shared with" }),
+    () => linksInto(bucket).filter((one) => one.to && opens(one, key)).map(row),
+  );
+}
+
+/** `links`: shown below the people. @param {string} bucket @param {{key: string, name: string, folder: boolean}} entry @param {import("../../core/dom.js").Child} links */
+export async function shareWithPeople(bucket, entry, links) {
+  const [group, edit, wrong] = [signal(false), signal(false), signal("")];
+  reload(bucket).catch((error) => (wrong.value = `Who has this already is not known. ${error.message}`));
+  const label = () => (group.value ? "Name of the group" : "User name or e-mail");
+  const input = /** @type {HTMLInputElement} */ (
+    h("input", { ...PLAIN, required: true, autofocus: true, "aria-label": label, placeholder: label })
+  );
+  const kind = h(
+    "select",
+    {
+      "aria-label": "Share with",
+      onchange: () => (group.value = /** @type {HTMLSelectElement} */ (kind).value === "group"),
+    },
+    h("option", { value: "user" }, "Person"),
+    h("option", { value: "group" }, "Group"),
+  );
+  const add = async () => {
+    wrong.value = "";
+    const json = {
+      bucket,
+      [entry.folder ? "prefix" : "key"]: entry.key,
+      [group.value ? "group" : "user"]: input.value.trim(),
+      edit: edit.value,
+    };
+    const made = await ask("/v1/shares", { method: "POST", json }).catch(explained);
+    noted(made, made);
+    input.value = "";
+    input.focus();
+    say(`Shared with ${whoOf(made)}`);
+  };
+  const hint = () => {
+    const [view, change] = entry.folder
+      ? [
+        "They can open and download what is in it.",
+        "They can also add, rename and delete. You can restore what they delete.",
+      ]
+      : ["They can open and download it.", "They can also replace it. You keep the old version."];
+    return `${edit.value ? change : view}${group.value ? " Write a group of another tenant as TENANT/NAME." : ""}`;
+  };
+  const settings = h("a", {
+    href: to("~buckets", bucket),
+    onclick: () => settings.closest("dialog")?.close(),
+  }, "Settings");
+  await dialog(
+    `Share “${entry.name}”`,
+    [
+      h(
+        "div",
+        { class: "add-people" },
+        input,
+        kind,
+        rightChoice(bucket, false, "What they can do", (now) => (edit.value = now)),
+        h("small", { class: "soft" }, hint),
+        !driveNamed(bucket)?.versions &&
+          h("small", { class: "soft" }, "To let others edit, keep old versions in this drive: ", settings),
+      ),
+      h("p", { class: "wrong", role: "alert", hidden: () => !wrong.value }, () => wrong.value),
+      holders(bucket, entry.key, (error) => (wrong.value = error.message)),
+      links,
+    ],
+    add,
+    { does: "Add", stays: true },
+  );
+}
