@@ -138,6 +138,11 @@ class StartupError(AtollError):
     code = "StartupError"
 
 
+def invalid_argument(message: str) -> Invalid:
+    """Not a subclass: an error travels between peers by the name of its class, which older peers must know."""
+    return Invalid(message, code="InvalidArgument")
+
+
 def destination_changed(bucket: str) -> Conflict:
     """Stops a restore. A peer raises it, or the command in place of a peer before 0.18.0."""
     return Conflict(

@@ -10,7 +10,7 @@ from peer.access.facts import PLAIN, SIGNED_BY_HEADER, Ask, Does, Facts
 from peer.access.layers import Cited
 from peer.access.policy import ON_OBJECTS
 from peer.accounts.principal import Principal
-from peer.errors import Invalid
+from peer.errors import invalid_argument
 
 _NAMED: Final = {
     action.in_policies(version): (action, version)
@@ -57,15 +57,15 @@ def supposed(principal: Principal, name: str, bucket: str, key: bytes, asking: F
     wanted = "s3:" + name.lower().removeprefix("s3:")
     if wanted not in names:
         nearest = names[next(iter(get_close_matches(wanted[:80], names, 1)), "s3:getobject")]
-        raise Invalid(f"no request takes the action {name[:80]!r}; try {nearest}", code="InvalidArgument")
+        raise invalid_argument(f"no request takes the action {name[:80]!r}; try {nearest}")
     (action, version), does = _NAMED[names[wanted]], PLAIN
     if action is Action.ListAllMyBuckets:
         bucket, key = "", b""
     elif not bucket:
-        raise Invalid(f"{names[wanted]} needs a bucket", code="InvalidArgument")
+        raise invalid_argument(f"{names[wanted]} needs a bucket")
     elif action in _LISTINGS:
         does, key = Does(prefix=key, delimiter=b"/"), b""
     elif bool(key) != (wanted in ON_OBJECTS):
         needs = "a bucket without a key" if key else "a key besides the bucket"
-        raise Invalid(f"{names[wanted]} needs {needs}", code="InvalidArgument")
+        raise invalid_argument(f"{names[wanted]} needs {needs}")
     return Ask(principal, action, bucket, key, version, Supposed(asking), does)

@@ -37,7 +37,7 @@ from peer.accounts.sealing import Sealer
 from peer.accounts.tables import Page, Tables, in_batches
 from peer.base.times import SECOND_US
 from peer.base.words import is_one_line
-from peer.errors import AtollError, Conflict, Denied, Invalid, NotFound
+from peer.errors import AtollError, Conflict, Denied, NotFound, invalid_argument
 from peer.objects.levels import need
 from peer.objects.names import check_bucket_name
 from peer.replication.replica import Replica
@@ -73,47 +73,38 @@ def mark_of(secret: str) -> bytes:
 def check_key(label: str, grants: Sequence[Grant] | None, unlock: bool | None) -> None:
     """Raise Invalid unless a key can have this label and these rights."""
     if len(label) > LABEL_CHARACTERS or not is_one_line(label):
-        raise Invalid(
-            f"a label is one line of up to {LABEL_CHARACTERS} characters, without control characters",
-            code="InvalidArgument",
+        raise invalid_argument(
+            f"a label is one line of up to {LABEL_CHARACTERS} characters, without control characters"
         )
     if grants is not None and not 1 <= len(grants) <= GRANTS_MOST:
-        raise Invalid(f"a key can have 1 to {GRANTS_MOST} grants", code="InvalidArgument")
+        raise invalid_argument(f"a key can have 1 to {GRANTS_MOST} grants")
     if grants is None and unlock is False:
-        raise Invalid("a key without grants may always unlock; give it grants", code="InvalidArgument")
+        raise invalid_argument("a key without grants may always unlock; give it grants")
     if grants is not None and unlock and not any(one.write for one in grants):
-        raise Invalid(
-            "a key unlocks only where it may write; give it a grant to write", code="InvalidArgument"
-        )
+        raise invalid_argument("a key unlocks only where it may write; give it a grant to write")
     for one in grants or ():
         if one.bucket:
             check_bucket_name(one.bucket)
         if len(one.prefix.encode()) > PREFIX_BYTES:
-            raise Invalid(f"a prefix has at most {PREFIX_BYTES} bytes", code="InvalidArgument")
+            raise invalid_argument(f"a prefix has at most {PREFIX_BYTES} bytes")
         if not (one.read or one.write):
-            raise Invalid("a grant allows something: set read, write or both to true", code="InvalidArgument")
+            raise invalid_argument("a grant allows something: set read, write or both to true")
 
 
 def check_given(access_key: str, secret: str) -> None:
     """Raise Invalid unless a key can be given with this id and secret. The error does not show the secret."""
     if is_temporary(access_key):
-        raise Invalid(
-            f"{access_key} has the form of a temporary key; choose another id", code="InvalidArgument"
-        )
+        raise invalid_argument(f"{access_key} has the form of a temporary key; choose another id")
     if not ID.fullmatch(access_key):
-        raise Invalid(
+        raise invalid_argument(
             f"{access_key[:80]!r} cannot be an access key: use 3 to 128 of A-Z a-z 0-9 . _ - + @ ~, and begin with a"
-            " letter or a digit",
-            code="InvalidArgument",
+            " letter or a digit"
         )
     if not (secret.isascii() and secret.isprintable() and secret == secret.strip()):
-        raise Invalid(
-            "a secret key is one line of printable ASCII, without blanks at its ends", code="InvalidArgument"
-        )
+        raise invalid_argument("a secret key is one line of printable ASCII, without blanks at its ends")
     if not SECRET_LEAST <= len(secret) <= SECRET_MOST:
-        raise Invalid(
-            f"a secret key has {SECRET_LEAST} to {SECRET_MOST} characters; `openssl rand -hex 20` makes a good one",
-            code="InvalidArgument",
+        raise invalid_argument(
+            f"a secret key has {SECRET_LEAST} to {SECRET_MOST} characters; `openssl rand -hex 20` makes a good one"
         )
 
 
@@ -172,9 +163,7 @@ class AccessKeys:
         until the sweep removes them), Unavailable."""
         check_key(label, grants, unlock)
         if until_us and until_us <= self._env.wall_us():
-            raise Invalid(
-                "the key would have expired already; give a time in the future", code="InvalidArgument"
-            )
+            raise invalid_argument("the key would have expired already; give a time in the future")
         await self._check_room(user)
         number = secrets.token_bytes(KEY_BYTES)
         secret = "".join(secrets.choice(_LETTERS) for _ in range(SECRET_CHARACTERS))

@@ -50,7 +50,7 @@ from peer.accounts.tables import READS_AT_ONCE, Change, Tables, in_batches
 from peer.accounts.tokens import row_of, row_of_token
 from peer.base.caches import remember
 from peer.base.times import SECOND_US
-from peer.errors import AtollError, Conflict, Denied, Invalid, NotFound
+from peer.errors import AtollError, Conflict, Denied, NotFound, invalid_argument
 from peer.objects.callers import ID_BYTES
 from peer.objects.heads import Bucket
 from peer.replication.env import Env
@@ -133,7 +133,7 @@ class Links:
         takes so many bytes, and opens nothing. Raises Invalid, Conflict (TooManyLinks), Unavailable."""
         self.check_end(until_us)
         if not 0 <= most <= DOWNLOADS_MOST:
-            raise Invalid(f"a link can be limited to 1 to {DOWNLOADS_MOST} downloads", code="InvalidArgument")
+            raise invalid_argument(f"a link can be limited to 1 to {DOWNLOADS_MOST} downloads")
         hashed = await self._hasher.hash(check_password(password)) if password else ""
         secret = user + secrets.token_bytes(RECEIVING_BYTES if receive else SECRET_BYTES)
         row = row_of(secret)
@@ -179,9 +179,7 @@ class Links:
 
     def check_end(self, until_us: int) -> None:
         if until_us and until_us <= self._env.wall_us():
-            raise Invalid(
-                "the link would have expired already; give a time in the future", code="InvalidArgument"
-            )
+            raise invalid_argument("the link would have expired already; give a time in the future")
 
     async def _changed(self, row: bytes, judge: Change[Link]) -> Link:
         try:

@@ -18,7 +18,7 @@ import idna
 
 from peer.accounts.records import Reference
 from peer.accounts.tables import Table
-from peer.errors import Invalid, Unavailable
+from peer.errors import Unavailable, invalid_argument
 
 MOST_CHARACTERS: Final = 64
 EMAIL_BYTES: Final = 254
@@ -41,16 +41,12 @@ def check_name(name: str) -> str:
     """Return the name of a user or tenant with composed accents (NFC). Raises Invalid if it is not allowed."""
     name = unicodedata.normalize("NFC", name)
     if len(name) > MOST_CHARACTERS or not _NAME.fullmatch(name):
-        raise Invalid(
-            f"{name[:80]!r} cannot be a name: use up to {MOST_CHARACTERS} letters, digits, and . - _ or blanks between them",
-            code="InvalidArgument",
+        raise invalid_argument(
+            f"{name[:80]!r} cannot be a name: use up to {MOST_CHARACTERS} letters, digits, and . - _ or blanks between them"
         )
     alphabets = {unicodedata.name(letter, "").partition(" ")[0] for letter in name if letter.isalpha()}
     if len(alphabets & _ALIKE) > 1:
-        raise Invalid(
-            f"{name!r} mixes alphabets whose letters look alike; write it in one of them",
-            code="InvalidArgument",
-        )
+        raise invalid_argument(f"{name!r} mixes alphabets whose letters look alike; write it in one of them")
     return name
 
 
@@ -73,9 +69,7 @@ def deliverable(email: str) -> str:
         sent = f"{mailbox}@{domain}"
         if "=?" not in mailbox and _DOMAIN.fullmatch(domain) and len(sent.encode()) <= EMAIL_BYTES:
             return sent
-    raise Invalid(
-        f"{email[:80]!r} is no e-mail address; write it like name@example.org", code="InvalidArgument"
-    )
+    raise invalid_argument(f"{email[:80]!r} is no e-mail address; write it like name@example.org")
 
 
 def ascii_domain(domain: str) -> str:
@@ -91,9 +85,7 @@ def check_phone(phone: str) -> str:
     """Return a phone number without blanks around it; "" stays "". Raises Invalid if it cannot be one."""
     phone = phone.strip()
     if phone and not _PHONE.fullmatch(phone):
-        raise Invalid(
-            f"{phone[:80]!r} is no phone number; write it like +43 660 1234567", code="InvalidArgument"
-        )
+        raise invalid_argument(f"{phone[:80]!r} is no phone number; write it like +43 660 1234567")
     return phone
 
 

@@ -20,7 +20,7 @@ from peer.accounts.records import AccessKey, Link, Narrowing, Policy, User
 from peer.accounts.shelf import R, Shelf, row_of
 from peer.accounts.tables import Tables, in_batches
 from peer.accounts.tenants import Tenants
-from peer.errors import Conflict, Denied, Invalid
+from peer.errors import Conflict, Denied, invalid_argument
 from peer.replication.env import Env
 
 MAKERS_MOST: Final = 6
@@ -41,9 +41,8 @@ def narrowing(maker: Principal, tenant: bytes, policies: tuple[str, ...] = (), t
     if maker.temporary:
         raise Denied("a temporary key makes no keys and links, which could outlast it; use another key")
     if len(maker.makers) > MAKERS_MOST:
-        raise Invalid(
-            f"at most {MAKERS_MOST} keys in a row can make one another; use an earlier one, or sign in",
-            code="InvalidArgument",
+        raise invalid_argument(
+            f"at most {MAKERS_MOST} keys in a row can make one another; use an earlier one, or sign in"
         )
     return Narrowing(policies, text, maker.makers, tenant)
 

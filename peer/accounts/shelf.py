@@ -18,7 +18,7 @@ from peer.accounts.fresh import Fresh
 from peer.accounts.records import Group, Policy
 from peer.accounts.tables import Table, in_batches
 from peer.accounts.tenants import Tenants
-from peer.errors import Conflict, Invalid, NotFound
+from peer.errors import Conflict, NotFound, invalid_argument
 from peer.objects.callers import ID_BYTES
 from peer.replication.env import Env
 
@@ -56,10 +56,9 @@ class Shelf(ABC, Generic[R]):
         """Return the name with composed accents. Capitals count."""
         name = unicodedata.normalize("NFC", name)
         if not _NAME.fullmatch(name) or len(name.encode()) > NAME_BYTES:
-            raise Invalid(
+            raise invalid_argument(
                 f"{name[:80]!r} cannot be the name of a {cls.word}: use up to {NAME_BYTES} bytes of letters, digits and"
-                " _ + = . @ : - with blanks between them, and begin with a letter or a digit",
-                code="InvalidArgument",
+                " _ + = . @ : - with blanks between them, and begin with a letter or a digit"
             )
         return name
 
@@ -99,7 +98,7 @@ class Shelf(ABC, Generic[R]):
         `tenant`: one that is yet to be made."""
         unique = sorted({self.check_name(name) for name in names})
         if len(unique) > ATTACHED_MOST:
-            raise Invalid(f"name at most {ATTACHED_MOST} {self.words}", code="InvalidArgument")
+            raise invalid_argument(f"name at most {ATTACHED_MOST} {self.words}")
         stored = [name for name in unique if not self._is_built_in(name)]
         if stored and tenant is None:
             raise NotFound(

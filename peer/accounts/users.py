@@ -42,7 +42,7 @@ from peer.accounts.signin.passwords import Hasher, check_password
 from peer.accounts.tables import Page, Tables, in_batches
 from peer.accounts.tenants import Tenants
 from peer.base.times import SECOND_US
-from peer.errors import AtollError, Conflict, Denied, Invalid, NotFound
+from peer.errors import AtollError, Conflict, Denied, NotFound, invalid_argument
 from peer.objects.callers import ID_BYTES, OPERATORS
 from peer.replication.env import Env
 
@@ -60,9 +60,7 @@ MADE_BY: Final = "made by"
 def check_role(role: str) -> str:
     """Return the role. Raises Invalid if there is no such role."""
     if role not in ROLES:
-        raise Invalid(
-            f"the role is {', '.join(ROLES[:-1])} or {ROLES[-1]}, not {role[:80]!r}", code="InvalidArgument"
-        )
+        raise invalid_argument(f"the role is {', '.join(ROLES[:-1])} or {ROLES[-1]}, not {role[:80]!r}")
     return role
 
 

@@ -17,7 +17,7 @@ from msgspec import inspect as types
 
 from peer.api.context import Call
 from peer.base.documents import parse_json
-from peer.errors import Invalid, UnknownArgument
+from peer.errors import Invalid, UnknownArgument, invalid_argument
 from peer.http.bodies import Body
 from peer.http.context import SLOW_BODY_S, need_same
 from peer.http.urls import parse_int
@@ -98,7 +98,7 @@ def decode(value: Any, kind: Any, what: str, name: str = "") -> Any:
         }
     for text in value if type(value) is list else (value,):
         if type(text) is str and not text.isascii() and _SURROGATE.search(text):
-            raise Invalid(f"{what}: {name} is not valid Unicode", code="InvalidArgument")
+            raise invalid_argument(f"{what}: {name} is not valid Unicode")
     return _convert(value, kind, what, name)
 
 
@@ -109,7 +109,7 @@ def _struct(given: dict[str, Any], kind: type[Struct], what: str) -> Struct:
         if (value := given.get(name)) is not None:
             found[field.name] = decode(value, field.type, what, name)
         elif field.required:
-            raise Invalid(f"{what}: {name} is missing", code="InvalidArgument")
+            raise invalid_argument(f"{what}: {name} is missing")
         elif name in given and field.default is UNSET and NoneType in get_args(field.type):
             found[field.name] = None
     if unknown := given.keys() - fields.keys():
@@ -205,13 +205,13 @@ class Parameter:
             return parse_int(text, name, self._least, self._most)
         if kind is bool:
             if text not in ("true", "false"):
-                raise Invalid(f"{name} is true or false", code="InvalidArgument")
+                raise invalid_argument(f"{name} is true or false")
             return text == "true"
         if kind is float:
             with suppress(ValueError):
                 if self._least <= (number := float(text)) <= self._most:
                     return number
-            raise Invalid(f"{name} is a number from {self._least}, not {text[:80]!r}", code="InvalidArgument")
+            raise invalid_argument(f"{name} is a number from {self._least}, not {text[:80]!r}")
         return _convert(text, Annotated[kind, Meta(), *self.notes], "the query", name)
 
 
@@ -222,4 +222,4 @@ def time_us(text: str, name: str) -> int:
         time = datetime.fromisoformat(text)
         if time.tzinfo is not None:
             return max(1, round(time.timestamp() * 1_000_000))
-    raise Invalid(f"{name} is a time like 2027-01-31T12:00:00Z, not {text[:80]!r}", code="InvalidArgument")
+    raise invalid_argument(f"{name} is a time like 2027-01-31T12:00:00Z, not {text[:80]!r}")

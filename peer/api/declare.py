@@ -32,7 +32,7 @@ from peer.access.actions import Action
 from peer.api.arguments import Parameter, decode, read_json
 from peer.api.context import Call
 from peer.base.shapes import about
-from peer.errors import Invalid
+from peer.errors import invalid_argument
 
 T_co = TypeVar("T_co", covariant=True)
 Handler: TypeAlias = Callable[..., Awaitable[Any]]
@@ -213,7 +213,7 @@ class Route:
                 given[one.argument] = one.parse(text)
         for one in self._required:
             if one.name not in query:
-                raise Invalid(f"the query lacks {one.name}; add ?{one.name}=...", code="InvalidArgument")
+                raise invalid_argument(f"the query lacks {one.name}; add ?{one.name}=...")
         return given
 
     async def _body(self, call: Call) -> Any:

@@ -7,7 +7,7 @@ from typing import Any, Final
 from urllib.parse import quote, urlencode
 
 from peer.api.declare import Header
-from peer.errors import Invalid
+from peer.errors import invalid_argument
 from peer.http.urls import parse_query
 from peer.objects import heads
 from peer.objects.heads import Head
@@ -114,7 +114,7 @@ def cut_of(headers: Any) -> dict[str, str] | None:
     if given is None:
         return None
     if not re.fullmatch(CUT.pattern, given):
-        raise Invalid(f"{CUT.name}: give 1 to 16 letters and digits", code="InvalidArgument")
+        raise invalid_argument(f"{CUT.name}: give 1 to 16 letters and digits")
     return {CUT.name: given}
 
 

@@ -7,7 +7,7 @@ from typing import Annotated, Final, TypeAlias
 from msgspec import Meta
 
 from peer.base.shapes import about
-from peer.errors import Invalid
+from peer.errors import invalid_argument
 
 PAGE_MOST: Final = 1000
 After: TypeAlias = Annotated[str, about("Go on there: `next` of the page before.")]
@@ -25,7 +25,7 @@ def start_of(after: str) -> bytes:
     try:
         return bytes.fromhex(after)
     except ValueError:
-        raise Invalid("after is the value of next from the page before", code="InvalidArgument") from None
+        raise invalid_argument("after is the value of next from the page before") from None
 
 
 def next_of(start: bytes | None) -> str | None:

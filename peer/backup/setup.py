@@ -30,7 +30,7 @@ from peer.backup.target.marks import Marks
 from peer.backup.target.store import Address, Credentials, Store, TargetError
 from peer.base.shapes import about
 from peer.base.words import listed, names
-from peer.errors import AtollError, Conflict, Invalid, NotFound, Unavailable, UnknownOutcome
+from peer.errors import AtollError, Conflict, Invalid, NotFound, Unavailable, UnknownOutcome, invalid_argument
 from peer.objects.callers import as_system
 from peer.objects.store import Objects
 from peer.replication import messages
@@ -109,7 +109,7 @@ class Setup:
     async def apply(self, name: str, wish: BackupToSet) -> Backup:
         """Add or change a backup, and return it."""
         if NAME.fullmatch(name) is None:
-            raise _invalid(
+            raise invalid_argument(
                 f"{name[:80]!r} is not a name for a backup; use up to 63 lower-case letters, digits and dashes"
             )
         row = await self._table.get(name)
@@ -138,9 +138,9 @@ class Setup:
     def _draft(self, name: str, old: Backup | None, wish: BackupToSet) -> Backup:
         """The backup without what its target decides: a new one has no id, secrets, generation or default keep yet."""
         if wish.encrypt_to is not None and wish.plain:
-            raise _invalid("a backup is encrypted or plain; give --encrypt-to or --plain, not both")
+            raise invalid_argument("a backup is encrypted or plain; give --encrypt-to or --plain, not both")
         if wish.bytes_per_s and wish.bytes_per_s < RATE_LEAST:
-            raise _invalid(
+            raise invalid_argument(
                 f"a limit of {wish.bytes_per_s} bytes a second is too low; give a unit, as in 10MB"
             )
         if old is None:
@@ -148,7 +148,7 @@ class Setup:
         else:
             self._refuse_change(draft := old, wish)
         if draft.machine and wish.credentials is not None:
-            raise _invalid(
+            raise invalid_argument(
                 "a folder needs no keys and no certificates; leave out --to-credentials-file and --to-ca-file"
             )
         return draft._replace(
@@ -165,7 +165,7 @@ class Setup:
             )
         address, machine = _place(wish.to)
         if wish.encrypt_to is None and not wish.plain:
-            raise _invalid(
+            raise invalid_argument(
                 "give --encrypt-to with a public key (`age-keygen -o FILE` makes one), or --plain for a backup that is not"
                 " encrypted and leaves out encrypted buckets and the secrets of accounts"
             )
@@ -248,7 +248,9 @@ class Setup:
         given = {field: text for field, text in msgspec.structs.asdict(keys).items() if text is not None}
         found = replace(known, **given)
         if not found.access_key or not found.secret_key:
-            raise _invalid("an S3 store needs its access_key and secret_key: give --to-credentials-file")
+            raise invalid_argument(
+                "an S3 store needs its access_key and secret_key: give --to-credentials-file"
+            )
         return found
 
     async def _examined(self, store: Store, draft: Backup, confirm: bool) -> Marks | None:
@@ -396,7 +398,7 @@ class Setup:
         replica = self._replica
         there = [member.id for member in replica.epoch.members if member.zone == draft.machine]
         if not there:
-            raise _invalid(
+            raise invalid_argument(
                 f"there is no machine {draft.machine[:80]!r}, only {listed(self._machines()[:20])}"
             )
         living = next(filter(self._members.lives, there), None)
@@ -446,10 +448,6 @@ def _taken(other: Backup) -> Conflict:
         f"the backup {other.name} writes there already; change that one, or choose another place",
         "TargetNotEmpty",
     )
-
-
-def _invalid(message: str) -> Invalid:
-    return Invalid(message, code="InvalidArgument")
 
 
 def _conflict(message: str, code: str) -> Conflict:

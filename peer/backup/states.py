@@ -9,7 +9,7 @@ import msgspec
 from msgspec import Meta, Struct
 
 from peer.base.etag import DEFAULT_CHUNK_BYTES
-from peer.errors import Invalid
+from peer.errors import Invalid, invalid_argument
 from peer.objects import heads
 from peer.objects.heads import DELETE_MARKER, INLINE, NULL_VERSION, Bucket, Head, place_in
 from peer.objects.layout import PART_LISTS
@@ -166,4 +166,4 @@ def _of_name(state: State) -> dict[str, Any]:
 
 
 def _unusable(why: str) -> Invalid:
-    return Invalid(f"this version cannot be restored: {why}", code="InvalidArgument")
+    return invalid_argument(f"this version cannot be restored: {why}")

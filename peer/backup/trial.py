@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 from peer.backup.target.marks import TRIAL
 from peer.backup.target.store import Address, Store, TargetError
 from peer.base.words import names
-from peer.errors import Invalid
+from peer.errors import Invalid, invalid_argument
 from peer.objects.callers import as_system
 from peer.objects.store import Objects
 from ring.members import Member
@@ -59,9 +59,8 @@ def refuse_own_port(address: Address, members: Iterable[Member]) -> None:
 
 
 def _own(address: Address) -> Invalid:
-    return Invalid(
-        f"{address.endpoint} is this cluster itself, so the backup would be lost with it; choose another store",
-        code="InvalidArgument",
+    return invalid_argument(
+        f"{address.endpoint} is this cluster itself, so the backup would be lost with it; choose another store"
     )
 
 
@@ -78,7 +77,7 @@ async def need_folder(folder: str, machine: str, machines: Sequence[str]) -> Non
             if others
             else ""
         )
-        raise Invalid(f"{folder} on the machine {machine} {why}{hint}", code="InvalidArgument")
+        raise invalid_argument(f"{folder} on the machine {machine} {why}{hint}")
 
 
 def _unfit(folder: Path) -> str:

@@ -23,7 +23,7 @@ from peer.base.words import is_one_line
 from peer.bucketsettings import cors, policies, rules, website
 from peer.bucketsettings.places import ForUpkeep, InField, InRecord, InRegister, InRights, InRightsWith
 from peer.bucketsettings.setting import Change, Missing, OwnJson, Setting
-from peer.errors import Conflict, Invalid
+from peer.errors import Conflict, Invalid, invalid_argument
 from peer.objects import heads, notifications
 from peer.objects.buckets import Buckets
 from peer.objects.encryption.blocking import BLOCKED
@@ -61,9 +61,7 @@ async def _versioning(wanted: Versioning, _: Change) -> int:
     for state in (heads.ENABLED, heads.SUSPENDED):
         if STATES[state] == wanted.versioning:
             return state
-    raise Invalid(
-        f"versioning is enabled or suspended, not {wanted.versioning[:80]!r}", code="InvalidArgument"
-    )
+    raise invalid_argument(f"versioning is enabled or suspended, not {wanted.versioning[:80]!r}")
 
 
 VERSIONING: Final = Setting[Versioning](
@@ -122,9 +120,8 @@ class Encrypted(Struct):
 
 async def _encryption(wanted: Encrypted, _: Change) -> bool:
     if not wanted.encrypted:
-        raise Invalid(
-            "a bucket cannot be decrypted; copy its objects to another one that is not encrypted",
-            code="InvalidArgument",
+        raise invalid_argument(
+            "a bucket cannot be decrypted; copy its objects to another one that is not encrypted"
         )
     return True
 
@@ -332,9 +329,8 @@ TITLE_CHARACTERS: Final = 100
 def checked_title(given: str) -> str:
     """Return a title without spaces at its ends. Raises Invalid."""
     if not is_one_line(given) or len(given) > TITLE_CHARACTERS:
-        raise Invalid(
-            f"a title is one line of up to {TITLE_CHARACTERS} characters, without control characters",
-            code="InvalidArgument",
+        raise invalid_argument(
+            f"a title is one line of up to {TITLE_CHARACTERS} characters, without control characters"
         )
     return given.strip()
 

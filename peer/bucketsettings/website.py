@@ -12,7 +12,7 @@ from msgspec import Meta, Struct, field
 from peer.base.shapes import about
 from peer.base.words import is_one_line
 from peer.bucketsettings.setting import Change
-from peer.errors import Invalid
+from peer.errors import Invalid, invalid_argument
 from peer.objects.names import MAX_KEY_BYTES
 
 NAME: Final = "website"
@@ -73,12 +73,16 @@ async def check(wanted: Website, _: Change) -> str:
     """Return the website as it is stored."""
     if wanted.redirect_all is not None:
         if wanted != Website(redirect_all=wanted.redirect_all) or wanted.redirect_all.host is None:
-            raise _wrong("a website that redirects all requests names a host, and has no documents or rules")
+            raise invalid_argument(
+                "a website that redirects all requests names a host, and has no documents or rules"
+            )
         _check_place(wanted.redirect_all)
     elif not wanted.index or "/" in wanted.index:
-        raise _wrong("a website needs an index document: a name without a slash, such as index.html")
+        raise invalid_argument(
+            "a website needs an index document: a name without a slash, such as index.html"
+        )
     if wanted.error == "":
-        raise _wrong("the key of the error document is empty; name one, or leave it out")
+        raise invalid_argument("the key of the error document is empty; name one, or leave it out")
     _check_keys(wanted.index, wanted.error)
     if len(wanted.rules) > RULES_MOST:
         raise Invalid(f"a website has up to {RULES_MOST} routing rules, not {len(wanted.rules)}")
@@ -120,10 +124,6 @@ def _check_place(place: OtherSite) -> None:
 
 def _check_keys(*keys: str | None) -> None:
     if not all(is_one_line(key) and len(key.encode()) <= MAX_KEY_BYTES for key in keys if key):
-        raise _wrong(
+        raise invalid_argument(
             f"keys in a website's settings have up to {MAX_KEY_BYTES} bytes, and no control characters"
         )
-
-
-def _wrong(why: str) -> Invalid:
-    return Invalid(why, code="InvalidArgument")

@@ -17,7 +17,7 @@ from typing import Final, NamedTuple
 from peer.accounts.sealing import fingerprint_of
 from peer.clusterkey.held import GRACE_S, ClusterKeys
 from peer.clusterkey.stored import RESEALED, SEALED, reseal_page
-from peer.errors import AtollError, Conflict, Invalid, StartupError, Unavailable
+from peer.errors import AtollError, Conflict, StartupError, Unavailable, invalid_argument
 from peer.jobs.loops import every
 from peer.objects.levels import need
 from peer.replication import messages
@@ -135,7 +135,7 @@ class Rotation:
         """Step 4, for about RESEAL_S. Return the counts of `reseal_page`, and the next `start`; None at the end."""
         need(self._replica.epoch, CLUSTER_KEY_LEVEL)
         if start and start[0] >= len(SEALED):
-            raise Invalid("`start` is not the `next` of an earlier answer", code="InvalidArgument")
+            raise invalid_argument("`start` is not the `next` of an earlier answer")
         counts: Counter[str] = Counter()
         until_s = self._replica.env.now() + RESEAL_S
         following = await reseal_page(self._replica, self._keys.sealer, start or b"\0", counts)

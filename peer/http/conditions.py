@@ -9,7 +9,7 @@ from typing import Any
 
 from aiohttp import hdrs
 
-from peer.errors import Invalid
+from peer.errors import Invalid, invalid_argument
 from peer.http.headers import header_of
 from peer.objects.conditions import Conditions
 
@@ -32,15 +32,14 @@ def parse_etags(header: str | None, name: str, *, weak: bool = False) -> frozens
     while at < len(header):
         match = _ETAG.match(header, at)
         if match is None:
-            raise Invalid(
-                f'{name}: {header[:80]!r} is not * or a list of quoted ETags, as in "abc-1"',
-                code="InvalidArgument",
+            raise invalid_argument(
+                f'{name}: {header[:80]!r} is not * or a list of quoted ETags, as in "abc-1"'
             )
         tag = match.group(3) if match.group(2) is None else match.group(2)
         found.add(f"W/{tag}" if match.group(1) and not weak else tag)
         at = match.end()
     if not found:
-        raise Invalid(f'{name} is empty; give * or quoted ETags, as in "abc-1"', code="InvalidArgument")
+        raise invalid_argument(f'{name} is empty; give * or quoted ETags, as in "abc-1"')
     return frozenset(found)
 
 

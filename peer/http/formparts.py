@@ -5,7 +5,7 @@ from __future__ import annotations
 from aiohttp import StreamReader
 from aiohttp.multipart import BodyPartReader
 
-from peer.errors import Invalid
+from peer.errors import Invalid, invalid_argument
 from peer.http.bodies import Body
 from peer.http.digests import sha256_in
 from peer.http.urls import parse_int
@@ -54,4 +54,4 @@ class FormPart:
         if self._content.at_eof():
             raise Invalid("the form ends in the middle of a field; send it again", code="IncompleteBody")
         if self._left:
-            raise Invalid("a field does not have the length in its Content-Length", code="InvalidArgument")
+            raise invalid_argument("a field does not have the length in its Content-Length")

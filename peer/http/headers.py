@@ -8,7 +8,7 @@ from functools import lru_cache
 from typing import Any
 
 from peer.base.times import LAST_SECOND
-from peer.errors import Invalid
+from peer.errors import Invalid, invalid_argument
 from peer.objects.heads import Head
 from peer.objects.metadata import HEADERS, REDIRECT, RESERVED, split
 
@@ -39,7 +39,7 @@ def content_type_of(headers: Any, default: str) -> str:
     UTF-8, or has characters that no header may have."""
     value: str = headers.get("Content-Type", "") or default
     if len(_header_bytes("Content-Type", value)) > MAX_TYPE_BYTES:
-        raise Invalid(f"Content-Type may have {MAX_TYPE_BYTES} bytes; shorten it", code="InvalidArgument")
+        raise invalid_argument(f"Content-Type may have {MAX_TYPE_BYTES} bytes; shorten it")
     return value
 
 
@@ -67,13 +67,12 @@ def metadata_of(headers: Any, prefix: str) -> dict[str, str] | None:
         )
     for key in found:
         if not key:
-            raise Invalid(f"the header {prefix} needs a name after its last dash", code="InvalidArgument")
+            raise invalid_argument(f"the header {prefix} needs a name after its last dash")
         if not _TOKEN.fullmatch(key):
-            raise Invalid(f"metadata: {key[:80]!r} cannot be the name of a header", code="InvalidArgument")
+            raise invalid_argument(f"metadata: {key[:80]!r} cannot be the name of a header")
         if key.startswith(RESERVED):
-            raise Invalid(
-                f"{prefix}{key[:80]} is a reserved name; send the header {key[len(RESERVED) :][:80]} itself",
-                code="InvalidArgument",
+            raise invalid_argument(
+                f"{prefix}{key[:80]} is a reserved name; send the header {key[len(RESERVED) :][:80]} itself"
             )
     return found | _described(headers) or None
 
@@ -98,13 +97,11 @@ def _described(headers: Any) -> dict[str, str]:
 def _header_bytes(name: str, value: str) -> bytes:
     """Return the value as UTF-8. Raises Invalid if it is not valid text, or has characters that no header may have."""
     if not value.isprintable() and _CONTROL.search(value):
-        raise Invalid(f"{name[:80]}: a value must not have control characters", code="InvalidArgument")
+        raise invalid_argument(f"{name[:80]}: a value must not have control characters")
     try:
         return value.encode()
     except UnicodeEncodeError:
-        raise Invalid(
-            f"the header {name[:80]} is not UTF-8; encode it as UTF-8", code="InvalidArgument"
-        ) from None
+        raise invalid_argument(f"the header {name[:80]} is not UTF-8; encode it as UTF-8") from None
 
 
 UNTRUSTED = {"Content-Security-Policy": "sandbox", "X-Content-Type-Options": "nosniff"}

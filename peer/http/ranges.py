@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import NamedTuple
 
-from peer.errors import Invalid
+from peer.errors import invalid_argument
 from peer.http.errors import RangeNotSatisfiable
 
 _RANGE = re.compile(r"\s*([0-9]*)-([0-9]*)\s*")
@@ -33,9 +33,8 @@ def parse_range(header: str | None, size: int) -> Span:
     ranges = [_RANGE.fullmatch(part) for part in listed.split(",") if part.strip()]
     found = [match.groups() for match in ranges if match is not None and match.groups() != ("", "")]
     if not found or len(found) < len(ranges) or unit.lower() != "bytes":
-        raise Invalid(
-            f"Range: {header[:80]!r} is not a range as in bytes=0-99, bytes=100- or bytes=-50",
-            code="InvalidArgument",
+        raise invalid_argument(
+            f"Range: {header[:80]!r} is not a range as in bytes=0-99, bytes=100- or bytes=-50"
         )
     if len(found) > 1:
         return whole
@@ -47,7 +46,7 @@ def parse_range(header: str | None, size: int) -> Span:
         return Span(max(0, size - wanted), size, True)
     start = _position(first)
     if last and _position(last) < start:
-        raise Invalid(f"Range: {header[:80]!r} ends before it begins", code="InvalidArgument")
+        raise invalid_argument(f"Range: {header[:80]!r} ends before it begins")
     if start >= size:
         raise RangeNotSatisfiable(header, size)
     return Span(start, min(size, _position(last) + 1) if last else size, True)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from urllib.parse import unquote_to_bytes
 
-from peer.errors import Invalid
+from peer.errors import Invalid, invalid_argument
 
 _SECRETS = re.compile(
     r"(^/(?:s|v1/shares)/|[?&](?:X-Amz-Signature|X-Amz-Security-Token|Signature|signed|WebIdentityToken)=)[^/?&]+"
@@ -50,9 +50,9 @@ def parse_query(raw: str) -> dict[str, str]:
         try:
             name, value = (decode_segment(text.replace("+", " ")).decode() for text in (name, value))
         except UnicodeDecodeError:
-            raise Invalid("the query is not UTF-8; encode it as UTF-8", code="InvalidArgument") from None
+            raise invalid_argument("the query is not UTF-8; encode it as UTF-8") from None
         if name in found:
-            raise Invalid(f"the query names {name[:80]!r} twice", code="InvalidArgument")
+            raise invalid_argument(f"the query names {name[:80]!r} twice")
         found[name] = value
     return found
 
@@ -61,7 +61,5 @@ def parse_int(text: str, what: str, least: int, most: int) -> int:
     """Return the number. Raises Invalid unless `text` is at most 18 decimal digits, with a value from `least` to `most`
     inclusive. `what` names the value in the error."""
     if not (text.isascii() and text.isdigit() and len(text) <= 18) or not least <= int(text) <= most:
-        raise Invalid(
-            f"{what} must be a number from {least} to {most}, not {text[:80]!r}", code="InvalidArgument"
-        )
+        raise invalid_argument(f"{what} must be a number from {least} to {most}, not {text[:80]!r}")
     return int(text)

@@ -22,7 +22,7 @@ from typing import Literal, NamedTuple
 import msgspec
 
 from peer.base.system import exists
-from peer.errors import Invalid
+from peer.errors import invalid_argument
 from peer.machine import roster
 from peer.machine.looking import Seen, look
 from peer.machine.mounts import place_of
@@ -91,7 +91,7 @@ def plan(
     """
     for path, count in Counter(machine.paths).items():
         if count > 1:
-            raise Invalid(f"{path} is given twice; give each directory once", code="InvalidArgument")
+            raise invalid_argument(f"{path} is given twice; give each directory once")
     looks = {path: seen.get(path) or Seen(damage=f"{path} does not answer") for path in machine.paths}
     note = roster.read_note(machine.state)
     roll = RollCall(looks, running, [one for one in (earlier and earlier.roster, note) if one])

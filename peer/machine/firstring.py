@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from functools import lru_cache
 
-from peer.errors import Invalid
+from peer.errors import Invalid, invalid_argument
 from peer.runtime import join
 from peer.runtime.settings import PeerConfig
 from ring.changes import ChangeRefused
@@ -25,10 +25,9 @@ def first_epoch(config: PeerConfig, code: str, members: Sequence[Member]) -> Epo
         if code == AUTO:
             return epoch
         cause = str(error).partition(";")[0]  # what follows is the remedy for a cluster that exists
-        raise Invalid(
+        raise invalid_argument(
             f"no cluster is founded with --code {code}: {cause}. Change disks or options; or leave out --code, and run"
-            " `atoll ring set-code` later",
-            code="InvalidArgument",
+            " `atoll ring set-code` later"
         ) from None
 
 

@@ -29,7 +29,7 @@ import uvloop
 from peer.base import logs
 from peer.base.addresses import address_text
 from peer.base.machine import SLOTS, Board, DiskNotice, Notice, Shared, Standing, listen
-from peer.errors import AtollError, Invalid, StartupError
+from peer.errors import AtollError, StartupError, invalid_argument
 from peer.machine import disks, entering, whereabouts
 from peer.machine.children import Child, Children, Task
 from peer.machine.disks import Disk, Plan, Seen
@@ -442,7 +442,7 @@ def _check(plan: Plan) -> None:
     if new and not _peers_of(plan, "member"):
         entering.cluster_keys(plan.machine, new, ())
         if plan.may_found and not plan.machine.join and (why := misfit(new[0], plan.machine.code, len(new))):
-            raise Invalid(why, code="InvalidArgument")
+            raise invalid_argument(why)
 
 
 def _peers_of(plan: Plan, state: str) -> list[PeerConfig]:

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Literal, NamedTuple
 
-from peer.errors import Invalid, StartupError
+from peer.errors import StartupError, invalid_argument
 from peer.machine.looking import Seen
 from peer.machine.mounts import Place
 from peer.machine.rollcall import LEAST_SIZE, RollCall
@@ -74,7 +74,7 @@ class Triage:
             path = self._bad[0]
             message = f"{about(path, self.idle[path].problem)}; {self.idle[path].remedy}"
             lasts = path in self._refused and not roll.seen[path].in_use
-            raise Invalid(message, code="InvalidArgument") if lasts else StartupError(message)
+            raise invalid_argument(message) if lasts else StartupError(message)
 
     def _set_aside(self, path: Path, state: IdleState, problem: str, remedy: str = "") -> None:
         if not remedy:  # a message of the form "PATH is ...; remedy"

@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 
 from peer.accounts.sealing import Sealer
 from peer.accounts.tables import Page, Table
-from peer.errors import Conflict, Invalid, NotFound
+from peer.errors import Conflict, NotFound, invalid_argument
 from peer.objects.notifications import TARGET, Rule
 from peer.outgoing.guard import check_target
 from peer.outgoing.webhook import Webhooks, new_secret
@@ -60,9 +60,8 @@ class Targets:
         as `check_target`, Conflict if the name is taken, Unavailable, and 501 below format level 3. `local` allows a
         URL with a loopback or link-local address. `tenant`: the id of the only tenant that may use it; None: all may."""
         if TARGET.fullmatch(name) is None:
-            raise Invalid(
-                f"{name[:80]!r} is not a valid target name; use up to 63 lower-case letters, digits and dashes",
-                code="InvalidArgument",
+            raise invalid_argument(
+                f"{name[:80]!r} is not a valid target name; use up to 63 lower-case letters, digits and dashes"
             )
         await check_target(url, local, self._webhooks.resolver())
         secret = new_secret()
@@ -104,9 +103,8 @@ class Targets:
         for name in {rule.target for rule in rules}:
             target = await self._table.get(name.encode())
             if target is None or not target.serves(tenant):
-                raise Invalid(
-                    f"there is no target {name[:80]!r} for this bucket; operators create targets (`atoll target create`)",
-                    code="InvalidArgument",
+                raise invalid_argument(
+                    f"there is no target {name[:80]!r} for this bucket; operators create targets (`atoll target create`)"
                 )
 
     async def known(self, name: str) -> Target | None:

@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 from peer.accounts.builtin import BUILT_IN
 from peer.accounts.providers import Provider, Rule
 from peer.accounts.records import OPERATOR
-from peer.errors import Invalid
+from peer.errors import invalid_argument
 from peer.oidc.remote import refusal_of
 from peer.outgoing.guard import refusal
 
@@ -39,7 +39,7 @@ def check(provider: Provider, others: Sequence[Provider], old: Provider | None =
         if fault and not why:
             why = f"rule {number} {fault}"
     if why:
-        raise Invalid(f"provider {provider.name[:80]!r}: {why}", code="InvalidArgument")
+        raise invalid_argument(f"provider {provider.name[:80]!r}: {why}")
 
 
 def too_wide(provider: Provider, rule: Rule) -> str:

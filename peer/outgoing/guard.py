@@ -19,7 +19,7 @@ from urllib.parse import urlsplit
 
 from aiohttp.abc import AbstractResolver, ResolveResult
 
-from peer.errors import Invalid
+from peer.errors import invalid_argument
 from peer.rpc.resolver import resolve
 
 Address = ipaddress.IPv4Address | ipaddress.IPv6Address
@@ -88,9 +88,8 @@ def check_url(url: str) -> tuple[str, int]:
         or len(url) > URL_CHARACTERS
         or not all("!" <= character <= "~" for character in url)
     ):
-        raise Invalid(
-            f"{url[:200]!r} is not a valid webhook address; write it like https://example.org/hook, without a user name",
-            code="InvalidArgument",
+        raise invalid_argument(
+            f"{url[:200]!r} is not a valid webhook address; write it like https://example.org/hook, without a user name"
         )
     return parts.hostname, port or (443 if parts.scheme == "https" else 80)
 
@@ -122,12 +121,10 @@ async def check_target(url: str, local: bool, resolver: AbstractResolver) -> Non
             async with asyncio.timeout(RESOLVE_S):
                 addresses = [found["host"] for found in await resolver.resolve(host, port, socket.AF_UNSPEC)]
         except OSError as error:  # TimeoutError is one
-            raise Invalid(
-                f"the name {host[:200]!r} cannot be resolved: {error}", code="InvalidArgument"
-            ) from None
+            raise invalid_argument(f"the name {host[:200]!r} cannot be resolved: {error}") from None
     for address in addresses:
         if why := refusal(address, local):
-            raise Invalid(f"no target may be at {url[:200]}: {why}", code="InvalidArgument")
+            raise invalid_argument(f"no target may be at {url[:200]}: {why}")
 
 
 def guarded_socket(local: bool, info: tuple[int, int, int, str, tuple[object, ...]]) -> socket.socket:

@@ -16,7 +16,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from peer.errors import AtollError, Conflict, Corrupt, Invalid, StartupError
+from peer.errors import AtollError, Conflict, Corrupt, StartupError, invalid_argument
 from peer.recovery.disks import Disk
 from peer.replication import meta
 from peer.replication.agreement.epochs import store
@@ -68,11 +68,10 @@ def plan(disk: Path, lost: Sequence[str]) -> Override:
     gone = _members(epoch, lost)
     ids = {member.id for member in gone}
     if not gone:
-        raise Invalid("name the peers that are lost for good: --lost NAME", code="InvalidArgument")
+        raise invalid_argument("name the peers that are lost for good: --lost NAME")
     if me in ids:
-        raise Invalid(
-            f"{disk} belongs to one of the lost peers: give the data directory of a survivor",
-            code="InvalidArgument",
+        raise invalid_argument(
+            f"{disk} belongs to one of the lost peers: give the data directory of a survivor"
         )
     members = tuple(member for member in epoch.members if member.id not in ids)
     in_doubt, without_owner = _losses(epoch, {member.id for member in members})
@@ -122,7 +121,7 @@ def _members(epoch: Epoch, names: Sequence[str]) -> tuple[Member, ...]:
         if len(match) != 1 and not machine:
             known = ", ".join(member.name for member in epoch.members)
             what = "is no member of this ring" if not match else "names several members: give the id"
-            raise Invalid(f"{name[:80]!r} {what}; its members are {known}", code="InvalidArgument")
+            raise invalid_argument(f"{name[:80]!r} {what}; its members are {known}")
         found += match or machine
     return tuple(dict.fromkeys(found))
 

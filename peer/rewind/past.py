@@ -10,7 +10,7 @@ from peer.access.actions import Action
 from peer.access.facts import Does
 from peer.access.gate import Permit, apart
 from peer.base.times import SECOND_US, iso_time
-from peer.errors import AtollError, Conflict, Denied, Invalid, NotFound
+from peer.errors import AtollError, Conflict, Denied, Invalid, NotFound, invalid_argument
 from peer.http.context import Call, Context
 from peer.objects.heads import NEVER, NULL, Bucket, Destination, Head
 from peer.objects.lifecycle import rules as lifecycle
@@ -57,9 +57,8 @@ class Past:
         self.warnings: list[str] = []
         self._followed: dict[Stop, Lying] = {}
         if self.at_us > self.now_us + SKEW_S * SECOND_US:
-            raise Invalid(
-                f"{time} is in the future; the cluster's time is {iso_time(self.now_us)[:19]}Z",
-                code="InvalidArgument",
+            raise invalid_argument(
+                f"{time} is in the future; the cluster's time is {iso_time(self.now_us)[:19]}Z"
             )
 
     @property

@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 import msgspec
 from msgspec import Struct
 
-from peer.errors import Invalid
+from peer.errors import Invalid, invalid_argument
 
 BYTES_MOST: Final = 64 << 20
 """Of the zip, and of each file in it."""
@@ -128,7 +128,6 @@ class _Reader:
 
 
 def _refused(path: Path, why: str) -> Invalid:
-    return Invalid(
-        f"{path} cannot be imported: {why}; give the zip that `mc admin cluster iam export ALIAS` writes",
-        code="InvalidArgument",
+    return invalid_argument(
+        f"{path} cannot be imported: {why}; give the zip that `mc admin cluster iam export ALIAS` writes"
     )

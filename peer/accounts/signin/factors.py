@@ -26,7 +26,7 @@ from peer.accounts.signin.proofs import APP, RECOVERY, SETUP, SIGN_IN, Proofs, e
 from peer.accounts.signin.throttles import Throttles, knows
 from peer.accounts.users import Users
 from peer.base.times import SECOND_US
-from peer.errors import Denied, Invalid
+from peer.errors import Denied, invalid_argument
 from peer.replication.env import Env
 
 EMAIL, TOTP, HOOK = "email", "totp", "hook"
@@ -98,7 +98,7 @@ class Factors:
         Invalid for TOTP, and for a kind that the sign-in does not accept; Denied, Unavailable."""
         proof, user = await self.waiting(ticket)
         if kind == TOTP or kind not in proof.about.split():
-            raise Invalid(f"no code can be sent by {kind[:20]!r} here", code="InvalidArgument")
+            raise invalid_argument(f"no code can be sent by {kind[:20]!r} here")
         code = await self._new_code(user, origin)
         await self._proofs.change_code(proof, code)
         self._send(user, [kind], code, (proof.until_us - self._env.wall_us()) / SECOND_US)
@@ -235,7 +235,7 @@ class Factors:
             else "these codes need a phone number, and a hook for codes in this cluster",
         }.get(kind, f"a second factor is one of {', '.join(KINDS)}")
         if wrong:
-            raise Invalid(wrong, code="InvalidArgument")
+            raise invalid_argument(wrong)
 
 
 def _throttled(user: User, origin: Origin) -> bytes:

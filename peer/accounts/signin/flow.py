@@ -31,7 +31,7 @@ from peer.accounts.signin.throttles import SIGNED_IN_S, Throttles, knows, signed
 from peer.accounts.tenants import Tenants
 from peer.accounts.users import Users, need_local
 from peer.base.times import SECOND_US
-from peer.errors import AtollError, Conflict, Denied, Invalid, NotFound
+from peer.errors import AtollError, Conflict, Denied, NotFound, invalid_argument
 
 LOGIN_CHARACTERS: Final = 254
 UNKNOWN: Final = "(nobody)"
@@ -281,8 +281,7 @@ class SignIn:
 def _short(login: str, password: str) -> str:
     """Return `login`. Raises Invalid if it or the password is too long."""
     if len(login) > LOGIN_CHARACTERS or len(password.encode("utf-8", "replace")) > MOST_BYTES:
-        raise Invalid(
-            f"a name has at most {LOGIN_CHARACTERS} characters, a password {MOST_BYTES} bytes",
-            code="InvalidArgument",
+        raise invalid_argument(
+            f"a name has at most {LOGIN_CHARACTERS} characters, a password {MOST_BYTES} bytes"
         )
     return login

@@ -20,7 +20,7 @@ from typing import Final, Protocol, TypeVar
 from argon2 import PasswordHasher
 from argon2.exceptions import InvalidHashError, VerificationError
 
-from peer.errors import Invalid, Unavailable
+from peer.errors import Invalid, Unavailable, invalid_argument
 
 MEMORY_KIB: Final = 19 * 1024
 PASSES: Final = 2
@@ -117,5 +117,5 @@ def check_password(password: str) -> str:
     if len(normal(password)) < LEAST_CHARACTERS:
         raise Invalid(f"a password has at least {LEAST_CHARACTERS} characters", code="WeakPassword")
     if len(password.encode("utf-8", "surrogatepass")) > MOST_BYTES:
-        raise Invalid(f"a password has at most {MOST_BYTES} bytes", code="InvalidArgument")
+        raise invalid_argument(f"a password has at most {MOST_BYTES} bytes")
     return password

@@ -27,7 +27,7 @@ from peer.accounts.signin.proofs import CONFIRM as CONFIRMATION
 from peer.accounts.signin.proofs import Proofs, expired
 from peer.accounts.signin.throttles import Throttles
 from peer.accounts.users import NEW_FOR_S, SLACK_S, NewUser, Users
-from peer.errors import Conflict, Denied, Invalid, NotFound
+from peer.errors import Conflict, Denied, Invalid, NotFound, invalid_argument
 
 OFF, CONFIRM, OPEN = "off", "confirm", "open"
 MAILS_MOST: Final = 5
@@ -88,11 +88,10 @@ class Registration:
         send mails."""
         email = self._allowed(email)
         if not email or not self._outbox.mails:
-            raise Invalid(
+            raise invalid_argument(
                 "give an e-mail address"
                 if self._outbox.mails
-                else "this cluster has no mail server; ask an operator",
-                code="InvalidArgument",
+                else "this cluster has no mail server; ask an operator"
             )
         self._outbox.begin("a mail for an address", partial(self._mail_from, origin, user, email))
 
@@ -167,7 +166,7 @@ class Registration:
         missing where one is needed."""
         email = check_email(email)
         if not email and (self.domains or self.mode == CONFIRM):
-            raise Invalid("an account here needs an e-mail address", code="InvalidArgument")
+            raise invalid_argument("an account here needs an e-mail address")
         mailbox, _, domain = email.rpartition("@")
         # Mail servers pass ann%other.example@DOMAIN and other.example!ann@DOMAIN on to the other domain.
         if self.domains and (ascii_domain(domain) not in self._ascii_domains or set(mailbox) & set("%!")):

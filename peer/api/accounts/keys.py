@@ -20,7 +20,7 @@ from peer.api.declare import route
 from peer.api.paging import PAGE_MOST, After, Limit, Next, next_of, start_of
 from peer.base.shapes import about
 from peer.base.times import iso_time
-from peer.errors import Conflict, Denied, Invalid, NotFound
+from peer.errors import Conflict, Denied, Invalid, NotFound, invalid_argument
 
 Named: TypeAlias = Annotated[str, about("The access key, without its secret.")]
 K = TypeVar("K", bound=AccessKey)
@@ -52,7 +52,7 @@ async def list_keys(
         keys = [key for key in await accounts.keys.of(owner.id) if is_within(key, call.principal)]
         return AccessKeys([await _listed(call, key, owner) for key in keys], None)
     if user is not None:
-        raise Invalid("give all or user, not both", code="InvalidArgument")
+        raise invalid_argument("give all or user, not both")
     call.context.gate.check(call.principal, Action.Operate)
     page = await accounts.keys.page(start_of(after), limit)
     users = await in_batches(accounts.users.fresh.get, sorted({key.user for key in page.records}))
@@ -107,7 +107,7 @@ async def give_key(call: Call, access_key: Named, body: KeyToGive) -> GivenKey:
     if body.grants is not UNSET:
         rights = _grants(body.grants), body.unlock
     elif body.unlock is not None:
-        raise Invalid("the key: unlock belongs to grants; give them, too", code="InvalidArgument")
+        raise invalid_argument("the key: unlock belongs to grants; give them, too")
     given = Given(
         access_key, records.NO_USER, body.secret_key, body.label, body.lifetime_s, rights, policy=body.policy
     )

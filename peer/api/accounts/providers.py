@@ -18,7 +18,7 @@ from peer.api.accounts.users import locked_out
 from peer.api.context import Call
 from peer.api.declare import route
 from peer.base.shapes import about
-from peer.errors import Invalid
+from peer.errors import invalid_argument
 from peer.objects.levels import need
 from peer.oidc import checkup, settings
 from peer.oidc.people import People
@@ -130,7 +130,7 @@ async def set_provider(
     old = others.pop(name, None)
     secret = providers.secret_of(old) if old else ""
     if old and secret and body.secret is None and old.issuer != body.issuer:
-        raise Invalid("the secret is not sent to another issuer; give it again", code="InvalidArgument")
+        raise invalid_argument("the secret is not sent to another issuer; give it again")
     rules = [await _rule(call, one) for one in body.rules]
     new = stored.Provider(
         name, body.issuer, body.client_id, old.sealed if old else b"", tuple(body.audiences), tuple(body.scopes),
@@ -145,7 +145,7 @@ async def set_provider(
         need(call.context.replica.epoch, LAPSE_LEVEL)  # also for a plan
     settings.check(new, list(others.values()), old)
     if len(encode(new)) > STORED_BYTES:
-        raise Invalid(f"`ca` and the rules are larger than {STORED_BYTES >> 10} KiB", code="InvalidArgument")
+        raise invalid_argument(f"`ca` and the rules are larger than {STORED_BYTES >> 10} KiB")
     entry = _entry(call, new)
     entry.changes = ["name"] if old is None else _changes(old, new)
     entry.warning = await _check_way_in(call, old, new) or UNSET

@@ -15,7 +15,7 @@ from peer.api.context import Call
 from peer.api.declare import route
 from peer.api.paging import PAGE_MOST, After, Limit, Next, next_of, start_of
 from peer.base.shapes import about
-from peer.errors import Conflict, Invalid
+from peer.errors import Conflict, invalid_argument
 from peer.objects.callers import OPERATORS
 
 Named: TypeAlias = Annotated[str, about("A tenant's name.")]
@@ -74,7 +74,7 @@ async def change_tenant(call: Call, name: Named, body: TenantChange) -> Tenant:
     tenant = await tenants.find(name)
     state = body.state or tenant.state
     if state != tenant.state and state not in (ACTIVE, DISABLED):
-        raise Invalid(f"the state is {ACTIVE} or {DISABLED}, not {state[:80]!r}", code="InvalidArgument")
+        raise invalid_argument(f"the state is {ACTIVE} or {DISABLED}, not {state[:80]!r}")
     if state != ACTIVE and tenant.id == call.principal.caller.tenant:
         raise Conflict("this is your own tenant; you would lock yourself out", code="OwnAccount", status=409)
     # Change only these fields: since the record was read, a deletion may have marked the tenant (TENANT-1).

@@ -48,7 +48,7 @@ from peer.api.declare import OPERATION, route
 from peer.api.paging import PAGE_MOST, After, Limit, Next, next_of, start_of
 from peer.base.shapes import Time, about
 from peer.base.times import SECOND_US, iso_time
-from peer.errors import AtollError, Conflict, Invalid
+from peer.errors import AtollError, Conflict, invalid_argument
 from peer.objects.callers import OPERATORS
 from peer.objects.levels import need
 from peer.objects.weights import user_label
@@ -98,7 +98,7 @@ async def list_users(
     accounts, start = call.context.accounts, start_of(after)
     if search is not None:
         if tenant is not None:
-            raise Invalid("give search or tenant, not both", code="InvalidArgument")
+            raise invalid_argument("give search or tenant, not both")
         hits = await accounts.users.search(search, start, limit)
         return Users(await _with_use(call, hits.records), next_of(hits.next))
     only = None if tenant is None else (await accounts.tenants.find(tenant)).id

@@ -40,7 +40,7 @@ from peer.api.headers import DISPOSITION
 from peer.base.filetimes import changed_us
 from peer.base.shapes import Count, about
 from peer.console.archive import Archive, Member, Plan, plan
-from peer.errors import AtollError, Invalid, KeyNeeded, NotFound, Unavailable
+from peer.errors import AtollError, Invalid, KeyNeeded, NotFound, Unavailable, invalid_argument
 from peer.http.bodies import Transfer
 from peer.http.dispositions import disposition
 from peer.http.headers import UNTRUSTED
@@ -265,7 +265,7 @@ def _query(selection: Selection) -> str:
 
 def _selection(bucket: str, prefix: str, names: str, but: str) -> Selection:
     if not bucket:
-        raise Invalid("name the bucket, as in ?bucket=photos&prefix=2026/", code="InvalidArgument")
+        raise invalid_argument("name the bucket, as in ?bucket=photos&prefix=2026/")
     return Selection(bucket, prefix.encode(), _unpacked(names), _unpacked(but))
 
 
@@ -288,9 +288,7 @@ def _unpacked(packed: str) -> tuple[str, ...]:
             raise ValueError
         return tuple(name.replace(ZERO, b"\0").decode() for name in text.split(b"\0"))
     except (binascii.Error, zlib.error, ValueError):
-        raise Invalid(
-            "the address is damaged; get a new one with POST /v1/archives", code="InvalidArgument"
-        ) from None
+        raise invalid_argument("the address is damaged; get a new one with POST /v1/archives") from None
 
 
 # --- what is in it

@@ -34,7 +34,7 @@ from peer.bucketsettings.table import (
     State,
     checked_title,
 )
-from peer.errors import Invalid, NotFound, Unavailable, UnknownArgument
+from peer.errors import NotFound, Unavailable, UnknownArgument, invalid_argument
 from peer.objects import heads
 from peer.objects.buckets import DEFAULT_SHARDS, LIST_MOST, MAX_SHARDS
 from peer.objects.levels import need
@@ -138,7 +138,7 @@ async def get_bucket(call: Call, bucket: str) -> Bucket:
 async def create_bucket(call: Call, bucket: str, body: NewBucket) -> Reply[Bucket]:
     """Create a bucket."""
     if (shards := DEFAULT_SHARDS if body.shards is UNSET else body.shards) is None:
-        raise Invalid("a bucket: shards is a whole number, not null", code="InvalidArgument")
+        raise invalid_argument("a bucket: shards is a whole number, not null")
     if title := checked_title(body.title):
         need(call.context.replica.epoch, TITLE.level)
     operation, more = operation_of(call.request.headers), {TITLE.name: title} if title else None

@@ -15,7 +15,7 @@ from peer.api.context import Call
 from peer.api.data.objects import DURABLE, Stored, operation_of
 from peer.api.declare import OPERATION, Answer, Reply, route
 from peer.api.headers import CONDITIONS, DEFAULT_TYPE, ETAG, METADATA_PREFIX
-from peer.errors import Invalid, NotFound
+from peer.errors import NotFound, invalid_argument
 from peer.http.conditions import parse_etags, write_conditions
 from peer.http.headers import content_type_of, metadata_of
 from peer.objects.conditions import Conditions
@@ -181,7 +181,7 @@ def _names(asked: _Names, bucket: str) -> tuple[bytes, str, bytes]:
     """The source's key, and the target's bucket and key."""
     key = check_key(asked.key.encode())
     if asked.to_bucket is None and asked.to_key is None:
-        raise Invalid("give the target: to_key, to_bucket or both", code="InvalidArgument")
+        raise invalid_argument("give the target: to_key, to_bucket or both")
     return key, asked.to_bucket or bucket, key if asked.to_key is None else check_key(asked.to_key.encode())
 
 
@@ -201,9 +201,8 @@ def _metadata(source: Head, described: dict[str, str] | None, own: dict[str, str
     headers = CIMultiDict(old_headers if described is None else described)
     for name in headers:
         if RESERVED + name.lower() not in HEADERS:
-            raise Invalid(
-                f"headers: {name[:80]!r} cannot be stored; known here: {', '.join(HEADERS.values())}",
-                code="InvalidArgument",
+            raise invalid_argument(
+                f"headers: {name[:80]!r} cannot be stored; known here: {', '.join(HEADERS.values())}"
             )
     return _kept(headers, old_own if own is None else own)
 

@@ -21,7 +21,7 @@ from peer.api.data.objects import Stored, operation_of
 from peer.api.declare import OPERATION, Header, Raw, route
 from peer.api.headers import DEFAULT_TYPE, METADATA_PREFIX
 from peer.base.shapes import about
-from peer.errors import AtollError, Conflict, Invalid
+from peer.errors import AtollError, Conflict, Invalid, invalid_argument
 from peer.http.bodies import BODY_ERRORS, Body
 from peer.http.conditions import write_conditions
 from peer.http.dispositions import names_in
@@ -61,12 +61,10 @@ async def upload_form(
     names are taken are left out; if all are, that is 412."""
     request = call.request
     if not request.headers.get("Content-Type", "").lower().startswith("multipart/form-data"):
-        raise Invalid(
-            "send multipart/form-data with `file` fields, as curl -F file=@NAME does", code="InvalidArgument"
-        )
+        raise invalid_argument("send multipart/form-data with `file` fields, as curl -F file=@NAME does")
     conditions = write_conditions(request.headers)
     if conditions not in (None, ONLY_NEW):
-        raise Invalid("the only condition for a form is If-None-Match: *", code="InvalidArgument")
+        raise invalid_argument("the only condition for a form is If-None-Match: *")
     operation = operation_of(request.headers)
     await call.context.gate.reach(call.principal, bucket, call)
     body = Body(request, call.context.transfers)
@@ -93,9 +91,8 @@ async def upload_form(
     if taken and not stored:
         raise Conflict("all of these objects exist already")
     if not stored:
-        raise Invalid(
-            "the form has no `file` field with a file name; send one as curl -F file=@NAME does",
-            code="InvalidArgument",
+        raise invalid_argument(
+            "the form has no `file` field with a file name; send one as curl -F file=@NAME does"
         )
     return StoredFiles(stored, taken or UNSET)
 
@@ -112,14 +109,12 @@ async def _files(call: Call, prefix: str, body: Body) -> AsyncIterator[tuple[Bod
             return
         fields += 1
         if fields > call.context.limits.form_fields:
-            raise Invalid(
-                f"a form has at most {call.context.limits.form_fields} fields", code="InvalidArgument"
-            )
+            raise invalid_argument(f"a form has at most {call.context.limits.form_fields} fields")
         name, filename = names_in(part.headers.get("Content-Disposition", ""))
         if not isinstance(part, BodyPartReader) or name != "file" or not filename.strip("/"):
             continue
         if part.headers.get("Content-Transfer-Encoding", "binary").lower() not in ("binary", "8bit", "7bit"):
-            raise Invalid("send fields without Content-Transfer-Encoding", code="InvalidArgument")
+            raise invalid_argument("send fields without Content-Transfer-Encoding")
         yield part, (prefix + filename.lstrip("/")).encode("utf-8", "surrogateescape")
 
 

@@ -41,7 +41,7 @@ from peer.api.headers import (
 from peer.base.filetimes import MTIME, changed_us
 from peer.base.shapes import Count, Time, about
 from peer.base.times import iso_decimal, iso_time
-from peer.errors import Invalid
+from peer.errors import invalid_argument
 from peer.http.bodies import Body
 from peer.http.conditions import write_conditions
 from peer.http.digests import md5_in, sha256_in
@@ -151,7 +151,7 @@ async def put_object(call: Call, bucket: str, key: bytes) -> Reply[Stored]:
     request = call.request
     headers = request.headers
     if "Content-Range" in headers:
-        raise Invalid("Content-Range: an object is replaced whole; send all of it", code="InvalidArgument")
+        raise invalid_argument("Content-Range: an object is replaced whole; send all of it")
     content_type = content_type_of(headers, DEFAULT_TYPE)
     metadata = metadata_of(headers, METADATA_PREFIX)
     conditions = write_conditions(headers)
@@ -330,7 +330,5 @@ def operation_of(headers: Any) -> bytes:
     if given is None:
         return b""
     if not _OPERATION.fullmatch(given):
-        raise Invalid(
-            f"{OPERATION.name}: give 16 hex digits, drawn at random for each write", code="InvalidArgument"
-        )
+        raise invalid_argument(f"{OPERATION.name}: give 16 hex digits, drawn at random for each write")
     return bytes.fromhex(given)

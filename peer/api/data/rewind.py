@@ -15,7 +15,7 @@ from peer.api.declare import route
 from peer.api.errors import KeyProblem, error_fields, member_names
 from peer.base.shapes import Count, Time, about
 from peer.base.times import SECOND_US, iso_time
-from peer.errors import Conflict, Invalid
+from peer.errors import Conflict, invalid_argument
 from peer.objects.heads import ENABLED
 from peer.objects.names import check_key
 from peer.objects.versions.past import Name
@@ -79,12 +79,12 @@ async def rewind_objects(call: Call, bucket: str, body: Rewind) -> Rewound:
     alone, with the error ChangedMeanwhile. One that equals its past is no change, so a request can be repeated. The status
     is 200 also if keys have errors."""
     if (body.prefix is None) == (body.key is None):
-        raise Invalid('give either key or prefix; the prefix "" is the whole bucket', code="InvalidArgument")
+        raise invalid_argument('give either key or prefix; the prefix "" is the whole bucket')
     start = (body.prefix or "").encode() if body.key is None else check_key(body.key.encode())
     past = Past(call, call.context.replica, time_us(body.to, "to"), body.to)
     as_of_us = None if body.as_of is None else time_us(body.as_of, "as_of")
     if as_of_us is not None and as_of_us > past.now_us + AS_OF_SKEW_S * SECOND_US:
-        raise Invalid("as_of is in the future; take it from the preview", code="InvalidArgument")
+        raise invalid_argument("as_of is in the future; take it from the preview")
     permit, known = await past.open(bucket, Does(prefix=start))
     if as_of_us is not None and known.versioning != ENABLED:
         raise Conflict(

@@ -13,7 +13,7 @@ from peer.api.declare import JSON, Answer, Raw, route
 from peer.api.operators.encryption import need_masters
 from peer.bucketsettings.setting import Setting
 from peer.bucketsettings.table import BLOCK, ENCRYPTION, LOCK, SETTINGS, VERSIONING, Encrypted
-from peer.errors import AtollError, Invalid, NotFound
+from peer.errors import AtollError, NotFound, invalid_argument
 from peer.objects.lifecycle.upkeep import Upkeep
 
 OF_ENTRY: Final = (VERSIONING, LOCK, ENCRYPTION)
@@ -32,7 +32,7 @@ def _declare(setting: Setting[Any]) -> None:
 
     async def put(call: Call, bucket: str, body: Any = None) -> Any:
         if setting is BLOCK and not call.request.body_exists:  # it would turn every switch off
-            raise Invalid("send the switches as JSON, or DELETE the block", code="InvalidArgument")
+            raise invalid_argument("send the switches as JSON, or DELETE the block")
         value = own.parse(await read_json(call)) if own else body
         if setting is ENCRYPTION and value.encrypted:
             await _encrypt(call, bucket)

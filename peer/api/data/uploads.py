@@ -29,7 +29,7 @@ from peer.api.headers import (
 )
 from peer.base.shapes import Count, Time, about
 from peer.base.times import iso_time
-from peer.errors import Invalid, NotFound
+from peer.errors import NotFound, invalid_argument
 from peer.http.bodies import Body
 from peer.http.conditions import parse_etags, write_conditions
 from peer.http.digests import md5_in, sha256_in
@@ -234,7 +234,7 @@ async def _begin(call: Call, bucket: str, key: bytes) -> NewUpload:
 def _requested(part: WantedPart) -> RequestedPart:
     etags = parse_etags(part.etag, "etag")
     if len(etags) != 1:
-        raise Invalid("parts: an entry has one etag", code="InvalidArgument")
+        raise invalid_argument("parts: an entry has one etag")
     (etag,) = etags
     return RequestedPart(part.number, etag)
 

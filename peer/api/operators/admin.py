@@ -16,7 +16,7 @@ from peer.api.declare import Answer, HandlerT, Later, route
 from peer.api.operators.cluster import NodeName
 from peer.base.shapes import about
 from peer.base.words import size_text
-from peer.errors import AtollError, Invalid, Unavailable
+from peer.errors import AtollError, Unavailable, invalid_argument
 from peer.reports.records import RingChange, Workers
 from peer.status.timeline.journal import ADMIN, INFO, WARNING
 from peer.status.workers import ALL, VERBS
@@ -43,9 +43,9 @@ class NodeChange(Struct):
 
     def __post_init__(self) -> None:
         if self.capacity_bytes is None and self.zone is None:
-            raise Invalid("give capacity_bytes, zone or both", code="InvalidArgument")
+            raise invalid_argument("give capacity_bytes, zone or both")
         if self.zone is not None and not 1 <= len(self.zone.encode()) <= MAX_TEXT_BYTES:
-            raise Invalid(f"a zone is text of 1 to {MAX_TEXT_BYTES} bytes", code="InvalidArgument")
+            raise invalid_argument(f"a zone is text of 1 to {MAX_TEXT_BYTES} bytes")
 
 
 class Replicas(Struct):
@@ -149,7 +149,7 @@ async def command_workers(
     if verb != "throttle":
         call.only("node")
     elif per_second is None:
-        raise Invalid("per_second is a number of items, 0 for no limit", code="InvalidArgument")
+        raise invalid_argument("per_second is a number of items, 0 for no limit")
     which = "all workers" if worker == ALL else f"the worker {worker[:80]}"
     rate = (
         f" to {per_second:g} items a second" if per_second else " to no limit" if verb == "throttle" else ""
@@ -166,7 +166,7 @@ async def _without_body(
     call.audit_detail = _named(call, node)
     with noted(call, action, plan):
         if body:
-            raise Invalid(f"{action} takes no body", code="InvalidArgument")
+            raise invalid_argument(f"{action} takes no body")
         return await change(node, plan=plan)
 
 

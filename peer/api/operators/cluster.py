@@ -13,7 +13,7 @@ from peer.api.declare import Answer, route
 from peer.api.paging import PAGE_MOST, After, Limit, Next, next_of, start_of
 from peer.base.shapes import Count, Time, about
 from peer.base.times import iso_time
-from peer.errors import Invalid
+from peer.errors import invalid_argument
 from peer.objects.heads import version_at
 from peer.objects.names import check_key
 from peer.reports import records
@@ -66,7 +66,7 @@ async def lookup(
     if key is not None:
         check_key(key)
     if "from" in call.query and not chunks:
-        raise Invalid("from is the number of a chunk; give chunks=true with it", code="InvalidArgument")
+        raise invalid_argument("from is the number of a chunk; give chunks=true with it")
     with call.permit.everywhere():
         return await call.context.lookup.find(bucket, key, from_ if chunks else None)
 

@@ -12,7 +12,7 @@ from peer.api.declare import route
 from peer.api.operators.admin import noted
 from peer.base.shapes import Count, about
 from peer.clusterkey.stored import RESEALED, UNREADABLE
-from peer.errors import Invalid
+from peer.errors import invalid_argument
 
 _REFUSED: Final = (
     "ClusterKeyNotReady: the peers' files have no new key, or differ. ChangeUnderWay: the ring is changing."
@@ -56,7 +56,7 @@ async def rotate_cluster_key(call: Call, body: KeyRotation) -> KeyRotated:
     try:
         start = bytes.fromhex(body.start)
     except ValueError:
-        raise Invalid("`start` is not the `next` of an earlier answer", code="InvalidArgument") from None
+        raise invalid_argument("`start` is not the `next` of an earlier answer") from None
     with noted(call, "rotate_key"):
         key, is_new, away = (b"", False, []) if start else await rotation.switch()
         counts, following = await rotation.reseal(start)

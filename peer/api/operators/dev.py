@@ -17,7 +17,7 @@ from peer.api.declare import Header, Later, route
 from peer.base.shapes import Time, about
 from peer.base.times import iso_time
 from peer.console.lab import VERBS
-from peer.errors import Conflict, Denied, Invalid, NotFound, UnknownArgument
+from peer.errors import Conflict, Denied, NotFound, UnknownArgument, invalid_argument
 from peer.objects.callers import NOBODY
 from peer.status.timeline.journal import ADMIN, WARNING
 
@@ -95,7 +95,7 @@ async def break_peer(
     if verb in ("add", "reset") and peer is not None:
         raise UnknownArgument(f"the body: {verb} takes no peer", argument="peer")
     if verb not in ("add", "reset") and peer is None:
-        raise Invalid("the body: peer is missing", code="InvalidArgument")
+        raise invalid_argument("the body: peer is missing")
     operation = call.request.headers.get("x-atoll-operation", "")[:64]
     told = await call.context.lab.ask({"verb": verb, "peer": peer or "", "operation": operation})
     message = f"{told['said']}, at the request of {call.principal.name}"

@@ -12,7 +12,7 @@ from peer.accounts.principal import ROOT
 from peer.api.context import VIEW, Call
 from peer.api.declare import Answer, route
 from peer.base.shapes import about
-from peer.errors import AtollError, Denied, Invalid
+from peer.errors import AtollError, Denied, invalid_argument
 from peer.http.accounting import STREAMS
 from peer.http.bodies import Transfer
 from peer.reports.records import EVENTS
@@ -96,7 +96,7 @@ async def stream(
     """
     wanted = [kind for kind in types.split(",") if kind] or TYPES
     if unknown := set(wanted).difference(TYPES):
-        raise Invalid(f"types: {min(unknown)[:40]!r} is none of {', '.join(TYPES)}", code="InvalidArgument")
+        raise invalid_argument(f"types: {min(unknown)[:40]!r} is none of {', '.join(TYPES)}")
     events, requests = call.context.events, call.context.requests
     subscription = events.subscribe(wanted, mails=call.principal.operator)
     now = asyncio.get_running_loop().time

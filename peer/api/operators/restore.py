@@ -16,7 +16,7 @@ from peer.backup.restore.catalog import CatalogRestore
 from peer.backup.restore.steps import Entry, Outcome, Outcomes, Step
 from peer.backup.states import saved_of
 from peer.base.documents import parse_json
-from peer.errors import Invalid, NotFound
+from peer.errors import Invalid, NotFound, invalid_argument
 from peer.http.bodies import Body
 from peer.objects.names import check_bucket_name, check_key
 from peer.objects.versions.from_backup import Content, Saved
@@ -89,9 +89,7 @@ async def _versions(call: Call, step: Step, rest: _Rest) -> list[Outcome]:
     content = None
     if await rest.has_more():
         if len(step.entries) != 1 or not step.entries[0].size:
-            raise Invalid(
-                "content may follow only a step with one entry, which has a size", code="InvalidArgument"
-            )
+            raise invalid_argument("content may follow only a step with one entry, which has a size")
         content = Content(rest, step.entries[0].hash)
     outcomes: dict[int, Outcome] = {}
     waiting = iter(keys.values())

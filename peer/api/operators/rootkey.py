@@ -21,7 +21,7 @@ from peer.api.context import Call
 from peer.api.declare import route
 from peer.api.operators.admin import noted
 from peer.base.shapes import about
-from peer.errors import AtollError, Conflict, Invalid
+from peer.errors import AtollError, Conflict, invalid_argument
 from peer.objects.levels import need
 from ring.changes import rekeyed
 from ring.epoch import Epoch
@@ -55,11 +55,10 @@ async def set_root_key(call: Call, body: RootKey) -> RootKeyChanged:
     with noted(call, "root_key"):
         known, secret = await _known(call), body.secret_key
         if not ID.fullmatch(body.access_key):
-            raise Invalid("an access key has 3 to 128 letters, digits and ._+@~-", code="InvalidArgument")
+            raise invalid_argument("an access key has 3 to 128 letters, digits and ._+@~-")
         if not (SECRET_LEAST <= len(secret) <= SECRET_MOST and all("!" <= one <= "~" for one in secret)):
-            raise Invalid(
-                f"a secret has {SECRET_LEAST} to {SECRET_MOST} printable ASCII characters, and no blanks",
-                code="InvalidArgument",
+            raise invalid_argument(
+                f"a secret has {SECRET_LEAST} to {SECRET_MOST} printable ASCII characters, and no blanks"
             )
         if body.access_key != known.root_access_key:
             await call.context.accounts.keys.check_unused(body.access_key)

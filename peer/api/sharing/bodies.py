@@ -7,7 +7,7 @@ from typing import Annotated, Final
 from msgspec import UNSET, Struct, UnsetType
 
 from peer.base.shapes import Count, Time, about
-from peer.errors import Invalid
+from peer.errors import invalid_argument
 
 RECEIVE_MOST: Final = 10**15
 
@@ -47,32 +47,24 @@ class NewShare(Struct):
 
     def _check_people(self) -> None:
         if self.user is not None and self.group is not None:
-            raise Invalid("a share is for one user or one group; make one for each", code="InvalidArgument")
+            raise invalid_argument("a share is for one user or one group; make one for each")
         if (self.version, self.password, self.downloads) != (None, None, None):
-            raise Invalid(
-                "only a link has a version, a password or a limit of downloads; leave these out to share with people",
-                code="InvalidArgument",
+            raise invalid_argument(
+                "only a link has a version, a password or a limit of downloads; leave these out to share with people"
             )
         if not is_folder(self.prefix or ""):
-            raise Invalid("a folder that is shared with people ends with a slash", code="InvalidArgument")
+            raise invalid_argument("a folder that is shared with people ends with a slash")
         if self.key is not None and self.key.endswith("/"):
             # Its editor could lead another share to that folder (`announce_moves`).
-            raise Invalid(
-                "a key that ends with a slash is a folder; give it as prefix", code="InvalidArgument"
-            )
+            raise invalid_argument("a key that ends with a slash is a folder; give it as prefix")
 
     def _check_receiving(self, size: int) -> None:
         if not 1 <= size <= RECEIVE_MOST:
-            raise Invalid("a link can receive from 1 byte to 1 PB", code="InvalidArgument")
+            raise invalid_argument("a link can receive from 1 byte to 1 PB")
         if self.prefix is None or not is_folder(self.prefix):
-            raise Invalid(
-                "a link receives into a folder; give a prefix that ends with a slash", code="InvalidArgument"
-            )
+            raise invalid_argument("a link receives into a folder; give a prefix that ends with a slash")
         if self.is_for_people or self.downloads is not None:
-            raise Invalid(
-                "a link that receives has no user, group or downloads; leave these out",
-                code="InvalidArgument",
-            )
+            raise invalid_argument("a link that receives has no user, group or downloads; leave these out")
 
     def __post_init__(self) -> None:
         if self.receive is not None:
@@ -80,19 +72,17 @@ class NewShare(Struct):
         if self.is_for_people:
             self._check_people()
         elif self.edit:
-            raise Invalid("a link cannot allow editing; name a user or a group", code="InvalidArgument")
+            raise invalid_argument("a link cannot allow editing; name a user or a group")
         if (self.key is None) == (self.prefix is None):
-            raise Invalid("a share names a bucket, and in it a key or a prefix", code="InvalidArgument")
+            raise invalid_argument("a share names a bucket, and in it a key or a prefix")
         if self.version is not None and self.key is None:
-            raise Invalid("a version belongs to a key; a prefix has none", code="InvalidArgument")
+            raise invalid_argument("a version belongs to a key; a prefix has none")
         if self.forever and self.expires is not None:
-            raise Invalid("a link either expires or lasts forever", code="InvalidArgument")
+            raise invalid_argument("a link either expires or lasts forever")
         if self.downloads is not None and self.downloads < 1:
-            raise Invalid("a link allows at least one download", code="InvalidArgument")
+            raise invalid_argument("a link allows at least one download")
         if self.password == "":
-            raise Invalid(
-                "the password is empty; leave it out for a link without one", code="InvalidArgument"
-            )
+            raise invalid_argument("the password is empty; leave it out for a link without one")
 
 
 class ShareChange(Struct):
@@ -105,9 +95,9 @@ class ShareChange(Struct):
 
     def __post_init__(self) -> None:
         if self.expires is UNSET and self.password is UNSET and self.edit is UNSET:
-            raise Invalid("give what to change: expires, password or edit", code="InvalidArgument")
+            raise invalid_argument("give what to change: expires, password or edit")
         if self.password == "":
-            raise Invalid("the password is empty; give null for a link without one", code="InvalidArgument")
+            raise invalid_argument("the password is empty; give null for a link without one")
 
 
 class SharedWith(Struct):

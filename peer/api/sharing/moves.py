@@ -18,7 +18,7 @@ from peer.api.data.objects import text_of
 from peer.api.declare import route
 from peer.api.sharing.bodies import SharedWith, is_folder
 from peer.api.sharing.parties import maker_of, recipient_of, scene_of, sender_id
-from peer.errors import Denied, Invalid
+from peer.errors import Denied, invalid_argument
 from peer.objects.heads import Bucket
 
 STEPS_MOST: Final = 1000
@@ -32,7 +32,7 @@ class Step(Struct):
 
     def __post_init__(self) -> None:
         if self.to_key is not None and is_folder(self.key) != is_folder(self.to_key):
-            raise Invalid("a folder and its new name both end with a slash", code="InvalidArgument")
+            raise invalid_argument("a folder and its new name both end with a slash")
 
 
 class Moves(Struct):

@@ -27,7 +27,7 @@ from peer.api.data.objects import operation_of
 from peer.api.headers import DEFAULT_TYPE
 from peer.console.bidi import TURNS
 from peer.console.previews.kinds import type_of
-from peer.errors import AtollError, Conflict, Denied, Full, Invalid, NotFound, Unavailable
+from peer.errors import AtollError, Conflict, Denied, Full, Invalid, NotFound, Unavailable, invalid_argument
 from peer.http.bodies import Body
 from peer.http.digests import md5_in, sha256_in
 from peer.objects.conditions import Conditions
@@ -48,7 +48,7 @@ def names_for(given: bytes) -> tuple[str, str]:
     name = _UNFIT.sub("_", unicodedata.normalize("NFC", given.decode("utf-8", "replace")).strip())
     stem, ending = os.path.splitext(name.rstrip(". "))
     if not stem:
-        raise Invalid("the file has no name; with curl, end the link with a slash", code="InvalidArgument")
+        raise invalid_argument("the file has no name; with curl, end the link with a slash")
     if len(ending.encode()) > ENDING_BYTES:
         stem, ending = stem + ending, ""
     stem = stem.encode()[: NAME_BYTES - len(ending.encode())].decode("utf-8", "ignore")

@@ -29,7 +29,7 @@ from peer.api.sharing.receiving import keep_folder
 from peer.base.shapes import about
 from peer.base.times import SECOND_US, iso_time
 from peer.bucketsettings.table import TITLE
-from peer.errors import Conflict, Denied, Invalid, KeyNeeded, NotFound
+from peer.errors import Conflict, Denied, KeyNeeded, NotFound, invalid_argument
 from peer.objects.heads import ENABLED, Bucket
 from peer.objects.levels import need
 from peer.objects.names import check_key
@@ -115,7 +115,7 @@ async def _share_with(call: Call, asked: NewShare, target: LinkTarget, until_us:
         else:
             to = await accounts.shares.group_called(asked.group, tenant)
         if to.user == user:
-            raise Invalid("you have these files already; name somebody else", code="InvalidArgument")
+            raise invalid_argument("you have these files already; name somebody else")
         own = [
             one for one in await accounts.links.of(user) if one.to == to and is_within(one, call.principal)
         ]
@@ -226,9 +226,7 @@ async def change_share(call: Call, share: Named, body: ShareChange) -> Share:
     known = await links.find(user, share)
     need_within(known, call.principal)
     if (body.edit if known.to is None else body.password) is not UNSET:
-        raise Invalid(
-            "only a link has a password, and only a share with people `edit`", code="InvalidArgument"
-        )
+        raise invalid_argument("only a link has a password, and only a share with people `edit`")
     if known.to is not None:
         await _audit_known(call, "share.change", known, edit=known.edit if body.edit is UNSET else body.edit)
     if key_ends_us and body.expires is UNSET and not 0 < known.until_us <= key_ends_us:

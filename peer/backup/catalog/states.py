@@ -9,7 +9,7 @@ from typing import Any, Final, TypeVar
 import msgpack
 import msgspec
 
-from peer.errors import AtollError, Invalid
+from peer.errors import AtollError, invalid_argument
 from peer.objects.heads import Bucket, bucket_names
 from peer.replication.ballot import counter_of
 from peer.replication.keys import Space, prefix_end
@@ -84,9 +84,8 @@ def understanding(what: str) -> Iterator[None]:
         msgspec.ValidationError,
         AtollError,
     ):
-        raise Invalid(
-            f"the backup describes {what} in a way that this version does not know; upgrade this cluster",
-            code="InvalidArgument",
+        raise invalid_argument(
+            f"the backup describes {what} in a way that this version does not know; upgrade this cluster"
         ) from None
 
 

@@ -25,7 +25,7 @@ from peer.backup.restore.buckets import BucketsRestore
 from peer.backup.restore.readers import Readers
 from peer.backup.restore.steps import Entry, Outcome, Step
 from peer.base.times import iso_time
-from peer.errors import Conflict, Invalid
+from peer.errors import Conflict, invalid_argument
 from peer.objects.callers import OPERATORS
 from peer.objects.heads import bucket_names
 from peer.objects.levels import need
@@ -59,7 +59,7 @@ class CatalogRestore:
             if step.step in ("begin", "end") and not note.backup:
                 raise ValueError("it names no backup")
         except ValueError as error:
-            raise Invalid(f"the note of the step is malformed: {error}", code="InvalidArgument") from None
+            raise invalid_argument(f"the note of the step is malformed: {error}") from None
         if step.step == "begin":
             return [await self._begin(note.backup, note.at_us, salt, note.encrypted, step.dry)]
         if step.step == "end":
@@ -102,7 +102,7 @@ class CatalogRestore:
 
     async def _readers(self, step: Step) -> Outcome:
         if not step.entries:
-            raise Invalid("the step names no bucket", code="InvalidArgument")
+            raise invalid_argument("the step names no bucket")
         bucket, *links = step.entries
         sources, destination = await self._buckets.sides(bucket.key, bucket.state, step.note)
         saved = {link.key: link.state for link in links}

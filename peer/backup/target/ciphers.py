@@ -16,7 +16,7 @@ from typing import Any, Final, Protocol
 
 from peer.backup.target.store import TargetError, gather
 from peer.base.uncoded import NO_MATCHING_KEY
-from peer.errors import Invalid
+from peer.errors import invalid_argument
 
 SLICE_BYTES: Final = 256 << 10
 """What pyrage gets at a time. It holds the GIL while it works, so the event loop waits for that long."""
@@ -69,15 +69,15 @@ PLAIN: Final[Cipher] = _Plain()
 def for_recipient(text: str) -> Cipher:
     """A cipher that only seals, for one public key of age or SSH. Raises Invalid."""
     if "AGE-SECRET-KEY-" in text.upper() or "PRIVATE KEY" in text:
-        raise _invalid(
+        raise invalid_argument(
             f"that is a private key, which the cluster must never have; {_PUBLIC} (`age-keygen -y FILE` prints it)"
         )
     lines = [line for _, line in _lines(text)]
     if len(lines) != 1:
-        raise _invalid(f"a backup is encrypted to one key, not to {len(lines)}; {_PUBLIC}")
+        raise invalid_argument(f"a backup is encrypted to one key, not to {len(lines)}; {_PUBLIC}")
     words = lines[0].split()
     if words[0].lower().startswith("age1pq1"):
-        raise _invalid(f"that is {_POST_QUANTUM}; make a key with `age-keygen -o FILE`, without -pq")
+        raise invalid_argument(f"that is {_POST_QUANTUM}; make a key with `age-keygen -o FILE`, without -pq")
     if words[0].lower().startswith("age1"):
         public = lines[0].lower()
         why = "it is incomplete, has a typing error, or is for a plugin; `age-keygen -y FILE` prints it again"
@@ -85,14 +85,16 @@ def for_recipient(text: str) -> Cipher:
         public = " ".join(words[:2])
         why = "it is incomplete, or an RSA key of less than 2048 or more than 4096 bits; give the whole line in quotes"
     else:
-        raise _invalid(f"that is not a key to which age encrypts; {_PUBLIC}, and not the name of its file")
+        raise invalid_argument(
+            f"that is not a key to which age encrypts; {_PUBLIC}, and not the name of its file"
+        )
     try:
         cipher = _Age([public], [])
         cipher.seal(b"")
     except BaseException as error:
         if not _is_refusal(error):
             raise
-        raise _invalid(f"the public key cannot be used: {why}") from None
+        raise invalid_argument(f"the public key cannot be used: {why}") from None
     return cipher
 
 
@@ -101,7 +103,9 @@ def for_identities(text: str) -> Cipher:
     import pyrage
 
     if "age-encryption.org/v1" in text or "BEGIN AGE ENCRYPTED FILE" in text:
-        raise _invalid("the identity file is protected by a passphrase; give `<(age -d FILE)` in its place")
+        raise invalid_argument(
+            "the identity file is protected by a passphrase; give `<(age -d FILE)` in its place"
+        )
     if (begin := text.find("-----BEGIN ")) >= 0:
         return _for_ssh("".join(f"{line.strip()}\n" for line in text[begin:].strip().splitlines()).encode())
     identities = []
@@ -117,9 +121,9 @@ def for_identities(text: str) -> Cipher:
                 what = "for a plugin of age, which Atoll does not run"
             else:
                 what = "not a whole private key of age"
-            raise _invalid(f"line {number} of the identity file is {what}; {_PRIVATE}") from None
+            raise invalid_argument(f"line {number} of the identity file is {what}; {_PRIVATE}") from None
     if not identities:
-        raise _invalid(f"the identity file holds no key; {_PRIVATE}")
+        raise invalid_argument(f"the identity file holds no key; {_PRIVATE}")
     return _Age([str(identity.to_public()) for identity in identities], identities)
 
 
@@ -133,20 +137,18 @@ def _for_ssh(pem: bytes) -> Cipher:
         public = key.public_key().public_bytes(forms.Encoding.OpenSSH, forms.PublicFormat.OpenSSH)
         return _Age([public.decode()], [pyrage.ssh.Identity.from_buffer(pem)])
     except TypeError:
-        raise _invalid(
+        raise invalid_argument(
             "the SSH key is protected by a passphrase; remove that from a copy, with `ssh-keygen -p -N '' -f COPY`"
         ) from None
     except (ValueError, UnsupportedAlgorithm, pyrage.IdentityError, pyrage.RecipientError):
-        raise _invalid("the identity file is not a whole SSH key of the kind Ed25519 or RSA") from None
+        raise invalid_argument(
+            "the identity file is not a whole SSH key of the kind Ed25519 or RSA"
+        ) from None
 
 
 def _lines(text: str) -> list[tuple[int, str]]:
     stripped = (line.strip() for line in text.removeprefix("\ufeff").splitlines())
     return [(number, line) for number, line in enumerate(stripped, 1) if line and line[0] != "#"]
-
-
-def _invalid(message: str) -> Invalid:
-    return Invalid(message, code="InvalidArgument")
 
 
 def _is_refusal(error: BaseException) -> bool:

@@ -12,7 +12,7 @@ from blake3 import blake3
 
 from peer.backup.target.names import Record, Sent, folder_of, time_text
 from peer.backup.target.store import Store, TargetError
-from peer.errors import Invalid
+from peer.errors import Invalid, invalid_argument
 
 if TYPE_CHECKING:
     from peer.backup.target.ciphers import Cipher
@@ -218,6 +218,6 @@ def _decode(data: bytes) -> tuple[Described, list[str]]:
         found = msgspec.json.decode(data, type=_Json)
         key = base64.b64decode(found.key_base64, validate=True) or found.key.encode()
     except (msgspec.DecodeError, ValueError, RecursionError) as error:
-        raise Invalid(f"this is no record of a backup: {error}", code="InvalidArgument") from None
+        raise invalid_argument(f"this is no record of a backup: {error}") from None
     described = Described(found.area, key, found.version, found.null, found.state, found.blake3, found.size)
     return described, found.name

@@ -31,7 +31,7 @@ from peer.backup.target.store import Address, Credentials, TargetError
 from peer.base.authorities import as_named
 from peer.base.sigv4 import UNSIGNED, V4, signature_of, signing_key, text_to_sign
 from peer.base.system import TCP_USER_TIMEOUT
-from peer.errors import Invalid
+from peer.errors import invalid_argument
 
 Sockets = Callable[[Any], socket.socket]
 """Makes the socket for an entry of getaddrinfo, or refuses it with EACCES."""
@@ -166,11 +166,13 @@ class Bucket:
     ) -> None:
         """Raises Invalid for credentials that cannot be right."""
         if not credentials.access_key or not credentials.secret_key:
-            raise _invalid(f"{address} needs a credentials file with access_key and secret_key")
+            raise invalid_argument(f"{address} needs a credentials file with access_key and secret_key")
         if not re.fullmatch(r"[!-~]+", credentials.access_key) or not credentials.secret_key.isprintable():
-            raise _invalid("the access key or its secret has characters that no key has; copy them again")
+            raise invalid_argument(
+                "the access key or its secret has characters that no key has; copy them again"
+            )
         if not re.fullmatch(r"[A-Za-z0-9_-]{0,63}", credentials.region):
-            raise _invalid("the region is not a name like eu-central-1")
+            raise invalid_argument("the region is not a name like eu-central-1")
         self._address = address
         self._now_s: Callable[[], float] = (lambda: clock_us() / 1e6) if clock_us else time.time
         self._credentials = credentials
@@ -327,8 +329,4 @@ def _trusting(ca: str) -> ssl.SSLContext:
     if certificates:
         with suppress(ssl.SSLError):
             return as_named(ssl.create_default_context(cadata="\n".join(certificates)))
-    raise _invalid("the CA file holds no certificate as PEM, or a damaged one")
-
-
-def _invalid(message: str) -> Invalid:
-    return Invalid(message, code="InvalidArgument")
+    raise invalid_argument("the CA file holds no certificate as PEM, or a damaged one")

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from typing import Final, Literal, NamedTuple, Protocol
 from urllib.parse import quote, unquote, urlsplit
 
-from peer.errors import AtollError, Invalid
+from peer.errors import AtollError, Invalid, invalid_argument
 
 Cause = Literal[
     "unreachable", "unavailable", "tls", "keys", "forbidden", "no-bucket", "full", "slow", "throttled", "missing",
@@ -172,7 +172,6 @@ class Address:
 
 
 def _wrong(why: str) -> Invalid:
-    return Invalid(
-        f"{why}; write the target like https://s3.example.org/BUCKET[/PREFIX] or /mnt/disk/FOLDER",
-        code="InvalidArgument",
+    return invalid_argument(
+        f"{why}; write the target like https://s3.example.org/BUCKET[/PREFIX] or /mnt/disk/FOLDER"
     )

@@ -10,7 +10,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 
 from peer.base.lanes import Lane
 from peer.base.words import counted, names
-from peer.errors import Invalid, NotFound
+from peer.errors import NotFound, invalid_argument
 from peer.objects.heads import Head
 from peer.objects.layout import Piece, Pieces
 from peer.objects.store import Objects
@@ -56,7 +56,7 @@ class Lookup:
         Raises Invalid for a missing or malformed bucket name, NotFound for an unknown one, and the errors of a read.
         """
         if not bucket:
-            raise Invalid("name a bucket: /v1/cluster/ring/lookup?bucket=B&key=K", code="InvalidArgument")
+            raise invalid_argument("name a bucket: /v1/cluster/ring/lookup?bucket=B&key=K")
         known = await self._objects.buckets.find(bucket)
         snapshot = self._snapshot()
         epoch = snapshot.epoch

@@ -10,7 +10,7 @@ from functools import partial
 from typing import Final
 
 from peer.base.words import names
-from peer.errors import Invalid, NotFound
+from peer.errors import NotFound, invalid_argument
 from peer.replication.agreement.proposals import RingRefused
 from peer.replication.agreement.removal import remove_dead, without_dead
 from peer.replication.replica import Replica
@@ -115,7 +115,7 @@ class RingAdmin:
         try:
             wish = understood(code)
         except ValueError as error:
-            raise Invalid(str(error), code="InvalidArgument") from None
+            raise invalid_argument(str(error)) from None
 
         def change(base: Epoch) -> Epoch:
             wanted = with_wish(base, wish)
