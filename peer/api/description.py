@@ -116,6 +116,12 @@ IN_PATH: Final = {
 """Parameters of paths that need no description of their own."""
 _FOR: Final = {Action.Operate: "For operators.", Action.ViewCluster: "For operators and viewers."}
 _SCHEMAS: Final = "#/components/schemas/"
+_RELEASED_NAMES: Final = {
+    "peer.api.sharing.moves.Step": "peer.api.shares.Step",
+    "peer.api.accounts.usage.Used": "peer.api.usage.Used",
+    "peer.api.accounts.users.Used": "peer.api.users.Used",
+}
+"""msgspec tells types of the same name apart by their modules, and these have moved."""
 
 
 def document(routes: Iterable[Route]) -> dict[str, Any]:
@@ -250,7 +256,7 @@ def _fill(
     schemas, named = msgspec.json.schema_components([*kinds, *records], ref_template=_SCHEMAS + "{name}")
     for record, reference in zip(records.values(), schemas[len(kinds) :], strict=True):
         _complete(named[reference["$ref"].removeprefix(_SCHEMAS)], record, taken=taken)
-    names = {name: f"{name}Request" if name in others else name for name in named}
+    names = {name: f"{name}Request" if name in others else name for name in named} | _RELEASED_NAMES
     text = re.sub(rf'(?<={_SCHEMAS})[^"]+', lambda found: names[found[0]], json.dumps([schemas, named]))
     schemas, named = json.loads(text)
     for (_, empty), schema in zip(wanted, schemas, strict=False):

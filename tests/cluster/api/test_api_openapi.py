@@ -27,6 +27,16 @@ def test_the_document_describes_exactly_the_servers_routes() -> None:
     assert described == {route: set(methods) for route, methods in ROUTES.items()}
 
 
+def test_a_schema_keeps_its_name_when_its_module_moves() -> None:
+    """Goal: generated clients keep their names. Types of the same name get their modules as prefixes; no more do."""
+    assert {name for name in DOCUMENT["components"]["schemas"] if "." in name} == {
+        "peer.api.shares.Step",
+        "peer.api.usage.Used",
+        "peer.api.users.Used",
+        "peer.backup.restore.steps.Step",
+    }
+
+
 def test_the_document_has_unique_ids_valid_schemas_and_no_broken_references() -> None:
     """Goal: ids of operations are unique, references resolve, all components are used, and schemas are valid."""
     ids = [item[m]["operationId"] for item in DOCUMENT["paths"].values() for m in item if m in METHODS]
