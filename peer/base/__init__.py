@@ -5,6 +5,7 @@ erasure, isal        the Reed-Solomon code of fragments; the library that comput
 failures, logs       unexpected errors; the format of the log
 lanes                the interface by which threads wait for rows that are not cached
 requestid            the client's request that a task works for
+tasks                cancels tasks and waits for them
 system               the names of `os` and `socket` that differ between builds of Python
 accepting, addresses     listening sockets; hosts and networks
 authorities          trust in the certificate authorities that an operator names

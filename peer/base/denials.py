@@ -7,6 +7,8 @@ from collections.abc import Iterator, Mapping
 from fnmatch import fnmatchcase
 from typing import Any, Final
 
+from peer.base.documents import as_list
+
 _OF_VERSIONS: Final = {
     "s3:GetObject": "s3:GetObjectVersion",
     "s3:DeleteObject": "s3:DeleteObjectVersion",
@@ -30,7 +32,7 @@ def undenied_versions(text: str) -> Iterator[str]:
 
 
 def _denials(text: str) -> list[dict[str, Any]]:
-    statements = _listed(json.loads(text.removeprefix("\ufeff")).get("Statement", []))
+    statements = as_list(json.loads(text.removeprefix("\ufeff")).get("Statement", []))
     return [statement for statement in statements if statement["Effect"] == "Deny"]
 
 
@@ -38,10 +40,6 @@ def _resources(statements: list[dict[str, Any]], action: str) -> set[str]:
     return {
         resource
         for statement in statements
-        if any(fnmatchcase(action.lower(), name.lower()) for name in _listed(statement.get("Action", [])))
-        for resource in _listed(statement.get("Resource", "*"))
+        if any(fnmatchcase(action.lower(), name.lower()) for name in as_list(statement.get("Action", [])))
+        for resource in as_list(statement.get("Resource", "*"))
     }
-
-
-def _listed(value: Any) -> list[Any]:
-    return value if isinstance(value, list) else [value]

@@ -137,3 +137,7 @@ def _bad_syntax(message: str, error: ValueError) -> BadDocument:
     refusal = BadDocument(message)
     refusal.syntax = error
     return refusal
+
+
+def as_list(value: Any) -> list[Any]:
+    return value if isinstance(value, list) else [value]

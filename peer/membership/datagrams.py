@@ -18,6 +18,7 @@ from gossip.codec import DATAGRAM_BYTES, unpack
 from gossip.errors import Malformed, Stranger
 from gossip.keyring import Keyring
 from gossip.messages import Packet
+from peer.base.tasks import cancel_all
 from peer.errors import StartupError
 from peer.rpc.resolver import resolve
 
@@ -80,10 +81,7 @@ class Datagrams:
             asyncio.get_running_loop().remove_reader(self._socket)
             self._socket.close()
             self._socket = None
-        tasks = list(self._resolving.values())
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await cancel_all(*self._resolving.values())
 
     def drain(self, most: int) -> int:
         """Read up to `most` datagrams without waiting, and pass the valid ones to `receive`. Returns the number of

@@ -33,6 +33,7 @@ from gossip.swim import Swim
 from peer.base.addresses import address_text
 from peer.base.backoff import Backoff
 from peer.base.failures import caught
+from peer.base.tasks import cancel_all
 from peer.errors import AtollError, ProtocolError, Refused
 from peer.jobs.loops import RESTART_S, supervised
 from peer.membership.addressbook import Address, AddressBook
@@ -183,10 +184,7 @@ class Membership:
         self._running = False
         if self._timer is not None:
             self._timer.cancel()
-        tasks = list(self._tasks)
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await cancel_all(*self._tasks)
         await self._datagrams.close()
 
     async def join(self, seeds: Sequence[Address]) -> int:
@@ -493,9 +491,7 @@ class Membership:
                 if not done:
                     break
         finally:
-            for task in waiting:
-                task.cancel()
-            await asyncio.gather(*waiting, return_exceptions=True)
+            await cancel_all(*waiting)
         return met
 
     async def _meet(self, address: Address) -> bool:

@@ -13,6 +13,7 @@ from typing import Final
 
 from peer.base.addresses import address_text
 from peer.base.failures import caught
+from peer.base.tasks import cancel_all
 from peer.errors import AtollError, Invalid, ProtocolError, Refused, Unavailable
 from peer.rpc import frames
 from peer.rpc.hello import Hello, Keys, Session
@@ -105,10 +106,7 @@ class Exchange:
     async def close(self) -> None:
         """Drop the exchanges that are being served, and refuse further ones. Idempotent."""
         self._closing = True
-        tasks = list(self._serving)
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await cancel_all(*self._serving)
 
 
 async def _write(sock: socket.socket, session: Session, payload: bytes) -> None:

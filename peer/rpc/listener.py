@@ -17,6 +17,7 @@ from typing import Any, Final, Protocol
 
 from peer.base.accepting import accept
 from peer.base.addresses import address_text
+from peer.base.tasks import cancel_all
 from peer.errors import AtollError, Refused, StartupError
 from peer.jobs.loops import supervised
 from peer.rpc.hello import Hello, Keys, Session, WrongKeyError, answer
@@ -158,9 +159,7 @@ class Listener:
         """Stop accepting, and drop connections that are not identified yet. Those passed to a service stay open.
         Idempotent."""
         tasks = [*self._tasks] + ([self._accepting] if self._accepting else [])
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await cancel_all(*tasks)
         self._accepting = None
         if self._socket is not None:
             self._socket.close()

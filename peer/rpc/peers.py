@@ -21,6 +21,7 @@ from typing import Any, Final
 from peer.base.backoff import Backoff
 from peer.base.failures import caught
 from peer.base.requestid import CURRENT
+from peer.base.tasks import cancel_all
 from peer.errors import AtollError, ProtocolError, Refused, Unavailable
 from peer.rpc.frames import again
 from peer.rpc.hello import OUTDATED, Hello, Keys, Session, outdated
@@ -375,9 +376,7 @@ class Peers:
         self._closing = True
         error = Unavailable("this peer is shutting down")
         tasks = [r.dialling for r in self._routes.values() if r.dialling is not None]
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await cancel_all(*tasks)
         for route in self._routes.values():
             self._fail_waiting(route, error)
         links = list(self._links)

@@ -15,6 +15,7 @@ from typing import Any, TypeVar
 
 from peer.base.buffers import Buffer
 from peer.base.failures import caught, in_short
+from peer.base.tasks import cancel_all
 from peer.errors import AtollError, Unavailable
 from peer.jobs.clocks import Clocks
 from peer.jobs.loops import supervised
@@ -74,10 +75,7 @@ class LoopEnv:
 
     async def close(self) -> None:
         """Cancel the tasks of `spawn` that still run, and wait for them."""
-        tasks = list(self._tasks)
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await cancel_all(*self._tasks)
 
 
 class DiskThreads:

@@ -21,6 +21,7 @@ from peer.base import logs
 from peer.base.addresses import address_text
 from peer.base.failures import FAILURES
 from peer.base.machine import Shared
+from peer.base.tasks import cancel_all
 from peer.errors import AtollError, Corrupt, Full, StartupError
 from peer.jobs.loops import supervised
 from peer.replication.agreement.identity import Amnesia
@@ -136,9 +137,7 @@ async def _serve(
     finally:
         _ignore_signals(loop)
         directory.close()
-        for task in beside:
-            task.cancel()
-        await asyncio.gather(*beside, return_exceptions=True)
+        await cancel_all(*beside)
 
 
 def _ignore_signals(loop: asyncio.AbstractEventLoop) -> None:
@@ -266,6 +265,4 @@ async def _unless(stop: asyncio.Event, work: Coroutine[Any, Any, object]) -> boo
         task.result()
         return True
     finally:
-        for one in (task, signalled):
-            one.cancel()
-        await asyncio.gather(task, signalled, return_exceptions=True)
+        await cancel_all(task, signalled)

@@ -9,6 +9,7 @@ from datetime import datetime
 from typing import Any, NamedTuple
 from xml.etree import ElementTree
 
+from peer.base.documents import as_list
 from peer.errors import Invalid
 from tools.importing.descriptions import CANNED, canned, grants_in
 from tools.importing.marks import TAG
@@ -59,10 +60,6 @@ def _sorted(value: Any) -> Any:
 
 def _without(part: Json, *names: str) -> Json:
     return {name: value for name, value in part.items() if name not in names}
-
-
-def _listed(value: Any) -> list[Any]:
-    return value if isinstance(value, list) else [value]
 
 
 # --- lifecycle
@@ -134,7 +131,7 @@ def versioning_extras(answer: Json) -> list[str]:
 def _statements(answer: Json) -> Parts:
     """The statements of a policy. Raises Invalid."""
     try:
-        statements = _listed(json.loads(answer.get("Policy") or "{}").get("Statement") or [])
+        statements = as_list(json.loads(answer.get("Policy") or "{}").get("Statement") or [])
         for one in statements:
             _normal_statement(one)
     except (ValueError, AttributeError):
@@ -144,9 +141,9 @@ def _statements(answer: Json) -> Parts:
 
 def _normal_statement(statement: Json) -> Json:
     """A statement with lists for single values, and `*` as the principal if that means everybody."""
-    normal: Json = {name: _listed(value) for name, value in _without(statement, "Sid", "Condition").items()}
+    normal: Json = {name: as_list(value) for name, value in _without(statement, "Sid", "Condition").items()}
     normal["Condition"] = {
-        operator: {key: _listed(values) for key, values in keys.items()}
+        operator: {key: as_list(values) for key, values in keys.items()}
         for operator, keys in statement.get("Condition", {}).items()
     }
     return normal | ({"Principal": "*"} if is_for_everybody(statement) else {})

@@ -39,6 +39,7 @@ from peer.api.declare import Answer, route
 from peer.api.headers import DISPOSITION
 from peer.base.filetimes import changed_us
 from peer.base.shapes import Count, about
+from peer.base.tasks import cancel_all
 from peer.console.archive import Archive, Member, Plan, plan
 from peer.errors import AtollError, Invalid, KeyNeeded, NotFound, Unavailable, invalid_argument
 from peer.http.bodies import Transfer
@@ -413,9 +414,7 @@ async def _find_ahead(finds: Iterator[Callable[[], Awaitable[Found]]]) -> AsyncG
                 return
             yield await coming.popleft()
     finally:
-        for one in coming:
-            one.cancel()
-        await asyncio.gather(*coming, return_exceptions=True)
+        await cancel_all(*coming)
 
 
 # --- sending

@@ -16,6 +16,7 @@ from peer.backup.restore.catalog import CatalogRestore
 from peer.backup.restore.steps import Entry, Outcome, Outcomes, Step
 from peer.backup.states import saved_of
 from peer.base.documents import parse_json
+from peer.base.tasks import cancel_all
 from peer.errors import Invalid, NotFound, invalid_argument
 from peer.http.bodies import Body
 from peer.objects.names import check_bucket_name, check_key
@@ -103,9 +104,7 @@ async def _versions(call: Call, step: Step, rest: _Rest) -> list[Outcome]:
     try:
         await asyncio.gather(*tasks)
     finally:
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await cancel_all(*tasks)
     return [outcomes[at] for at in range(len(step.entries))]
 
 

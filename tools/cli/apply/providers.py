@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from peer.base.documents import as_list
 from peer.base.textfile import read_text
 from peer.errors import Invalid
 from tools.cli.admin.policy_files import names_in
@@ -24,11 +25,11 @@ def provider_in(table: Table) -> dict[str, Any]:
             if key in _TEXTS:
                 found[key.replace("-", "_")] = text_in(value)
             elif key in _LISTS:
-                found[key] = [text_in(one) for one in _listed(value)]
+                found[key] = [text_in(one) for one in as_list(value)]
             elif key == "local":
                 found[key] = flag_in(value)
             elif key == "rules":
-                found[key] = [_rule(one) for one in _listed(value)]
+                found[key] = [_rule(one) for one in as_list(value)]
             elif key == "ca-file":
                 try:
                     found["ca"] = "" if value is False else read_text(table.path(key))
@@ -39,10 +40,6 @@ def provider_in(table: Table) -> dict[str, Any]:
     return found
 
 
-def _listed(value: Any) -> list[Any]:
-    return value if isinstance(value, list) else [value]
-
-
 def _rule(given: Any) -> dict[str, Any]:
     if not isinstance(given, dict):
         raise Invalid(f'give tables as in [{{ group = "staff", tenant = "team" }}], not {called(given)}')
@@ -50,7 +47,7 @@ def _rule(given: Any) -> dict[str, Any]:
     for key, value in given.items():
         if key not in _OF_RULES:
             raise Invalid(f"{key} is unknown; {suggestion(key, _OF_RULES)}")
-        texts = [text_in(one) for one in (_listed(value) if key == "policies" else [value])]
+        texts = [text_in(one) for one in (as_list(value) if key == "policies" else [value])]
         if not all(text.strip(" ,") for text in texts):  # it would widen the rule
             raise Invalid(f"{key} is empty; give a name, or leave it out")
         rule[key] = names_in(texts) if key == "policies" else texts[0]
