@@ -25,23 +25,11 @@ class Reader(Paced):
         self._sizes = sizes
         self._rng = random.Random(seed)
         super().__init__("reader")
-        self.failure: Exception | None = None
-        self.reads = 0
 
-    def _run(self) -> None:
-        try:
-            while self._goes_on():
-                number = self._rng.randrange(len(self._sizes))
-                body = self._client.get(self._bucket, f"steady/{number}").read()
-                assert body == content(number, self._sizes[number]), f"steady/{number} reads wrong"
-                self.reads += 1
-        except Exception as failure:  # noqa: BLE001 - reported in the test's thread
-            self.failure = failure
-
-    def wait_for(self, reads: int) -> None:
-        """Wait until the reader has succeeded so many more times, or has failed."""
-        goal = self.reads + reads
-        self._hurry_until(lambda: self.failure is not None or self.reads >= goal, f"{reads} reads")
+    def _step(self, number: int) -> None:
+        drawn = self._rng.randrange(len(self._sizes))
+        body = self._client.get(self._bucket, f"steady/{drawn}").read()
+        assert body == content(drawn, self._sizes[drawn]), f"steady/{drawn} reads wrong"
 
 
 def rows_and_chunks(world: ClusterWorld, peer: int) -> tuple[dict[bytes, bytes], list[bytes]]:

@@ -19,22 +19,15 @@ class Ledger(Paced):
     def __init__(self, client: Client, bucket: str, who: int) -> None:
         super().__init__(f"ledger {who}")
         self._client, self._bucket, self.who = client, bucket, who
-        self.failure: Exception | None = None
         self.added = 0
         self.claimed: set[str] = set()
         self.refused = 0
         self.doubts: list[str] = []
         """The errors with an unknown outcome: each is an addition or a new key that may or may not have been stored."""
-        self._turn = 0
 
-    def _run(self) -> None:
-        try:
-            while self._goes_on():
-                self._add()
-                self._claim(f"{CLAIMS}{self._turn:06d}")
-                self._turn += 1
-        except Exception as failure:  # noqa: BLE001 - reported in the test's thread
-            self.failure = failure
+    def _step(self, number: int) -> None:
+        self._add()
+        self._claim(f"{CLAIMS}{number:06d}")
 
     def _add(self) -> None:
         """Add one to the shared number, on the condition that no other ledger has changed it since."""
@@ -59,13 +52,6 @@ class Ledger(Paced):
             self.refused += 1
         except UnknownOutcome as doubt:
             self.doubts.append(str(doubt))
-
-    def wait_for(self, turns: int) -> None:
-        """Wait until this many more additions and new keys were tried."""
-        goal = self._turn + turns
-        self._hurry_until(
-            lambda: self.failure is not None or self._turn >= goal, f"{turns} more conditional writes"
-        )
 
 
 def check_ledgers(client: Client, bucket: str, ledgers: Sequence[Ledger]) -> None:

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import filecmp
+import math
 import os
 import shutil
 import subprocess
 import sysconfig
-from collections.abc import Callable, Iterable
+from abc import abstractmethod
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
@@ -107,19 +109,42 @@ class Paced(Background):
     """A background client. It is brisk at first, while the test waits for it, and for BRISK_STEPS after that, which is when
     tests kill peers. Otherwise it is slow, so that a long wait for something else takes little CPU time."""
 
-    _brisk = BRISK_STEPS
+    def __init__(self, name: str, max_steps: float = math.inf) -> None:
+        super().__init__(name)
+        self._max_steps = max_steps
+        self._brisk = BRISK_STEPS
+        self.steps = 0
+        self.failure: Exception | None = None
+        """What a step raised. It ends the client."""
+
+    @abstractmethod
+    def _step(self, number: int) -> None: ...
+
+    def _run(self) -> None:
+        try:
+            while self._goes_on() and self.steps < self._max_steps:
+                self._step(self.steps)
+                self.steps += 1
+        except Exception as failure:  # noqa: BLE001 - reported in the test's thread
+            self.failure = failure
 
     def _goes_on(self) -> bool:
         """Pause before the next step. Return False if the client is to stop."""
         self._brisk -= 1
         return not self._stop.wait(PACE_S if self._brisk >= 0 else SLOW_PACE_S)
 
-    def _hurry_until(self, holds: Callable[[], bool], what: str) -> None:
+    def wait_for(self, steps: int) -> None:
+        """Wait until the client has made so many more steps, or its last, or has failed."""
+        goal = min(self._progress() + steps, self._max_steps)
+
         def look() -> bool:
             self._brisk = BRISK_STEPS
-            return holds()
+            return self.failure is not None or self._progress() >= goal
 
-        wait_until(look, what, 2 * DEADLINE_S)
+        wait_until(look, f"{steps} more steps of the {self._thread.name}", 2 * DEADLINE_S)
+
+    def _progress(self) -> int:
+        return self.steps
 
 
 class Writer(Paced):
@@ -142,20 +167,9 @@ class Writer(Paced):
         self._bucket = bucket
         self._prefix = prefix
         self._size = size
-        self._most = most
-        super().__init__(f"writer of {prefix}")
-        self.failure: Exception | None = None
+        super().__init__(f"writer of {prefix}", most)
         self.state: dict[str, int | None] = {}
         """Key -> number of its content; None if it was deleted."""
-
-    def _run(self) -> None:
-        number = 0
-        try:
-            while self._goes_on() and number < self._most:
-                self._step(number)
-                number += 1
-        except Exception as failure:  # noqa: BLE001 - reported by `check` in the test's thread
-            self.failure = failure
 
     def _step(self, number: int) -> None:
         """Store one object. Every third one is then overwritten, and every fifth one deleted."""
@@ -168,12 +182,9 @@ class Writer(Paced):
             self._client.delete(self._bucket, key)
             self.state[key] = None
 
-    def wait_for(self, acknowledged: int) -> None:
-        """Wait until this many more keys are written, or all that the writer may write."""
-        goal = min(len(self.state) + acknowledged, self._most)
-        self._hurry_until(
-            lambda: self.failure is not None or len(self.state) >= goal, f"{acknowledged} further writes"
-        )
+    def _progress(self) -> int:
+        """A key counts from its first acknowledged put."""
+        return len(self.state)
 
     def check(self, client: Client) -> int:
         """Read every key back through `client`, and compare the listing. Return the number of existing objects."""

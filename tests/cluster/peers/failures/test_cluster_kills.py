@@ -52,7 +52,7 @@ def kill_in_turn(world: ClusterWorld, bucket: str, rounds: int, figure: Figure) 
             world.wait_ready(turn % 3)
     for reader in readers:
         assert reader.failure is None, f"a read failed: {reader.failure!r}"
-    figure("reads", sum(reader.reads for reader in readers))
+    figure("reads", sum(reader.steps for reader in readers))
     figure("writes", sum(len(writer.state) for writer in writers))
     for peer in range(3):
         with world.client(peer, pin=True) as client:

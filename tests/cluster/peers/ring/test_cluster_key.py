@@ -63,16 +63,15 @@ class KeyMaker(Paced):
         self._client = client
         self.made: dict[str, str] = {}
 
-    def _run(self) -> None:
-        while self._goes_on():
-            with suppress(AtollError):
-                user = f"user-{os.urandom(4).hex()}"
-                self._client.create_user(user)
-                key = self._client.create_access_key(user=user)
-                self.made[key.access_key] = str(key.secret_key)
+    def _step(self, number: int) -> None:
+        with suppress(AtollError):
+            user = f"user-{os.urandom(4).hex()}"
+            self._client.create_user(user)
+            key = self._client.create_access_key(user=user)
+            self.made[key.access_key] = str(key.secret_key)
 
     def check(self, url: str, tls: Any = None) -> None:
-        assert self.made
+        assert self.made and self.failure is None, self.failure
         for access, secret in self.made.items():
             with Client(
                 url, access_key=access, secret_key=secret, pin=True, patience_s=PATIENCE_S, tls=tls

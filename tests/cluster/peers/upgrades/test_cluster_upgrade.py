@@ -12,10 +12,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from peer.replication.agreement.levels import READS, needs
 
 from peer.client import Client
 from peer.errors import NotFound
-from peer.replication.agreement.levels import READS, needs
 from tests.support.cli.watching import watching
 from tests.support.cluster.kill_loads import Reader
 from tests.support.cluster.ledgers import NUMBER, Ledger, check_ledgers
@@ -132,7 +132,7 @@ def test_a_rolling_upgrade_under_load_loses_no_acknowledged_write(
             with world.client(peer, pin=True) as client:
                 check_ledgers(client, "upgraded", ledgers)
                 writer.check(client)
-        record_property("reads", reader.reads)
+        record_property("reads", reader.steps)
         record_property("writes", len(writer.state))
         record_property("conditional writes", sum(one.added + len(one.claimed) for one in ledgers))
         record_property("refused", sum(one.refused for one in ledgers))

@@ -10,9 +10,9 @@ from functools import partial
 from pathlib import Path
 
 import pytest
+from peer.replication.agreement.levels import READS
 
 from peer.client import Client, Prefix
-from peer.replication.agreement.levels import READS
 from tests.support.backup.drills import Target, assert_equal, backed_up, s3_of, site, succeed, survey_bucket
 from tests.support.cluster.kill_loads import Reader
 from tests.support.cluster.steps import metric
@@ -36,18 +36,11 @@ class Lister(Paced):
     def __init__(self, client: Client) -> None:
         self._client = client
         super().__init__("lister")
-        self.failure: Exception | None = None
-        self.listings = 0
 
-    def _run(self) -> None:
-        try:
-            while self._goes_on():
-                top = list(self._client.list("busy", delimiter="/", page_limit=1))
-                assert [isinstance(one, Prefix) and one.prefix for one in top] == ["steady/", "w/"], top
-                assert len(list(self._client.list("busy", "steady/", page_limit=2))) == len(STEADY)
-                self.listings += 1
-        except Exception as failure:  # noqa: BLE001 - reported in the test's thread
-            self.failure = failure
+    def _step(self, number: int) -> None:
+        top = list(self._client.list("busy", delimiter="/", page_limit=1))
+        assert [isinstance(one, Prefix) and one.prefix for one in top] == ["steady/", "w/"], top
+        assert len(list(self._client.list("busy", "steady/", page_limit=2))) == len(STEADY)
 
 
 class Machines:
@@ -232,7 +225,7 @@ def test_listings_and_reads_stay_alike_at_every_step_of_an_upgrade(
 
             upgrade(machines, earlier, work)
             work()
-        assert lister.listings and writer.check(client)
+        assert lister.steps and writer.check(client)
         backed_up(machines.world)
         succeed(machines.world, "backup", "check", "offsite", "--all")
         before = {name: survey_bucket(s3_of(machines.world), name) for name in ("plain", "sealed", "busy")}
@@ -242,5 +235,5 @@ def test_listings_and_reads_stay_alike_at_every_step_of_an_upgrade(
         assert_equal(before, {name: survey_bucket(s3_of(new), name) for name in before})
         assert_no_traceback(new)
     record_property(
-        "in the background", f"{reader.reads} reads, {len(writer.state)} keys, {lister.listings} listings"
+        "in the background", f"{reader.steps} reads, {len(writer.state)} keys, {lister.steps} listings"
     )
