@@ -28,9 +28,9 @@ from peer.accounts.service import Accounts
 from peer.accounts.tables import in_batches
 from peer.base.times import SECOND_US
 from peer.errors import Denied, NotFound, Unavailable
-from peer.objects import listing
+from peer.objects import fields, listing
 from peer.objects.callers import Caller
-from peer.objects.heads import RESTORED, Bucket, Head
+from peer.objects.heads import Bucket, Head
 from peer.objects.names import MAX_KEY_BYTES
 from peer.replication.replica import Replica
 
@@ -257,8 +257,7 @@ def taken_by(names: Collection[bytes], link: Link) -> bytes | None:
 
 def _stored_us(head: Head) -> int:
     """When an object got its name. One from a backup keeps its old time, and may have had another name then."""
-    restored_us: int = (head.more or {}).get(RESTORED, 0)
-    return max(head.modified_us, restored_us)
+    return max(head.modified_us, fields.RESTORED.of(head.more) or 0)
 
 
 async def _apart(work: Coroutine[Any, Any, T]) -> T:

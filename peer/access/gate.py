@@ -26,17 +26,19 @@ from functools import partial
 from peer.access.actions import About, Action, Needs
 from peer.access.explanation import Explanation, supposed
 from peer.access.facts import PLAIN, Ask, Does, Facts
-from peer.access.judge import NO_SIGNATURE, Judge, Verdict, is_owner, is_rescue
+from peer.access.judge import Judge, Verdict, is_owner, is_rescue
 from peer.access.layers import OF_STORE, Cited, Refusal, account_refusal, layers_of
 from peer.access.policy import OF_LISTINGS
 from peer.access.rules import POLICY, policy_in
 from peer.access.shares import LISTING, WRITING, Share, SharesOf
 from peer.accounts.principal import READ, STRANGER, WRITE, Principal
 from peer.errors import Denied, NotFound
+from peer.objects import fields
 from peer.objects.buckets import no_such_bucket, rights_id
 from peer.objects.callers import CALLER, JUDGED, PAYER, Judged, acting_for, as_system
 from peer.objects.conditions import Conditions
 from peer.objects.deletions import Deletion, Deletions
+from peer.objects.fields import More
 from peer.objects.heads import ENABLED, NULL, Bucket, Head
 from peer.objects.rights import NONE
 from peer.objects.store import Objects
@@ -545,9 +547,9 @@ class Permit(Judged):
         """The user whose uploads a listing may show; None for all."""
         return self.share and self.ask.principal.caller.user
 
-    def begun_by(self) -> dict[str, bool]:
+    def begun_by(self) -> More | None:
         """The optional fields by which a new upload in parts is known as the sender's, besides its user."""
-        return {NO_SIGNATURE: True} if self.ask.principal is STRANGER else {}
+        return fields.UNSIGNED.into(None, self.ask.principal is STRANGER)
 
     def shows(self, bucket: str, key: bytes | None = None) -> bool:
         """Whether a list may show this bucket; or, in a listing that has a permit of its own, this key."""

@@ -23,6 +23,7 @@ from peer.access.rules import CANNED, RESTRICT, SIGNED_ONLY, acl_of, blocks, obe
 from peer.access.shares import READING, Fitting, Share
 from peer.accounts.principal import ROOT, STRANGER
 from peer.errors import NotFound
+from peer.objects import fields
 from peer.objects.callers import as_system
 from peer.objects.heads import ACL, INLINE, NEVER, NULL, Bucket, Head
 from peer.objects.multipart.parts import UploadRecord
@@ -33,8 +34,7 @@ LOCKING: Final = (Action.PutObjectRetention, Action.PutObjectLegalHold)
 """Actions that no ACL allows, not even as a part of a put, because they keep the owner from deleting an object."""
 OF_UPLOADS: Final = (ENCRYPTION_KEY, CLASS_KEY, OF_LOCK)
 """How the condition keys begin whose headers a part cannot have, and which change nothing in what is stored."""
-NO_SIGNATURE: Final = "unsigned"
-"""The optional field of an upload that was begun without a signature. Like those of the root key, it names no user."""
+NO_SIGNATURE: Final = fields.UNSIGNED.name  # released name
 HEADS_AT_ONCE: Final = 128
 _MISSING: Final = Head(0, "", 0, "", None, b"", INLINE, b"")
 """Stands for an object that was looked for in vain. It has no tags."""
@@ -248,7 +248,7 @@ def _of_upload(ask: Ask, upload: UploadRecord | None) -> tuple[Does, tuple[str, 
     upload does not keep by which name it was made private. Without an upload nothing is stored."""
     if upload is None:
         return ask.does, (*OF_UPLOADS, ACL_KEY, REQUEST_TAGS)
-    acl = (upload.more or {}).get(ACL)
+    acl = fields.ACL.of(upload.more)
     decided = acl is not None or not _has_begun(ask, upload)
     return ask.does._replace(tags=upload.tags or {}, acl=acl), OF_UPLOADS if decided else (
         *OF_UPLOADS,
@@ -258,5 +258,5 @@ def _of_upload(ask: Ask, upload: UploadRecord | None) -> tuple[Does, tuple[str, 
 
 def _has_begun(ask: Ask, upload: UploadRecord) -> bool:
     """Whether the sender has begun this upload. All senders without a signature count as one."""
-    unsigned = NO_SIGNATURE in (upload.more or {})
+    unsigned = bool(fields.UNSIGNED.of(upload.more))
     return upload.user == ask.principal.caller.user and unsigned == (ask.principal is STRANGER)

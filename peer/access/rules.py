@@ -9,7 +9,8 @@ from functools import lru_cache
 from typing import Final
 
 from peer.access.policy import Policy
-from peer.objects.heads import ACL, Head
+from peer.objects import fields
+from peer.objects.heads import Head
 
 POLICY, PRINCIPALS, BLOCK, OWNERSHIP = "policy", "principals", "block", "ownership"
 """The texts of a bucket's rights, besides ACL: the policy as it was set; the principals in it, as JSON (name -> id); the
@@ -61,5 +62,5 @@ def obeys_acls(rights: Mapping[str, str]) -> bool:
 
 def acl_of(head: Head) -> str:
     """The ACL of an object: a key of CANNED; `private` if none or an unknown one is stored."""
-    kept = (head.more or {}).get(ACL)
+    kept = fields.ACL.of(head.more)
     return kept if kept in CANNED else "private"

@@ -9,7 +9,8 @@ from urllib.parse import quote, urlencode
 from peer.api.declare import Header
 from peer.errors import invalid_argument
 from peer.http.urls import parse_query
-from peer.objects import heads
+from peer.objects import fields, heads
+from peer.objects.fields import More
 from peer.objects.heads import Head
 from peer.objects.metadata import REDIRECT
 from peer.objects.tags import check_tags
@@ -108,14 +109,14 @@ def tags_of(headers: Any) -> dict[str, str] | None:
     return check_tags(parse_query(headers.get(TAGS.name, "")))
 
 
-def cut_of(headers: Any) -> dict[str, str] | None:
+def cut_of(headers: Any) -> More | None:
     """The header CUT as an optional field of a head."""
     given = headers.get(CUT.name)
     if given is None:
         return None
     if not re.fullmatch(CUT.pattern, given):
         raise invalid_argument(f"{CUT.name}: give 1 to 16 letters and digits")
-    return {CUT.name: given}
+    return fields.CUT.into(None, given)
 
 
 def tags_header(tags: dict[str, str] | None) -> dict[str, str]:

@@ -10,9 +10,10 @@ from typing import Final, TypeVar
 from peer.backup.items import NOTHING_NOTED, Changed, Item
 from peer.backup.states import state_of
 from peer.errors import Corrupt, NotFound, Unavailable
+from peer.objects import fields
 from peer.objects.callers import as_system
 from peer.objects.encryption.customer import STORED
-from peer.objects.heads import INLINE, NEVER, NULL, RESTORED, Bucket, Found, Head, version_at
+from peer.objects.heads import INLINE, NEVER, NULL, Bucket, Found, Head, version_at
 from peer.objects.multipart.parts import Part, decode_parts, list_in
 from peer.objects.store import Objects
 from peer.objects.versions.history import Row, Version, row_named
@@ -151,7 +152,7 @@ class BucketArea:
         return Item(
             version_at(head.place), head.is_null, head.modified_us, max(changed_us, head.modified_us),
             state_of(known, head, parts, self._objects.chunk_bytes), None if head.is_marker else head.size,
-            None if head.is_marker else partial(self._content, known, key, version), (head.more or {}).get(RESTORED, 0),
+            None if head.is_marker else partial(self._content, known, key, version), fields.RESTORED.of(head.more) or 0,
         )  # fmt: skip
 
     async def _parts(self, head: Head) -> list[Part]:

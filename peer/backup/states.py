@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Any, Final, Literal
+from typing import Annotated, Any, Final
 
 import msgpack
 import msgspec
@@ -10,12 +10,11 @@ from msgspec import Meta, Struct
 
 from peer.base.etag import DEFAULT_CHUNK_BYTES
 from peer.errors import Invalid, invalid_argument
-from peer.objects import heads
-from peer.objects.heads import DELETE_MARKER, INLINE, NULL_VERSION, Bucket, Head, place_in
-from peer.objects.layout import PART_LISTS
-from peer.objects.multipart.parts import PARTS, PARTS_MOST, Part
+from peer.objects import fields
+from peer.objects.fields import More
+from peer.objects.heads import DELETE_MARKER, INLINE, NULL_VERSION, Bucket, Former, Head, Origin, place_in
+from peer.objects.multipart.parts import PARTS_MOST, Part
 from peer.objects.versions.from_backup import Saved
-from peer.objects.versions.locks import LOCK
 from peer.replication.ballot import counter_of
 
 LAST_US: Final = 253_402_300_799_999_999
@@ -25,15 +24,17 @@ ONE_CHUNK_BYTES: Final = 64 * 1024
 """An object up to this size has the same ETag in every cluster."""
 UNKNOWN_CUT: Final = "none"
 """Keeps clients from checking an ETag by this cluster's chunk size."""
-_NAMED: Final = frozenset((
-    heads.HOLDER, PARTS, PART_LISTS, heads.ACL, heads.USER, heads.SUMS, LOCK, heads.BATCH, heads.MOVED, heads.WENT,
-    heads.ORIGIN, heads.PAIRED, heads.CUT, heads.FOREIGN, heads.RESTORED, heads.CUSTOMER,
-))  # fmt: skip
+_NAMED: Final = (
+    fields.HOLDER, fields.PARTS, fields.PART_LISTS, fields.ACL, fields.USER, fields.SUMS, fields.LOCK, fields.BATCH,
+    fields.MOVED, fields.WENT, fields.ORIGIN, fields.PAIRED, fields.CUT, fields.FOREIGN, fields.RESTORED, fields.CUSTOMER,
+)  # fmt: skip
+"""The optional fields that are not in `State.other`."""
 
 Us = Annotated[int, Meta(ge=0, le=LAST_US)]
 Count = Annotated[int, Meta(ge=0, le=2**62)]
 Hex = Annotated[str, Meta(pattern=r"^([0-9a-f]{2})*\Z")]
 Line = Annotated[str, Meta(pattern=r"^[^\r\n]*\Z")]
+Mode = Annotated[str, Meta(pattern=r"^(|governance|compliance)\Z")]
 SavedPart = tuple[Count, Count, dict[Line, Line] | bytes | None]
 """Number, size, and checksums or envelope."""
 
@@ -57,7 +58,7 @@ class State(Struct, omit_defaults=True, forbid_unknown_fields=True):
     user: Hex = ""
     sums: dict[Line, Line] | None = None
     parts: Annotated[list[SavedPart], Meta(max_length=PARTS_MOST)] | None = None
-    lock: tuple[Literal["", "governance", "compliance"], Us, bool] | None = None
+    lock: tuple[Mode, Us, bool] | None = None
     batch: str = ""
     moved: bool = False
     went: tuple[str, str, str, str, Us] | None = None
@@ -79,10 +80,10 @@ def state_of(bucket: Bucket, head: Head, parts: list[Part], chunk_bytes: int) ->
         state.chunk_bytes = chunk_bytes
     if not (more := head.more):
         return _without_defaults(msgspec.to_builtins(state))
-    state.chunk_bytes, state.cut = more.get(heads.FOREIGN) or (state.chunk_bytes, more.get(heads.CUT, ""))
-    state.acl, state.user = more.get(heads.ACL, ""), more.get(heads.USER, b"").hex()
-    state.sums, state.lock = more.get(heads.SUMS) or None, more.get(LOCK)
-    state.batch, state.moved = more.get(heads.BATCH, ""), bool(more.get(heads.MOVED))
+    state.chunk_bytes, state.cut = fields.FOREIGN.of(more) or (state.chunk_bytes, fields.CUT.of(more) or "")
+    state.acl, state.user = fields.ACL.of(more) or "", (fields.USER.of(more) or b"").hex()
+    state.sums, state.lock = fields.SUMS.of(more) or None, fields.LOCK.of(more)
+    state.batch, state.moved = fields.BATCH.of(more) or "", bool(fields.MOVED.of(more))
     state.parts = [(part.number, part.size, part.envelope or part.sums) for part in parts] or None
     state.envelope = head.envelope
     if went := head.destination:
@@ -92,8 +93,8 @@ def state_of(bucket: Bucket, head: Head, parts: list[Part], chunk_bytes: int) ->
         state.origin = (origin.stored_us, origin.intent.hex(), origin.attempt.hex(), former)
     if paired := head.paired:
         state.paired = (paired[0], paired[1].decode())
-    if other := {name: more[name] for name in sorted(more.keys() - _NAMED)}:
-        state.other = msgpack.packb(other)
+    if other := fields.without(more, *_NAMED):
+        state.other = msgpack.packb(dict(sorted(other.items())))
     return _without_defaults(msgspec.json.decode(msgspec.json.encode(state)))  # lists for tuples
 
 
@@ -133,36 +134,37 @@ def saved_of(
         raise _unusable("only some of its parts are encrypted with a key of the client")
     if parts and sum(part.size for part in parts) != size:
         raise _unusable("its parts do not add up to its size")
-    more = {name: value for name, value in other.items() if name not in _NAMED}
-    named = {
-        heads.USER: bytes.fromhex(state.user), heads.SUMS: state.sums, heads.BATCH: state.batch,
-        heads.CUSTOMER: state.envelope,
-        heads.CUT: state.cut, LOCK: state.lock and list(state.lock), **({} if elsewhere else _of_name(state)),
-    }  # fmt: skip
-    more |= {name: value for name, value in named.items() if value}
+    more = fields.USER.into(fields.without(other, *_NAMED), bytes.fromhex(state.user))
+    more = fields.SUMS.into(more, state.sums)
+    more = fields.BATCH.into(more, state.batch)
+    more = fields.CUSTOMER.into(more, state.envelope)
+    more = fields.CUT.into(more, state.cut)
+    more = fields.LOCK.into(more, state.lock)
+    more = more if elsewhere else fields.merged(more, _of_name(state))
     if state.chunk_bytes != chunk_bytes and (size or 0) > ONE_CHUNK_BYTES and "-" in state.etag:
-        more |= {heads.FOREIGN: [state.chunk_bytes, state.cut], heads.CUT: UNKNOWN_CUT}
+        more = fields.CUT.into(fields.FOREIGN.into(more, (state.chunk_bytes, state.cut)), UNKNOWN_CUT)
     head = Head(
         size or 0, state.etag, state.modified_us, state.content_type, state.metadata or None, place[8:] + place[:8],
         INLINE, b"", (NULL_VERSION if null else 0) | (DELETE_MARKER if state.marker else 0), state.tags or None,
-        more=more or None,
+        more=more,
     )  # fmt: skip
     if len(head.encode()) > HEAD_BYTES_MOST:
         raise _unusable("its metadata and tags are too long")
     return Saved(head, parts, state.encrypted, elsewhere)
 
 
-def _of_name(state: State) -> dict[str, Any]:
+def _of_name(state: State) -> More | None:
     """The optional fields that hold only under the version's own name."""
-    notes: dict[str, Any] = {heads.ACL: state.acl, heads.MOVED: state.moved}
+    more = fields.MOVED.into(fields.ACL.into(None, state.acl), state.moved)
     if went := state.went:
-        notes[heads.WENT] = [went[0], went[1].encode(), *went[2:]]
+        more = fields.WENT.into(more, (went[0], went[1].encode(), *went[2:]))
     if origin := state.origin:
-        former = [[bucket, key.encode(), version, older] for bucket, key, version, older in origin[3]]
-        notes[heads.ORIGIN] = [state.modified_us, origin[0], *map(bytes.fromhex, origin[1:3]), former]
+        former = [Former(bucket, key.encode(), version, older) for bucket, key, version, older in origin[3]]
+        intent, attempt = map(bytes.fromhex, origin[1:3])
+        more = Origin(state.modified_us, origin[0], intent, attempt, former).into(more)
     if paired := state.paired:
-        notes[heads.PAIRED] = [state.modified_us, paired[0], paired[1].encode()]
-    return notes
+        more = fields.PAIRED.into(more, (state.modified_us, paired[0], paired[1].encode()))
+    return more
 
 
 def _unusable(why: str) -> Invalid:

@@ -5,6 +5,7 @@
     layout       which chunk holds which bytes of an object
     compression  compresses and unpacks single chunks
     heads        the records of objects and buckets
+    fields       the optional fields of a head: their types, and which writes carry them over
     tags         how many tags an object may have, and how long they are
     classes      storage classes, which are labels
     metadata     headers and user entries that a head holds

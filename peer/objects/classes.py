@@ -2,22 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any, Final
+from typing import Final
 
 from peer.base.labels import LABELS
+from peer.objects import fields
+from peer.objects.fields import More
 
-CLASS: Final = "class"
-"""The optional field of a head, or of an upload in parts, that holds one of LABELS."""
+CLASS: Final = fields.CLASS.name  # released name
 STANDARD: Final = "STANDARD"
 
 
-def class_of(more: Mapping[str, Any] | None) -> str:
+def class_of(more: More | None) -> str:
     """The class in the optional fields of a head or upload. It needs no escapes: an unknown one, which a restored
     backup may have brought, counts as STANDARD."""
-    return more[CLASS] if more and CLASS in more and more[CLASS] in LABELS else STANDARD
+    label = fields.CLASS.of(more)
+    return label if label and label in LABELS else STANDARD
 
 
-def labelled(storage_class: str) -> dict[str, Any]:
+def labelled(storage_class: str) -> More:
     """The optional fields that hold a class; none for STANDARD."""
-    return {} if storage_class == STANDARD else {CLASS: storage_class}
+    return {} if storage_class == STANDARD else {fields.CLASS.name: storage_class}

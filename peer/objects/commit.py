@@ -24,20 +24,17 @@ from functools import partial
 from typing import Any, Literal
 
 from peer.errors import Conflict, Corrupt, Unavailable
+from peer.objects import fields
 from peer.objects.conditions import Conditions, undecided
 from peer.objects.events import Announcement, Events
 from peer.objects.heads import (
-    BATCH,
     DELETE_MARKER,
     ENABLED,
     INLINE,
     KEPT,
-    MOVED,
     NEVER,
     NULL_VERSION,
-    PAIRED,
     PLAIN_HEAD,
-    WENT,
     Bucket,
     Destination,
     Head,
@@ -278,11 +275,11 @@ class Commit:
             return None
         now_us = await self._replica.env.clocks.stamp_us()
         attempt = attempts.enter_context(self._replica.attempts.one())
-        more: dict[str, Any] | None = {BATCH: change.batch} if change.batch else None
+        more = fields.BATCH.into(None, change.batch)
         if change.moves:
-            more = {MOVED: True} if change.went is None else {MOVED: True, WENT: list(change.went)}
+            more = fields.WENT.into(fields.MOVED.into(None, True), change.went)
         if change.paired is not None:
-            more = (more or {}) | {PAIRED: [now_us, *change.paired]}
+            more = fields.PAIRED.into(more, (now_us, *change.paired))
         return Head(0, "", now_us, "", None, attempt, INLINE, b"", flags=DELETE_MARKER | null, more=more)
 
     async def _renew(self, head: Head, known: Bucket, above: bytes, attempts: contextlib.ExitStack) -> Head:

@@ -5,7 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from peer.errors import Conflict, Denied, NotFound
-from peer.objects.heads import KEPT, USER, Head
+from peer.objects import fields
+from peer.objects.heads import KEPT, Head
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,7 +31,7 @@ class Conditions:
     def refusal(self, current: Head | None) -> Conflict | Denied | NotFound | None:
         """Return the error to raise instead of writing; None if the conditions hold. `current` is None if there is no
         object. `old` is not checked here: `History.remove` does that."""
-        if self.user is not None and current is not None and (current.more or {}).get(USER) != self.user:
+        if self.user is not None and current is not None and fields.USER.of(current.more) != self.user:
             return Denied(
                 "the object exists, and the bucket's ACL lets you replace or delete only what you have stored"
             )

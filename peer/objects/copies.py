@@ -13,32 +13,20 @@ from collections.abc import Awaitable, Callable
 from typing import NamedTuple, TypeVar
 
 from peer.errors import AtollError, Conflict, Invalid, Lost, NotFound
-from peer.objects import callers
-from peer.objects.classes import CLASS, class_of, labelled
+from peer.objects import callers, fields
+from peer.objects.classes import class_of, labelled
 from peer.objects.commit import Done, Gains, HeadChange
 from peer.objects.conditions import Conditions
 from peer.objects.encryption.bucketkeys import KeyId
 from peer.objects.encryption.customer import CustomerKey
-from peer.objects.heads import (
-    ACL,
-    CUSTOMER,
-    HOLDER,
-    INLINE,
-    NEVER,
-    NULL_VERSION,
-    ORIGIN,
-    PAIRED,
-    SUMS,
-    Bucket,
-    Found,
-    Head,
-    stored_by,
-)
+from peer.objects.fields import By, More
+from peer.objects.heads import INLINE, NEVER, NULL_VERSION, Attributes, Bucket, Found, Head, stored_by
 from peer.objects.layout import named_in
 from peer.objects.names import check_key
 from peer.objects.notifications import COPY
+from peer.objects.upload import Sealed
 from peer.objects.versions.history import decoded
-from peer.objects.versions.locks import LOCK, UNLOCKED, Lock
+from peer.objects.versions.locks import UNLOCKED, Lock
 from peer.objects.writes import Writes
 from peer.replication.registers.coordinator import Keep
 
@@ -52,14 +40,32 @@ class Changes(NamedTuple):
     metadata: dict[str, str] | None = None
     tags: dict[str, str] | None = None
     acl: str = ""
-    """Who else may read the copy. The source's list is not copied."""
     lock: Lock = UNLOCKED
-    """How the copy is locked. The source's lock is not copied."""
     sums: dict[str, str] | None = None
     """The checksums of the source's bytes, by algorithm."""
     storage_class: str | None = None
     envelope: bytes = b""
     """In place of `sums`, if the source is encrypted with a key of the client."""
+    more: More | None = None
+    """Optional fields that the copy gets, whatever its source has."""
+    by: By = By.COPY
+    """Decides which of the source's optional fields are carried over."""
+
+    def applied_to(self, source: Head) -> Attributes:
+        """The attributes of the copy."""
+        carried = fields.carried(source.more, self.by)
+        more = fields.merged(
+            fields.without(carried, fields.CLASS),
+            labelled(self.storage_class or class_of(carried)),
+            self.lock.into(fields.ACL.into(None, self.acl)),
+            self.more,
+        )
+        return Attributes(
+            source.content_type if self.content_type is None else self.content_type,
+            source.metadata if self.metadata is None else self.metadata,
+            source.tags if self.tags is None else self.tags,
+            Sealed(None, self.sums, self.envelope).into(more),
+        )
 
 
 UNCHANGED = Changes()
@@ -98,7 +104,7 @@ class Copies:
         """Copy `source` to `bucket` and `key`, which may be its own name. Return the head of the copy. `source` must
         have its inline bytes. `conditions` apply to the target. `operation`: the id of this copy, so that it is not
         done twice (`HeadChange`). In a bucket that never kept versions, a copy onto itself needs no quota. Raises as
-        `Objects.put`, and Unavailable or Corrupt if the source's bytes are gone."""
+        `Objects.write`, and Unavailable or Corrupt if the source's bytes are gone."""
         done = await self.commit(
             source, bucket, key, changes, conditions, operation, replaces=key == source.key
         )
@@ -193,25 +199,13 @@ class Copies:
         return await self._writes.in_bucket(bucket, look)
 
     def _changed(self, head: Head, changes: Changes, attempt: bytes) -> Head:
-        """Return the head of the copy: the source's `head` with `changes`, as a new version that the caller's user
-        stores, not yet dated. The source's ACL, lock, origin and upload id are left out."""
-        metadata = head.metadata if changes.metadata is None else changes.metadata
-        tags = head.tags if changes.tags is None else changes.tags
-        more = {
-            name: value
-            for name, value in (head.more or {}).items()
-            if name not in (ACL, CLASS, HOLDER, LOCK, ORIGIN, PAIRED)
-        }
-        more |= labelled(changes.storage_class or class_of(head.more))
-        if changes.sums:
-            more[SUMS] = changes.sums
-        if changes.envelope:
-            more[CUSTOMER] = changes.envelope
+        """Return the head of the copy: the source's `head` with `changes`, as a new version, not yet dated."""
+        attributes = changes.applied_to(head)
+        user = fields.USER.of(head.more) if changes.by in fields.USER.carried else callers.payer()
+        more = stored_by(user or b"", fields.ending_with(attributes.more, fields.ACL, fields.LOCK))
         return head._replace(
-            attempt=attempt, flags=NULL_VERSION, upload=b"",
-            more=stored_by(callers.payer(), changes.lock.into(more | ({ACL: changes.acl} if changes.acl else {}))),
-            content_type=head.content_type if changes.content_type is None else changes.content_type,
-            metadata=metadata or None, tags=tags or None,
+            attempt=attempt, flags=NULL_VERSION, upload=b"", content_type=attributes.content_type,
+            metadata=attributes.metadata or None, tags=attributes.tags or None, more=more,
         )  # fmt: skip
 
 

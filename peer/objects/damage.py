@@ -24,9 +24,10 @@ import msgpack
 
 from peer.base.caches import remember
 from peer.errors import AtollError, Corrupt, Lost, NotFound, Unavailable
+from peer.objects import fields
 from peer.objects.encryption.bucketkeys import KeyId
 from peer.objects.heads import INLINE, Bucket, Head, decode_head, fields_in
-from peer.objects.layout import PART_LISTS, names_in_head, runs_of
+from peer.objects.layout import names_in_head, runs_of
 from peer.objects.multipart.parts import PartRecord
 from peer.objects.references import first_row, rows_naming
 from peer.objects.versions.history import Row
@@ -184,7 +185,7 @@ class Damage:
         """All chunks that a reader of the version needs."""
         if head.key_number and head.size:
             yield await self._writes.rekeying.keys.chunk_of(KeyId(known.id, head.key_number))
-        for name in split_names((head.more or {}).get(PART_LISTS, b"")):
+        for name in split_names(fields.PART_LISTS.of(head.more) or b""):
             yield name
         for run in runs_of(head, self._replica.epoch.chunk_bytes):
             if run.manifest:

@@ -7,7 +7,7 @@ Bucket, format 1:  [1, id, name, created us, shards, generation, state, deleting
 Bucket, format 2:  [2, ... as format 1 ..., versioning, gates, tenant id, key number, map of more fields or nil]
 
 A record is written in format 1 if that can hold all of its fields, so that peers of the first release can read it. Fields of
-the last map that this version does not know are kept; they must not use msgpack's timestamps.
+the last map (`fields`) that this version does not know are kept; they must not use msgpack's timestamps.
 
 `kind` says where the bytes are; `peer.objects.layout` reads `names`:
 
@@ -35,8 +35,10 @@ import msgpack
 import msgspec
 
 from peer.errors import Corrupt
+from peer.objects import fields
 from peer.objects.classes import class_of
 from peer.objects.encryption.customer import Access
+from peer.objects.fields import By, More
 from peer.replication.garbage.attempts import place_of
 from peer.replication.keys import HISTORY, OBJECT, PART, SYSTEM, UPLOAD, Space
 from peer.replication.value import REMOVING
@@ -44,35 +46,14 @@ from peer.replication.value import REMOVING
 INLINE, CHUNKS, MANIFEST, PIECES, PIECE_MANIFESTS, PACKED, PACKED_MANIFESTS = 0, 1, 2, 3, 4, 5, 6
 NULL_VERSION, DELETE_MARKER, KEPT = 1, 2, 4
 """Flags of a head. KEPT: history has a row with the same version."""
-SUMS = "sums"
-"""The optional field of a head, or of a part, that holds its checksums: name of the algorithm -> base64."""
 BUCKET_ID_BYTES = 8
 ACL = "acl"
-"""The optional field of a head, or of an upload in parts, that says who else may read the object
-(`peer.s3.subresources.acls`)."""
-USER = "user"
-"""The optional field of a head, or of a part, that names the user who stored it. The root key belongs to no user."""
-HOLDER = "attempt"
-"""The optional field of a head that names its `Head.holder`, if that is not its own attempt."""
-MOVED = "moved"
-"""The optional field of a delete marker that a move has left: the object exists under another name."""
-WENT = "went"
-"""The optional field of a delete marker that a rename has left: a `Destination`."""
-ORIGIN = "origin"
-"""The optional field of a head that a rename has made: an `Origin`."""
-PAIRED = "paired"
-"""The optional field of a head or delete marker that a rewind has written outside its range (REWIND-4): its own
-`modified_us`, as in an `Origin`, and the bucket and key in the range."""
-BATCH = "batch"
-"""The optional field of a delete marker with the label that its client gave to the deletions that belong together."""
+"""The text among a bucket's rights that holds its ACL."""
 CUT = "x-atoll-cut"
-"""The optional field of a head that tells clients how its ETag was made from parts."""
-FOREIGN = "foreign"
-"""The optional field of a restored head whose ETag was made with another chunk size: that size, and its `CUT` or ""."""
-RESTORED = "restored"
-"""The optional field of a restored head that says when it came, in microseconds. Its other times are the sender's word."""
-CUSTOMER = "customer"
-"""The optional field of a head, upload or part that is encrypted with a key of the client: its envelope (`customer`)."""
+"""The header for `fields.CUT`."""
+# Released names of some `fields`:
+SUMS, USER, HOLDER, MOVED, WENT, ORIGIN = "sums", "user", "attempt", "moved", "went", "origin"
+PAIRED, BATCH, FOREIGN, RESTORED, CUSTOMER = "paired", "batch", "foreign", "restored", "customer"
 LIMITS = "limits"
 """The optional field of a bucket that says what it may hold: bytes and objects, 0 for no limit."""
 COMPRESS = "compress"
@@ -118,9 +99,9 @@ class Origin(NamedTuple):
     former: list[Former]
     """The latest first; never empty."""
 
-    def stored(self) -> list[Any]:
-        """The field as a decoded head has it, so that heads compare equal."""
-        return [*self[:-1], [list(one) for one in self.former]]
+    def into(self, more: More | None) -> More | None:
+        """Return the optional fields with this origin."""
+        return fields.ORIGIN.into(more, (*self[:-1], [list(name) for name in self.former]))
 
 
 class Destination(NamedTuple):
@@ -131,6 +112,15 @@ class Destination(NamedTuple):
     version: str
     left: str
     left_us: int
+
+
+class Attributes(msgspec.Struct, frozen=True):
+    """What a writer says about an object, besides its bytes. `more` has the optional `fields`, such as ACL and lock."""
+
+    content_type: str
+    metadata: dict[str, str] | None = None
+    tags: dict[str, str] | None = None
+    more: More | None = None
 
 
 class Head(NamedTuple):
@@ -152,7 +142,7 @@ class Head(NamedTuple):
     """The number of the bucket's key that the bytes are encrypted with; 0 if they are plain."""
     salt: bytes = b""
     """The salt of encrypted inline bytes (`ciphers`)."""
-    more: dict[str, Any] | None = None
+    more: More | None = None
 
     def encode(self) -> bytes:
         """Encode in format 1 if the head needs nothing newer, else in format 2."""
@@ -183,8 +173,7 @@ class Head(NamedTuple):
     def holder(self) -> bytes:
         """The attempt in the references to its chunks. It is the head's own, unless the bytes were stored again
         (`rewriting`, `restoring`)."""
-        held: bytes = (self.more or {}).get(HOLDER, self.attempt)
-        return held
+        return fields.HOLDER.of(self.more) or self.attempt
 
     @property
     def version(self) -> str:
@@ -204,28 +193,28 @@ class Head(NamedTuple):
     @property
     def needs_key(self) -> bool:
         """Whether the stored bytes are ciphertext that only the client's key opens."""
-        return CUSTOMER in (self.more or ())
+        return fields.CUSTOMER.name in (self.more or ())
 
     @property
     def envelope(self) -> bytes:
         """What checks the client's key; b"" unless it `needs_key`."""
-        return envelope_in(self.more)
+        return fields.CUSTOMER.of(self.more) or b""
 
     @property
     def has_moved(self) -> bool:
         """Whether this is the delete marker that a move has left."""
-        return self.is_marker and bool((self.more or {}).get(MOVED))
+        return self.is_marker and bool(fields.MOVED.of(self.more))
 
     @property
     def destination(self) -> Destination | None:
         """Where the object went, if this is the delete marker that a rename has left."""
-        field = (self.more or {}).get(WENT)
+        field = fields.WENT.of(self.more)
         return None if field is None else Destination(*field[:5])
 
     @property
     def origin(self) -> Origin | None:
         """Where the version came from, if a rename has made it."""
-        field = (self.more or {}).get(ORIGIN)
+        field = fields.ORIGIN.of(self.more)
         if field is None or field[0] != self.modified_us:
             return None
         return Origin(field[0], field[1], field[2], field[3], [Former(*one[:4]) for one in field[4]])
@@ -233,22 +222,24 @@ class Head(NamedTuple):
     @property
     def paired(self) -> tuple[str, bytes] | None:
         """The bucket and key for whose rewind this was written, if that is another name."""
-        field = (self.more or {}).get(PAIRED)
+        field = fields.PAIRED.of(self.more)
         return None if field is None or field[0] != self.modified_us else (field[1], field[2])
 
     @property
     def described(self) -> tuple[object, ...]:
-        """What a copy takes from its source: ETag, size, envelope, content type, metadata, tags and storage class."""
+        """What a copy takes from its source: ETag, size, envelope, content type, metadata, tags, fields `By.ALL`."""
         content = self.etag, self.size, self.envelope
-        return *content, self.content_type, self.metadata or None, self.tags or None, class_of(self.more)
+        optional = class_of(self.more), *(field.of(self.more) for field in _DESCRIBING)
+        return *content, self.content_type, self.metadata or None, self.tags or None, *optional
 
     @property
     def stored_us(self) -> int:
         """When it was first stored, under whichever name."""
-        field = self.more and self.more.get(ORIGIN)  # a listing asks thousands
+        field = fields.ORIGIN.of(self.more)
         return field[1] if field and field[0] == self.modified_us else self.modified_us
 
 
+_DESCRIBING = [field for field in fields.FIELDS.values() if field.carried is By.ALL and field != fields.CLASS]
 _PLAIN = (NULL_VERSION, None, b"", 0, b"", None)
 """The values of the fields that format 1 lacks."""
 _decode_typed = msgspec.msgpack.Decoder(
@@ -295,17 +286,15 @@ def decode_head(payload: bytes) -> Head | Unsettled:
     return Unsettled(token, gone, null)
 
 
-def envelope_in(more: dict[str, Any] | None) -> bytes:
+def envelope_in(more: More | None) -> bytes:
     """Return the envelope among the optional fields of a head, upload or part; b"" if there is none."""
-    envelope: bytes = (more or {}).get(CUSTOMER, b"")
-    return envelope
+    return fields.CUSTOMER.of(more) or b""
 
 
-def stored_by(user: bytes, more: dict[str, Any] | None) -> dict[str, Any] | None:
+def stored_by(user: bytes, more: More | None) -> More | None:
     """Return a copy of the optional fields `more` that names `user` as the one who stored the bytes; with b"" it names
     no user. None if no field is left."""
-    others = {name: value for name, value in (more or {}).items() if name != USER}
-    return (others | {USER: user} if user else others) or None
+    return fields.USER.into(fields.without(more, fields.USER), user)
 
 
 def version_at(place: bytes) -> str:

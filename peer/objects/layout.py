@@ -22,6 +22,7 @@ from collections.abc import Awaitable, Callable, Iterator
 from typing import Any, NamedTuple, Protocol
 
 from peer.errors import Corrupt, Invalid
+from peer.objects import fields
 from peer.objects.heads import (
     CHUNKS,
     CHUNKS_IN_HEAD,
@@ -48,11 +49,7 @@ PACKED_COVERED = struct.Struct(">32sQQ")
 """As COVERED, and the stored length of those bytes."""
 NO_SALT = bytes(16)
 RECENT_BYTES = 8 << 20
-
-
-PART_LISTS = "part_lists"
-"""The optional field of a head that names the chunks which hold the list of its upload's parts
-(`peer.objects.multipart.parts`)."""
+PART_LISTS = fields.PART_LISTS.name  # released name
 
 
 class Form(NamedTuple):
@@ -380,7 +377,7 @@ def too_large(most: int) -> Invalid:
 def named_in(head: Head) -> list[tuple[bytes, int]]:
     """Return the names of the chunks that a head names directly, as groups (concatenated names, kind). The kind is the
     head's if the chunks are manifests, otherwise 0. Chunks that hold the object's list of parts are a second group."""
-    parts: bytes = (head.more or {}).get(PART_LISTS, b"")
+    parts = fields.PART_LISTS.of(head.more)
     return [names_in_head(head), (parts, 0)] if parts else [names_in_head(head)]
 
 

@@ -36,25 +36,13 @@ import msgpack
 from peer.base.filetimes import modified_ns, with_time
 from peer.base.times import SECOND_US, iso_time
 from peer.errors import AtollError, Conflict, Denied, NotFound, UnknownOutcome
-from peer.objects import callers
+from peer.objects import callers, fields
 from peer.objects.buckets import rights_id
 from peer.objects.commit import Gains, HeadChange
 from peer.objects.conditions import Conditions, try_again
 from peer.objects.copies import Changes, Copies, Moved, check_move
-from peer.objects.heads import (
-    NEVER,
-    ORIGIN,
-    USER,
-    Bucket,
-    Destination,
-    Former,
-    Found,
-    Head,
-    Origin,
-    fields_in,
-    stored_by,
-    version_at,
-)
+from peer.objects.fields import By
+from peer.objects.heads import NEVER, Bucket, Destination, Former, Found, Head, Origin, fields_in, version_at
 from peer.objects.metadata import split, with_own
 from peer.objects.notifications import DELETE, PUT, TAGGED
 from peer.objects.versions.history import TRIES, contended
@@ -130,7 +118,7 @@ class Renames:
         `repeated` then. At format level 1, which has neither versions nor quotas, this is a move that keeps the time."""
         check_move(source, bucket, key)
         head = source.head
-        changes = Changes(metadata=_with_time(head))
+        changes = Changes(metadata=_with_time(head), by=By.RENAME)
         if self._replica.epoch.format_level < VERSIONS_LEVEL:
             return await self._copies.move(
                 source, bucket, key, changes, conditions=conditions, operation=operation
@@ -162,7 +150,7 @@ class Renames:
             claimed.extend((mine, intent))
             await self._check_source(intent)
             origin = Origin(copy.modified_us, head.stored_us, intent.id, head.attempt, former)
-            more = stored_by((head.more or {}).get(USER, b""), (copy.more or {}) | {ORIGIN: origin.stored()})
+            more = fields.ending_with(origin.into(copy.more), fields.USER)
             return replace(
                 change, head=copy._replace(more=more), operation=intent.id, with_id=True, gains=gains
             )

@@ -13,11 +13,12 @@ import contextlib
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Any
+
+from msgspec import Struct
 
 from peer.base.buffers import BufferPool, Lease
 from peer.errors import Abstained, AtollError, Corrupt, Full, Lost, NotFound, Unavailable
-from peer.objects import callers
+from peer.objects import callers, fields
 from peer.objects.allowance import Quotas, metered
 from peer.objects.buckets import Buckets
 from peer.objects.classes import STANDARD, labelled
@@ -31,7 +32,8 @@ from peer.objects.encryption.ciphers import BucketCipher
 from peer.objects.encryption.customer import Access, CustomerKey, Keystream, check
 from peer.objects.encryption.masters import Masters
 from peer.objects.encryption.rekeying import Rekeying
-from peer.objects.heads import ACL, CUSTOMER, INLINE, NEVER, NULL, SUMS, USER, Bucket, Found, Head
+from peer.objects.fields import More
+from peer.objects.heads import INLINE, NEVER, NULL, Attributes, Bucket, Found, Head
 from peer.objects.layout import Pieces, RecentManifests, too_large
 from peer.objects.levels import need
 from peer.objects.multipart.uploads import Multipart
@@ -69,6 +71,25 @@ INLINE_MAX = 24 * 1024
 LISTED_BY = "`atoll repair damaged` lists all damaged objects, and how to mend them"
 DAMAGED = f"the object is damaged: some of its bytes are lost on all peers; {LISTED_BY}"
 _NOT_SEALED = Sealed()
+
+
+class Put(Struct, frozen=True):
+    """What to store with a body, and on which terms."""
+
+    attributes: Attributes
+    size: int | None
+    """The body's length; None if it is unknown."""
+    conditions: Conditions | None = None
+    operation: bytes = b""
+    """Its id, 8 bytes. The put is not done again, through any peer, while it is among the key's last 16 changes."""
+    how: str = PUT
+    """What its event calls the creation, such as "Put" or "Post"."""
+    seal: Seal | None = None
+    hash_chunk: HashChunk | None = None
+    customer: CustomerKey | None = None
+    """Encrypts the body (SSE-C); it excludes `hash_chunk`."""
+    keys: Callable[[], Awaitable[Sequence[bytes]]] | None = None
+    """Called once the bytes are stored; it may refuse the object. The object gets the first key where `conditions` hold."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,22 +165,21 @@ class Objects:
         how: str = PUT, hash_chunk: HashChunk | None = None, keys: Callable[[], Awaitable[Sequence[bytes]]] | None = None,
         storage_class: str = STANDARD, customer: CustomerKey | None = None,
     ) -> Head:  # fmt: skip
-        """Store an object, and return its head. It is durable on a majority when this returns. `size`: the body's
-        length, None if it is unknown.
+        """The released form of `write`. It gets no further arguments."""
+        more = lock.into(fields.ACL.into(labelled(storage_class), acl))
+        attributes = Attributes(content_type, metadata, tags, more)
+        put = Put(attributes, size, conditions, operation, how, seal, hash_chunk, customer, keys)
+        return await self.write(bucket, key, body, put)
 
-        First the bytes are stored, then the head is accepted; until then nothing is visible. `operation`, 8 bytes: the
-        id of this put. It is not done again, through any peer, while it is among the key's last 16 changes.
-        `hash_chunk` is called with the plain bytes of each chunk; never for an inline object. `seal` is called when the
-        body has ended; it returns an ETag and checksums, or refuses the object. `acl`: who else may read it. `how`:
-        what its event calls the creation, such as "Put" or "Post". `keys` is called once the bytes are stored, and may
-        refuse the object: in place of `key`, it gets the first of these at which `conditions` hold. `customer`
-        encrypts the body (SSE-C); it excludes `hash_chunk`.
+    async def write(self, bucket: str, key: bytes, body: Body, put: Put) -> Head:
+        """Store an object, and return its head. It is durable on a majority when this returns. First the bytes are
+        stored, then the head is accepted; until then nothing is visible.
 
-        Raises Invalid (a malformed key, a body that is too large or not of the length `size`, or a `lock` in a bucket
+        Raises Invalid (a malformed key, a body that is too large or not of the length `put.size`, or a lock in a bucket
         without locks), Denied (QuotaExceeded), Conflict, NotFound, Unavailable, UnknownOutcome, Full, and 501 at format
-        level 1 for a head with newer fields, such as `tags`."""
+        level 1 for a head with newer fields, such as tags."""
         check_key(key)
-        hidden = None
+        size, customer, hidden = put.size, put.customer, None
         if customer is not None:
             need(self._replica.epoch, CONTENT_LEVEL)
             body = hidden = CustomerBody(body, customer, self.uploads.work)
@@ -178,7 +198,13 @@ class Objects:
                 back = known.objects(self._writes.power).row_key(key)
                 compress = self.uploads.compresses(known, needs_key=customer is not None)
                 upload = Upload(
-                    self.uploads, body, attempt, back, cipher=cipher, hash_chunk=hash_chunk, compress=compress
+                    self.uploads,
+                    body,
+                    attempt,
+                    back,
+                    cipher=cipher,
+                    hash_chunk=put.hash_chunk,
+                    compress=compress,
                 )
             accepted: Head | None = None
             try:
@@ -189,41 +215,34 @@ class Objects:
                 )
                 if size is not None and stored.size != size:
                     raise incomplete(stored.size, size)
-                sealed = _NOT_SEALED if seal is None else seal()
+                sealed = _NOT_SEALED if put.seal is None else put.seal()
                 sealed = sealed if hidden is None else hidden.hide(sealed)
+                attributes = put.attributes
                 head = Head(
                     stored.size, sealed.etag or stored.etag, await self._env.clocks.stamp_us(),
-                    content_type, metadata or None, attempt,
-                    stored.kind, stored.names, tags=tags or None, key_number=known.key_number, salt=stored.salt,
-                    more=self._more(acl, lock, sealed, user, storage_class),
+                    attributes.content_type, attributes.metadata or None, attempt, stored.kind, stored.names,
+                    tags=attributes.tags or None, key_number=known.key_number, salt=stored.salt,
+                    more=self._more(attributes.more, sealed, user),
                 )  # fmt: skip
                 change = HeadChange(
-                    self._writes.allowed(head), stored.inline, conditions, operation, how=how,
+                    self._writes.allowed(head), stored.inline, put.conditions, put.operation, how=put.how,
                     same_bytes=None if customer is None else partial(_same_sums, customer, head),
                 )  # fmt: skip
-                if keys is None:
+                if put.keys is None:
                     done = await self._writes.commit(bucket, key, change, attempts, known)
                 else:
-                    done = await self._writes.commit_first(known, key, await keys(), change, attempts)
+                    done = await self._writes.commit_first(known, key, await put.keys(), change, attempts)
                 accepted = done.head if done.accepted else None
                 return done.head or head
             finally:
                 if upload is not None and (accepted is None or accepted.attempt != attempt):
                     self._writes.abandon(attempt, upload.back, upload.names())
 
-    def _more(
-        self, acl: str, lock: Lock, sealed: Sealed, user: bytes, storage_class: str
-    ) -> dict[str, Any] | None:
-        """Return the optional fields of a new head: ACL, class, checksums, user and lock; None if it has none.
-        Checksums are left out at format level 1."""
-        more = labelled(storage_class) | ({ACL: acl} if acl else {})
-        if sealed.sums and self._replica.epoch.format_level >= VERSIONS_LEVEL:
-            more[SUMS] = sealed.sums
-        if sealed.envelope:
-            more[CUSTOMER] = sealed.envelope
-        if user:
-            more[USER] = user
-        return lock.into(more)
+    def _more(self, more: More | None, sealed: Sealed, user: bytes) -> More | None:
+        """Add checksums and user to the writer's optional fields. Checksums are left out at format level 1."""
+        if self._replica.epoch.format_level >= VERSIONS_LEVEL:
+            more = sealed.into(more)
+        return fields.ending_with(fields.USER.into(more, user), fields.LOCK)
 
     async def delete(
         self, bucket: str, key: bytes, conditions: Conditions | None = None, operation: bytes = b"",
@@ -231,8 +250,8 @@ class Objects:
     ) -> Deleted:  # fmt: skip
         """Delete an object. In a bucket that keeps versions, a delete marker hides it. While versioning is suspended,
         that marker replaces the null version, which is lost. With `version`, that version is removed for good. Raises
-        as `put`, and Denied if the version is locked. `bypass` overrides a retention in governance mode. `operation`:
-        the id of a deletion without `version`, as for `put`. `batch`: a label that the marker keeps.
+        as `write`, and Denied if the version is locked. `bypass` overrides a retention in governance mode. `operation`:
+        the id of a deletion without `version`, as for `write`. `batch`: a label that the marker keeps.
 
         Without `version`, a tombstone or delete marker is written even if there is no object. A put whose outcome is
         unknown may have reached a minority of the owners; only a tombstone with a higher ballot keeps it from appearing
@@ -285,17 +304,16 @@ class Objects:
     async def retag(
         self, bucket: str, key: bytes, tags: dict[str, str] | None, version: str | None = None
     ) -> Head:
-        """Replace the tags of an object, or of one of its versions; None removes them. Raises as `find` and `put`."""
+        """Replace the tags of an object, or of one of its versions; None removes them. Raises as `find` and `write`."""
         kind = f"{TAGGED}:{PUT if tags else DELETE}"
         return await self._describe(bucket, key, version, lambda head: head._replace(tags=tags or None), kind)
 
     async def set_acl(self, bucket: str, key: bytes, acl: str, version: str | None = None) -> Head:
-        """Set who else may read an object, or one of its versions; "" for nobody else. Raises as `find` and `put`."""
+        """Set who else may read an object, or one of its versions; "" for nobody else. Raises as `find` and `write`."""
 
         def changed(head: Head) -> Head:
             """Return the head with the new ACL; without that field if `acl` is empty."""
-            more = {name: value for name, value in (head.more or {}).items() if name != ACL}
-            return head._replace(more=more | ({ACL: acl} if acl else {}) or None)
+            return head._replace(more=fields.ACL.into(fields.without(head.more, fields.ACL), acl))
 
         return await self._describe(bucket, key, version, changed, f"{ACL_SET}:{PUT}")
 

@@ -24,9 +24,11 @@ from blake3 import blake3
 from peer.base.buffers import BufferPool, Lease
 from peer.base.etag import etag_of, etag_of_digests
 from peer.errors import Corrupt, Invalid, Unavailable
+from peer.objects import fields
 from peer.objects.compression import looks_compressible, pack, unpack
 from peer.objects.encryption.ciphers import BucketCipher
 from peer.objects.encryption.customer import CustomerKey
+from peer.objects.fields import More
 from peer.objects.heads import INLINE, Bucket
 from peer.objects.layout import NO_SALT, Lists, Piece, largest
 from peer.replication.chunks.coordinator import Chunks
@@ -64,6 +66,11 @@ class Sealed:
     sums: dict[str, str] | None = None
     envelope: bytes = b""
     """In place of `sums`, if the body is encrypted with a key of the client."""
+
+    def into(self, more: More | None) -> More | None:
+        """Return the optional fields with the checksums or the envelope, if there are any."""
+        more = fields.SUMS.into(more, self.sums) if self.sums else more
+        return fields.CUSTOMER.into(more, self.envelope) if self.envelope else more
 
 
 Seal = Callable[[], Sealed]

@@ -17,7 +17,8 @@ from typing import Any, Final
 import msgpack
 
 from peer.errors import Corrupt
-from peer.objects.heads import DELETE_MARKER, KEPT, PLAIN_HEAD, USER
+from peer.objects.fields import USER, More
+from peer.objects.heads import DELETE_MARKER, KEPT, PLAIN_HEAD
 from peer.objects.layout import saved_in
 from peer.replication.keys import HISTORY, OBJECT, PART
 from peer.replication.registers.sums import Weight
@@ -78,12 +79,10 @@ def weigh(row: bytes, value: bytes) -> Weight | None:
         return None
 
 
-def _weight(
-    labels: tuple[bytes, ...], size: int, count: int, more: dict[str, Any] | None, layout: list[Any]
-) -> Weight:
+def _weight(labels: tuple[bytes, ...], size: int, count: int, more: More | None, layout: list[Any]) -> Weight:
     """The weight of `size` bytes and `count` objects. It is charged to `labels`, and to the user if `more`, the
     record's optional fields, names one. `labels` begin with the bucket's. `layout`: the record's kind and names."""
-    user, saved = (more or {}).get(USER), saved_in(*layout)
+    user, saved = USER.of(more), saved_in(*layout)
     also = Weight((saved_label(labels[0]),), saved, 0) if saved else None
     return Weight(labels if user is None else (*labels, user_label(user)), size, count, also)
 

@@ -18,10 +18,11 @@ from peer.http.urls import decode_segment
 from peer.objects.classes import STANDARD
 from peer.objects.copies import Changes
 from peer.objects.encryption.customer import CustomerKey
+from peer.objects.fields import By
 from peer.objects.heads import Found, Head
 from peer.objects.metadata import REDIRECT, RESERVED
 from peer.objects.notifications import COPY
-from peer.objects.store import DeleteMarker
+from peer.objects.store import DeleteMarker, Put
 from peer.objects.upload import Sealed
 from peer.s3 import classes, customer
 from peer.s3.answers import time_of, xml_answer
@@ -29,9 +30,9 @@ from peer.s3.checksums import FULL_OBJECT, USUAL, Algorithm, Hasher, algorithm, 
 from peer.s3.context import S3Call
 from peer.s3.errors import S3Error, bad_argument
 from peer.s3.headers import described, read_conditions, sum_elements, sum_type, sums_of, write_conditions
+from peer.s3.objects import requested_fields
 from peer.s3.retries import operation_id
 from peer.s3.subresources import encryption
-from peer.s3.subresources.acls import canned
 from peer.s3.subresources.lifecycle import expiration
 from peer.s3.subresources.locks import lock_in
 from peer.s3.subresources.tagging import tags_of
@@ -182,14 +183,10 @@ async def _stored_again(
     """Make a copy that gets, changes or loses a key of the client."""
     source = found.head
     async with aclosing(SourceBody(call, found, Span(0, source.size, False), wanted)) as body:
-        return await call.objects.put(
-            call.bucket, call.key, body, size=source.size, content_type=changes.content_type or source.content_type,
-            metadata=source.metadata if changes.metadata is None else changes.metadata,
-            tags=source.tags if changes.tags is None else changes.tags, acl=changes.acl, lock=changes.lock,
-            storage_class=changes.storage_class or STANDARD,
-            conditions=await call.permit.guarded(write_conditions(call.headers)), operation=operation_id(call, key),
-            seal=body.seal, how=COPY, customer=key,
-        )  # fmt: skip
+        attributes = changes._replace(by=By.REENCRYPTION).applied_to(source)
+        conditions = await call.permit.guarded(write_conditions(call.headers))
+        put = Put(attributes, source.size, conditions, operation_id(call, key), COPY, body.seal, customer=key)
+        return await call.objects.write(call.bucket, call.key, body, put)
 
 
 def _answer(call: S3Call, head: Head, key: CustomerKey | None) -> web.Response:
@@ -267,9 +264,8 @@ def _changes(call: S3Call) -> Changes:
         metadata = given or {}
     if _replaces(call, "tagging"):
         tags = tags_of(call.headers) or {}
-    return Changes(
-        content_type, metadata, tags, canned(call), lock_in(call), storage_class=classes.class_in(call)
-    )
+    more, lock = requested_fields(call), lock_in(call)
+    return Changes(content_type, metadata, tags, storage_class=classes.class_in(call), more=lock.into(more))
 
 
 def _with_own_redirect(call: S3Call, source: Head) -> dict[str, str]:

@@ -9,10 +9,11 @@ from aiohttp import hdrs
 from peer.base.addresses import is_loopback
 from peer.http.digests import from_base64
 from peer.http.proxies import SIGNS
+from peer.objects import fields
 from peer.objects.encryption.blocking import refuse_if_blocked
 from peer.objects.encryption.ciphers import KEY_BYTES
 from peer.objects.encryption.customer import CustomerKey
-from peer.objects.heads import SUMS, Bucket, Head
+from peer.objects.heads import Bucket, Head
 from peer.s3.context import S3Call
 from peer.s3.errors import S3Error
 from peer.s3.subresources import encryption
@@ -85,4 +86,4 @@ def told(call: S3Call, source: Head | Bucket) -> dict[str, str]:
 
 def with_sums(head: Head, key: CustomerKey | None) -> Head:
     """Return the head with the checksums from its envelope, for an answer. It must never be stored (SSEC-2)."""
-    return head if key is None else head._replace(more=(head.more or {}) | {SUMS: key.sums(head.envelope)})
+    return head if key is None else head._replace(more=fields.SUMS.into(head.more, key.sums(head.envelope)))

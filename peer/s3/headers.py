@@ -10,8 +10,9 @@ from peer.base.etag import shown_etag
 from peer.http.conditions import read_status
 from peer.http.conditions import write_conditions as plain_conditions
 from peer.http.headers import content_type_of, metadata_of
+from peer.objects import fields
 from peer.objects.conditions import Conditions
-from peer.objects.heads import SUMS, Head
+from peer.objects.heads import Head
 from peer.objects.multipart.parts import Part
 from peer.s3.auth.signature import HEADERS_IN_QUERY, USUAL_HEADERS, Headers
 from peer.s3.checksums import COMPOSITE, FULL_OBJECT, HEADER_PREFIX
@@ -126,7 +127,7 @@ def described(headers: Any) -> tuple[str, dict[str, str] | None]:
 
 def sums_of(head: Head) -> dict[str, str]:
     """The stored checksums of an object: name of the algorithm -> value."""
-    return (head.more or {}).get(SUMS) or {}
+    return fields.SUMS.of(head.more) or {}
 
 
 def sum_type(value: str) -> str:

@@ -8,8 +8,9 @@ from functools import lru_cache
 from aiohttp import web
 
 from peer.base.etag import shown_etag
-from peer.objects.classes import CLASS, class_of
-from peer.objects.heads import SUMS, Head
+from peer.objects import fields
+from peer.objects.classes import class_of
+from peer.objects.heads import Head
 from peer.objects.listing import Listing, list_objects
 from peer.objects.pages import MAX_LIMIT
 from peer.objects.versions.listing import Listed
@@ -104,9 +105,10 @@ def object_elements(head: Head) -> str:
     page has a thousand of these: with `element` for each, they took half the time of a listing. ETags need no escapes."""
     sums, end = "", "</Size><StorageClass>STANDARD</StorageClass>"
     if more := head.more:
-        if kept := more.get(SUMS):
-            sums = _sum_elements(tuple(kept), sum_type(next(iter(kept.values()))))
-        if CLASS in more:
+        if kept := fields.SUMS.of(more):
+            names = tuple(kept)
+            sums = _sum_elements(names, sum_type(kept[names[0]]))
+        if fields.CLASS.name in more:
             end = f"</Size><StorageClass>{class_of(more)}</StorageClass>"
     return (
         f"<LastModified>{time_of(head.modified_us)}</LastModified><ETag>&quot;{shown_etag(head.etag)}&quot;</ETag>"

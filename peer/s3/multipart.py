@@ -17,9 +17,10 @@ from aiohttp import web
 
 from peer.base.etag import shown_etag
 from peer.http.ranges import Span
-from peer.objects.classes import class_of, labelled
+from peer.objects import fields
+from peer.objects.classes import class_of
 from peer.objects.encryption.customer import CustomerKey, check
-from peer.objects.heads import ACL, Found, envelope_in
+from peer.objects.heads import Attributes, Found, envelope_in
 from peer.objects.multipart.completion import RequestedPart, UploadSeal
 from peer.objects.multipart.parts import PARTS_MOST, Part, UploadRecord
 from peer.objects.multipart.uploads import UnfinishedUpload
@@ -51,7 +52,7 @@ from peer.s3.headers import (
     write_conditions,
 )
 from peer.s3.listing import MOST, limit_of, prefixes
-from peer.s3.objects import body_of, need_locks
+from peer.s3.objects import body_of, need_locks, requested_fields
 from peer.s3.subresources import acls, encryption, locks, tagging
 from peer.s3.subresources.lifecycle import abortion, expiration
 from peer.s3.subresources.versions import new_version
@@ -61,8 +62,7 @@ LEAST_PART = 5 << 20
 """The smallest size of each part except the last."""
 SIZE = "x-amz-mp-object-size"
 RANGE = "x-amz-copy-source-range"
-CHECKSUM = "checksum"
-"""The optional field of an upload with the checksum of its object: algorithm and type."""
+CHECKSUM = fields.CHECKSUM.name  # released name
 
 
 class Checksum(NamedTuple):
@@ -89,7 +89,7 @@ class Checksum(NamedTuple):
     @staticmethod
     def of(upload: UploadRecord | UnfinishedUpload) -> Checksum | None:
         """The kind of checksum that an upload names; None if it names none."""
-        kept = (upload.more or {}).get(CHECKSUM)
+        kept = fields.CHECKSUM.of(upload.more)
         return None if kept is None else Checksum(ALGORITHMS[kept[0]], kept[1])
 
     def elements(self) -> list[Xml]:
@@ -100,21 +100,14 @@ class Checksum(NamedTuple):
 async def begin(call: S3Call) -> web.StreamResponse:
     """CreateMultipartUpload."""
     content_type, metadata = described(call.headers)
-    checksum, acl = Checksum.asked(call), acls.canned(call)
-    more = {} if checksum is None else {CHECKSUM: [checksum.algorithm.name, checksum.kind]}
-    more |= labelled(classes.class_in(call))
+    checksum = Checksum.asked(call)
+    more = None if checksum is None else fields.CHECKSUM.into(None, (checksum.algorithm.name, checksum.kind))
+    more = fields.ending_with(fields.merged(more, requested_fields(call), call.permit.begun_by()), fields.ACL)
     key = await customer.key_of_new(call)
     if (lock := locks.lock_in(call)) != UNLOCKED:
         await need_locks(call)
-    upload = await call.objects.multipart.begin(
-        call.bucket,
-        call.key,
-        content_type=content_type,
-        metadata=metadata,
-        tags=tagging.tags_of(call.headers),
-        more=lock.into(more | call.permit.begun_by() | ({ACL: acl} if acl else {})),
-        customer=key,
-    )
+    attributes = Attributes(content_type, metadata, tagging.tags_of(call.headers), lock.into(more))
+    upload = await call.objects.multipart.create(call.bucket, call.key, attributes, key)
     answer = xml_answer(
         "InitiateMultipartUploadResult",
         element("Bucket", call.bucket),
@@ -149,7 +142,7 @@ def _check_repeated(call: S3Call, upload: UploadRecord) -> None:
     same = {
         tagging.HEADER: tagging.tags_of(headers) == upload.tags,
         acls.HEADER: headers.get(acls.HEADER) in HARMLESS[acls.HEADER]
-        or acls.canned(call) == (upload.more or {}).get(ACL),
+        or acls.canned(call) == fields.ACL.of(upload.more),
         classes.HEADER: classes.class_in(call) == class_of(upload.more),
         locks.MODE: asked.mode == lock.mode,
         locks.UNTIL: asked.until_us == lock.until_us,

@@ -12,25 +12,21 @@ from peer.http.errors import RangeNotSatisfiable
 from peer.http.headers import header_of, http_time, object_headers, sendable
 from peer.http.ranges import Span, parse_range
 from peer.http.sending import OF_304, send_object
-from peer.objects.classes import STANDARD, class_of
+from peer.objects import fields
+from peer.objects.classes import STANDARD, class_of, labelled
 from peer.objects.encryption.customer import CustomerKey, check
-from peer.objects.heads import NEVER, Head
+from peer.objects.fields import More
+from peer.objects.heads import NEVER, Attributes, Head
 from peer.objects.multipart.parts import PARTS_MOST
 from peer.objects.notifications import POST, PUT
-from peer.objects.store import DeleteMarker
+from peer.objects.store import DeleteMarker, Put
 from peer.objects.versions.locks import UNLOCKED, Default, no_locks
 from peer.s3 import classes, customer
 from peer.s3.answers import NO_CONTENT
 from peer.s3.checksums import HEADER_PREFIX, Algorithm
 from peer.s3.context import S3Call
 from peer.s3.errors import REQUEST_ID, S3Error, bad_argument, error_response
-from peer.s3.headers import (
-    METADATA,
-    checksums,
-    described,
-    sum_headers,
-    write_conditions,
-)
+from peer.s3.headers import METADATA, checksums, described, sum_headers, write_conditions
 from peer.s3.payload import S3Body
 from peer.s3.retries import operation_id
 from peer.s3.subresources import encryption
@@ -71,37 +67,38 @@ async def put(call: S3Call) -> web.StreamResponse:
 
 async def store(call: S3Call, body: S3Body) -> web.Response:
     """Store an object with the settings in the request's headers, and return the answer of PutObject. Always calls
-    `body.done`. Raises S3Error, Invalid, and what `Objects.put` raises."""
+    `body.done`. Raises S3Error, Invalid, and what `Objects.write` raises."""
     headers = call.headers
     try:
         key = await customer.key_of_new(call)
         content_type, metadata = described(headers)
         if (lock := lock_in(call)) != UNLOCKED:
             await need_locks(call)
-        head = await call.objects.put(
-            call.bucket,
-            call.key,
-            body,
-            size=body.size,
-            content_type=content_type,
-            metadata=metadata,
+        put = Put(
             conditions=await call.permit.guarded(write_conditions(headers)),
             operation=operation_id(call, key),
-            tags=tags_of(headers),
+            attributes=Attributes(
+                content_type, metadata, tags_of(headers), lock.into(requested_fields(call))
+            ),
+            size=body.size,
+            how=POST if call.method == "POST" else PUT,
             seal=body.seal,
             hash_chunk=None if key else body.hash_in_buffers(call.objects.chunk_bytes),
             customer=key,
-            acl=canned(call),
-            lock=lock,
-            how=POST if call.method == "POST" else PUT,
-            storage_class=classes.class_in(call),
         )
+        head = await call.objects.write(call.bucket, call.key, body, put)
     finally:
         body.done()
     told = (
         {"ETag": f'"{shown_etag(head.etag)}"'} | checksums(customer.with_sums(head, key)) | new_version(head)
     )
     return web.Response(headers=told | customer.told(call, head) | expiration(call, head))
+
+
+def requested_fields(call: S3Call) -> More | None:
+    """The optional fields, besides the lock, that the headers of a put, form, copy or upload in parts ask for."""
+    acl = canned(call)
+    return fields.ACL.into(labelled(classes.class_in(call)), acl)
 
 
 async def need_locks(call: S3Call) -> None:

@@ -12,7 +12,7 @@ from peer.api.data.objects import Stored, VersionId
 from peer.api.declare import route
 from peer.base.shapes import Time, about
 from peer.base.times import iso_time
-from peer.objects.heads import SUMS
+from peer.objects import fields
 from peer.objects.metadata import split
 from peer.objects.versions.locks import MODES, Lock
 
@@ -68,7 +68,7 @@ async def get_details(call: Call, bucket: str, key: bytes, *, version: VersionId
         headers=headers,
         metadata=metadata,
         tags={} if "tags" in withheld else head.tags or {},
-        checksums=(head.more or {}).get(SUMS) or {},
+        checksums=fields.SUMS.of(head.more) or {},
         encrypted=bool(head.key_number),
         needs_key=head.needs_key,
         retention=Retained(lock.mode, iso_time(lock.until_us)) if retained else None,

@@ -8,7 +8,7 @@ from collections import Counter, deque
 from collections.abc import AsyncIterator, Mapping
 from functools import partial
 from types import TracebackType
-from typing import Annotated, Final, NamedTuple
+from typing import Annotated, Final
 
 from aiohttp.multipart import BodyPartReader, MultipartReader
 from msgspec import UNSET, Struct, UnsetType
@@ -28,6 +28,8 @@ from peer.http.dispositions import names_in
 from peer.http.formparts import FormPart
 from peer.http.headers import content_type_of, metadata_of
 from peer.objects.conditions import Conditions
+from peer.objects.heads import Attributes
+from peer.objects.store import Put
 
 ONLY_NEW: Final = Conditions(if_none_match=frozenset("*"))
 SMALL: Final = 64 << 10
@@ -118,15 +120,10 @@ async def _files(call: Call, prefix: str, body: Body) -> AsyncIterator[tuple[Bod
         yield part, (prefix + filename.lstrip("/")).encode("utf-8", "surrogateescape")
 
 
-class _Described(NamedTuple):
-    content_type: str
-    metadata: dict[str, str] | None
-
-
-def _described(headers: Mapping[str, str]) -> _Described:
+def _described(headers: Mapping[str, str]) -> Attributes:
     # The field's other headers, such as its Content-Disposition, describe the form and not the object.
     own = CIMultiDict(one for one in headers.items() if one[0].lower().startswith(METADATA_PREFIX))
-    return _Described(content_type_of(headers, DEFAULT_TYPE), metadata_of(own, METADATA_PREFIX))
+    return Attributes(content_type_of(headers, DEFAULT_TYPE), metadata_of(own, METADATA_PREFIX))
 
 
 class FormFiles:
@@ -177,17 +174,15 @@ class FormFiles:
         return None
 
     async def _store(
-        self, permit: Permit, number: int, key: bytes, body: ReadAhead, size: int | None, described: _Described,
+        self, permit: Permit, number: int, key: bytes, body: ReadAhead, size: int | None, described: Attributes,
         time: int,
     ) -> None:  # fmt: skip
         """Store one file, and note it as `stored`, or as `taken` if the condition fails. `number`: its position in the
         form. `size`: None if unknown. `time`: 1 for the form's first file with this key, 2 for the second, and so on."""
         operation = self._operation and _operation(self._operation, time, key)
+        put = Put(described, size, self._conditions, operation)
         try:
-            head = await permit.objects.put(
-                self._bucket, key, body, size=size, content_type=described.content_type,
-                metadata=described.metadata, conditions=self._conditions, operation=operation,
-            )  # fmt: skip
+            head = await permit.objects.write(self._bucket, key, body, put)
         except Conflict as conflict:
             if self._conditions is None or conflict.retry:
                 raise

@@ -48,9 +48,11 @@ from peer.http.digests import md5_in, sha256_in
 from peer.http.dispositions import disposition_of
 from peer.http.headers import UNTRUSTED, content_type_of, metadata_of, object_headers
 from peer.http.sending import answer_object
-from peer.objects import listing
+from peer.objects import fields, listing
+from peer.objects.heads import Attributes
 from peer.objects.metadata import split
 from peer.objects.pages import MAX_LIMIT
+from peer.objects.store import Put
 from peer.rewind.past import Past
 
 OBJECT: Final = "/v1/buckets/{bucket}/objects/{key}"
@@ -162,10 +164,8 @@ async def put_object(call: Call, bucket: str, key: bytes) -> Reply[Stored]:
     body = Body(request, call.context.transfers)
     try:
         body.expect(md5_in(headers), sha256_in(headers))
-        head = await permit.objects.put(
-            bucket, key, body, size=body.size, content_type=content_type, metadata=metadata, conditions=conditions,
-            operation=operation, tags=tags,
-        )  # fmt: skip
+        put = Put(Attributes(content_type, metadata, tags), body.size, conditions, operation)
+        head = await permit.objects.write(bucket, key, body, put)
     finally:
         body.done()
     told = {"ETag": f'"{head.etag}"', "Content-Type": JSON} | version_header(head) | tags_header(head.tags)
@@ -203,8 +203,8 @@ async def get_object(
         headers |= version_header(head)
     if head.tags and await permit.allows(Action.GetObjectTagging):
         headers |= tags_header(head.tags)
-    if head.more and CUT.name in head.more:
-        headers[CUT.name] = str(head.more[CUT.name])
+    if head.more and fields.CUT.name in head.more:
+        headers[CUT.name] = str(fields.CUT.of(head.more))
     if head.needs_key:
         headers[NEEDS_KEY.name] = "true"
     if (
@@ -249,9 +249,9 @@ async def list_objects(
     permit, page = await permitted_page(call, bucket, prefix, delimiter, after, limit)
     told = listing_of(page)
     for entry, (key, head) in zip(told.objects, page.objects, strict=True):
-        if head.more and CUT.name in head.more:
-            entry.cut = str(head.more[CUT.name])
-        if head.more and is_public_object(permit.rights, bucket, head):
+        if head.more and fields.CUT.name in head.more:
+            entry.cut = str(fields.CUT.of(head.more))
+        if head.more and fields.ACL.name in head.more and is_public_object(permit.rights, bucket, head):
             entry.public = await permit.allows(Action.GetObjectAcl, key, head) or UNSET
         if metadata:
             readable = permit.allows_all or await permit.allows(Action.GetObject, key, head)
@@ -304,7 +304,7 @@ def listing_of(page: listing.Listing) -> Listing:
     for key, head in page.objects:
         stored = iso_time(head.modified_us)
         entry = Object(key.decode("utf-8", "replace"), head.size, head.etag, stored, head.content_type)
-        if head.more and head.stored_us != head.modified_us:
+        if head.more and fields.ORIGIN.name in head.more and head.stored_us != head.modified_us:
             stored = entry.stored = iso_time(head.stored_us)
         if head.more and head.needs_key:
             entry.needs_key = True

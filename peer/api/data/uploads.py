@@ -34,6 +34,7 @@ from peer.http.bodies import Body
 from peer.http.conditions import parse_etags, write_conditions
 from peer.http.digests import md5_in, sha256_in
 from peer.http.headers import content_type_of, metadata_of
+from peer.objects.heads import Attributes
 from peer.objects.metadata import split
 from peer.objects.multipart import parts
 from peer.objects.multipart.completion import RequestedPart
@@ -223,12 +224,9 @@ async def change_upload(
 async def _begin(call: Call, bucket: str, key: bytes) -> NewUpload:
     headers = call.request.headers
     content_type, metadata = content_type_of(headers, DEFAULT_TYPE), metadata_of(headers, METADATA_PREFIX)
-    tags, more = tags_of(headers), cut_of(headers)
-    permit = await call.need(Action.PutObject, bucket, key, does=Does(tags=tags))
-    upload = await permit.objects.multipart.begin(
-        bucket, key, content_type=content_type, metadata=metadata, tags=tags, more=more
-    )
-    return NewUpload(key.decode(), upload)
+    attributes = Attributes(content_type, metadata, tags_of(headers), cut_of(headers))
+    permit = await call.need(Action.PutObject, bucket, key, does=Does(tags=attributes.tags))
+    return NewUpload(key.decode(), await permit.objects.multipart.create(bucket, key, attributes))
 
 
 def _requested(part: WantedPart) -> RequestedPart:

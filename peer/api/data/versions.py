@@ -15,7 +15,8 @@ from peer.api.data.objects import After, Delimiter, ETag, Limit, Prefix, text_of
 from peer.api.declare import route
 from peer.base.shapes import Count, Time, about
 from peer.base.times import iso_time
-from peer.objects.heads import BATCH, Destination, Former
+from peer.objects import fields
+from peer.objects.heads import Destination, Former
 from peer.objects.pages import MAX_LIMIT
 from peer.objects.versions.listing import Listed
 
@@ -98,5 +99,5 @@ async def _version(listed: Listed, sight: Sight) -> Version:
     return Version(
         text_of(listed.key), head.version, listed.latest, head.is_marker, head.has_moved, head.size, etag,
         iso_time(head.modified_us), content_type, moved_to[0] if moved_to else None,
-        await shown(origin.former) if origin else [], (head.more or {}).get(BATCH, UNSET),
+        await shown(origin.former) if origin else [], fields.BATCH.of(head.more) or UNSET,
     )  # fmt: skip

@@ -31,9 +31,10 @@ from peer.errors import AtollError, Conflict, Denied, Full, Invalid, NotFound, U
 from peer.http.bodies import Body
 from peer.http.digests import md5_in, sha256_in
 from peer.objects.conditions import Conditions
+from peer.objects.heads import Attributes
 from peer.objects.listing import list_objects
 from peer.objects.names import check_key
-from peer.objects.store import DeleteMarker
+from peer.objects.store import DeleteMarker, Put
 
 NAME_BYTES: Final = 240
 """With the addition, a name fits into the 255 bytes of file systems."""
@@ -64,9 +65,7 @@ def _type_for(name: str) -> str:
 async def keep_folder(permit: Permit, link: Link) -> None:
     """Store the object that stands for the link's folder: a link can follow a rename only with an object (GUEST-5)."""
     with suppress(AtollError):  # it is there; or else the link works without it
-        await permit.objects.put(
-            link.bucket, link.key, _Nothing(), size=0, content_type=DEFAULT_TYPE, conditions=_NEW
-        )
+        await permit.objects.write(link.bucket, link.key, _Nothing(), Put(Attributes(DEFAULT_TYPE), 0, _NEW))
 
 
 class _Nothing:
@@ -119,10 +118,8 @@ class Arrival:
         permit = await self._enter(await self._room.hold())
         with Body(request, self._call.context.transfers) as self._body:
             self._body.expect(md5_in(request.headers), sha256_in(request.headers))
-            await permit.objects.put(
-                self._link.bucket, self._keys[0], self, size=self.size, content_type=_type_for(self._names[0]),
-                conditions=_NEW, keys=self._counted,
-            )  # fmt: skip
+            put = Put(Attributes(_type_for(self._names[0])), self.size, _NEW, keys=self._counted)
+            await permit.objects.write(self._link.bucket, self._keys[0], self, put)
 
     async def read(self, *, few: bool = False) -> bytes:
         await self._room.renew()

@@ -16,8 +16,9 @@ from collections.abc import Iterable
 
 from blake3 import blake3
 
+from peer.objects import fields
 from peer.objects.encryption.bucketkeys import KeyId
-from peer.objects.heads import HOLDER, INLINE, Bucket, Head
+from peer.objects.heads import INLINE, Bucket, Head
 from peer.objects.layout import is_packed, named_in
 from peer.objects.versions.history import Row
 from peer.objects.writes import Writes
@@ -52,8 +53,7 @@ class Rewriting:
                 found.head, found.side, old, new, attempt, back, writes.replica.throttle.spend, compress=compress
             )  # fmt: skip
             if head.kind != INLINE:
-                more = {**(head.more or {}), HOLDER: attempt}
-                head = head._replace(attempt=found.head.attempt, more=more)
+                head = head._replace(attempt=found.head.attempt, more=fields.HOLDER.into(head.more, attempt))
             done = False
             try:
                 done = await history.swap(found.head, head, side)

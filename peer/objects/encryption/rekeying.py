@@ -8,9 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 
+from peer.objects import fields
 from peer.objects.encryption.bucketkeys import BucketKeys, KeyId
 from peer.objects.heads import INLINE, Head
-from peer.objects.layout import PART_LISTS, Lists, Pieces, StoredContent, is_packed, is_sized
+from peer.objects.layout import Lists, Pieces, StoredContent, is_packed, is_sized
 from peer.objects.upload import Uploads
 from peer.objects.versions.history import GarbageCan
 from peer.replication.chunks.rows import split_names
@@ -58,7 +59,7 @@ class Rekeying:
         stored = False
         try:
             await self.add(lists, head, old, new, attempt, back, moved, compress=compress)
-            await self._chunks.refer_all(split_names((head.more or {}).get(PART_LISTS, b"")), attempt, back)
+            await self._chunks.refer_all(split_names(fields.PART_LISTS.of(head.more) or b""), attempt, back)
             kind, names = await lists.end()
             stored = True
         finally:

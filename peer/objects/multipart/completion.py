@@ -23,42 +23,25 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable, Sequence
 from itertools import pairwise
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from blake3 import blake3
 
 from peer.base.etag import etag_of_parts
 from peer.errors import AtollError, Corrupt, Invalid, Unavailable, UnknownOutcome
+from peer.objects import fields
 from peer.objects.commit import Cancelled, HeadChange
 from peer.objects.conditions import Conditions
 from peer.objects.encryption.bucketkeys import KeyId
 from peer.objects.encryption.customer import CustomerKey, check
-from peer.objects.heads import (
-    CUSTOMER,
-    NEVER,
-    PIECE_MANIFESTS,
-    SUMS,
-    Bucket,
-    Head,
-    envelope_in,
-    stored_by,
-)
-from peer.objects.layout import (
-    MANIFESTS_IN_HEAD,
-    PART_LISTS,
-    Lists,
-    Pieces,
-    in_manifest,
-    is_packed,
-    is_sized,
-    too_large,
-)
+from peer.objects.fields import By, More
+from peer.objects.heads import NEVER, PIECE_MANIFESTS, Bucket, Head, envelope_in, stored_by
+from peer.objects.layout import MANIFESTS_IN_HEAD, Lists, Pieces, in_manifest, is_packed, is_sized, too_large
 from peer.objects.metadata import with_own
 from peer.objects.multipart.parts import (
     COMPLETING,
     LIST_IN_HEAD,
     OPEN,
-    PARTS,
     Part,
     PartRecord,
     UploadRecord,
@@ -329,17 +312,17 @@ class Completion:
                 lambda data: self._uploads.store(data, attempt, back), chunk_bytes, sized=sized, packed=packed
             )
             accepted: Head | None = None
-            listed: dict[str, bytes] = {}
+            listed: More | None = None
             try:
                 await self._refer(known, [record for _, record in chosen], lists, attempt, back)
                 kind, names = await lists.end()
                 listed = await self._listed(parts, attempt, back)
                 await self._claiming  # COMPLETE-1
                 record = self._record
-                sums: dict[str, Any] = {SUMS: sealed.sums} if sealed.sums else {}
                 if self._customer is not None:
-                    sums = {CUSTOMER: self._customer.envelope(sealed.sums)}
-                more = stored_by(record.payer, (record.more or {}) | sums | listed)
+                    sealed = Sealed(sealed.etag, envelope=self._customer.envelope(sealed.sums))
+                more = sealed.into(fields.carried(record.more, By.COMPLETION))
+                more = stored_by(record.payer, fields.merged(more, listed))
                 metadata = with_own(record.metadata, self._own)
                 head = Head(
                     size, sealed.etag or etag_of_parts([part.etag for part in parts]), await self._env.clocks.stamp_us(),
@@ -354,7 +337,7 @@ class Completion:
                 accepted = done.head if done.accepted else None
             finally:
                 if accepted is None or accepted.attempt != attempt:
-                    writes.abandon(attempt, back, [*lists.names(), (listed.get(PART_LISTS, b""), 0)])
+                    writes.abandon(attempt, back, [*lists.names(), (fields.PART_LISTS.of(listed) or b"", 0)])
         if accepted is not None and accepted.upload == self._upload:
             return accepted
         made = await writes.in_bucket(
@@ -406,15 +389,16 @@ class Completion:
         names.clear()
         await self._renew()
 
-    async def _listed(self, parts: Sequence[Part], attempt: bytes, back: bytes) -> dict[str, bytes]:
+    async def _listed(self, parts: Sequence[Part], attempt: bytes, back: bytes) -> More | None:
         """Return the optional field of the head with the list of parts. A long list is stored in chunks, which the
         field names."""
         listed = encode_parts(parts)
         if len(listed) <= LIST_IN_HEAD:
-            return {PARTS: listed}
+            return fields.PARTS.into(None, listed)
         size = self._uploads.chunk_bytes
         cut = [listed[at : at + size] for at in range(0, len(listed), size)]
-        return {PART_LISTS: b"".join([await self._uploads.store(data, attempt, back) for data in cut])}
+        names = [await self._uploads.store(data, attempt, back) for data in cut]
+        return fields.PART_LISTS.into(None, b"".join(names))
 
 
 def _check_count(chunks: int, chunk_bytes: int) -> None:

@@ -16,14 +16,16 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import msgpack
 
 from peer.errors import Corrupt, NotFound
+from peer.objects import fields
 from peer.objects.encryption.customer import CustomerKey
-from peer.objects.heads import SUMS, USER, Bucket, Head, envelope_in, fields_in, place_in
-from peer.objects.layout import PART_LISTS, names_in_head
+from peer.objects.fields import More
+from peer.objects.heads import Bucket, Head, envelope_in, fields_in, place_in
+from peer.objects.layout import names_in_head
 from peer.objects.versions.history import GarbageCan
 from peer.replication.keys import escaped, prefix_end
 from peer.replication.registers import judges
@@ -32,13 +34,10 @@ from peer.replication.replica import Replica
 
 OPEN, COMPLETING = 1, 2
 PARTS_MOST = 10_000
-KEY_NUMBER = "key"
-"""The optional field of a part with the number of the bucket's key that it is encrypted with."""
+KEY_NUMBER, PARTS = fields.KEY_NUMBER.name, fields.PARTS.name  # released names
 DROPPED_AT_ONCE = 16
-PARTS = "parts"
-"""The optional field of a head with the list of its upload's parts, if the list is short."""
 LIST_IN_HEAD = 512
-"""The longest list of parts, in bytes, that a head holds. A longer one is stored in chunks (`layout.PART_LISTS`)."""
+"""The longest list of parts, in bytes, that a head holds. A longer one is stored in chunks (`fields.PART_LISTS`)."""
 
 _pack = msgpack.Packer().pack
 
@@ -58,12 +57,13 @@ class UploadRecord(NamedTuple):
     tags: dict[str, str] | None
     user: bytes = b""
     key_number: int = 0
-    more: dict[str, Any] | None = None
+    more: More | None = None
 
     @property
     def payer(self) -> bytes:
         """The user for whom it counts: `user`, who has begun it, unless a share has allowed that (PEOPLE-6)."""
-        return bytes((self.more or {}).get(USER, self.user))
+        payer = fields.USER.of(self.more)
+        return self.user if payer is None else payer
 
     def encode(self) -> bytes:
         """Return the payload of the upload's row."""
@@ -84,13 +84,12 @@ class PartRecord(NamedTuple):
     attempt: bytes
     kind: int
     names: bytes
-    more: dict[str, Any] | None = None
+    more: More | None = None
 
     @property
     def key_number(self) -> int:
         """The number of the key that its bytes are encrypted with; 0 if they are plain."""
-        number: int = (self.more or {}).get(KEY_NUMBER, 0)
-        return number
+        return fields.KEY_NUMBER.of(self.more) or 0
 
     def encode(self) -> bytes:
         """Return the payload of the part's row."""
@@ -116,7 +115,7 @@ class Part(NamedTuple):
     @staticmethod
     def of(number: int, record: PartRecord) -> Part:
         """Return what clients see of the stored part with this number."""
-        sums = (record.more or {}).get(SUMS)
+        sums = fields.SUMS.of(record.more)
         return Part(number, record.size, record.etag, record.modified_us, sums, envelope_in(record.more))
 
     def opened(self, key: CustomerKey | None) -> Part:
@@ -249,5 +248,4 @@ def decode_parts(listed: bytes, head: Head) -> list[Part]:
 def list_in(head: Head) -> tuple[bytes, bytes]:
     """Return (encoded list, b"") if the head holds the list of its parts, (b"", chunk names) if chunks hold it, and
     (b"", b"") for an object that was stored whole."""
-    more = head.more or {}
-    return more.get(PARTS, b""), more.get(PART_LISTS, b"")
+    return fields.PARTS.of(head.more) or b"", fields.PART_LISTS.of(head.more) or b""

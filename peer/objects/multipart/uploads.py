@@ -1,6 +1,6 @@
 """Uploads in parts: a client sends an object's bytes in up to 10,000 parts, in any order, through any peers.
 
-    begin       writes the upload's row
+    create      writes the upload's row
     put_part    stores a part's bytes, then its row; a part that is sent again replaces the earlier one
     complete    makes the object of the parts (`completion`)
     abort       removes the upload, then its parts
@@ -15,42 +15,24 @@ import contextlib
 import logging
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
-from typing import Any, NamedTuple, Protocol, TypeVar
+from typing import NamedTuple, Protocol, TypeVar
 
 from peer.errors import AtollError, Conflict, Invalid
-from peer.objects import callers
+from peer.objects import callers, fields
 from peer.objects.allowance import Allowance, metered
 from peer.objects.conditions import Conditions, try_again
 from peer.objects.encryption.bucketkeys import KeyId
 from peer.objects.encryption.ciphers import BucketCipher
 from peer.objects.encryption.customer import CustomerKey, check
-from peer.objects.heads import (
-    CUSTOMER,
-    SUMS,
-    USER,
-    Bucket,
-    Found,
-    Head,
-    envelope_in,
-    place_in,
-    stored_by,
-    version_at,
-)
+from peer.objects.fields import More
+from peer.objects.heads import Attributes, Bucket, Found, Head, envelope_in, place_in, stored_by, version_at
 from peer.objects.layout import too_large
 from peer.objects.levels import need
 from peer.objects.metadata import redirects
-from peer.objects.multipart.completion import (
-    Completion,
-    RequestedPart,
-    UploadSeal,
-    cancel,
-    is_stale,
-    made_by,
-)
+from peer.objects.multipart.completion import Completion, RequestedPart, UploadSeal, cancel, is_stale, made_by
 from peer.objects.multipart.part_copy import Excerpt, PartKey
 from peer.objects.multipart.parts import (
     COMPLETING,
-    KEY_NUMBER,
     OPEN,
     PARTS_MOST,
     Part,
@@ -129,7 +111,7 @@ class UnfinishedUpload(NamedTuple):
     id: str
     begun_us: int
     metadata: dict[str, str] | None = None
-    more: dict[str, Any] | None = None
+    more: More | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -174,21 +156,28 @@ class Multipart:
 
     async def begin(
         self, bucket: str, key: bytes, *, content_type: str, metadata: dict[str, str] | None = None,
-        tags: dict[str, str] | None = None, more: dict[str, Any] | None = None, customer: CustomerKey | None = None,
+        tags: dict[str, str] | None = None, more: More | None = None, customer: CustomerKey | None = None,
     ) -> str:  # fmt: skip
-        """Begin an upload, and return its id. `more`: optional fields of the object's head. `customer`: the key that
-        each part must bring. Raises Invalid for a malformed key, NotFound, Unavailable, and 501 at format level 1."""
+        """The released form of `create`."""
+        return await self.create(bucket, key, Attributes(content_type, metadata, tags, more), customer)
+
+    async def create(
+        self, bucket: str, key: bytes, attributes: Attributes, customer: CustomerKey | None = None
+    ) -> str:
+        """Begin an upload, and return its id. `customer`: the key that each part must bring. Raises Invalid for a
+        malformed key, NotFound, Unavailable, and 501 at format level 1."""
+        metadata, tags, more = attributes.metadata or None, attributes.tags or None, attributes.more or None
         need(self._replica.epoch, CONTENT_LEVEL if redirects(metadata) else PARTS_LEVEL)
         if customer is not None:
             need(self._replica.epoch, CONTENT_LEVEL)
-            more = (more or {}) | {CUSTOMER: customer.envelope()}
+            more = fields.CUSTOMER.into(more, customer.envelope())
         await self._env.clocks.confirm()  # the id is its date
         upload = self._replica.registers.clock.next()
         if callers.payer() != callers.user():
-            more = (more or {}) | {USER: callers.payer()}
+            more = fields.merged(more, {fields.USER.name: callers.payer()})  # also the root key's, b""
         record = UploadRecord(
-            OPEN, upload, b"", b"", content_type, metadata or None, tags or None, callers.user(), more=more or None
-        )  # fmt: skip
+            OPEN, upload, b"", b"", attributes.content_type, metadata, tags, callers.user(), more=more
+        )
         await self._at(bucket, key, upload, lambda rows: rows.create(record))
         return version_at(upload)
 
@@ -199,7 +188,7 @@ class Multipart:
         """Store a part, replacing an earlier one of this number. It is durable on a majority when this returns. `size`:
         the body's length, None if it is unknown. `hash_chunk` is called with the plain bytes of each chunk. `seal` is
         called when the body has ended; it returns an ETag and checksums, or refuses the part. `found`: what `find` has
-        just returned, which saves reading it again. Raises as `Objects.put`, Invalid unless `number` is from 1 to
+        just returned, which saves reading it again. Raises as `Objects.write`, Invalid unless `number` is from 1 to
         PARTS_MOST, NotFound (NoSuchUpload), and Conflict if the upload is being completed when this call begins.
         `customer`: the key that the upload was begun with; raises as `customer.check`."""
         hidden = None if customer is None else CustomerBody(body, customer, self._uploads.work)
@@ -293,11 +282,7 @@ class Multipart:
             try:
                 stored = await one.run()
                 sealed = finish(stored)
-                more: dict[str, Any] = {SUMS: sealed.sums} if sealed.sums else {}
-                if sealed.envelope:
-                    more[CUSTOMER] = sealed.envelope
-                if encrypted.number:
-                    more[KEY_NUMBER] = encrypted.number
+                more = fields.KEY_NUMBER.into(sealed.into(None), encrypted.number)
                 record = PartRecord(
                     stored.size, sealed.etag or stored.etag, self._env.wall_us(), attempt, stored.kind, stored.names,
                     stored_by(user, more),
@@ -445,7 +430,7 @@ class Multipart:
         checksums of its parts are neither compared nor shown to `seal`.
 
         Raises Invalid (InvalidPart, InvalidPartOrder, EntityTooSmall, EntityTooLarge), NotFound (NoSuchUpload),
-        Conflict, and as `Objects.put`; the upload and its parts stay then. After UnknownOutcome the object may exist,
+        Conflict, and as `Objects.write`; the upload and its parts stay then. After UnknownOutcome the object may exist,
         and the upload refuses parts and an abort for up to `completion.STALE_S`."""
         place = upload_in(upload)
         one = Completion(

@@ -29,32 +29,29 @@ from blake3 import blake3
 
 from peer.base.times import DAY_US
 from peer.errors import Abstained, AtollError, Conflict, Invalid, Lost, NotFound, destination_changed
+from peer.objects import fields
 from peer.objects.commit import HeadChange
 from peer.objects.conditions import Conditions
 from peer.objects.copies import Changes, Copies
 from peer.objects.damage import Damage
 from peer.objects.encryption.bucketkeys import KeyId
+from peer.objects.fields import By
 from peer.objects.heads import (
-    ACL,
-    HOLDER,
     INLINE,
     KEPT,
     NEVER,
     NULL,
     NULL_VERSION,
-    RESTORED,
-    USER,
     Bucket,
     Found,
     Head,
     Unsettled,
-    stored_by,
     version_at,
 )
-from peer.objects.layout import PART_LISTS, too_large
+from peer.objects.layout import too_large
 from peer.objects.levels import need
 from peer.objects.metadata import redirects
-from peer.objects.multipart.parts import LIST_IN_HEAD, PARTS, Part, encode_parts
+from peer.objects.multipart.parts import LIST_IN_HEAD, Part, encode_parts
 from peer.objects.names import check_key
 from peer.objects.upload import (
     Body,
@@ -92,7 +89,7 @@ MENDED: Final = "a damaged object is mended"
 AHEAD_MOST_US: Final = 1000 * 365 * DAY_US
 """How far a place may lie in the future. Later puts get higher ones (RESTORE-1), which must be restorable, too; so the bound
 moves with the clock."""
-_OF_BYTES: Final = (HOLDER, PARTS, PART_LISTS)
+_OF_BYTES: Final = (fields.HOLDER, fields.PARTS, fields.PART_LISTS)
 """The optional fields of a head that change when its bytes are stored again."""
 
 
@@ -265,7 +262,7 @@ class _Restore:
         """The saved version if it is damaged, or else a newer one that stands for it as the key's object."""
         stands_for_it = self._current and shown is not None and _looks_like(shown, self._saved.head)
         for head in (same, shown) if stands_for_it and shown and shown.place != same.place else (same,):
-            is_fresh = self._replica.env.wall_us() < (head.more or {}).get(RESTORED, 0) + FRESH_US
+            is_fresh = self._replica.env.wall_us() < (fields.RESTORED.of(head.more) or 0) + FRESH_US
             read = self._read and not is_fresh
             if head.holder != self._holder and await self._damage.fails(known, self._key, head, read=read):
                 return head
@@ -282,7 +279,7 @@ class _Restore:
         for _ in range(TRIES):
             # Also if the outcome is unknown; the walk of garbage collection decides then.
             self._accepted = True
-            if await versions.swap(same, same._replace(**_bytes_of(new, same)), side):
+            if await versions.swap(same, _with_bytes_of(new, same), side):
                 await self._damage.forget(known.name, self._key, same.place, same.holder)
                 self._result.wrote, self._result.why, self._stored = True, MENDED, None
                 return self._result
@@ -332,8 +329,7 @@ class _Restore:
         """Return a version that is there with the tags and ACL of `wanted`, and the stronger of their locks."""
         if head.place != wanted.place or head.is_marker:
             return head
-        more = {name: value for name, value in (head.more or {}).items() if name != ACL}
-        more |= {ACL: acl} if (acl := (wanted.more or {}).get(ACL)) else {}
+        more = fields.ACL.into(fields.without(head.more, fields.ACL), fields.ACL.of(wanted.more))
         lock = _stronger(Lock.of(head.more), Lock.of(wanted.more), self._replica.env.clocks.cautious_us())
         return head._replace(tags=wanted.tags, more=lock.into(more))
 
@@ -351,8 +347,8 @@ class _Restore:
         if read_back or self._saved.elsewhere:
             self._uploads = VerifiedUploads(self._uploads)
         holder = self._holder = self._attempts.enter_context(self._replica.attempts.one())
-        more = {name: value for name, value in (head.more or {}).items() if name not in _OF_BYTES}
-        more |= {HOLDER: holder, RESTORED: self._replica.env.wall_us()}
+        more = fields.HOLDER.into(fields.without(head.more, *_OF_BYTES), holder)
+        more = fields.RESTORED.into(more, self._replica.env.wall_us())
         head = head._replace(kind=INLINE, names=b"", salt=b"", more=more)
         version = Version(head, None) if head.is_marker else await self._upload(known, head, purpose[1])
         self._stored = purpose, version
@@ -379,13 +375,13 @@ class _Restore:
 
         self._attempts.callback(abandon)
         stored = await upload.run()
-        listed, more = encode_parts(parts), dict(head.more or {})
+        listed, more = encode_parts(parts), head.more
         if len(listed) > LIST_IN_HEAD:
             for at in range(0, len(listed), uploads.chunk_bytes):
                 lists.append(await uploads.store(listed[at : at + uploads.chunk_bytes], head.holder, back))
-            more[PART_LISTS] = b"".join(lists)
+            more = fields.PART_LISTS.into(more, b"".join(lists))
         elif parts:
-            more[PARTS] = listed
+            more = fields.PARTS.into(more, listed)
         return Version(head._replace(kind=stored.kind, names=stored.names, more=more), None)
 
     async def _make_current(self, known: Bucket, versions: History, same: Head, shown: Head | None) -> bool:
@@ -394,23 +390,19 @@ class _Restore:
         if found is None or found.head.place != same.place:
             return False
         head, side = found
-        more = head.more or {}
         if head.kind == INLINE and (
             cipher := await self._writes.rekeying.keys.cipher(KeyId(known.id, head.key_number))
         ):
             side = cipher.opened(side or b"", head.salt)
 
         async def last(change: HeadChange) -> HeadChange:
-            assert change.head is not None
-            copy = change.head._replace(more=stored_by(more.get(USER, b""), change.head.more))
-            return replace(change, head=copy, with_id=True, restores=True)
+            return replace(change, with_id=True, restores=True)
 
         unchanged = Conditions(if_none_match=frozenset("*")) if shown is None else Conditions(judged=shown)
         source = Found(head, side, known.name, self._key, known.id)
-        changes = Changes(acl=more.get(ACL, ""), lock=Lock.of(more))
         try:
             await self._copies.commit(
-                source, known.name, self._key, changes, unchanged, gains="none", last=last
+                source, known.name, self._key, Changes(by=By.RESTORE), unchanged, gains="none", last=last
             )
         except (Conflict, NotFound):
             return False
@@ -538,11 +530,13 @@ class _Checked:
             self._content.body.holds_buffer(yes)
 
 
-def _bytes_of(stored: Head, head: Head) -> dict[str, Any]:
-    """The fields with which `head` names the bytes of `stored`."""
-    more = {name: value for name, value in (head.more or {}).items() if name not in _OF_BYTES}
-    more |= {name: value for name, value in (stored.more or {}).items() if name in _OF_BYTES}
-    return {name: getattr(stored, name) for name in ("kind", "names", "salt", "key_number")} | {"more": more}
+def _with_bytes_of(stored: Head, head: Head) -> Head:
+    more = fields.without(head.more, *_OF_BYTES)
+    for field in _OF_BYTES:
+        more = field.into(more, field.of(stored.more))
+    return head._replace(
+        kind=stored.kind, names=stored.names, salt=stored.salt, key_number=stored.key_number, more=more
+    )
 
 
 def _is_current(look: _Look) -> bool:
@@ -555,7 +549,7 @@ def _looks_like(head: Head | None, saved: Head) -> bool:
     """Whether readers get the same from both."""
     if head is None or head.described != saved.described:
         return False
-    return (head.more or {}).get(ACL) == (saved.more or {}).get(ACL)
+    return fields.ACL.of(head.more) == fields.ACL.of(saved.more)
 
 
 def _stronger(present: Lock, saved: Lock, now_us: int) -> Lock:

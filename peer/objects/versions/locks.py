@@ -12,16 +12,18 @@ Locks need format level 3: earlier peers would remove locked versions.
 from __future__ import annotations
 
 from datetime import UTC, date, datetime, timedelta
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from peer.base.times import DAY_US, SECOND_US, iso_time
 from peer.errors import Denied, Invalid
+from peer.objects import fields
+from peer.objects.fields import More
 from peer.objects.heads import Bucket, Head
 from ring.levels import LOCKS_LEVEL
 
 LEVEL: Final = LOCKS_LEVEL  # released name
 LOCK: Final = "lock"
-"""The optional field of a head with its lock, and of a bucket with the default of its locks."""
+"""The optional field of a bucket with the default of its locks."""
 GOVERNANCE: Final = "governance"
 """The mode of a retention that privileged users can end early."""
 COMPLIANCE: Final = "compliance"
@@ -38,15 +40,13 @@ class Lock(NamedTuple):
     held: bool = False
 
     @staticmethod
-    def of(more: dict[str, Any] | None) -> Lock:
+    def of(more: More | None) -> Lock:
         """Return the lock in the optional fields of a head, or of an upload; UNLOCKED if they have none."""
-        return Lock(*(more or {}).get(LOCK, ()))
+        return Lock(*stored) if (stored := fields.LOCK.of(more)) else UNLOCKED
 
-    def into(self, more: dict[str, Any] | None) -> dict[str, Any] | None:
-        """Return a copy of the optional fields of a head (`Head.more`) with this lock in place of theirs; None if no
-        field is left."""
-        others = {name: value for name, value in (more or {}).items() if name != LOCK}
-        return (others if self == UNLOCKED else others | {LOCK: list(self)}) or None
+    def into(self, more: More | None) -> More | None:
+        """Return the optional fields with this lock in place of theirs."""
+        return fields.ending_with(fields.LOCK.into(more, None if self == UNLOCKED else self), fields.LOCK)
 
     def refusal(self, now_us: int, *, bypass: bool = False) -> Denied | None:
         """Return why the version cannot be removed at this cautious time (CLOCK-2); None if it can. `bypass`: the user

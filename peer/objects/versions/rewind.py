@@ -6,15 +6,17 @@ from __future__ import annotations
 import contextlib
 from dataclasses import replace
 
+from peer.objects import fields
 from peer.objects.commit import HeadChange
 from peer.objects.conditions import Conditions
-from peer.objects.copies import UNCHANGED, Copies
-from peer.objects.heads import PAIRED, Found
+from peer.objects.copies import Changes, Copies
+from peer.objects.fields import By
+from peer.objects.heads import Found
 from peer.objects.writes import Writes
 
 
 class Rewinding:
-    """One for each peer. `paired`: see `heads.PAIRED`."""
+    """One for each peer. `paired`: see `fields.PAIRED`."""
 
     def __init__(self, writes: Writes, copies: Copies) -> None:
         self._writes = writes
@@ -29,10 +31,10 @@ class Rewinding:
             head = change.head
             assert head is not None
             if paired is not None:
-                head = head._replace(more=(head.more or {}) | {PAIRED: [head.modified_us, *paired]})
+                head = head._replace(more=fields.PAIRED.into(head.more, (head.modified_us, *paired)))
             return replace(change, head=head, with_id=True)
 
-        await self._copies.commit(source, bucket, key, UNCHANGED, conditions, last=last)
+        await self._copies.commit(source, bucket, key, Changes(by=By.REWIND), conditions, last=last)
 
     async def hide(
         self, bucket: str, key: bytes, conditions: Conditions, batch: str, paired: tuple[str, bytes] | None

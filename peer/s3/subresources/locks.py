@@ -14,17 +14,9 @@ from peer.access.gate import Permit
 from peer.base.times import LAST_SECOND
 from peer.bucketsettings.table import Retention
 from peer.errors import Denied, Invalid
+from peer.objects import fields
 from peer.objects.heads import Head
-from peer.objects.versions.locks import (
-    COMPLIANCE,
-    DAYS_MOST,
-    GOVERNANCE,
-    LOCK,
-    UNLOCKED,
-    Default,
-    Lock,
-    no_locks,
-)
+from peer.objects.versions.locks import COMPLIANCE, DAYS_MOST, GOVERNANCE, UNLOCKED, Default, Lock, no_locks
 from peer.s3.answers import time_of, xml_answer
 from peer.s3.context import S3Call
 from peer.s3.errors import S3Error, bad_argument
@@ -192,7 +184,7 @@ def lock_in(call: S3Call) -> Lock:
 
 def headers_of(head: Head) -> dict[str, str]:
     """The headers with a version's retention, if it has one, and with its legal hold, if that is on."""
-    if not head.more or LOCK not in head.more:
+    if not head.more or fields.LOCK.name not in head.more:
         return {}
     lock = Lock.of(head.more)
     told = {MODE: _NAMES[lock.mode], UNTIL: time_of(lock.until_us)} if lock.mode else {}

@@ -246,7 +246,7 @@ def test_an_error_of_the_cluster_names_the_objects_stored_before_it(kind: type[A
         def __init__(self, room: int) -> None:
             self.room = room
 
-        async def put(self, bucket: str, key: bytes, body: Any, **_: Any) -> Any:
+        async def write(self, bucket: str, key: bytes, body: Any, put: Any) -> Any:
             while await body.read():
                 pass
             self.room -= 1

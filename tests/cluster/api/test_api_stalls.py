@@ -62,7 +62,7 @@ class Store:
         bucket = SimpleNamespace(tenant=ROOT.caller.tenant, more=None)
         self.rights = SimpleNamespace(known=lambda name: (bucket, {}))
 
-    async def put(self, bucket: str, key: bytes, body: Any, **_: Any) -> Head:
+    async def write(self, bucket: str, key: bytes, body: Any, put: Any) -> Head:
         """Read the whole body. For the key `slow` it then waits until the test sets `go`."""
         body.holds_buffer(key == b"held")
         try:

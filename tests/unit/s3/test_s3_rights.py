@@ -37,13 +37,13 @@ def test_a_put_during_a_change_of_rights_gets_a_retryable_503() -> None:
     again. A second attempt by the server would find the body empty."""
     with Inside() as port:
         assert port.ask("PUT", "/box").status == 200
-        stored = port.objects.put
+        stored = port.objects.write
 
         async def changed_meanwhile(*arguments: Any, **options: Any) -> Head:
             await stored(*arguments, **options)
             raise BucketChanged("the rights changed meanwhile; try again")
 
-        port.objects.put = changed_meanwhile  # type: ignore[method-assign]
+        port.objects.write = changed_meanwhile  # type: ignore[method-assign]
         answer = port.ask("PUT", "/box/key", body=b"some bytes")
         assert (answer.status, answer.code) == (503, "SlowDown")
 

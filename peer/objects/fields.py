@@ -1,0 +1,144 @@
+"""The optional fields of heads, uploads and parts: their stored names, their types, and which writes carry them over.
+
+A record holds them in the map `more`, as it was decoded. So their order and the fields of later versions are preserved,
+and a field costs nothing until it is read. Code reads and writes the map through a `Field`; mypy refuses a string as a key.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from enum import Flag, auto
+from typing import TYPE_CHECKING, Any, Final, Generic, NewType, TypeAlias, TypeVar
+
+T = TypeVar("T")
+Name = NewType("Name", object)
+if TYPE_CHECKING:
+    More: TypeAlias = Mapping[Name, object]
+else:
+    More = dict[str, Any]  # what msgspec checks when it decodes a head
+
+
+class By(Flag):
+    """The writes that make a new version out of another record."""
+
+    NONE = 0
+    COPY = auto()
+    """A copy or a move."""
+    RENAME = auto()
+    REWIND = auto()
+    RESTORE = auto()
+    """A restore that makes an old version current again. `peer.backup.states` decides what a backup holds."""
+    COMPLETION = auto()
+    """Of an upload in parts, from the fields that it was begun with."""
+    REENCRYPTION = auto()
+    """A copy that gets, changes or loses a key of the client. It has other stored bytes, and another ETag."""
+    SAME_BYTES = COPY | RENAME | REWIND | RESTORE | COMPLETION
+    """For facts about the stored bytes, and for unknown fields."""
+    ALL = SAME_BYTES | REENCRYPTION
+    """For what describes the object. A rewind or restore undoes a change of such a field (`Head.described`)."""
+
+
+FIELDS: Final[dict[Name, Field[Any]]] = {}
+
+
+class Field(Generic[T]):
+    """One optional field. An empty value is not stored. A later version may have appended entries to a tuple."""
+
+    def __init__(self, name: str, carried: By) -> None:
+        self.name: Final = Name(name)
+        self.carried: Final = carried
+        assert self.name not in FIELDS, f"two fields are stored as {name!r}"
+        FIELDS[self.name] = self
+
+    def of(self, more: More | None) -> T | None:
+        if not more or self.name not in more:
+            return None
+        stored: Any = more[self.name]
+        if type(stored) is list:
+            stored = tuple(stored)
+        value: T = stored
+        return value
+
+    def into(self, more: More | None, value: T | None) -> More | None:
+        """Return `more` with this value, or without the field if the value is empty. `more` is not changed."""
+        if not value:
+            return without(more, self) if more and self.name in more else more or None
+        stored = list(value) if isinstance(value, tuple) else value  # as decoded, so that heads compare equal
+        return {**more, self.name: stored} if more else {self.name: stored}
+
+
+CLASS = Field[str]("class", By.ALL)
+"""The storage class, unless it is STANDARD (`classes`)."""
+ACL = Field[str]("acl", By.COMPLETION | By.RESTORE)
+"""Who else may read the object (`peer.s3.subresources.acls`)."""
+LOCK = Field[tuple[str, int, bool]]("lock", By.COMPLETION | By.RESTORE)
+"""A `locks.Lock`."""
+USER = Field[bytes]("user", By.COMPLETION | By.RESTORE | By.RENAME)
+"""The user for whom the bytes count. The root key belongs to no user."""
+SUMS = Field[dict[str, str]]("sums", By.SAME_BYTES)
+"""Checksums: name of the algorithm -> base64."""
+CUSTOMER = Field[bytes]("customer", By.SAME_BYTES)
+"""The envelope, if the bytes are encrypted with a key of the client (`customer`)."""
+HOLDER = Field[bytes]("attempt", By.NONE)
+"""`Head.holder`, if that is not the head's own attempt."""
+
+# --- from uploads in parts
+
+CHECKSUM = Field[tuple[str, str]]("checksum", By.SAME_BYTES)
+"""The algorithm and the type of the checksum that the object shall have."""
+UNSIGNED = Field[bool]("unsigned", By.SAME_BYTES)
+"""The upload was begun without a signature. Like those of the root key, it names no user."""
+CUT = Field[str]("x-atoll-cut", By.SAME_BYTES)
+"""Tells clients how the ETag was made from parts."""
+PARTS = Field[bytes]("parts", By.SAME_BYTES)
+"""The encoded list of parts, if it is short."""
+PART_LISTS = Field[bytes]("part_lists", By.SAME_BYTES)
+"""The names of the chunks that hold a long list of parts."""
+KEY_NUMBER = Field[int]("key", By.NONE)
+"""Of a part: the number of the bucket's key that it is encrypted with."""
+
+# --- from deletions, renames, rewinds and restores
+
+BATCH = Field[str]("batch", By.NONE)
+"""Of a delete marker: its client's label for the deletions that belong together."""
+MOVED = Field[bool]("moved", By.NONE)
+"""Of a delete marker that a move has left: the object exists under another name."""
+WENT = Field[tuple[str, bytes, str, str, int]]("went", By.NONE)
+"""Of a delete marker that a rename has left: a `heads.Destination`."""
+ORIGIN = Field[tuple[int, int, bytes, bytes, Sequence[list[Any]]]]("origin", By.NONE)
+"""Of a head that a rename has made: a `heads.Origin`."""
+PAIRED = Field[tuple[int, str, bytes]]("paired", By.NONE)
+"""Of what a rewind has written outside its range (REWIND-4): its own `modified_us`, and the bucket and key in the range."""
+FOREIGN = Field[tuple[int, str]]("foreign", By.SAME_BYTES)
+"""Of a restored head whose ETag was made with another chunk size: that size, and its CUT or ""."""
+RESTORED = Field[int]("restored", By.SAME_BYTES)
+"""When a head was restored, in microseconds. Its other times are those that the sender gave."""
+
+
+def carried(more: More | None, by: By) -> More | None:
+    """The fields that this kind of write takes from its source."""
+    return {
+        name: value
+        for name, value in (more or {}).items()
+        if by in (FIELDS[name].carried if name in FIELDS else By.SAME_BYTES)
+    } or None
+
+
+def merged(*maps: More | None) -> More | None:
+    """The fields of all maps; a later value wins."""
+    return {name: value for more in maps if more for name, value in more.items()} or None
+
+
+def without(more: More | None, *fields: Field[Any]) -> More | None:
+    rest = dict(more or {})
+    for field in fields:
+        rest.pop(field.name, None)
+    return rest or None
+
+
+def ending_with(more: More | None, *fields: Field[Any]) -> More | None:
+    """Move these fields to the end. No reader depends on the order; it keeps the bytes as released versions write them."""
+    for field in fields:
+        if more and field.name in more:
+            more = merged(without(more, field), {field.name: more[field.name]})
+    return more
