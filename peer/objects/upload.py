@@ -130,11 +130,79 @@ class StoredChunk(NamedTuple):
     """As in `Piece`."""
 
 
+class Turns:
+    """The queue of a peer's uploads for filling a buffer."""
+
+    def __init__(self, env: Env, pool: BufferPool) -> None:
+        self._env = env
+        self._pool = pool
+        self._turns = asyncio.Semaphore(max(1, pool.bound // 2))
+        # When each waiting upload began to wait for a turn, oldest first.
+        self._waiting: dict[object, float] = {}
+
+    @contextlib.asynccontextmanager
+    async def take(self) -> AsyncIterator[None]:
+        """Wait for a turn to fill a buffer from a client, and hold it within the `with` block. There are half as many
+        turns as buffers, so that slow uploads leave buffers to reads.
+
+        Raises Unavailable (SlowDown) if no turn was free within `BUFFER_WAIT_S`.
+        """
+        waiting = object()
+        self._waiting[waiting] = self._env.now()
+        try:
+            async with asyncio.timeout(BUFFER_WAIT_S) if self._turns.locked() else contextlib.nullcontext():
+                await self._turns.acquire()
+        except TimeoutError:
+            raise Unavailable("too many uploads at once; retry later", code="SlowDown") from None
+        finally:
+            del self._waiting[waiting]
+        try:
+            yield
+        finally:
+            self._turns.release()
+
+    @property
+    def starved_s(self) -> float | None:
+        """For how long the first upload in the queue has waited for a turn. 0 if requests only wait for a buffer, None
+        if none waits."""
+        since_s = next(iter(self._waiting.values()), None)
+        if since_s is not None:
+            return self._env.now() - since_s
+        return 0.0 if self._pool.stats.waiting else None
+
+
+class VerifyingWriter(NamedTuple):
+    """Stores chunks that may be damaged on the disks. A put takes an equal chunk for good unless a read has shown
+    otherwise, so each is read back, and stored again if that fails."""
+
+    chunks: Chunks
+    pool: BufferPool
+
+    async def put(self, lease: Lease, attempt: bytes, back: bytes) -> bytes:
+        with lease:  # given back first, because reading needs a buffer of the same pool
+            data = bytes(lease.data)
+        for _ in range(VERIFY_TRIES):
+            with await self.pool.take(BUFFER_WAIT_S) as copy:
+                copy.fill(data)
+                name = await self.chunks.put(copy, attempt, back)
+            with contextlib.suppress(Corrupt, Unavailable), await self.chunks.get(name, len(data)):
+                return name
+        raise Unavailable("a chunk cannot be read back after it was stored; check the disks, and try again")
+
+
 class Uploads:
     """What the uploads of one peer share: chunks, buffers, and turns to fill a buffer."""
 
     def __init__(
-        self, env: Env, ring: Ring, chunks: Chunks, pool: BufferPool, inline_max: int, work: Work = here
+        self,
+        env: Env,
+        ring: Ring,
+        chunks: Chunks,
+        pool: BufferPool,
+        inline_max: int,
+        work: Work = here,
+        turns: Turns | None = None,
+        writer: VerifyingWriter | None = None,
     ) -> None:
         """`inline_max`: the size of the largest body that is not cut into chunks. `work` compresses and encrypts."""
         self.env = env
@@ -143,9 +211,9 @@ class Uploads:
         self.inline_max = inline_max
         self.work = work
         self._ring = ring
-        self._turns = asyncio.Semaphore(max(1, pool.bound // 2))
-        # When each waiting upload began to wait for a turn, oldest first.
-        self._waiting: dict[object, float] = {}
+        self._writer = writer or chunks
+        self._turns = turns or Turns(env, pool)
+        self.turn = self._turns.take
 
     @property
     def chunk_bytes(self) -> int:
@@ -162,7 +230,7 @@ class Uploads:
         """Store a few bytes, such as a list of chunks, as a plain chunk, and return its name."""
         with await self.pool.take(BUFFER_WAIT_S) as lease:
             lease.fill(data)
-            return await self.chunks.put(lease, attempt, back)
+            return await self._writer.put(lease, attempt, back)
 
     def compresses(self, bucket: Bucket, *, needs_key: bool) -> bool:
         """Whether bytes are to be compressed in this bucket. `needs_key`: they are ciphertext. A restored bucket may have
@@ -187,11 +255,8 @@ class Uploads:
             hashed, salt = await self.work(lease.length, partial(cipher.seal, lease.data))
             digest = digest or hashed
         saved = length - lease.length
-        name = await self._put(lease, attempt, back)
+        name = await self._writer.put(lease, attempt, back)
         return StoredChunk(name, digest or name, salt, saved)
-
-    async def _put(self, lease: Lease, attempt: bytes, back: bytes) -> bytes:
-        return await self.chunks.put(lease, attempt, back)
 
     async def get(self, piece: Piece, cipher: BucketCipher | None) -> Lease:
         """The reverse of `put`: return a lease on all plain bytes of a chunk. It takes one buffer, so readers never wait for
@@ -208,55 +273,19 @@ class Uploads:
                 await self.work(piece.length, decode)
             return lease.hand_on()
 
-    @contextlib.asynccontextmanager
-    async def turn(self) -> AsyncIterator[None]:
-        """Wait for a turn to fill a buffer from a client, and hold it within the `with` block. There are half as many
-        turns as buffers, so that slow uploads leave buffers to reads.
-
-        Raises Unavailable (SlowDown) if no turn was free within `BUFFER_WAIT_S`.
-        """
-        waiting = object()
-        self._waiting[waiting] = self.env.now()
-        try:
-            async with asyncio.timeout(BUFFER_WAIT_S) if self._turns.locked() else contextlib.nullcontext():
-                await self._turns.acquire()
-        except TimeoutError:
-            raise Unavailable("too many uploads at once; retry later", code="SlowDown") from None
-        finally:
-            del self._waiting[waiting]
-        try:
-            yield
-        finally:
-            self._turns.release()
-
     @property
     def starved_s(self) -> float | None:
-        """For how long the first upload in the queue has waited for a turn. 0 if requests only wait for a buffer, None
-        if none waits."""
-        since_s = next(iter(self._waiting.values()), None)
-        if since_s is not None:
-            return self.env.now() - since_s
-        return 0.0 if self.pool.stats.waiting else None
+        return self._turns.starved_s
+
+    def verified(self) -> Uploads:
+        """Uploads with the same turns and buffers that read each chunk back."""
+        writer = VerifyingWriter(self.chunks, self.pool)
+        return Uploads(
+            self.env, self._ring, self.chunks, self.pool, self.inline_max, self.work, self._turns, writer
+        )
 
 
-class VerifiedUploads(Uploads):
-    """Stores chunks that may be damaged on the disks. A put takes an equal chunk for good unless a read has shown
-    otherwise, so each is read back, and stored again if that fails."""
-
-    def __init__(self, uploads: Uploads) -> None:
-        vars(self).update(vars(uploads))  # the same turns and buffers
-
-    async def store(self, data: bytes, attempt: bytes, back: bytes) -> bytes:
-        for _ in range(VERIFY_TRIES):
-            name = await super().store(data, attempt, back)
-            with contextlib.suppress(Corrupt, Unavailable), await self.chunks.get(name, len(data)):
-                return name
-        raise Unavailable("a chunk cannot be read back after it was stored; check the disks, and try again")
-
-    async def _put(self, lease: Lease, attempt: bytes, back: bytes) -> bytes:
-        with lease:  # given back first, because reading needs a buffer of the same pool
-            data = bytes(lease.data)
-        return await self.store(data, attempt, back)
+VerifiedUploads = Uploads.verified  # released name
 
 
 class Upload:
@@ -291,7 +320,7 @@ class Upload:
 
     async def run(self) -> Stored:
         """Read the body to its end and store it. All chunks are durable when this returns. A body that may be inline
-        and has at most `inline_max` bytes is only returned, in `Stored.inline`. Raises as `Body.read`, `Uploads.turn`,
+        and has at most `inline_max` bytes is only returned, in `Stored.inline`. Raises as `Body.read`, `Turns.take`,
         `BufferPool.take`, `Chunks.put` and `Lists.add`."""
         try:
             return await self._run()
