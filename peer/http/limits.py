@@ -1,4 +1,4 @@
-"""The limits of a peer's HTTP ports; each one is an option (`peer.runtime.settings.LIMITS` has their bounds)."""
+"""The limits of a peer's HTTP ports; each one is an option (`peer.runtime.settings.PeerConfig` has their bounds)."""
 
 from __future__ import annotations
 

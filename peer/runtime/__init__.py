@@ -6,6 +6,7 @@ assembly        builds all parts of a peer, in the order of the layers, and conn
 network         how these parts find and call other peers
 changes         informs the parts when the ring, a member or the peer's own condition changes
 settings        every option, its default and its limits
+option          the kinds of options, and how sizes and times are written
 
 Before and during a start:
 preflight       refuses options and ports that cannot work

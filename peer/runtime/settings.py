@@ -4,9 +4,11 @@
 peer writes its options to DIR/peer.json (`PeerConfig.to_json`), and `remembered` reads them for a restart. So a restart
 needs no option but the directory.
 
-A new option is remembered, unless it is in `_ONCE` or `_SECRET`. docs/internals/architecture.md has the recipe for one.
+Each field of PeerConfig declares its option (`peer.runtime.option`). The flag, its variable, its key in a configuration
+file, the check of its bounds or choices and its row in docs/settings.md follow from that. Other rules are in `_problems`.
 """
 
+# ruff: noqa: RUF009 (the calls in PeerConfig return dataclass fields)
 from __future__ import annotations
 
 import ipaddress
@@ -15,7 +17,7 @@ import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, fields
 from pathlib import Path
-from typing import Any, get_args, get_type_hints
+from typing import Any
 from urllib.parse import urlsplit
 
 from gossip.record import HOST_BYTES, NAME_BYTES
@@ -25,6 +27,10 @@ from peer.base.system import is_file
 from peer.errors import Invalid, StartupError
 from peer.http.limits import HttpLimits
 from peer.http.sites import DEFAULT_DOMAIN, Sites, name_in
+from peer.runtime import option
+from peer.runtime.option import Option
+from peer.runtime.option import parse_size as parse_size
+from peer.runtime.option import parse_time as parse_time
 from ring.hashing import DEFAULT_PARTITION_POWER, MAX_PARTITION_POWER, MIN_PARTITION_POWER
 from ring.members import MAX_TEXT_BYTES, MAX_WEIGHT
 from ring.table import MAX_REPLICAS
@@ -40,33 +46,6 @@ MIN_CHUNK_BYTES = 64 * 1024
 MAX_CHUNK_BYTES = DEFAULT_CHUNK_BYTES
 """A buffer of the pools holds one chunk of at most this size (peer/base/buffers.py)."""
 
-LIMITS: dict[str, tuple[str, float, float, str]] = {
-    "idle_body_s": ("--idle-body", 1, 3600, "s"),
-    "pressed_body_s": ("--idle-body-pressed", 0.1, 3600, "s"),
-    "idle_connection_s": ("--idle-connection", 1, 3600, "s"),
-    "drain_s": ("--drain", 0, 600, "s"),
-    "json_bytes": ("--json-limit", 1024, 16 << 20, " bytes"),
-    "form_fields": ("--form-fields", 1, 100_000, ""),
-}
-"""The options that limit the API: field -> option, least and most value, unit."""
-HEALING: dict[str, tuple[str, float, float, str]] = {
-    "garbage_after_s": ("--garbage-after", 0.1, 604_800, "s"),
-    "erase_after_s": ("--erase-after", 0.1, 31_536_000, "s"),
-    "evict_after_s": ("--evict-after", 0, 31_536_000, "s"),
-    "scrub_every_s": ("--scrub-every", 0.1, 31_536_000, "s"),
-    "scrub_bytes_per_s": ("--scrub-rate", 4096, 1 << 40, " bytes"),
-    "upkeep_every_s": ("--upkeep-every", 0.1, 604_800, "s"),
-    "lifecycle_day_s": ("--lifecycle-day", 0.1, 86_400, "s"),
-}
-"""The options of the background work, in the same form."""
-ACCOUNTS: dict[str, tuple[str, float, float, str]] = {
-    "session_idle_s": ("--session-idle", 1, 31_536_000, "s"),
-    "session_most_s": ("--session-life", 1, 31_536_000, "s"),
-    "sign_in_tries": ("--sign-in-tries", 3, 1_000_000, ""),
-}
-"""The options of accounts (`peer.accounts.service.AccountOptions`), in the same form."""
-_HTTP = HttpLimits()
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PeerConfig:
@@ -76,113 +55,193 @@ class PeerConfig:
     Raises Invalid if the options are wrong or contradict each other.
     """
 
-    data: Path
-    found: bool = False
-    """Found a new cluster if no peer has run in the directory. Excludes `join`."""
-    join: tuple[tuple[str, int], ...] = ()
-    """Addresses of other peers to ask for admission. They may contain the peer's own."""
-    replace: str = ""
-    """The name or id of a dead member whose place this peer takes when it joins."""
+    data: Path = field(metadata={Option: Option("--data", "DIR", "The peer's directory.", remembered=False)})
+    found: bool = option.switch("--found", "Create a new cluster, if DIR is empty.", remembered=False)
+    join: tuple[tuple[str, int], ...] = option.declare(
+        (),
+        Option(
+            "--join",
+            "HOST:PEERPORT...",
+            "Join the cluster of any of these peers.",
+            multiple=True,
+            remembered=False,
+        ),
+    )
+    """May contain the peer's own address."""
+    replace: str = option.text(
+        "--replace", "NODE", "When joining, replace this dead peer (name or id).", remembered=False
+    )
 
-    host: str = "127.0.0.1"
-    """The address to listen on. A wildcard needs `advertise`."""
-    advertise: str = ""
-    """The host that clients and other peers connect to; empty: `host`."""
-    s3_port: int = DEFAULT_PORT
-    api_port: int = DEFAULT_PORT + 1
-    peer_port: int = DEFAULT_PORT + 2
-    name: str = ""
-    """A label for people; empty: the peer makes one from its id."""
-    zone: str = ""
-    """The failure domain; empty: the machine's host name."""
-    capacity_bytes: int | None = None
-    """The peer's weight in the ring, and the most bytes of chunks that it stores. None: the weight is the size of the
-    file system when the peer joins, and chunks have no limit but the disk."""
-    cluster_key_file: Path | None = None
-    """The file from which a joining peer reads the cluster key; None: DIR/cluster.key."""
+    host: str = option.text("--host", "HOST", "Listen on this address.", "127.0.0.1")
+    advertise: str = option.text(
+        "--advertise", "HOST", "The address at which others reach this peer; needed with --host 0.0.0.0."
+    )
+    s3_port: int = option.port("--s3-port", "Set the S3 port separately.", DEFAULT_PORT)
+    api_port: int = option.port("--api-port", "Set the API port separately.", DEFAULT_PORT + 1)
+    peer_port: int = option.port("--peer-port", "Set the port for other peers separately.", DEFAULT_PORT + 2)
+    name: str = option.text("--name", "NAME", "The name that status shows for this peer.")
+    """Empty: the peer makes one from its id."""
+    zone: str = option.text(
+        "--zone", "ZONE", "The failure domain; replicas go to different zones.  [the host name]"
+    )
+    capacity_bytes: int | None = option.optional_size(
+        "--capacity",
+        "The most to store here, as in 500GB; also sets its share of the data.  [the file system]",
+    )
+    """None: the weight is the size of the file system when the peer joins, and chunks have no limit but the disk."""
+    cluster_key_file: Path | None = option.file(
+        "--cluster-key-file", "For --join: the cluster.key of the first peer.", remembered=False
+    )
+    """None: DIR/cluster.key."""
 
     # Founding only; a peer that joins or restarts takes these from the epoch.
-    replicas: int = 3
-    partition_power: int = DEFAULT_PARTITION_POWER
-    chunk_bytes: int = DEFAULT_CHUNK_BYTES
-    root_access_key: str = ""
-    """Empty: a random one is made. The founder writes the key to DIR/root.json."""
-    root_secret_key: str = field(default="", repr=False)
-    first_user: str = ""
-    """The name of an operator account to create if the cluster has none (`peer.accounts.signin.first`); empty: none is
-    created."""
-    first_user_password: str = field(default="", repr=False)
+    replicas: int = option.count("--replicas", "How many copies of each object to keep.", 3, remembered=False)
+    partition_power: int = option.count(
+        "--partition-power",
+        "Divide the data into 2^N partitions; 8 to 16.",
+        DEFAULT_PARTITION_POWER,
+        remembered=False,
+    )
+    chunk_bytes: int = option.size(
+        "--chunk-size",
+        "Large objects are stored in chunks of this size.",
+        f"{DEFAULT_CHUNK_BYTES >> 20}MiB",
+        remembered=False,
+    )
+    root_access_key: str = option.text(
+        "--root-access-key", "KEY", "The root's access key, instead of a random one.", remembered=False
+    )
+    root_secret_key: str = option.secret(
+        "--root-secret-key-file", "File with the root's secret key; `-` reads stdin."
+    )
+    first_user: str = option.text(
+        "--first-user", "NAME", "Create this operator if the cluster has none.", remembered=False
+    )
+    first_user_password: str = option.secret(
+        "--first-user-password-file", "File with that user's password; `-` reads stdin."
+    )
 
-    tls_cert: Path | None = None
-    tls_key: Path | None = None
-    tls: str = ""
-    """"auto" for certificates of the cluster's own authority, empty for none or for `tls_cert` and `tls_key`."""
-    domain: str = ""
-    """S3 requests to the host BUCKET.DOMAIN are for that bucket; empty: all requests name the bucket in their path."""
-    site_domain: str = DEFAULT_DOMAIN
-    """The host BUCKET.SITE_DOMAIN has that bucket's website; empty: there are no websites."""
-    public_url: str = ""
-    """The URL at which people reach the HTTP API, for links in answers and mails; empty: that of the advertised host."""
-    trusted_proxies: str = "off"
-    """The addresses and networks of reverse proxies (`peer.http.proxies`), separated by commas; "off": none."""
-    encryption_key_file: Path | None = None
-    """The file with the master keys of encrypted buckets (`peer.runtime.masterkeys`)."""
-    encryption_key_command: str = ""
-    """A command that prints the master keys, instead of a file."""
-    insecure: bool = False
-    """Allow other machines to reach the API without TLS."""
-    metrics_public: bool = False
-    """Serve /metrics without credentials."""
-    log_level: str = "info"
-    log_format: str = "auto"
-    """The format of the log (`peer.base.logs`). "auto" is text on a terminal, JSON otherwise."""
+    tls_cert: Path | None = option.file("--tls-cert", "Serve S3 and API over TLS; with --tls-key.")
+    tls_key: Path | None = option.file("--tls-key", "The certificate's key.")
+    tls: str = option.text("--tls", "auto|off", "Serve over TLS, with the cluster's own certificates.  [off]")
+    """Empty for `off`, and with `tls_cert`."""
+    domain: str = option.text("--domain", "DOMAIN", "Also accept S3 requests to BUCKET.DOMAIN.")
+    site_domain: str = option.text(
+        "--site-domain", "DOMAIN", "Serve the websites of buckets at BUCKET.DOMAIN.", DEFAULT_DOMAIN
+    )
+    """Empty: there are no websites."""
+    public_url: str = option.text(
+        "--public-url", "URL", "The address that users open in a browser; links begin with it."
+    )
+    trusted_proxies: str = option.text(
+        "--trusted-proxies",
+        "NETWORKS",
+        "Trust X-Forwarded-For and -Proto from these networks, separated by commas.",
+        "off",
+    )
+    encryption_key_file: Path | None = option.file(
+        "--encryption-key-file", "File with the master key of encrypted buckets."
+    )
+    encryption_key_command: str = option.text(
+        "--encryption-key-command", "COMMAND", "A command that prints the master key."
+    )
+    insecure: bool = option.switch("--insecure/--secure", "Allow plain HTTP from other machines.")
+    metrics_public: bool = option.switch(
+        "--metrics-public/--metrics-private", "Serve /metrics without credentials.  [private]"
+    )
+    log_level: str = option.choice("--log-level", "", "info", LOG_LEVELS)
+    log_format: str = option.choice(
+        "--log-format", "[auto: text on a terminal, else JSON]", "auto", LOG_FORMATS
+    )
 
-    # Limits of the API (peer.http.limits.HttpLimits says what each does).
-    idle_body_s: float = _HTTP.idle_body_s
-    pressed_body_s: float = _HTTP.pressed_body_s
-    idle_connection_s: float = _HTTP.idle_connection_s
-    drain_s: float = _HTTP.drain_s
-    json_bytes: int = _HTTP.json_bytes
-    form_fields: int = _HTTP.form_fields
+    # The fields of HttpLimits. After the help: default, least, most.
+    idle_body_s: float = option.time(
+        "--idle-body", "Abort a transfer that stalls for this long.", "60s", "1s", "1h"
+    )
+    pressed_body_s: float = option.time(
+        "--idle-body-pressed", "The same, while other requests wait for memory.", "5s", "100ms", "1h"
+    )
+    idle_connection_s: float = option.time(
+        "--idle-connection", "Close a connection that is idle for this long.", "75s", "1s", "1h"
+    )
+    drain_s: float = option.time(
+        "--drain", "At shutdown, wait this long for running requests.", "10s", "0s", "10m"
+    )
+    json_bytes: int = option.size("--json-limit", "The largest JSON body.", "1MiB", "1KiB", "16MiB")
+    form_fields: int = option.count("--form-fields", "The most fields of an uploaded form.", 1000, 1, 100_000)
 
-    garbage_after_s: float = 300.0
-    """How long a chunk is kept after the last reference to it is gone, for reads that are under way."""
-    erase_after_s: float = 21_600.0
-    """How long deleted bytes may then stay in the segment to which new chunks are written."""
-    evict_after_s: float = 900.0
-    """The other peers remove a peer from the ring after it has been dead for this time; 0: never."""
-    scrub_every_s: float = 30 * 86_400.0
-    """The interval at which the peer reads and verifies all of its chunks, if `scrub_bytes_per_s` allows it."""
-    scrub_bytes_per_s: int | None = None
-    """None: as fast as it takes to end in a tenth of that time (`peer.replication.healing.scrub`)."""
-    upkeep_every_s: float = 3600.0
-    """The pause between two searches for objects, and for records of accounts, that have expired."""
-    lifecycle_day_s: float = 86_400.0
-    """The length of a day in lifecycle rules."""
+    garbage_after_s: float = option.time(
+        "--garbage-after", "Keep deleted data this long, so that downloads can finish.", "5m", "100ms", "7d"
+    )
+    erase_after_s: float = option.time(
+        "--erase-after", "Then erase deleted data from the disk within this time.", "6h", "100ms", "365d"
+    )
+    evict_after_s: float = option.time(
+        "--evict-after",
+        "Remove a peer that was dead for this time, if that is safe; 0: never.",
+        "15m",
+        "0s",
+        "365d",
+    )
+    scrub_every_s: float = option.time(
+        "--scrub-every",
+        "Read and verify all stored data once in this time, if --scrub-rate allows.",
+        "30d",
+        "100ms",
+        "365d",
+    )
+    scrub_bytes_per_s: int | None = option.optional_size(
+        "--scrub-rate", "The most bytes per second for the scrub.  [enough to finish in time]", "4KiB", "1TiB"
+    )
+    upkeep_every_s: float = option.time(
+        "--upkeep-every", "How often lifecycle rules are applied.", "1h", "100ms", "7d"
+    )
+    """Also the pause between two searches for expired records of accounts."""
+    lifecycle_day_s: float = option.time(
+        "--lifecycle-day", "The length of a day in lifecycle rules; shorter for tests.", "24h", "100ms", "24h"
+    )
 
-    session_idle_s: float = 7 * 86_400.0
-    """A session ends when it was not used for this time."""
-    session_most_s: float = 30 * 86_400.0
-    """A session ends this long after signing in, even if it is used."""
-
-    sign_in_tries: int = 10
-    """How many wrong passwords an hour one network may try for one account."""
-    smtp: str = ""
-    """The mail server (`peer.accounts.mail.smtp`). SMTP_LOG: mails are only written to the log. Empty: no mails are sent."""
-    smtp_password_file: Path | None = None
-    smtp_password: str = field(default="", repr=False)
+    session_idle_s: float = option.time(
+        "--session-idle", "Users sign in again after so long without a request.", "7d", "1s", "365d"
+    )
+    session_most_s: float = option.time(
+        "--session-life", "Users sign in again after this time in any case.", "30d", "1s", "365d"
+    )
+    sign_in_tries: int = option.count(
+        "--sign-in-tries", "Wrong passwords per hour for an account from one network.", 10, 3, 1_000_000
+    )
+    smtp: str = option.text(
+        "--smtp", "URL", "The mail server, smtp://USER@HOST; `log` writes mails to the log."
+    )
+    smtp_password_file: Path | None = option.file(
+        "--smtp-password-file", "File with the mail server's password."
+    )
+    smtp_password: str = option.secret()
     """Used instead of `smtp_password_file`."""
-    mail_from: str = ""
-    """The sender's address in mails; empty: atoll at the mail server."""
-    alert: str = field(default="", repr=False)
-    """Who is told of faults (`peer.alerts.receivers`); empty or "off": nobody. It may hold secrets, but is remembered,
-    so that no restart ends the alerts unnoticed."""
-    code_hook: str = ""
-    """A command or URL that sends codes (`peer.accounts.mail.hook`)."""
-    registration: str = "off"
-    """Whether people may create accounts without an operator (`peer.accounts.signin.registration`)."""
-    registration_domains: str = ""
-    """The e-mail domains allowed for such accounts, separated by commas; empty: all."""
+    mail_from: str = option.text("--mail-from", "ADDRESS", "The sender of mails.")
+    alert: str = option.declare(
+        "",
+        Option(
+            "--alert",
+            "TO,...",
+            "Send alerts to these mail addresses or webhook URLs, or to those listed in /a/file.",
+            multiple=True,
+        ),
+        in_repr=False,
+    )
+    """Empty or "off": nobody. It may hold secrets, but is remembered, so that no restart ends the alerts unnoticed."""
+    code_hook: str = option.text(
+        "--code-hook", "COMMAND|URL", "Sends sign-in codes by other means than mail, such as SMS."
+    )
+    registration: str = option.choice(
+        "--registration",
+        "Who can create an account: only operators, anyone who confirms an e-mail, or anyone.",
+        "off",
+        REGISTRATION,
+    )
+    registration_domains: str = option.text(
+        "--registration-domains", "DOMAIN...", "Only e-mail addresses in these domains, separated by commas."
+    )
 
     def __post_init__(self) -> None:
         """Raise Invalid for the first wrong option."""
@@ -233,8 +292,7 @@ class PeerConfig:
         return HttpLimits(**{name: getattr(self, name) for name in LIMITS})
 
     def to_json(self) -> dict[str, Any]:
-        """The options that a restart needs, for DIR/peer.json, with absolute paths. The options in _SECRET are left
-        out, as are `data` and what only founding or joining uses."""
+        """The options that a restart needs, for DIR/peer.json, with absolute paths."""
         kept = {item.name: getattr(self, item.name) for item in fields(self) if item.name in REMEMBERED}
         return {_DEFAULTS: 2} | {
             name: str(value.absolute()) if isinstance(value, Path) else value for name, value in kept.items()
@@ -244,20 +302,20 @@ class PeerConfig:
 _DEFAULTS = "defaults"
 _FORMER_DEFAULTS = {"scrub_every_s": 86_400.0, "scrub_bytes_per_s": 20 << 20}
 """Up to 0.8.0 a peer wrote these to DIR/peer.json although nobody had chosen them, and no key _DEFAULTS."""
-_ONCE = {"data", "found", "join", "replace", "cluster_key_file", "replicas", "partition_power", "chunk_bytes"}
-_SECRET = {"root_access_key", "root_secret_key", "smtp_password", "first_user", "first_user_password"}
-REMEMBERED = frozenset(item.name for item in fields(PeerConfig)) - _ONCE - _SECRET
+OPTIONS: dict[str, Option] = {item.name: item.metadata[Option] for item in fields(PeerConfig)}
+_KINDS = {name: declared.kind for name, declared in OPTIONS.items() if declared.remembered}
+REMEMBERED = frozenset(_KINDS)
 """The fields that a restart takes from DIR/peer.json, unless new options replace them."""
-
-
-def _kind_in(hint: Any) -> type:
-    """The type that a field has when it is not None."""
-    (kind,) = {*(get_args(hint) or (hint,))} - {type(None)}
-    assert isinstance(kind, type)
-    return kind
-
-
-_KINDS = {name: _kind_in(hint) for name, hint in get_type_hints(PeerConfig).items() if name in REMEMBERED}
+SECRETS = {name: f"ATOLL_{name.upper()}" for name, declared in OPTIONS.items() if declared.secret}
+"""The secret fields, and their variables."""
+_BOUNDS = {
+    name: (declared.flag, declared.amount(bounds[0]), declared.amount(bounds[1]), declared.unit)
+    for name, declared in OPTIONS.items()
+    if (bounds := declared.bounds)
+}
+LIMITS = {item.name: _BOUNDS[item.name] for item in fields(HttpLimits)}
+ACCOUNTS = {name: _BOUNDS[name] for name in ("session_idle_s", "session_most_s", "sign_in_tries")}
+HEALING = {name: _BOUNDS[name] for name in _BOUNDS if name not in LIMITS | ACCOUNTS}  # released name
 
 
 def remembered(data: Path) -> dict[str, Any]:
@@ -352,9 +410,9 @@ def _address_problems(config: PeerConfig) -> Iterator[str]:
         yield f"--host {config.host} listens on all addresses; give the one that others should use with --advertise HOST"
     if is_wildcard(config.advertise):
         yield f"--advertise {config.advertise}: others cannot connect to a wildcard; give this machine's address"
-    for option, host in (("--host", config.host), ("--advertise", config.advertise)):
+    for flag, host in (("--host", config.host), ("--advertise", config.advertise)):
         if host and not _is_host(host):
-            yield f"{option} {host!r}: give a host name or an IP address, without port"
+            yield f"{flag} {host!r}: give a host name or an IP address, without port"
     if config.domain and not _is_name(config.domain):
         yield f"--domain {config.domain!r}: give a DNS name, without port, as in s3.example.org"
     if not config.host:
@@ -385,14 +443,11 @@ def _other_problems(config: PeerConfig) -> Iterator[str]:
         yield f"--tls {config.tls}: `auto` or `off`, or give --tls-cert and --tls-key"
     if config.tls and config.tls_cert:
         yield "--tls auto makes certificates; it excludes --tls-cert and --tls-key"
-    if config.log_level not in LOG_LEVELS:
-        yield f"--log-level {config.log_level}: one of {', '.join(LOG_LEVELS)}"
-    if config.log_format not in LOG_FORMATS:
-        yield f"--log-format {config.log_format}: one of {', '.join(LOG_FORMATS)}"
+    for name, declared in OPTIONS.items():
+        if declared.choices and (value := getattr(config, name)) not in declared.choices:
+            yield f"{declared.flag} {value}: one of {', '.join(declared.choices)}"
     if config.registration == "confirm" and not config.smtp:
         yield "--registration confirm sends mails; name a mail server with --smtp"
-    if config.registration not in REGISTRATION:
-        yield f"--registration {config.registration}: one of {', '.join(REGISTRATION)}"
     if bool(config.first_user) != bool(config.first_user_password):
         yield (
             "the first user and the file with the password belong together "
@@ -412,7 +467,7 @@ def _other_problems(config: PeerConfig) -> Iterator[str]:
 def _text_problems(config: PeerConfig) -> list[str]:
     """Which remembered texts and paths are not printable. A restart would take DIR/peer.json for damaged (`_is_kind`)."""
     return [
-        f"--{name.replace('_', '-')} may have only printable characters; remove line breaks and tabs"
+        f"{OPTIONS[name].flag} may have only printable characters; remove line breaks and tabs"
         for name, kind in _KINDS.items()
         if kind in (str, Path) and not str(getattr(config, name)).isprintable()
     ]
@@ -433,29 +488,27 @@ def _size_problems(config: PeerConfig) -> Iterator[str]:
         yield f"--capacity {capacity}: at most {MAX_WEIGHT} bytes, which is 9223 PB"
 
 
-def _limit_problems(config: PeerConfig) -> list[str]:
-    """Which options of LIMITS, HEALING and ACCOUNTS are out of their bounds. NaN always is."""
-    found = []
-    for name, (option, least, most, unit) in (LIMITS | HEALING | ACCOUNTS).items():
+def _limit_problems(config: PeerConfig) -> Iterator[str]:
+    """Which options are out of their bounds. NaN always is."""
+    for name, (flag, least, most, unit) in _BOUNDS.items():
         value = getattr(config, name)
-        if value is None and name == "scrub_bytes_per_s":
+        if value is None and not OPTIONS[name].default:
             continue
         if not (isinstance(value, int | float) and least <= value <= most):
-            found.append(f"{option} {value}{unit}: between {least:g} and {most:.10g}{unit}")
-    return found
+            yield f"{flag} {value}{unit}: between {least:g} and {most:.10g}{unit}"
 
 
-def _label_problems(option: str, text: str, limit: int) -> list[str]:
+def _label_problems(flag: str, text: str, limit: int) -> list[str]:
     """What is wrong with a name or zone, which is shown in tables and logs and sent in packets. `limit` is in bytes of
     UTF-8."""
     try:
         size = len(text.encode())
     except UnicodeEncodeError:
-        return [f"{option} {text!r} is not valid UTF-8"]
+        return [f"{flag} {text!r} is not valid UTF-8"]
     if size > limit:
-        return [f"{option} has {size} bytes of UTF-8; at most {limit} are allowed"]
+        return [f"{flag} has {size} bytes of UTF-8; at most {limit} are allowed"]
     if not text.isprintable() or text != text.strip():
-        return [f"{option} {text!r}: use printable characters, without white space at the ends"]
+        return [f"{flag} {text!r}: use printable characters, without white space at the ends"]
     return []
 
 
@@ -533,57 +586,6 @@ def parse_address(text: str, usual_port: int | None = None) -> tuple[str, int]:
         form = "HOST:PEERPORT, as in" if usual_port is None else "HOST or HOST:PEERPORT, as in nas-1,"
         raise Invalid(f"--join {text!r}: give {form} 10.0.0.1:7402 or [::1]:7402", code="InvalidArgument")
     return host, int(port)
-
-
-_UNITS = {"": 1, "K": 10**3, "M": 10**6, "G": 10**9, "T": 10**12, "P": 10**15} | {
-    "KI": 2**10,
-    "MI": 2**20,
-    "GI": 2**30,
-    "TI": 2**40,
-    "PI": 2**50,
-}
-
-
-def parse_size(text: str | int, what: str = "the size") -> int:
-    """The bytes in `500GB`, `4 mib`, `1.5T`, `4096` or `4096 bytes`. KB is 1,000 and KiB 1,024; a fraction of a byte is
-    dropped. Raises Invalid for other text. `what` names the value in its message."""
-    cleaned = re.sub("(B|BYTES?)$", "", str(text).strip().upper()).strip()
-    number = cleaned.rstrip("KMGTPI")
-    unit = cleaned[len(number) :]
-    whole, _, part = number.strip().partition(".")
-    digits = whole + part
-    if unit not in _UNITS or not digits.isdigit() or not digits.isascii() or len(part) > 6 or len(whole) > 30:
-        raise Invalid(f"{what} {text!r}: give bytes, or a number with a unit, as in 500GB or 4MiB")
-    return int(int(digits) * _UNITS[unit] // 10 ** len(part))
-
-
-_TIME_UNITS = {
-    unit: seconds
-    for seconds, units in (
-        (0.001, "ms"),
-        (1.0, "s sec secs second seconds"),
-        (60.0, "m min mins minute minutes"),
-        (3600.0, "h hr hrs hour hours"),
-        (86_400.0, "d day days"),
-    )
-    for unit in units.split()
-}
-_NUMBER = r"([0-9]{1,12}(?:\.[0-9]{1,6})?)"
-_TIME = re.compile(rf"{_NUMBER} ?([a-z]+) ?")
-
-
-def parse_time(text: str | float, what: str = "the time") -> float:
-    """The seconds in `90`, `1.5s`, `500ms`, `2 min`, `1h30m` or `7 days`. Raises Invalid for other text. `what` names
-    the value in its message."""
-    cleaned = str(text).strip().lower()
-    if re.fullmatch(_NUMBER, cleaned):
-        return float(cleaned)
-    parts = _TIME.findall(cleaned)
-    if not re.fullmatch(f"(?:{_TIME.pattern})+", cleaned) or any(
-        unit not in _TIME_UNITS for _, unit in parts
-    ):
-        raise Invalid(f"{what} {text!r}: give seconds, or a number with a unit, as in 90s, 500ms, 2h or 7d")
-    return sum(float(number) * _TIME_UNITS[unit] for number, unit in parts)
 
 
 def merged(given: Mapping[str, Any], kept: Mapping[str, Any]) -> dict[str, Any]:

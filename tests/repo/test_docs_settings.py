@@ -1,4 +1,7 @@
-"""Goal: docs/settings.md agrees with `atoll peer`: options, variables, defaults, limits, and the example."""
+"""Goal: docs/settings.md agrees with `atoll peer`: options, variables, defaults, limits, and the example.
+
+`python -m tests.repo.test_docs_settings` writes the rows that follow from the declarations.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +14,7 @@ import click
 import pytest
 
 from peer.errors import Invalid
-from peer.runtime.settings import PeerConfig, parse_size, parse_time
+from peer.runtime.settings import OPTIONS, PeerConfig, parse_size, parse_time
 from tests import ROOT
 from tests.support.documents import fences
 from tools.cli.machine.peer_command import Choice
@@ -20,7 +23,8 @@ from tools.cli.root import cli
 PAGE = ROOT / "docs" / "settings.md"
 SHOWS = {"--print-config", "--output", "--config"}
 """Options that are not settings of a peer."""
-SWITCHES = {"--found": [], "--insecure": ["--secure"], "--metrics-public": ["--metrics-private"]}
+FIELDS = {option.flag: name for name, option in OPTIONS.items()}
+SWITCHES = {flag.split("/")[0]: flag.split("/")[1:] for flag in FIELDS if OPTIONS[FIELDS[flag]].kind is bool}
 """Options without a value -> the words that set them to false."""
 
 
@@ -37,6 +41,26 @@ def rows() -> list[Row]:
     section = PAGE.read_text().partition("\n## Options\n")[2].partition("\n## ")[0]
     cells = re.findall(r"^\| `(--[a-z0-9-]+)` \|(.*?)\|(.*?)\|", section, re.MULTILINE)
     return [Row(option, default.strip(), limits.strip()) for option, default, limits in cells]
+
+
+def updated(page: str) -> str:
+    """The page with the declared defaults and limits. A new row follows that of the field before it, and has the words of
+    --help; the words and places of present rows stay."""
+    lines, at = page.split("\n"), 0
+    for option in OPTIONS.values():
+        if not option.flag:
+            continue
+        start = f"| `{option.flag.partition('/')[0]}` |"
+        if not any(line.startswith(start) for line in lines):
+            lines.insert(at + 1, f"{start} – | | {option.help.removesuffix('.')} |")
+        at = next(number for number, line in enumerate(lines) if line.startswith(start))
+        cells = lines[at].split("|")
+        if default := "false" if option.kind is bool else option.default:
+            cells[2] = f" `{default}` "
+        if limits := "` to `".join(option.bounds) or "`, `".join(option.choices):
+            cells[3] = f" `{limits}` "
+        lines[at] = "|".join(cells)
+    return "\n".join(lines)
 
 
 def command() -> click.Command:
@@ -71,6 +95,10 @@ def _elsewhere(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
         monkeypatch.delenv(str(option.envvar), raising=False)
 
 
+def test_the_rows_follow_from_the_declarations() -> None:
+    assert PAGE.read_text() == updated(PAGE.read_text()), "run python -m tests.repo.test_docs_settings"
+
+
 def test_the_table_lists_exactly_the_options_of_atoll_peer() -> None:
     """Goal: each option has one row, and its variable follows from its name."""
     known = {}
@@ -95,12 +123,7 @@ def test_documented_defaults_match_the_code() -> None:
         elif value:
             assert decided(row.option, value[1]) == bare, row
         else:
-            field = {"--capacity": "capacity_bytes", "--scrub-rate": "scrub_bytes_per_s"}.get(
-                row.option, row.option[2:].replace("-", "_")
-            )
-            if field in ("root_secret_key_file", "first_user_password_file"):
-                field = field.removesuffix("_file")
-            assert not getattr(bare, field), row
+            assert not getattr(bare, FIELDS[row.option]), row
 
 
 def test_documented_limits_are_accepted_and_values_beyond_them_refused() -> None:
@@ -145,3 +168,7 @@ def test_the_example_file_is_accepted_and_its_values_are_used(tmp_path: Path) ->
     assert config.join == (("10.0.0.1", 7402),) and config.tls == said["tls"]
     assert str(config.cluster_key_file) == said["cluster-key-file"]
     assert config.evict_after_s == parse_time(said["evict-after"])
+
+
+if __name__ == "__main__":
+    PAGE.write_text(updated(PAGE.read_text()))

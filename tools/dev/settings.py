@@ -16,15 +16,17 @@ FIXED = frozenset(
     )
 )  # fmt: skip
 """What `atoll dev` decides for its peers."""
-WITHOUT_OPTION = frozenset({"ATOLL_ROOT_SECRET_KEY", "ATOLL_SMTP_PASSWORD", "ATOLL_ENCRYPTION_KEY"})
+WITHOUT_OPTION = frozenset({"ATOLL_ENCRYPTION_KEY"})
 
 
 def peer_settings() -> dict[str, str]:
     """The variables of this process that are settings of a peer, except OF_DEV and FIXED."""
+    from peer.runtime.settings import SECRETS
     from tools.cli.machine.peer_command import peer
 
     flags = (flag for option in peer.params for flag in option.opts if flag.startswith("--"))
     names = {"ATOLL_" + flag[2:].upper().replace("-", "_") for flag in flags} | WITHOUT_OPTION
+    names.update(SECRETS.values())
     return {name: value for name in sorted(names - OF_DEV - FIXED) if (value := os.environ.get(name))}
 
 

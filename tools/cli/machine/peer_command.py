@@ -15,6 +15,7 @@ from click.core import ParameterSource
 
 from peer.base.system import exists, is_file
 from peer.runtime import settings
+from peer.runtime.option import Option
 from tools.clikit.common_options import Folder, current, lists
 from tools.clikit.exits import USAGE
 from tools.clikit.output import Column, emit
@@ -22,27 +23,22 @@ from tools.clikit.rules import needs
 from tools.clikit.session import note, read_secret
 
 F = TypeVar("F", bound=Callable[..., Any])
-_FILE = click.Path(path_type=Path, dir_okay=False)
-# option name -> field of PeerConfig, where they differ
-_FIELD_OF = {"capacity": "capacity_bytes", "chunk_size": "chunk_bytes"} | {
-    option.removeprefix("--").replace("-", "_"): name
-    for name, (option, *_) in (settings.LIMITS | settings.HEALING | settings.ACCOUNTS).items()
-}
-_SIZES = ("capacity", "chunk_size", "json_limit", "scrub_rate")
-_TIMES = (
-    "idle_body",
-    "idle_body_pressed",
-    "idle_connection",
-    "drain",
-    "garbage_after",
-    "erase_after",
-    "evict_after",
-    "scrub_every",
-    "upkeep_every",
-    "lifecycle_day",
-    "session_idle",
-    "session_life",
+_BASE_PORT = Option(
+    "--port", "PORT", "The S3 port. The API uses PORT+1, other peers connect to PORT+2.  [7400]"
 )
+_TYPES = {
+    "DIR": Folder(),
+    "N": click.INT,
+    "PORT": click.IntRange(1, 65535),
+    "auto|off": click.Choice(["auto", "off"]),
+}
+"""By metavar."""
+_AFTER = {
+    "--port": "--advertise",
+    "--cluster-key-file": "--peer-port",
+    **dict.fromkeys(("--log-format", "--log-level", "--lifecycle-day"), "--registration-domains"),
+}
+"""--help has the order of PeerConfig's fields, except that each of these is moved behind another."""
 _SECTIONS = {
     "name": "This peer in the ring",
     "replicas": "Only when the cluster is created",
@@ -55,22 +51,41 @@ _SECTIONS = {
 
 def peer_options(*but: str) -> Callable[[F], F]:
     """A decorator that adds the options of a peer to a command, except those named."""
+    declared = {option.flag: option for option in (*settings.OPTIONS.values(), _BASE_PORT) if option.flag}
+    flags = [flag for flag in declared if flag not in _AFTER]
+    for flag, previous in _AFTER.items():
+        flags.insert(flags.index(previous) + 1, flag)
 
     def add(command: F) -> F:
-        for name, attributes in reversed(_OPTIONS):  # --help lists the last one first
-            if name not in but:
-                command = click.option(name, **attributes)(command)
+        for flag in reversed(flags):  # --help lists the last one first
+            if flag not in but:
+                command = _with_option(command, declared[flag])
         return command
 
     return add
 
 
-def _text(metavar: str, says: str, **more: Any) -> dict[str, Any]:
-    """The attributes of an option that takes a text. `says` is its help."""
-    return {"metavar": metavar, "help": says} | more
+def _with_option(command: F, option: Option) -> F:
+    """Click gets no default, since a remembered value comes before it."""
+    if option.kind is bool:
+        return click.option(option.flag, is_flag=True, default=None, help=option.help)(command)
+    kind = click.Path(path_type=Path, dir_okay=False) if option.kind is Path else None
+    default = f"  [{option.default}]" if option.default and not option.help.endswith("]") else ""
+    return click.option(
+        option.flag,
+        metavar=option.metavar or None,
+        type=click.Choice(option.choices) if option.choices else _TYPES.get(option.metavar, kind),
+        multiple=option.multiple,
+        help=(option.help + default).lstrip(),
+    )(command)
 
 
-_PORT = click.IntRange(1, 65535)
+def _parameter(field: str) -> str:
+    """Click's name for the option of a field of PeerConfig."""
+    return settings.OPTIONS[field].flag.partition("/")[0].removeprefix("--").replace("-", "_")
+
+
+_FIELD_OF = {_parameter(field): field for field in settings.OPTIONS}
 
 
 class Sectioned(click.Command):
@@ -88,121 +103,6 @@ class Sectioned(click.Command):
         for title, rows in sections.items():
             with formatter.section(title):
                 formatter.write_dl(rows)
-
-
-_OPTIONS: tuple[tuple[str, dict[str, Any]], ...] = (
-    ("--data", _text("DIR", "The peer's directory.", type=Folder())),
-    ("--found", {"is_flag": True, "default": None, "help": "Create a new cluster, if DIR is empty."}),
-    ("--join", _text("HOST:PEERPORT...", "Join the cluster of any of these peers.", multiple=True)),
-    ("--replace", _text("NODE", "When joining, replace this dead peer (name or id).")),
-    ("--host", _text("HOST", "Listen on this address.  [127.0.0.1]")),
-    (
-        "--advertise",
-        _text("HOST", "The address at which others reach this peer; needed with --host 0.0.0.0."),
-    ),
-    (
-        "--port",
-        _text("PORT", "The S3 port. The API uses PORT+1, other peers connect to PORT+2.  [7400]", type=_PORT),
-    ),
-    ("--s3-port", _text("PORT", "Set the S3 port separately.", type=_PORT)),
-    ("--api-port", _text("PORT", "Set the API port separately.", type=_PORT)),
-    ("--peer-port", _text("PORT", "Set the port for other peers separately.", type=_PORT)),
-    ("--cluster-key-file", _text("FILE", "For --join: the cluster.key of the first peer.", type=_FILE)),
-    ("--name", _text("NAME", "The name that status shows for this peer.")),
-    ("--zone", _text("ZONE", "The failure domain; replicas go to different zones.  [the host name]")),
-    (
-        "--capacity",
-        _text(
-            "SIZE", "The most to store here, as in 500GB; also sets its share of the data.  [the file system]"
-        ),
-    ),
-    ("--replicas", _text("N", "How many copies of each object to keep.  [3]", type=int)),
-    ("--partition-power", _text("N", "Divide the data into 2^N partitions; 8 to 16.  [12]", type=int)),
-    ("--chunk-size", _text("SIZE", "Large objects are stored in chunks of this size.  [4MiB]")),
-    ("--root-access-key", _text("KEY", "The root's access key, instead of a random one.")),
-    ("--root-secret-key-file", _text("FILE", "File with the root's secret key; `-` reads stdin.")),
-    ("--first-user", _text("NAME", "Create this operator if the cluster has none.")),
-    ("--first-user-password-file", _text("FILE", "File with that user's password; `-` reads stdin.")),
-    ("--tls-cert", _text("FILE", "Serve S3 and API over TLS; with --tls-key.", type=_FILE)),
-    ("--tls-key", _text("FILE", "The certificate's key.", type=_FILE)),
-    (
-        "--tls",
-        _text(
-            "auto|off",
-            "Serve over TLS, with the cluster's own certificates.  [off]",
-            type=click.Choice(["auto", "off"]),
-        ),
-    ),
-    ("--domain", _text("DOMAIN", "Also accept S3 requests to BUCKET.DOMAIN.")),
-    ("--site-domain", _text("DOMAIN", "Serve the websites of buckets at BUCKET.DOMAIN.  [site.localhost]")),
-    ("--public-url", _text("URL", "The address that users open in a browser; links begin with it.")),
-    (
-        "--trusted-proxies",
-        _text(
-            "NETWORKS", "Trust X-Forwarded-For and -Proto from these networks, separated by commas.  [off]"
-        ),
-    ),
-    ("--encryption-key-file", _text("FILE", "File with the master key of encrypted buckets.", type=_FILE)),
-    ("--encryption-key-command", _text("COMMAND", "A command that prints the master key.")),
-    ("--insecure/--secure", {"default": None, "help": "Allow plain HTTP from other machines."}),
-    (
-        "--metrics-public/--metrics-private",
-        {"default": None, "help": "Serve /metrics without credentials.  [private]"},
-    ),
-    ("--idle-body", _text("TIME", "Abort a transfer that stalls for this long.  [60s]")),
-    ("--idle-body-pressed", _text("TIME", "The same, while other requests wait for memory.  [5s]")),
-    ("--idle-connection", _text("TIME", "Close a connection that is idle for this long.  [75s]")),
-    ("--drain", _text("TIME", "At shutdown, wait this long for running requests.  [10s]")),
-    ("--json-limit", _text("SIZE", "The largest JSON body.  [1MiB]")),
-    ("--form-fields", _text("N", "The most fields of an uploaded form.  [1000]", type=int)),
-    ("--garbage-after", _text("TIME", "Keep deleted data this long, so that downloads can finish.  [5m]")),
-    ("--erase-after", _text("TIME", "Then erase deleted data from the disk within this time.  [6h]")),
-    (
-        "--evict-after",
-        _text("TIME", "Remove a peer that was dead for this time, if that is safe; 0: never.  [15m]"),
-    ),
-    (
-        "--scrub-every",
-        _text("TIME", "Read and verify all stored data once in this time, if --scrub-rate allows.  [30d]"),
-    ),
-    ("--scrub-rate", _text("SIZE", "The most bytes per second for the scrub.  [enough to finish in time]")),
-    ("--upkeep-every", _text("TIME", "How often lifecycle rules are applied.  [1h]")),
-    ("--session-idle", _text("TIME", "Users sign in again after so long without a request.  [7d]")),
-    ("--session-life", _text("TIME", "Users sign in again after this time in any case.  [30d]")),
-    (
-        "--sign-in-tries",
-        _text("N", "Wrong passwords per hour for an account from one network.  [10]", type=int),
-    ),
-    ("--smtp", _text("URL", "The mail server, smtp://USER@HOST; `log` writes mails to the log.")),
-    ("--smtp-password-file", _text("FILE", "File with the mail server's password.", type=_FILE)),
-    ("--mail-from", _text("ADDRESS", "The sender of mails.")),
-    (
-        "--alert",
-        _text(
-            "TO,...",
-            "Send alerts to these mail addresses or webhook URLs, or to those listed in /a/file.",
-            multiple=True,
-        ),
-    ),
-    ("--code-hook", _text("COMMAND|URL", "Sends sign-in codes by other means than mail, such as SMS.")),
-    (
-        "--registration",
-        {
-            "type": click.Choice(settings.REGISTRATION),
-            "help": "Who can create an account: only operators, anyone who confirms an e-mail, or anyone.  [off]",
-        },
-    ),
-    (
-        "--registration-domains",
-        _text("DOMAIN...", "Only e-mail addresses in these domains, separated by commas."),
-    ),
-    ("--lifecycle-day", _text("TIME", "The length of a day in lifecycle rules; shorter for tests.  [24h]")),
-    ("--log-level", {"type": click.Choice(settings.LOG_LEVELS), "help": "[info]"}),
-    (
-        "--log-format",
-        {"type": click.Choice(settings.LOG_FORMATS), "help": "[auto: text on a terminal, else JSON]"},
-    ),
-)
 
 
 @click.command(cls=Sectioned)
@@ -262,8 +162,6 @@ class Given:
             for step, name in enumerate(("s3_port", "api_port", "peer_port")):
                 given[name] = base + step
                 self.sources[name] = f"{_source('port')} (--port {base})"
-        secret_file = options.pop("root_secret_key_file")
-        password_file = options.pop("first_user_password_file")
         seeds = (*options.pop("join", ()), *more_seeds)
         if more_seeds and _source("join") == "default":
             raise click.UsageError(
@@ -275,37 +173,22 @@ class Given:
                 raise click.UsageError("--join is empty; give HOST:PEERPORT of a running peer")
             given["join"] = tuple(settings.parse_address(address) for address in addresses)
             self.sources["join"] = _source("join")
-        options["alert"] = ",".join(options["alert"]) if options["alert"] else None
         for name, value in options.items():
-            if value is None:
+            field = _FIELD_OF[name]
+            option = settings.OPTIONS[field]
+            if value in (None, ()) or option.secret:
                 continue
-            field = _FIELD_OF.get(name, name)
-            flag = "--" + name.replace("_", "-")
+            if option.multiple:
+                value = ",".join(value)
             if value == "":
-                raise click.UsageError(f"{flag} is empty; give a value, or leave it out")
-            if name in _SIZES:
-                value = settings.parse_size(value, flag)
-            elif name in _TIMES:
-                value = settings.parse_time(value, flag)
-            given[field] = value
+                raise click.UsageError(f"{option.flag} is empty; give a value, or leave it out")
+            given[field] = option.amount(value) if option.unit else value
             self.sources[field] = _source(name)
-        if mail_password := os.environ.get("ATOLL_SMTP_PASSWORD"):
-            given["smtp_password"] = mail_password
-            self.sources["smtp_password"] = "environment ATOLL_SMTP_PASSWORD"
-        password = (
-            read_secret(password_file) if password_file else os.environ.get("ATOLL_FIRST_USER_PASSWORD")
-        )
-        if password:
-            given["first_user_password"] = password
-            named = "environment ATOLL_FIRST_USER_PASSWORD"
-            self.sources["first_user_password"] = (
-                _source("first_user_password_file") if password_file else named
-            )
-        secret = read_secret(secret_file) if secret_file else os.environ.get("ATOLL_ROOT_SECRET_KEY")
-        if secret:
-            given["root_secret_key"] = secret
-            named = "environment ATOLL_ROOT_SECRET_KEY"
-            self.sources["root_secret_key"] = _source("root_secret_key_file") if secret_file else named
+        for field, variable in reversed(settings.SECRETS.items()):  # the order in which stdin is read
+            file = options.get(_parameter(field))
+            if secret := read_secret(file) if file else os.environ.get(variable):
+                given[field] = secret
+                self.sources[field] = _source(_parameter(field)) if file else f"environment {variable}"
 
 
 class Choice:
@@ -351,7 +234,7 @@ class Choice:
         """The value of an option for printing. The root's secret key, passwords and the webhooks of alerts are hidden;
         commands and other URLs are not."""
         value = self.values[name]
-        if name in ("root_secret_key", "smtp_password", "first_user_password"):
+        if name in settings.SECRETS:
             return "(hidden)" if value else ""
         if name == "alert" and ":" in value:
             return "(hidden)"

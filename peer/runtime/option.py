@@ -1,0 +1,140 @@
+"""The kinds of a peer's options. `text`, `time` and the like declare a field of `PeerConfig`, and have its type."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import field
+from pathlib import Path
+from typing import NamedTuple, TypeVar
+
+from peer.errors import Invalid
+
+T = TypeVar("T")
+
+
+class Option(NamedTuple):
+    """How users give a setting. `default` and `bounds` are spelled as they would type them."""
+
+    flag: str
+    """Also names the variable and the key in a configuration file. Empty for a secret that only its variable gives."""
+    metavar: str
+    """TIME and SIZE have units."""
+    help: str
+    """--help adds the default in brackets, unless this ends with one."""
+    kind: type = str
+    default: str = ""
+    bounds: tuple[str, ...] = ()
+    """The least and the most."""
+    choices: tuple[str, ...] = ()
+    multiple: bool = False
+    remembered: bool = True
+    """Whether a restart takes it from DIR/peer.json."""
+    secret: bool = False
+
+    @property
+    def unit(self) -> str:
+        return {"TIME": "s", "SIZE": " bytes"}.get(self.metavar, "")
+
+    def amount(self, given: str) -> float:
+        """The seconds, bytes or count in a text. Raises Invalid."""
+        return (parse_time if self.metavar == "TIME" else parse_size)(given, self.flag)
+
+
+def declare(default: T, option: Option, *, in_repr: bool = True) -> T:
+    return field(default=default, repr=in_repr, metadata={Option: option})
+
+
+def text(flag: str, metavar: str, help: str, default: str = "", *, remembered: bool = True) -> str:
+    return declare(default, Option(flag, metavar, help, default=default, remembered=remembered))
+
+
+def choice(flag: str, help: str, default: str, choices: tuple[str, ...]) -> str:
+    return declare(default, Option(flag, "", help, default=default, choices=choices))
+
+
+def switch(flag: str, help: str, *, remembered: bool = True) -> bool:
+    """A remembered switch needs a flag that undoes it, as in `--insecure/--secure`."""
+    return declare(False, Option(flag, "", help, bool, remembered=remembered))
+
+
+def file(flag: str, help: str, *, remembered: bool = True) -> Path | None:
+    return declare(None, Option(flag, "FILE", help, Path, remembered=remembered))
+
+
+def secret(flag: str = "", help: str = "") -> str:
+    """Read from the file that the flag names, or from the variable named after the field. Never stored or shown."""
+    return declare("", Option(flag, "FILE", help, remembered=False, secret=True), in_repr=False)
+
+
+def port(flag: str, help: str, default: int) -> int:
+    return declare(default, Option(flag, "PORT", help, int))
+
+
+def count(flag: str, help: str, default: int, *bounds: int, remembered: bool = True) -> int:
+    spelled = tuple(map(str, bounds))
+    return declare(default, Option(flag, "N", help, int, str(default), spelled, remembered=remembered))
+
+
+def time(flag: str, help: str, default: str, least: str, most: str) -> float:
+    return declare(parse_time(default), Option(flag, "TIME", help, float, default, (least, most)))
+
+
+def size(flag: str, help: str, default: str, *bounds: str, remembered: bool = True) -> int:
+    return declare(
+        parse_size(default), Option(flag, "SIZE", help, int, default, bounds, remembered=remembered)
+    )
+
+
+def optional_size(flag: str, help: str, *bounds: str) -> int | None:
+    return declare(None, Option(flag, "SIZE", help, int, bounds=bounds))
+
+
+_UNITS = {"": 1, "K": 10**3, "M": 10**6, "G": 10**9, "T": 10**12, "P": 10**15} | {
+    "KI": 2**10,
+    "MI": 2**20,
+    "GI": 2**30,
+    "TI": 2**40,
+    "PI": 2**50,
+}
+
+
+def parse_size(text: str | int, what: str = "the size") -> int:
+    """The bytes in `500GB`, `4 mib`, `1.5T`, `4096` or `4096 bytes`. KB is 1,000 and KiB 1,024; a fraction of a byte is
+    dropped. Raises Invalid for other text. `what` names the value in its message."""
+    cleaned = re.sub("(B|BYTES?)$", "", str(text).strip().upper()).strip()
+    number = cleaned.rstrip("KMGTPI")
+    unit = cleaned[len(number) :]
+    whole, _, part = number.strip().partition(".")
+    digits = whole + part
+    if unit not in _UNITS or not digits.isdigit() or not digits.isascii() or len(part) > 6 or len(whole) > 30:
+        raise Invalid(f"{what} {text!r}: give bytes, or a number with a unit, as in 500GB or 4MiB")
+    return int(int(digits) * _UNITS[unit] // 10 ** len(part))
+
+
+_TIME_UNITS = {
+    unit: seconds
+    for seconds, units in (
+        (0.001, "ms"),
+        (1.0, "s sec secs second seconds"),
+        (60.0, "m min mins minute minutes"),
+        (3600.0, "h hr hrs hour hours"),
+        (86_400.0, "d day days"),
+    )
+    for unit in units.split()
+}
+_NUMBER = r"([0-9]{1,12}(?:\.[0-9]{1,6})?)"
+_TIME = re.compile(rf"{_NUMBER} ?([a-z]+) ?")
+
+
+def parse_time(text: str | float, what: str = "the time") -> float:
+    """The seconds in `90`, `1.5s`, `500ms`, `2 min`, `1h30m` or `7 days`. Raises Invalid for other text. `what` names
+    the value in its message."""
+    cleaned = str(text).strip().lower()
+    if re.fullmatch(_NUMBER, cleaned):
+        return float(cleaned)
+    parts = _TIME.findall(cleaned)
+    if not re.fullmatch(f"(?:{_TIME.pattern})+", cleaned) or any(
+        unit not in _TIME_UNITS for _, unit in parts
+    ):
+        raise Invalid(f"{what} {text!r}: give seconds, or a number with a unit, as in 90s, 500ms, 2h or 7d")
+    return sum(float(number) * _TIME_UNITS[unit] for number, unit in parts)
