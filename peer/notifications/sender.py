@@ -33,7 +33,6 @@ from peer.notifications.settling import happened
 from peer.notifications.targets import Target, Targets
 from peer.notifications.webhook import body_of, id_of
 from peer.objects.events import ANNOUNCED, DONE, LANES, Event, column_of, events_space, place_in_row
-from peer.objects.notifications import LEVEL
 from peer.objects.store import Objects
 from peer.replication.ballot import BALLOT_BYTES, counter_of
 from peer.replication.env import RowStore, read_rows
@@ -44,6 +43,7 @@ from peer.replication.registers import judges
 from peer.replication.replica import Replica
 from peer.replication.value import KIND_SLICE, TOMBSTONES
 from peer.reports.report import Backlog
+from ring.levels import EVENTS_LEVEL
 
 log = logging.getLogger(__name__)
 
@@ -266,10 +266,10 @@ class Sender(Worker):
     async def step(self) -> bool:
         """Look once for events in the lanes that this peer serves, and start sending them, or settle or drop them. An
         AtollError in serving one lane goes to `last_error`, and the others are still served. `last_error` is cleared if
-        no event is known to wait or be under way. Does nothing below format level LEVEL. Always returns False: the next
+        no event is known to wait or be under way. Does nothing below EVENTS_LEVEL. Always returns False: the next
         look is due after the worker's pause."""
         epoch, now_s = self._replica.epoch, self.env.now()
-        if epoch.format_level < LEVEL or self._is_idle():
+        if epoch.format_level < EVENTS_LEVEL or self._is_idle():
             return False
         if self._replica.tag != self._tag or now_s >= self._whole_s:
             # Another owner may have served the lanes until now, and rows may have appeared late.

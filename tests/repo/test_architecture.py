@@ -139,3 +139,11 @@ def test_formats_md_has_the_format_levels_of_the_code() -> None:
         for level, needed in levels.NEEDS.items()
     ]
     assert told == wanted
+
+
+def test_format_levels_are_named_from_their_table() -> None:
+    bare = re.compile(
+        r"(?:format_level ?[<>=!]+ ?|need\(.*epoch, |\blevel=|(?<!ZSTD_)LEVEL(?:: Final)? = )[1-9]"
+    )
+    product = (path for path in SOURCES if not path.is_relative_to(ROOT / "tests"))
+    assert [path for path in product if bare.search(path.read_text())] == []

@@ -53,8 +53,8 @@ def replication(*rooms: str) -> tuple[str, ...]:
 
 
 def peer_rooms(*rooms: str) -> tuple[str, ...]:
-    """What a room of `peer/` may import: the base, `jobs` and these rooms."""
-    return (*BASE, "peer.jobs", *(f"peer.{room}" for room in rooms))
+    """What a room of `peer/` may import: the base, the format levels, `jobs` and these rooms."""
+    return (*BASE, "ring.levels", "peer.jobs", *(f"peer.{room}" for room in rooms))
 
 
 # The project's modules that each room may import. The longest matching prefix counts.
@@ -194,6 +194,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     "tools.cli.machine.peer_command": (
         "tools",
         "peer.base.system",
+        "peer.runtime.option",
         "peer.runtime.settings",
         "peer.errors",
         "peer.runtime.run",
@@ -221,13 +222,16 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         *("peer.runtime.settings", "peer.machine.settings", "peer.machine.supervisor"),
     ),
     # They check a file by the peers' own rules, before a peer runs.
-    **{f"tools.cli.apply.{name}": ("tools", "peer") for name in ("wishes", "settings", "changes", "rights")},
+    **{
+        f"tools.cli.apply.{name}": ("tools", "peer", "ring.levels")
+        for name in ("wishes", "settings", "changes", "rights")
+    },
     "tools.cli.admin.keys": ("tools", "peer.client", "peer.errors", "peer.access.actions"),
     "tools.container": ("tools.container",),  # probes run often, so they import nothing large
     "tools.container.keys": ("tools.cli", "tools.clikit", "peer.errors", "peer.base", "peer.storage"),
     **dict.fromkeys(
         ("tools.restoring", "tools.cli.backup.restore"),
-        ("tools", "peer.client", "peer.backup.target", "peer.errors", "peer.base.textfile"),
+        ("tools", "peer.client", "peer.backup.target", "peer.errors", "peer.base.textfile", "ring.levels"),
     ),
     **dict.fromkeys(  # a dry run says which names and policies the peers would refuse
         ("tools.importing.users", "tools.importing.minio_accounts", "tools.importing.minio_policies"),

@@ -33,7 +33,7 @@ from peer.errors import Conflict, Denied, KeyNeeded, NotFound, invalid_argument
 from peer.objects.heads import ENABLED, Bucket
 from peer.objects.levels import need
 from peer.objects.names import check_key
-from peer.replication.agreement.levels import SHARES_LEVEL
+from ring.levels import SHARES_LEVEL
 
 LIFE_S: Final = 7 * 86_400
 """A link ends after this time if the request does not give another one."""

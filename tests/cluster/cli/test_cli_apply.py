@@ -18,7 +18,7 @@ import pytest
 from botocore.exceptions import ClientError
 
 from peer.client import Client, Denied, NotFound, Unavailable
-from peer.replication.agreement.levels import READS
+from ring.levels import READS
 from tests import ROOT
 from tests.support.cli.runner import Atoll, Ran
 from tests.support.cluster.world import PATIENCE_S, ClusterWorld

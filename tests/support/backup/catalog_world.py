@@ -37,7 +37,7 @@ from peer.objects.encryption.masters import Masters, missing_master
 from peer.objects.heads import ENABLED, SUSPENDED
 from peer.objects.lifecycle.rules import Lifecycle
 from peer.objects.store import Objects
-from peer.replication.agreement.levels import READS
+from ring.levels import READS
 from tests.support.accounts.world import PASSWORD, Plain
 from tests.support.replication.chunks import Store, simulate_stores
 from tests.support.replication.world import World, ring_of

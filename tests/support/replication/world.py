@@ -20,7 +20,6 @@ from peer.errors import AtollError, Conflict, Corrupt, Unavailable
 from peer.jobs.clocks import Trusted
 from peer.objects.callers import as_system
 from peer.replication.agreement.identity import Amnesia
-from peer.replication.agreement.levels import READS
 from peer.replication.agreement.proposals import renumbered
 from peer.replication.hints import Hints
 from peer.replication.keys import SYSTEM, Space
@@ -31,6 +30,7 @@ from peer.replication.value import Accepted, decode_row, payload_of, wrap
 from peer.runtime.dispatch import answer
 from ring.changes import joined
 from ring.epoch import Epoch
+from ring.levels import READS
 from ring.members import Member
 from ring.placement import place
 from ring.table import Table

@@ -12,13 +12,13 @@ from typing import Any
 from peer.errors import Unavailable
 from peer.membership.service import MemberView
 from peer.replication.agreement.epochs import tag_of
-from peer.replication.agreement.levels import READS
 from peer.replication.messages import OK
 from peer.replication.quorum import Owners
 from peer.replication.replica import Replica
 from peer.status.cluster import ClusterView
 from ring.code import CODES_LEVEL, LEAST_BYTES, Code
 from ring.epoch import Epoch
+from ring.levels import READS
 from ring.members import Member
 from ring.placement import place
 from ring.seats import first_seats

@@ -11,7 +11,7 @@ from peer.accounts.tokens import row_of_token
 from peer.api.sharing.receiving import names_for
 from peer.errors import AtollError, Conflict, Invalid
 from peer.objects.heads import Bucket
-from peer.replication.agreement.levels import SHARES_LEVEL
+from ring.levels import SHARES_LEVEL
 from tests.support.accounts.world import accounts_of, outcomes
 from tests.support.replication.world import Peer, World, error_of, simulate
 

@@ -12,8 +12,8 @@ from peer.accounts.records import DISABLED, ROOT_USER, UNNARROWED, Moving, Recip
 from peer.accounts.users import NewUser
 from peer.errors import NotFound
 from peer.objects.heads import Bucket
-from peer.replication.agreement.levels import SEEKS_LEVEL
 from ring.changes import upgraded
+from ring.levels import SEEKS_LEVEL
 from tests.support.accounts.world import PASSWORD, accounts_of, outcomes
 from tests.support.replication.world import Peer, World, error_of, simulate
 

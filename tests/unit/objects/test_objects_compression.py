@@ -27,8 +27,8 @@ from peer.objects.references import NAMING
 from peer.objects.store import Objects
 from peer.objects.upload import Uploads
 from peer.objects.weights import saved_label, weigh
-from peer.replication.agreement.levels import CONTENT_LEVEL
 from peer.replication.value import decode_row
+from ring.levels import CONTENT_LEVEL
 from tests.support.effort import examples
 from tests.support.objects.encrypted import CHUNK, OLD, SECRET, Encrypted, simulate
 from tests.support.objects.world import Body, configure

@@ -22,7 +22,6 @@ from peer.objects.lifecycle.rules import SETTING, Lifecycle
 from peer.objects.lifecycle.upkeep import Upkeep
 from peer.objects.references import NAMING
 from peer.objects.store import Objects
-from peer.replication.agreement.levels import READS, SEEKS_LEVEL
 from peer.replication.chunks.rows import decode_reference
 from peer.replication.env import durable
 from peer.replication.garbage import audit, garbage, purge
@@ -32,6 +31,7 @@ from peer.replication.healing.storage import Storage
 from peer.replication.keys import OBJECT
 from peer.replication.messages import AUDIT, DROP, HELD
 from peer.replication.registers.coordinator import Assign
+from ring.levels import READS, SEEKS_LEVEL
 from tests.support.accounts.world import accounts_of
 from tests.support.objects.world import Body
 from tests.support.replication.chunks import CHUNK_BYTES, Store, simulate_stores

@@ -10,11 +10,11 @@ import pytest
 
 from peer.errors import AtollError
 from peer.objects.levels import need
-from peer.replication.agreement import levels
-from peer.replication.agreement.levels import READS, needs
 from peer.replication.messages import EPOCH_ACCEPT, EPOCH_DECIDED, EPOCH_PREPARE, OK
+from ring import levels
 from ring.changes import ChangeRefused, joined, upgraded
 from ring.epoch import Epoch
+from ring.levels import READS, needs
 from tests.support.replication.world import Peer, World, error_of, member, ring_of, simulate
 from tests.support.waiting import until
 from tools.lab.sim.machine.disk import SimDisk

@@ -12,10 +12,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from peer.replication.agreement.levels import READS, needs
 
 from peer.client import Client
 from peer.errors import NotFound
+from ring.levels import READS, needs
 from tests.support.cli.watching import watching
 from tests.support.cluster.kill_loads import Reader
 from tests.support.cluster.ledgers import NUMBER, Ledger, check_ledgers

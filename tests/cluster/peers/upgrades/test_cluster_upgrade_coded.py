@@ -10,9 +10,9 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from peer.replication.agreement.levels import READS
 
 from peer.client import Client, Prefix
+from ring.levels import READS
 from tests.support.backup.drills import Target, assert_equal, backed_up, s3_of, site, succeed, survey_bucket
 from tests.support.cluster.kill_loads import Reader
 from tests.support.cluster.steps import metric

@@ -17,7 +17,6 @@ from peer.errors import Full, Unavailable
 from peer.objects.heads import DELETE_MARKER, ENABLED, INLINE, KEPT, NULL_VERSION, Head
 from peer.objects.listing import list_objects
 from peer.objects.store import Objects
-from peer.replication.agreement.levels import SEEKS_LEVEL
 from peer.replication.healing import indexing
 from peer.replication.healing.indexing import Indexing
 from peer.replication.keys import OBJECT, Space
@@ -27,6 +26,7 @@ from peer.replication.registers.index import INDEX_TABLE, index_key
 from peer.replication.registers.seek import FOLDER, View
 from peer.replication.value import encode_row, is_marker, wrap
 from ring.changes import upgraded
+from ring.levels import SEEKS_LEVEL
 from tests.support.effort import examples
 from tests.support.objects.world import objects_of, put
 from tests.support.replication.chunks import Store, simulate_stores
