@@ -42,7 +42,7 @@ FIELDS: Final[dict[Name, Field[Any]]] = {}
 
 
 class Field(Generic[T]):
-    """One optional field. An empty value is not stored. A later version may have appended entries to a tuple."""
+    """One optional field. An empty value is not stored."""
 
     def __init__(self, name: str, carried: By) -> None:
         self.name: Final = Name(name)
@@ -51,13 +51,7 @@ class Field(Generic[T]):
         FIELDS[self.name] = self
 
     def of(self, more: More | None) -> T | None:
-        if not more or self.name not in more:
-            return None
-        stored: Any = more[self.name]
-        if type(stored) is list:
-            stored = tuple(stored)
-        value: T = stored
-        return value
+        return more.get(self.name) if more else None  # type: ignore[return-value]  # as `into` has stored it
 
     def into(self, more: More | None, value: T | None) -> More | None:
         """Return `more` with this value, or without the field if the value is empty. `more` is not changed."""
@@ -67,11 +61,20 @@ class Field(Generic[T]):
         return {**more, self.name: stored} if more else {self.name: stored}
 
 
+class TupleField(Field[T]):
+    """A field that is stored as an array. A later version may have appended entries."""
+
+    def of(self, more: More | None) -> T | None:
+        stored: Any = more.get(self.name) if more else None
+        value: T | None = stored and tuple(stored)
+        return value
+
+
 CLASS = Field[str]("class", By.ALL)
 """The storage class, unless it is STANDARD (`classes`)."""
 ACL = Field[str]("acl", By.COMPLETION | By.RESTORE)
 """Who else may read the object (`peer.s3.subresources.acls`)."""
-LOCK = Field[tuple[str, int, bool]]("lock", By.COMPLETION | By.RESTORE)
+LOCK = TupleField[tuple[str, int, bool]]("lock", By.COMPLETION | By.RESTORE)
 """A `locks.Lock`."""
 USER = Field[bytes]("user", By.COMPLETION | By.RESTORE | By.RENAME)
 """The user for whom the bytes count. The root key belongs to no user."""
@@ -84,7 +87,7 @@ HOLDER = Field[bytes]("attempt", By.NONE)
 
 # --- from uploads in parts
 
-CHECKSUM = Field[tuple[str, str]]("checksum", By.SAME_BYTES)
+CHECKSUM = TupleField[tuple[str, str]]("checksum", By.SAME_BYTES)
 """The algorithm and the type of the checksum that the object shall have."""
 UNSIGNED = Field[bool]("unsigned", By.SAME_BYTES)
 """The upload was begun without a signature. Like those of the root key, it names no user."""
@@ -103,13 +106,13 @@ BATCH = Field[str]("batch", By.NONE)
 """Of a delete marker: its client's label for the deletions that belong together."""
 MOVED = Field[bool]("moved", By.NONE)
 """Of a delete marker that a move has left: the object exists under another name."""
-WENT = Field[tuple[str, bytes, str, str, int]]("went", By.NONE)
+WENT = TupleField[tuple[str, bytes, str, str, int]]("went", By.NONE)
 """Of a delete marker that a rename has left: a `heads.Destination`."""
-ORIGIN = Field[tuple[int, int, bytes, bytes, Sequence[list[Any]]]]("origin", By.NONE)
+ORIGIN = TupleField[tuple[int, int, bytes, bytes, Sequence[list[Any]]]]("origin", By.NONE)
 """Of a head that a rename has made: a `heads.Origin`."""
-PAIRED = Field[tuple[int, str, bytes]]("paired", By.NONE)
+PAIRED = TupleField[tuple[int, str, bytes]]("paired", By.NONE)
 """Of what a rewind has written outside its range (REWIND-4): its own `modified_us`, and the bucket and key in the range."""
-FOREIGN = Field[tuple[int, str]]("foreign", By.SAME_BYTES)
+FOREIGN = TupleField[tuple[int, str]]("foreign", By.SAME_BYTES)
 """Of a restored head whose ETag was made with another chunk size: that size, and its CUT or ""."""
 RESTORED = Field[int]("restored", By.SAME_BYTES)
 """When a head was restored, in microseconds. Its other times are those that the sender gave."""

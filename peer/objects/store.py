@@ -242,7 +242,8 @@ class Objects:
         """Add checksums and user to the writer's optional fields. Checksums are left out at format level 1."""
         if self._replica.epoch.format_level >= VERSIONS_LEVEL:
             more = sealed.into(more)
-        return fields.ending_with(fields.USER.into(more, user), fields.LOCK)
+        more = fields.USER.into(more, user) if user else more
+        return fields.ending_with(more, fields.LOCK) if more else None
 
     async def delete(
         self, bucket: str, key: bytes, conditions: Conditions | None = None, operation: bytes = b"",

@@ -46,7 +46,8 @@ class Lock(NamedTuple):
 
     def into(self, more: More | None) -> More | None:
         """Return the optional fields with this lock in place of theirs."""
-        return fields.ending_with(fields.LOCK.into(more, None if self == UNLOCKED else self), fields.LOCK)
+        others = fields.LOCK.into(more, None)
+        return others if self == UNLOCKED else fields.LOCK.into(others, self)
 
     def refusal(self, now_us: int, *, bypass: bool = False) -> Denied | None:
         """Return why the version cannot be removed at this cautious time (CLOCK-2); None if it can. `bypass`: the user
