@@ -73,7 +73,7 @@ DAMAGED = f"the object is damaged: some of its bytes are lost on all peers; {LIS
 _NOT_SEALED = Sealed()
 
 
-class Put(Struct, frozen=True):
+class ObjectPut(Struct, frozen=True):
     """What to store with a body, and on which terms."""
 
     attributes: Attributes
@@ -168,10 +168,10 @@ class Objects:
         """The released form of `write`. It gets no further arguments."""
         more = lock.into(fields.ACL.into(labelled(storage_class), acl))
         attributes = Attributes(content_type, metadata, tags, more)
-        put = Put(attributes, size, conditions, operation, how, seal, hash_chunk, customer, keys)
+        put = ObjectPut(attributes, size, conditions, operation, how, seal, hash_chunk, customer, keys)
         return await self.write(bucket, key, body, put)
 
-    async def write(self, bucket: str, key: bytes, body: Body, put: Put) -> Head:
+    async def write(self, bucket: str, key: bytes, body: Body, put: ObjectPut) -> Head:
         """Store an object, and return its head. It is durable on a majority when this returns. First the bytes are
         stored, then the head is accepted; until then nothing is visible.
 

@@ -5,7 +5,7 @@ REWIND-2  A name is written only if it differs from its past, has no version fro
     object that was judged. So a repeated request adds nothing, and what clients store meanwhile stays.
 REWIND-3  A name to which a file of that time was renamed is deleted only after the file's name of that time has it again.
 REWIND-4  A name outside the range is written only if nothing has happened to it since but renames that have passed through
-    the range, and rewinds of them. What is written there names its key in the range (`heads.PAIRED`), so that a rewind of
+    the range, and rewinds of them. What is written there names its key in the range (`fields.PAIRED`), so that a rewind of
     the same range can take it back.
 REWIND-5  A key is not deleted if it has got a null version since, which may have replaced the one of that time.
 """

@@ -22,7 +22,7 @@ from peer.objects.fields import By
 from peer.objects.heads import Found, Head
 from peer.objects.metadata import REDIRECT, RESERVED
 from peer.objects.notifications import COPY
-from peer.objects.store import DeleteMarker, Put
+from peer.objects.store import DeleteMarker, ObjectPut
 from peer.objects.upload import Sealed
 from peer.s3 import classes, customer
 from peer.s3.answers import time_of, xml_answer
@@ -185,7 +185,9 @@ async def _stored_again(
     async with aclosing(SourceBody(call, found, Span(0, source.size, False), wanted)) as body:
         attributes = changes._replace(by=By.REENCRYPTION).applied_to(source)
         conditions = await call.permit.guarded(write_conditions(call.headers))
-        put = Put(attributes, source.size, conditions, operation_id(call, key), COPY, body.seal, customer=key)
+        put = ObjectPut(
+            attributes, source.size, conditions, operation_id(call, key), COPY, body.seal, customer=key
+        )
         return await call.objects.write(call.bucket, call.key, body, put)
 
 

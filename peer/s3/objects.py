@@ -19,7 +19,7 @@ from peer.objects.fields import More
 from peer.objects.heads import NEVER, Attributes, Head
 from peer.objects.multipart.parts import PARTS_MOST
 from peer.objects.notifications import POST, PUT
-from peer.objects.store import DeleteMarker, Put
+from peer.objects.store import DeleteMarker, ObjectPut
 from peer.objects.versions.locks import UNLOCKED, Default, no_locks
 from peer.s3 import classes, customer
 from peer.s3.answers import NO_CONTENT
@@ -74,7 +74,7 @@ async def store(call: S3Call, body: S3Body) -> web.Response:
         content_type, metadata = described(headers)
         if (lock := lock_in(call)) != UNLOCKED:
             await need_locks(call)
-        put = Put(
+        put = ObjectPut(
             conditions=await call.permit.guarded(write_conditions(headers)),
             operation=operation_id(call, key),
             attributes=Attributes(

@@ -29,7 +29,7 @@ from peer.http.formparts import FormPart
 from peer.http.headers import content_type_of, metadata_of
 from peer.objects.conditions import Conditions
 from peer.objects.heads import Attributes
-from peer.objects.store import Put
+from peer.objects.store import ObjectPut
 
 ONLY_NEW: Final = Conditions(if_none_match=frozenset("*"))
 SMALL: Final = 64 << 10
@@ -180,7 +180,7 @@ class FormFiles:
         """Store one file, and note it as `stored`, or as `taken` if the condition fails. `number`: its position in the
         form. `size`: None if unknown. `time`: 1 for the form's first file with this key, 2 for the second, and so on."""
         operation = self._operation and _operation(self._operation, time, key)
-        put = Put(described, size, self._conditions, operation)
+        put = ObjectPut(described, size, self._conditions, operation)
         try:
             head = await permit.objects.write(self._bucket, key, body, put)
         except Conflict as conflict:

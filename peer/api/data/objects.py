@@ -52,7 +52,7 @@ from peer.objects import fields, listing
 from peer.objects.heads import Attributes
 from peer.objects.metadata import split
 from peer.objects.pages import MAX_LIMIT
-from peer.objects.store import Put
+from peer.objects.store import ObjectPut
 from peer.rewind.past import Past
 
 OBJECT: Final = "/v1/buckets/{bucket}/objects/{key}"
@@ -164,7 +164,7 @@ async def put_object(call: Call, bucket: str, key: bytes) -> Reply[Stored]:
     body = Body(request, call.context.transfers)
     try:
         body.expect(md5_in(headers), sha256_in(headers))
-        put = Put(Attributes(content_type, metadata, tags), body.size, conditions, operation)
+        put = ObjectPut(Attributes(content_type, metadata, tags), body.size, conditions, operation)
         head = await permit.objects.write(bucket, key, body, put)
     finally:
         body.done()

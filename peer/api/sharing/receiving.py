@@ -34,7 +34,7 @@ from peer.objects.conditions import Conditions
 from peer.objects.heads import Attributes
 from peer.objects.listing import list_objects
 from peer.objects.names import check_key
-from peer.objects.store import DeleteMarker, Put
+from peer.objects.store import DeleteMarker, ObjectPut
 
 NAME_BYTES: Final = 240
 """With the addition, a name fits into the 255 bytes of file systems."""
@@ -65,7 +65,9 @@ def _type_for(name: str) -> str:
 async def keep_folder(permit: Permit, link: Link) -> None:
     """Store the object that stands for the link's folder: a link can follow a rename only with an object (GUEST-5)."""
     with suppress(AtollError):  # it is there; or else the link works without it
-        await permit.objects.write(link.bucket, link.key, _Nothing(), Put(Attributes(DEFAULT_TYPE), 0, _NEW))
+        await permit.objects.write(
+            link.bucket, link.key, _Nothing(), ObjectPut(Attributes(DEFAULT_TYPE), 0, _NEW)
+        )
 
 
 class _Nothing:
@@ -118,7 +120,7 @@ class Arrival:
         permit = await self._enter(await self._room.hold())
         with Body(request, self._call.context.transfers) as self._body:
             self._body.expect(md5_in(request.headers), sha256_in(request.headers))
-            put = Put(Attributes(_type_for(self._names[0])), self.size, _NEW, keys=self._counted)
+            put = ObjectPut(Attributes(_type_for(self._names[0])), self.size, _NEW, keys=self._counted)
             await permit.objects.write(self._link.bucket, self._keys[0], self, put)
 
     async def read(self, *, few: bool = False) -> bytes:
