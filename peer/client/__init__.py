@@ -7,6 +7,7 @@ Both have the same methods (AsyncClient also follows events). They learn the add
 them, go on at another peer when one dies, and verify uploads and downloads.
 
     sync  aio       the two clients: start reading at `Client` in sync.py
+    common          their base, with all operations
     model           records for the caller
     profile  trust  profiles; certificates
     forks           what to do after os.fork()

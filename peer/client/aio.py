@@ -5,14 +5,7 @@ from __future__ import annotations
 import asyncio
 import concurrent.futures.thread  # noqa: F401  # asyncio would import it at the first request (forks.py says why not)
 import ssl
-from collections.abc import (
-    AsyncGenerator,
-    AsyncIterable,
-    AsyncIterator,
-    Collection,
-    Mapping,
-    Sequence,
-)
+from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Collection, Mapping, Sequence
 from datetime import datetime
 from types import TracebackType
 from typing import Any, Self, TypeVar
@@ -20,39 +13,26 @@ from typing import Any, Self, TypeVar
 import aiohttp
 from yarl import URL
 
-from peer.client.content.bodies import AsyncData, AsyncSource, Data, MemorySource, Progress, source_of
+from peer.client.common import AllOperations
+from peer.client.content.bodies import AsyncData, AsyncSource, Data, Progress, source_of
 from peer.client.content.parts import worth_parts
 from peer.client.events.aio_events import stream
 from peer.client.events.following import Event, Following, events_request
 from peer.client.forks import in_child
 from peer.client.methods import cluster, objects
-from peer.client.methods.backups import BackupOperations
-from peer.client.methods.buckets import BucketOperations
-from peer.client.methods.cluster import ClusterOperations
-from peer.client.methods.objects import ObjectOperations
 from peer.client.methods.operations import CoroutineClient
-from peer.client.methods.people import AccountOperations
-from peer.client.methods.policies import PolicyOperations
-from peer.client.methods.providers import ProviderOperations
-from peer.client.model import (
-    ObjectInfo,
-    Prefix,
-    Stored,
-    VersionInfo,
-)
+from peer.client.model import ObjectInfo, Prefix, Stored, VersionInfo
 from peer.client.network.aio_connections import Connector, Patience, close_with_loop, queue_signals
 from peer.client.network.aio_watching import AsyncWatcher
 from peer.client.network.slots import most_connections
 from peer.client.protocol.attempts import PATIENCE_S, AttemptError, Fate
 from peer.client.protocol.calls import Call, Steps
-from peer.client.protocol.core import PROGRESS_BYTES
 from peer.client.protocol.once import once
 from peer.client.protocol.pulse import Waiting
 from peer.client.protocol.wire import STREAM_SILENCE_S, Repeat, Request
 from peer.client.transfers.aio_download import BROKEN, AsyncDownload, AsyncMetered, lower, read_whole
 from peer.client.transfers.aio_uploading import AsyncUploading
-from peer.client.transfers.assembly import Assembly
-from peer.client.transfers.transfer import Incoming, check_put, same_bytes
+from peer.client.transfers.transfer import Incoming, check_stored, is_small, same_bytes
 from peer.client.trust import for_aiohttp, refusal
 from peer.errors import AtollError, Unavailable
 
@@ -65,16 +45,7 @@ MAX_HEADERS = 2304
 """The most headers in an answer. An object may have more than a thousand entries of metadata."""
 
 
-class AsyncClient(
-    BucketOperations,
-    ObjectOperations,
-    AccountOperations,
-    PolicyOperations,
-    ProviderOperations,
-    BackupOperations,
-    ClusterOperations,
-    CoroutineClient,
-):
+class AsyncClient(AllOperations, CoroutineClient):
     """Access to an Atoll cluster from an asyncio program. `Client` describes peers, retries and errors.
 
         async with AsyncClient("http://127.0.0.1:7401", access_key="...", secret_key="...") as client:
@@ -100,14 +71,7 @@ class AsyncClient(
     ) -> None:
         """`endpoints`: addresses of the HTTP API, whose port is the peer's S3 port + 1. `token`: the token of a session
         (`sign_in`), instead of keys. `tls`: a context for certificates that this machine does not trust."""
-        super().__init__(
-            endpoints,
-            access_key=access_key,
-            secret_key=secret_key,
-            token=token,
-            pin=pin,
-            patience_s=patience_s,
-        )
+        super().__init__(endpoints, access_key, secret_key, token=token, pin=pin, patience_s=patience_s)
         self._tls = tls
         self._loop: asyncio.AbstractEventLoop | None = None
         self._session: aiohttp.ClientSession | None = None
@@ -193,13 +157,10 @@ class AsyncClient(
         described = cache_control, content_disposition, content_encoding, content_language, expires
         call = objects.put(bucket, key, content_type, metadata, if_match, if_none_match, described, tags)
         source = AsyncSource(data) if isinstance(data, AsyncIterable) else source_of(data)
-        small = isinstance(source, MemorySource) and (source.size or 0) < PROGRESS_BYTES
-        await self._learn(transfer=not small)
+        await self._learn(transfer=not is_small(source))
         if parts and worth_parts(source.size):
-            given = if_match, if_none_match
-            await self._run(objects.check(bucket, key, given))
             kept = objects.kept_headers(content_type, metadata, described, tags)
-            assembly = Assembly(bucket, key, kept, given, self._core.chunk_bytes)
+            assembly = await self._prepare_parts(bucket, key, kept, (if_match, if_none_match))
             done = await AsyncUploading(
                 self, assembly, source, at_once=parts, resume=resume, progress=progress
             ).run()
@@ -207,10 +168,8 @@ class AsyncClient(
                 return done
             source = done
         body = AsyncMetered(source, self._core.chunk_bytes, progress)
-        preferred = await self._owners(bucket, key, body.size, prefer_owner)
-        stored = await self._run(call, body, preferred)
-        check_put(body.hasher, stored.etag, stored.size if stored.size >= 0 else None, call.request.what)
-        return stored
+        stored = await self._run(call, body, await self._owners(bucket, key, body.size, prefer_owner))
+        return check_stored(body.hasher, stored)
 
     async def get(
         self,
@@ -228,15 +187,7 @@ class AsyncClient(
         """Open an object for reading. Returns once a peer has begun to answer; the AsyncDownload delivers the bytes.
         `Client.get` describes the options and the errors."""
         await self._learn(transfer=True)
-        incoming = Incoming(
-            bucket,
-            key,
-            span=span,
-            if_match=if_match,
-            if_none_match=if_none_match,
-            chunk_bytes=self._core.chunk_bytes,
-            version=version,
-        )
+        incoming = Incoming(bucket, key, span, if_match, if_none_match, self._core.chunk_bytes, version)
         preferred = await self._owners(bucket, key, size_hint, prefer_owner)
         attempts = self._core.attempts(incoming.request(), preferred)
         download = AsyncDownload(self.send, self._core.waiting, incoming, attempts, progress)
@@ -324,15 +275,6 @@ class AsyncClient(
         async with self._learning:
             await self._run_steps(cluster.refresh(self._core))
 
-    async def _owners(
-        self, bucket: str, key: str, size: int | None, prefer_owner: bool | None
-    ) -> Sequence[str]:
-        """The addresses of the peers that own a key; () if the lookup is not worth it (`Core.wants_owners`) or
-        fails."""
-        if not self._core.wants_owners(size, prefer_owner):
-            return ()
-        return await self._run_steps(cluster.owners(bucket, key))
-
     async def send(
         self, url: str, request: Request, waiting: Waiting, body: AsyncMetered | None = None
     ) -> aiohttp.ClientResponse:
@@ -419,28 +361,22 @@ class AsyncClient(
         self._settle()
         if call.learns:
             await self._learn(transfer=False)
-        attempts = self._core.attempts(call.request, preferred)
-        while True:
-            url = attempts.pick()
-            waiting = self._core.waiting(url, attempts, body)
-            try:
-                response = await self.send(url, call.request, waiting, body)
-                content = await read_whole(response)
-                result = self._core.judge(call, response.status, lower(response.headers), content, attempts)
-            except AttemptError as failure:
-                if self._core.failed(failure, call.request, body):
-                    await self._learn(transfer=True)
-                pause_s = attempts.failed(failure, can_repeat=body is None or body.can_repeat())
-            except BaseException as error:
-                attempts.ended_by(error)
-                raise
-            else:
-                attempts.answered()
-                return result
-            finally:
-                waiting.end()
-            self._core.tell(call.request, attempts, pause_s)
-            await asyncio.sleep(pause_s)
+        with self._core.attempts(call.request, preferred) as attempts:
+            while True:
+                url = attempts.pick()
+                waiting = self._core.waiting(url, attempts, body)
+                try:
+                    response = await self.send(url, call.request, waiting, body)
+                    content = await read_whole(response)
+                    return self._core.judge(call, response.status, lower(response.headers), content, attempts)
+                except AttemptError as failure:
+                    if self._core.failed(failure, call.request, body):
+                        await self._learn(transfer=True)
+                    pause_s = attempts.failed(failure, can_repeat=body is None or body.can_repeat())
+                finally:
+                    waiting.end()
+                self._core.tell(call.request, attempts, pause_s)
+                await asyncio.sleep(pause_s)
 
     async def _run_steps(self, steps: Steps[T]) -> T:
         """Run the steps of an operation one after the other, and return its result. Steps that are functions run in a

@@ -10,49 +10,28 @@ from datetime import datetime
 from types import TracebackType
 from typing import Any, Self, TypeVar
 
-from peer.client.content.bodies import BodyError, Data, MemorySource, Progress, source_of
+from peer.client.common import AllOperations
+from peer.client.content.bodies import BodyError, Data, Progress, source_of
 from peer.client.content.parts import worth_parts
 from peer.client.forks import in_child
 from peer.client.methods import cluster, objects, restoring
-from peer.client.methods.backups import BackupOperations
-from peer.client.methods.buckets import BucketOperations
-from peer.client.methods.cluster import ClusterOperations
-from peer.client.methods.objects import ObjectOperations
 from peer.client.methods.operations import BlockingClient
-from peer.client.methods.people import AccountOperations
-from peer.client.methods.policies import PolicyOperations
-from peer.client.methods.providers import ProviderOperations
-from peer.client.model import (
-    ObjectInfo,
-    Prefix,
-    Stored,
-    VersionInfo,
-)
+from peer.client.model import ObjectInfo, Prefix, Stored, VersionInfo
 from peer.client.network.connections import Connections
 from peer.client.network.watching import Watcher
 from peer.client.protocol.attempts import PATIENCE_S, AttemptError
 from peer.client.protocol.calls import Call, Steps
-from peer.client.protocol.core import PROGRESS_BYTES, Metered
+from peer.client.protocol.core import Metered
 from peer.client.protocol.once import once
 from peer.client.protocol.wire import Repeat
-from peer.client.transfers.assembly import Assembly
 from peer.client.transfers.download import Download
-from peer.client.transfers.transfer import Incoming, check_put, same_bytes
+from peer.client.transfers.transfer import Incoming, check_stored, is_small, same_bytes
 from peer.errors import AtollError
 
 T = TypeVar("T")
 
 
-class Client(
-    BucketOperations,
-    ObjectOperations,
-    AccountOperations,
-    PolicyOperations,
-    ProviderOperations,
-    BackupOperations,
-    ClusterOperations,
-    BlockingClient,
-):
+class Client(AllOperations, BlockingClient):
     """Access to an Atoll cluster. Thread-safe. Use it as a context manager, or call `close`.
 
         with Client("http://127.0.0.1:7401", access_key="...", secret_key="...") as client:
@@ -87,14 +66,7 @@ class Client(
         """`endpoints`: addresses of the HTTP API, whose port is the peer's S3 port + 1. `token`: the token of a session
         (`sign_in`), instead of keys. `tls`: a context for certificates that this machine does not trust. Connects to no
         peer yet. Raises Invalid for malformed endpoints or credentials (`Core`)."""
-        super().__init__(
-            endpoints,
-            access_key=access_key,
-            secret_key=secret_key,
-            token=token,
-            pin=pin,
-            patience_s=patience_s,
-        )
+        super().__init__(endpoints, access_key, secret_key, token=token, pin=pin, patience_s=patience_s)
         self._connections = Connections(tls)
         self._watcher = Watcher(self._core.pulse, self._connections.unconnected)
         self._core.pulse.on_wait = self._watcher.wake
@@ -170,22 +142,19 @@ class Client(
         described = cache_control, content_disposition, content_encoding, content_language, expires
         call = objects.put(bucket, key, content_type, metadata, if_match, if_none_match, described, tags)
         source = source_of(data)
-        self._learn(transfer=not (isinstance(source, MemorySource) and (source.size or 0) < PROGRESS_BYTES))
+        self._learn(transfer=not is_small(source))
         if parts and worth_parts(source.size):
             from peer.client.transfers.uploading import Uploading  # only here: short commands need no threads
 
-            given = if_match, if_none_match
-            self._run(objects.check(bucket, key, given))
             kept = objects.kept_headers(content_type, metadata, described, tags)
-            assembly = Assembly(bucket, key, kept, given, self._core.chunk_bytes)
+            assembly = self._prepare_parts(bucket, key, kept, (if_match, if_none_match))
             done = Uploading(self, assembly, source, at_once=parts, resume=resume, progress=progress).run()
             if isinstance(done, Stored):
                 return done
             source = done
         body = Metered(source, self._core.chunk_bytes, progress)
         stored = self._run(call, body, self._owners(bucket, key, body.size, prefer_owner))
-        check_put(body.hasher, stored.etag, stored.size if stored.size >= 0 else None, call.request.what)
-        return stored
+        return check_stored(body.hasher, stored)
 
     def get(
         self,
@@ -212,15 +181,7 @@ class Client(
         hold (with the code NotModified for `if_none_match`).
         """
         self._learn(transfer=True)
-        incoming = Incoming(
-            bucket,
-            key,
-            span=span,
-            if_match=if_match,
-            if_none_match=if_none_match,
-            chunk_bytes=self._core.chunk_bytes,
-            version=version,
-        )
+        incoming = Incoming(bucket, key, span, if_match, if_none_match, self._core.chunk_bytes, version)
         attempts = self._core.attempts(incoming.request(), self._owners(bucket, key, size_hint, prefer_owner))
         return Download(self._core, self._connections, self._sleep, incoming, attempts, progress)
 
@@ -313,13 +274,6 @@ class Client(
         finally:
             self._learning.release()
 
-    def _owners(self, bucket: str, key: str, size: int | None, prefer_owner: bool | None) -> Sequence[str]:
-        """The addresses of the peers that own a key; () if the lookup is not worth it (`Core.wants_owners`) or
-        fails."""
-        if not self._core.wants_owners(size, prefer_owner):
-            return ()
-        return self._run_steps(cluster.owners(bucket, key))
-
     def _run(self, call: Call[T], body: Metered | None = None, preferred: Sequence[str] = ()) -> T:
         """Run one call, with retries at other peers, and return its parsed answer.
 
@@ -330,35 +284,28 @@ class Client(
             return self._run_steps(once(call, self._core.book))
         if call.learns:
             self._learn(transfer=False)
-        attempts = self._core.attempts(call.request, preferred)
         headers = self._core.headers(call.request)
-        while True:
-            url = attempts.pick()
-            waiting = self._core.waiting(url, attempts, body)
-            try:
-                answer = self._connections.send(
-                    url, call.request, headers, body, waiting, self._core.connect_s()
-                )
-                content = answer.read()
-                result = self._core.judge(call, answer.status, answer.headers, content, attempts)
-            except AttemptError as failure:
-                if self._core.failed(failure, call.request, body):
-                    self._learn(transfer=True)
-                pause_s = attempts.failed(failure, can_repeat=body is None or body.can_repeat())
-            except BodyError as problem:
-                attempts.abandoned()
-                attempts.raise_if_in_doubt(problem.cause)
-                raise problem.cause from None
-            except BaseException as error:
-                attempts.ended_by(error)
-                raise
-            else:
-                attempts.answered()
-                return result
-            finally:
-                waiting.end()
-            self._core.tell(call.request, attempts, pause_s)
-            self._sleep(pause_s)
+        with self._core.attempts(call.request, preferred) as attempts:
+            while True:
+                url = attempts.pick()
+                waiting = self._core.waiting(url, attempts, body)
+                try:
+                    answer = self._connections.send(
+                        url, call.request, headers, body, waiting, self._core.connect_s()
+                    )
+                    return self._core.judge(call, answer.status, answer.headers, answer.read(), attempts)
+                except AttemptError as failure:
+                    if self._core.failed(failure, call.request, body):
+                        self._learn(transfer=True)
+                    pause_s = attempts.failed(failure, can_repeat=body is None or body.can_repeat())
+                except BodyError as problem:
+                    attempts.abandoned()
+                    attempts.raise_if_in_doubt(problem.cause)
+                    raise problem.cause from None
+                finally:
+                    waiting.end()
+                self._core.tell(call.request, attempts, pause_s)
+                self._sleep(pause_s)
 
     def _run_steps(self, steps: Steps[T]) -> T:
         """Run the steps of an operation one after the other, and return its result. An AtollError of a step is thrown

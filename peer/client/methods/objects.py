@@ -53,6 +53,7 @@ from peer.errors import AtollError, Conflict, Invalid, UnknownOutcome
 T = TypeVar("T")
 Conditions = tuple[str | None, str | None]
 """The ETags for If-Match and If-None-Match."""
+_KEPT = [name.replace("_", "-").title() for name in ("content_type", *DESCRIBED)]
 
 
 class ObjectOperations:
@@ -460,8 +461,7 @@ def kept_headers(
 ) -> dict[str, str]:
     """The headers that a peer stores with an object. `described`: values for the headers in DESCRIBED, in that order.
     Raises Invalid for a name or value that cannot be sent."""
-    names = [name.replace("_", "-").title() for name in ("content_type", *DESCRIBED)]
-    kept = wire.metadata_headers(metadata, dict(zip(names, (content_type, *described), strict=False)))
+    kept = wire.metadata_headers(metadata, dict(zip(_KEPT, (content_type, *described), strict=False)))
     return kept | wire.tags_header(tags)
 
 

@@ -54,25 +54,23 @@ class Operation(Generic[P, T]):
 
 
 def _add_methods(client: type, method: Callable[[Callable[..., Any], str], Callable[..., Any]]) -> None:
-    """Replace each Operation of the direct bases of the class `client` by a method, set on `client`. `method` makes it
-    from the operation's function and the name of the client's method that runs its result. Names that the class defines
-    itself are left alone."""
-    own = frozenset(vars(client))
-    for base in client.__bases__:
-        for name, found in vars(base).items():
-            if isinstance(found, Operation) and name not in own:
-                make = found.make
-                made = wraps(make)(method(make, "_run_steps" if isgeneratorfunction(make) else "_run"))
-                made.__annotations__ = make.__annotations__  # from 3.14 on, `wraps` copies the unchanged ones
-                setattr(client, name, made)
+    """Replace each Operation that the class `client` inherits by a method. `method` makes it from the operation's
+    function and the name of the client's method that runs its result."""
+    members = {name: member for base in reversed(client.__mro__) for name, member in vars(base).items()}
+    for name, member in members.items():
+        if isinstance(member, Operation):
+            make = member.make
+            made = wraps(make)(method(make, "_run_steps" if isgeneratorfunction(make) else "_run"))
+            made.__annotations__ = make.__annotations__  # from 3.14 on, `wraps` copies the unchanged ones
+            setattr(client, name, made)
 
 
 class ClientBase:
     """What both clients have besides operations."""
 
-    def __init__(self, endpoints: str | Sequence[str], **options: Any) -> None:
-        """`options`: the other arguments of `Core`."""
-        self._core = Core(endpoints, **options)
+    def __init__(self, endpoints: str | Sequence[str], *keys: str | None, **options: Any) -> None:
+        """`keys` and `options`: the other arguments of `Core`."""
+        self._core = Core(endpoints, *keys, **options)
 
     @classmethod
     def from_profile(cls, name: str | Profile | None = None, **options: Any) -> Self:
@@ -102,7 +100,7 @@ class BlockingClient(ClientBase):
     """A client whose operations are methods that block."""
 
     def __init_subclass__(cls, **options: Any) -> None:
-        """Turn the operations of the subclass's direct bases into blocking methods."""
+        """Turn the operations of the subclass into blocking methods."""
         super().__init_subclass__(**options)
         _add_methods(cls, _blocking)
 
@@ -117,7 +115,7 @@ class CoroutineClient(ClientBase):
     """A client whose operations are coroutines."""
 
     def __init_subclass__(cls, **options: Any) -> None:
-        """Turn the operations of the subclass's direct bases into coroutine methods."""
+        """Turn the operations of the subclass into coroutine methods."""
         super().__init_subclass__(**options)
         _add_methods(cls, _coroutine)
 

@@ -26,6 +26,7 @@ import enum
 import errno
 from collections.abc import Callable, Collection
 from random import Random
+from typing import Self
 
 from peer.base.backoff import Backoff
 from peer.client.protocol.peers import PeerBook
@@ -114,6 +115,14 @@ class Attempts:
         self.last_kind: tuple[object, ...] = ()
         """The same for two failures that differ only in details, such as the id of the request."""
 
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
+        """End the last attempt, unless that was done already."""
+        if self._peer is not None:
+            self.ended_by(error)
+
     @property
     def in_doubt(self) -> bool:
         """Whether this is a write that an earlier attempt may have applied: its answer was lost, or was UnknownOutcome.
@@ -159,10 +168,12 @@ class Attempts:
         if peer is not None:
             self._book.abandoned(peer)
 
-    def ended_by(self, error: BaseException) -> None:
-        """End the attempt with an error that no retry follows. An AtollError is a final answer (`raise_if_in_doubt`);
-        with any other, the attempt is `abandoned`."""
-        if isinstance(error, AtollError):
+    def ended_by(self, error: BaseException | None) -> None:
+        """End the attempt that no retry follows; None for a success. An AtollError is a final answer
+        (`raise_if_in_doubt`); with any other error, the attempt is `abandoned`."""
+        if error is None:
+            self.answered()
+        elif isinstance(error, AtollError):
             self.answered()
             self.raise_if_in_doubt(error)
         else:

@@ -19,7 +19,7 @@ from peer.client.protocol.core import Meter
 from peer.client.protocol.pulse import Waiting
 from peer.client.protocol.wire import Request
 from peer.client.transfers.transfer import DownloadBase, Incoming
-from peer.errors import AtollError, Unavailable
+from peer.errors import Unavailable
 
 BROKEN = (aiohttp.ClientError, OSError, TimeoutError)
 """The errors that aiohttp raises if a connection fails."""
@@ -31,6 +31,8 @@ class AsyncDownload(DownloadBase):
     """The bytes of one object: iterate over its blocks, or call `read` or `save`. Each closes it at the end. If a peer
     fails, another one delivers the rest. `Download` lists the errors."""
 
+    _answer: aiohttp.ClientResponse | None = None
+
     def __init__(
         self, send: Send, wait: Wait, incoming: Incoming, attempts: Attempts, progress: Progress | None
     ) -> None:
@@ -38,7 +40,6 @@ class AsyncDownload(DownloadBase):
         super().__init__(incoming, attempts, progress)
         self._send = send
         self._wait = wait
-        self._response: aiohttp.ClientResponse | None = None
         self._loop = asyncio.get_running_loop()
 
     async def __aiter__(self) -> AsyncIterator[bytes]:
@@ -70,17 +71,9 @@ class AsyncDownload(DownloadBase):
                 total += len(block)
         return total
 
-    def close(self) -> None:
-        """End the download. Bytes that were not read are dropped. Idempotent."""
-        self._end_wait()
-        if self._response is not None:
-            self._response.close()
-            self._response = None
-            self._attempts.abandoned()
-
     def __del__(self) -> None:
         """If the download is still open, have its event loop close it."""
-        if self._response is not None:
+        if self._answer is not None:
             with suppress(RuntimeError):  # the loop and its connections are closed already
                 self._loop.call_soon_threadsafe(self.close)  # the garbage collector may run in any thread
 
@@ -96,73 +89,48 @@ class AsyncDownload(DownloadBase):
     async def open(self) -> None:
         """Request the missing bytes, with retries at other peers, until the head of a 200 or 206 answer arrives. Raises
         the AtollError of a final refusal, or when the retries are used up."""
-        while self._response is None:
+        self._closed = False
+        while self._answer is None:
             url = self._attempts.pick()
             waiting = self._waiting = self._wait(url, self._attempts)
             try:
-                await self._accept(await self._send(url, self._incoming.request(), waiting))
+                answer = await self._send(url, self._incoming.request(), waiting)
+                headers = lower(answer.headers)
+                if not self._accept(answer, headers):
+                    raise self._incoming.refusal(answer.status, headers, await read_whole(answer))
             except AttemptError as error:
                 await asyncio.sleep(self._pause_after(error))
             except BaseException as error:
                 self._give_up(error)
                 raise
 
-    async def _accept(self, response: aiohttp.ClientResponse) -> None:
-        """Keep a 200 or 206 answer as the source of the next bytes, unless `Incoming.accept` raises. For any other
-        status, raises AttemptError if a retry may help, else the answer's AtollError."""
-        headers = lower(response.headers)
-        if response.status in (200, 206):
-            try:
-                self._incoming.accept(response.status, headers)
-            except AtollError:
-                response.close()
-                raise
-            self._response = response
-            return
-        raise self._incoming.refusal(response.status, headers, await read_whole(response))
-
     async def _next(self) -> bytes:
-        """Return the next bytes, b"" after the last one. Reports progress, and goes on at another peer if the
-        connection breaks.
-
-        Raises Corrupt instead of returning the last bytes if the ETag does not match, ValueError if the download was
-        closed early, RuntimeError on another event loop than its own, and the errors of `open`.
-        """
-        while not self._incoming.complete:
-            if self._response is None or self._waiting is None:
-                raise ValueError("this download is closed")
+        """The next bytes, b"" after the last one. Goes on at another peer if the connection breaks."""
+        while self._has_more():
+            answer, waiting = self._answer, self._waiting
+            assert answer is not None and waiting is not None
             if self._loop is not asyncio.get_running_loop():
                 raise RuntimeError(
                     "this download belongs to the event loop it was opened on; get the object again"
                 )
-            self._waiting.expect()
+            waiting.expect()
             try:
-                block = await self._response.content.readany()
+                block = await answer.content.readany()
                 if not block:
                     raise ConnectionError("the answer ended early")
             except BROKEN as problem:
-                self._response.close()
-                self._response = None
+                answer.close()
                 await asyncio.sleep(self._pause_after(AttemptError(Fate.LOST, problem)))
                 await self.open()
-                continue
-            self._waiting.rest()
-            self._take(block)
-            if self._incoming.complete:
-                self._finish()
-            return block
-        if self._response is not None:
-            self._finish()
+            else:
+                waiting.rest()
+                self._take(block)
+                return block
         return b""
 
-    def _finish(self) -> None:
-        """End the last attempt, and release its connection. Raises Corrupt if the bytes do not match the ETag."""
-        response, self._response = self._response, None
-        if response is not None:
-            response.release()
-            self._attempts.answered()
-        self._end_wait()
-        self._incoming.finish()
+    def _release(self) -> None:
+        assert self._answer is not None
+        self._answer.release()
 
 
 class AsyncMetered(Meter[Source | AsyncSource]):

@@ -5,14 +5,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator
 
-from peer.client.content.bodies import AsyncSource, Bytes, MemorySource, Source
+from peer.client.content.bodies import AsyncSource, Bytes, Source
 from peer.client.content.pieces import Cutter, Piece
 from peer.client.methods.operations import CoroutineClient
 from peer.client.model import Stored
 from peer.client.transfers.aio_download import AsyncMetered, blocks_of
-from peer.client.transfers.assembly import is_whole, joined
-from peer.client.transfers.transfer import check_put
-from peer.client.transfers.uploading import UploadBase
+from peer.client.transfers.assembly import joined
+from peer.client.transfers.uploading import EMPTY, UploadBase
 from peer.errors import AtollError
 
 
@@ -20,17 +19,10 @@ class AsyncUploading(UploadBase[CoroutineClient]):
     """One upload of an AsyncClient, with a task for each part that is being sent."""
 
     async def run(self) -> Stored | Source | AsyncSource:
-        """Send the body in parts, and return what was stored. If the upload cannot be used any more (`is_gone`), it is
-        begun anew once, unless the body is a stream.
-
-        If the body is a short stream, or the peers are too old to take parts, nothing is stored. The result is then a
-        source of the whole body, which the caller has to put with one request.
-        """
+        """Send the body in parts, as `Uploading.run` does."""
         pieces = self._every()
-        first = await anext(pieces, None)
-        if first is None:
-            return MemorySource(b"")
-        if self._streams and is_whole(first):
+        first = await anext(pieces, None) or EMPTY  # `anext` of Python 3.11 fails on a tuple as default
+        if self._needs_no_parts(first):
             return first.source
         if not await self._client._run_steps(self._begin(first)):
             return AsyncSource(_joined(first, pieces)) if self._streams else self._source
@@ -72,16 +64,13 @@ class AsyncUploading(UploadBase[CoroutineClient]):
         return await self._client._run_steps(self._complete())
 
     async def _send_one(self, piece: Piece, turns: asyncio.Semaphore) -> None:
-        """Send one part, unless the peers have it already, and record it for the completion. Raises Corrupt if the peer
-        stored other bytes. In any case closes `piece` and releases `turns`, which the caller has acquired."""
+        """Send one part, unless the peers have it already. Releases `turns`, which the caller has acquired."""
         try:
             if await asyncio.to_thread(self._assembly.has, piece):
                 self._note(piece.size)
                 return
             body = AsyncMetered(piece.source, self._assembly.chunk_bytes, self._note)
-            part = await self._client._run(self._assembly.put(piece.number), body)
-            check_put(body.hasher, part.etag, part.size, self._assembly.what)
-            self._assembly.stored(part)
+            self._record(await self._client._run(self._assembly.put(piece.number), body), body.hasher)
         finally:
             piece.close()
             turns.release()

@@ -15,7 +15,6 @@ from peer.client.protocol.attempts import AttemptError, Attempts
 from peer.client.protocol.core import Core
 from peer.client.protocol.wire import MAX_ERROR_BYTES
 from peer.client.transfers.transfer import DownloadBase, Incoming
-from peer.errors import AtollError
 
 BLOCK_BYTES = 256 * 1024
 """Size of a block: large enough for few calls, small enough to stay in the processor's cache."""
@@ -49,7 +48,6 @@ class Download(DownloadBase):
         self._core = core
         self._connections = connections
         self._sleep = sleep
-        self._closed = False
         self._open()
 
     def on_progress(self, progress: Progress) -> None:
@@ -87,15 +85,6 @@ class Download(DownloadBase):
         with self, output_file(Path(path), overwrite=overwrite) as file:
             return self.write_to(file)
 
-    def close(self) -> None:
-        """End the download. Bytes that were not read are dropped. Idempotent."""
-        self._closed = True
-        self._end_wait()
-        if self._answer is not None:
-            self._answer.close()
-            self._answer = None
-            self._attempts.abandoned()
-
     def __del__(self) -> None:
         """Close the download if it still has a connection."""
         if self._answer is not None:
@@ -119,65 +108,31 @@ class Download(DownloadBase):
             waiting = self._waiting = self._core.waiting(url, self._attempts)
             headers, connect_s = self._core.headers(request), self._core.connect_s()
             try:
-                self._accept(self._connections.send(url, request, headers, None, waiting, connect_s))
+                answer = self._connections.send(url, request, headers, None, waiting, connect_s)
+                if not self._accept(answer, answer.headers):
+                    raise self._incoming.refusal(answer.status, answer.headers, answer.read(MAX_ERROR_BYTES))
             except AttemptError as error:
                 self._sleep(self._pause_after(error))
             except BaseException as error:
                 self._give_up(error)
                 raise
 
-    def _accept(self, answer: Answer) -> None:
-        """Keep a 200 or 206 answer as the source of the next bytes, unless `Incoming.accept` raises. For any other
-        status, raises AttemptError if a retry may help, else the answer's AtollError."""
-        if answer.status in (200, 206):
-            try:
-                self._incoming.accept(answer.status, answer.headers)
-            except AtollError:
-                answer.close()
-                raise
-            self._answer = answer
-            return
-        raise self._incoming.refusal(answer.status, answer.headers, answer.read(MAX_ERROR_BYTES))
-
     def _blocks(self) -> Iterator[memoryview]:
-        """The remaining bytes, in blocks that reuse one buffer."""
+        """The remaining bytes, in blocks that reuse one buffer. Goes on at another peer if the connection breaks."""
         room = memoryview(bytearray(min(BLOCK_BYTES, max(1, self.length))))
-        while got := self._read_into(room):
-            yield room[:got]
-
-    def _read_into(self, room: memoryview) -> int:
-        """Read the next bytes into `room`. Returns their number, 0 after the last one. Reports progress, and goes on at
-        another peer if the connection breaks.
-
-        Raises Corrupt after reading the last bytes if the ETag does not match, ValueError if the download was closed
-        early, and the errors of `_open`.
-        """
-        while not self._incoming.complete:
-            if self._closed:
-                raise ValueError("this download is closed")
+        while self._has_more():
             assert self._answer is not None
             try:
                 got = self._answer.read_into(room)
                 if not got:
                     raise AssertionError("an answer of known length ended early without an error")
             except AttemptError as failure:
-                self._answer = None
                 self._sleep(self._pause_after(failure))
                 self._open()
-                continue
-            self._take(room[:got])
-            if self._incoming.complete:
-                self._finish()
-            return got
-        if self._answer is not None:
-            self._finish()
-        return 0
+            else:
+                self._take(room[:got])
+                yield room[:got]
 
-    def _finish(self) -> None:
-        """End the last attempt, and release its connection. Raises Corrupt if the bytes do not match the ETag."""
-        answer, self._answer = self._answer, None
-        if answer is not None:
-            answer.read_into(memoryview(bytearray(1)))  # lets the connection be reused
-            self._attempts.answered()
-        self._end_wait()
-        self._incoming.finish()
+    def _release(self) -> None:
+        assert self._answer is not None
+        self._answer.read_into(memoryview(bytearray(1)))

@@ -8,9 +8,9 @@ from collections.abc import Mapping
 from typing import Protocol
 
 from peer.base.etag import EtagHasher, chunks_in
-from peer.client.content.bodies import Bytes, Progress, Source
+from peer.client.content.bodies import AsyncSource, Bytes, MemorySource, Progress, Source
 from peer.client.content.parts import RULE, PartsHasher
-from peer.client.model import ObjectInfo
+from peer.client.model import ObjectInfo, Stored
 from peer.client.protocol.attempts import AttemptError, Attempts
 from peer.client.protocol.core import PROGRESS_BYTES, retryable
 from peer.client.protocol.pulse import Waiting
@@ -23,10 +23,22 @@ from peer.client.protocol.wire import (
     object_path,
     range_header,
 )
-from peer.errors import Conflict, Corrupt, Unavailable
+from peer.errors import AtollError, Conflict, Corrupt, Unavailable
 
 _MD5 = re.compile(r"[0-9a-f]{32}")
 _CONTENT_RANGE = re.compile(r"bytes (\d+)-(\d+)/(\d+)")
+
+
+def is_small(source: Source | AsyncSource) -> bool:
+    """Whether a put of this body can begin before the client knows the cluster (`Core.should_learn`)."""
+    return isinstance(source, MemorySource) and (source.size or 0) < PROGRESS_BYTES
+
+
+def check_stored(hasher: EtagHasher, stored: Stored) -> Stored:
+    """Return the result of a put, after `check_put`."""
+    size = stored.size if stored.size >= 0 else None
+    check_put(hasher, stored.etag, size, f"put {stored.bucket}/{stored.key}")
+    return stored
 
 
 def check_put(hasher: EtagHasher, etag: str, size: int | None, what: str) -> None:
@@ -104,7 +116,6 @@ class Incoming:
         self,
         bucket: str,
         key: str,
-        *,
         span: tuple[int, int | None] | None,
         if_match: str | None,
         if_none_match: str | None,
@@ -112,7 +123,7 @@ class Incoming:
         version: str | None = None,
     ) -> None:
         """`chunk_bytes` is the cluster's chunk size; the other arguments are those of `Client.get`. Raises Invalid for
-        a malformed span or ETag."""
+        a malformed name, span or ETag."""
         self.bucket = bucket
         self.key = key
         self.info: ObjectInfo | None = None
@@ -121,7 +132,7 @@ class Incoming:
         self.received = 0
         self._first = range_header(span) | conditions(if_match, if_none_match)
         self._whole = span is None
-        self._version = version
+        self._path = object_path(bucket, key, version)
         self._empty = is_empty(span)
         self._offset = 0  # position of the download's first byte in the object
         self._chunk_bytes = chunk_bytes
@@ -141,8 +152,7 @@ class Incoming:
             headers = range_header((start, self._offset + self.length)) if self.length else {}
             headers |= conditions(self.info.etag or None, None)
         method = "HEAD" if self._empty else "GET"
-        path = object_path(self.bucket, self.key, self._version)
-        return Request(method, path, self.what, Repeat.FREELY, headers)
+        return Request(method, self._path, self.what, Repeat.FREELY, headers)
 
     def accept(self, status: int, headers: Mapping[str, str]) -> None:
         """Check the head of an answer (200 or 206). The first one sets `info` and `length`.
@@ -207,8 +217,16 @@ class Incoming:
             )
 
 
+class _Answer(Protocol):
+    status: int
+
+    def close(self) -> None: ...
+
+
 class DownloadBase:
-    """What `Download` and `AsyncDownload` have in common."""
+    """What `Download` and `AsyncDownload` have in common: all but sending, reading and sleeping."""
+
+    _answer: _Answer | None = None
 
     def __init__(self, incoming: Incoming, attempts: Attempts, progress: Progress | None) -> None:
         self._incoming = incoming
@@ -216,6 +234,7 @@ class DownloadBase:
         self._progress = progress
         self._waiting: Waiting | None = None
         self._moved = 0  # by the present attempt
+        self._closed = False
 
     @property
     def info(self) -> ObjectInfo:
@@ -234,12 +253,58 @@ class DownloadBase:
         the client cannot compute, as after an upload in parts through S3."""
         return self._incoming.verified
 
+    def close(self) -> None:
+        """End the download. Bytes that were not read are dropped. Idempotent."""
+        self._closed = True
+        self._end_wait()
+        if self._answer is not None:
+            self._answer.close()
+            self._answer = None
+            self._attempts.abandoned()
+
+    def _accept(self, answer: _Answer, headers: Mapping[str, str]) -> bool:
+        """Keep an answer as the source of the next bytes. Returns False if it is a refusal."""
+        if answer.status not in (200, 206):
+            return False
+        try:
+            self._incoming.accept(answer.status, headers)
+        except AtollError:
+            answer.close()
+            raise
+        self._answer = answer
+        return True
+
+    def _has_more(self) -> bool:
+        """Whether bytes are left to read from `_answer`. Raises ValueError if the download was closed early."""
+        if not self._incoming.complete:
+            if self._closed or self._answer is None:
+                raise ValueError("this download is closed")
+            return True
+        if self._answer is not None:  # it is empty
+            self._finish()
+        return False
+
     def _take(self, block: bytes | memoryview) -> None:
-        """Count and hash the next bytes, and report them as progress."""
+        """Count and hash the next bytes, and report them as progress. The last ones `_finish` the download."""
         self._moved += len(block)
         self._incoming.take(block)
         if self._progress is not None:
             self._progress(len(block))
+        if self._incoming.complete:
+            self._finish()
+
+    def _finish(self) -> None:
+        """End the last attempt. Raises Corrupt if the bytes do not match the ETag."""
+        if self._answer is not None:
+            self._release()
+            self._answer = None
+            self._attempts.answered()
+        self._end_wait()
+        self._incoming.finish()
+
+    def _release(self) -> None:
+        """Give the connection of `_answer` back for reuse."""
+        raise NotImplementedError
 
     def _give_up(self, error: BaseException) -> None:
         """End the attempt with an error after which none follows."""
@@ -249,6 +314,7 @@ class DownloadBase:
     def _pause_after(self, error: AttemptError) -> float:
         """End the attempt with this error. Returns the seconds until the next one, or raises the final error."""
         self._end_wait()
+        self._answer = None
         error.moved, self._moved = self._moved >= PROGRESS_BYTES, 0
         return self._attempts.failed(error)
 

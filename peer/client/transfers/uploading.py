@@ -8,6 +8,7 @@ from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from itertools import chain
 from typing import Any, Generic, TypeVar
 
+from peer.base.etag import EtagHasher
 from peer.client.content.bodies import AsyncSource, IterableSource, MemorySource, Progress, Source
 from peer.client.content.pieces import Cutter, Piece, pieces_of
 from peer.client.methods.operations import BlockingClient, ClientBase
@@ -15,13 +16,15 @@ from peer.client.model import Stored
 from peer.client.protocol.calls import Steps
 from peer.client.protocol.core import Metered
 from peer.client.protocol.wire import is_unknown
-from peer.client.transfers.assembly import Assembly, is_gone, is_whole, joined
+from peer.client.transfers.assembly import Assembly, Part, is_gone, is_whole, joined
 from peer.client.transfers.transfer import check_put
 from peer.errors import AtollError, Unavailable
 
 ClientT = TypeVar("ClientT", bound=ClientBase)
 OF_STREAM = 2
 """Only this many parts of a stream are sent at a time, because each is kept in memory until it is stored."""
+EMPTY = Piece(1, 0, MemorySource(b""))
+"""Stands for the first part of an empty body."""
 
 
 class UploadBase(Generic[ClientT]):
@@ -56,6 +59,9 @@ class UploadBase(Generic[ClientT]):
         """The parts of a body in memory or of a file given by its path; None for any other, which counts as a stream."""
         return None if isinstance(self._source, AsyncSource) else pieces_of(self._source)
 
+    def _needs_no_parts(self, first: Piece) -> bool:
+        return first is EMPTY or (self._streams and is_whole(first))
+
     def _begin(self, first: Piece) -> Steps[bool]:
         """Resume an unfinished upload that matches (`Assembly.find`) if `resume` allows it, or begin a new one. Returns
         False if the peers are too old to take parts. `first` is the first part of the body."""
@@ -81,6 +87,11 @@ class UploadBase(Generic[ClientT]):
         self._tell(f"{problem}; beginning a new upload")
         self._note(-self._moved)
         self._assembly.adopt((yield self._assembly.begin()), ())
+
+    def _record(self, part: Part, sent: EtagHasher) -> None:
+        """Keep a part for the completion. Raises Corrupt if the peer has stored other bytes than were sent."""
+        check_put(sent, part.etag, part.size, self._assembly.what)
+        self._assembly.stored(part)
 
     def _complete(self) -> Steps[Stored]:
         """Complete the upload, which makes the object, and tell the user if unfinished uploads that could not be
@@ -115,10 +126,8 @@ class Uploading(UploadBase[BlockingClient]):
         than one part, or the peers are too old to take parts.
         """
         pieces = self._pieces() or self._cut()
-        first = next(pieces, None)
-        if first is None:
-            return MemorySource(b"")
-        if self._streams and is_whole(first):
+        first = next(pieces, EMPTY)
+        if self._needs_no_parts(first):
             return first.source
         every = chain([first], pieces)
         if not self._client._run_steps(self._begin(first)):
@@ -159,16 +168,13 @@ class Uploading(UploadBase[BlockingClient]):
         return self._client._run_steps(self._complete())
 
     def _send_one(self, piece: Piece) -> None:
-        """Send one part, unless the peers have it already, and record it for the completion. Closes `piece` in any
-        case. Raises Corrupt if the peer reports another size or ETag (`check_put`)."""
+        """Send one part, unless the peers have it already."""
         try:
             if self._assembly.has(piece):
                 self._note(piece.size)
                 return
             body = Metered(piece.source, self._assembly.chunk_bytes, self._note)
-            part = self._client._run(self._assembly.put(piece.number), body)
-            check_put(body.hasher, part.etag, part.size, self._assembly.what)
-            self._assembly.stored(part)
+            self._record(self._client._run(self._assembly.put(piece.number), body), body.hasher)
         finally:
             piece.close()
 
