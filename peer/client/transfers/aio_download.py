@@ -154,8 +154,8 @@ class AsyncMetered(Meter[Source | AsyncSource]):
         """Begin a new attempt, and yield the blocks of the body, counted and hashed. Calls `alive()` after the
         connection has taken a block. Raises the error of the source or of `progress`, or Unavailable if the body cannot
         be read again. That error is also kept in `error`."""
-        self.restart()
         try:
+            self.restart()
             if not self.can_repeat():  # the last attempt may have read on after the retry was decided
                 raise Unavailable("the connection broke, and the body cannot be read again; put it again")
             self._reading = self.size is None
