@@ -120,8 +120,10 @@ class AsyncDownload(DownloadBase):
                     raise ConnectionError("the answer ended early")
             except BROKEN as problem:
                 answer.close()
-                await asyncio.sleep(self._pause_after(AttemptError(Fate.LOST, problem)))
-                await self.open()
+                if not self._closed:  # another task may close it during the read, or during the pause
+                    await asyncio.sleep(self._pause_after(AttemptError(Fate.LOST, problem)))
+                if not self._closed:
+                    await self.open()
             else:
                 waiting.rest()
                 self._take(block)
