@@ -286,6 +286,7 @@ class AsyncClient(AllOperations, CoroutineClient):
         headers = self._core.headers(request)
         data: Any = request.body
         patience = Patience(waiting, request.silence_s)
+        response = None
         try:
             async with patience.timeout:
                 waiting.give_up = patience.expire
@@ -296,7 +297,8 @@ class AsyncClient(AllOperations, CoroutineClient):
                     def moved() -> None:
                         """Note that the connection has taken a block of the body, and restart the deadline."""
                         waiting.moved()
-                        patience.renew()
+                        if response is None:  # the deadline ends with the head, which may come early
+                            patience.renew()
 
                     data = body.stream(moved)
                 response = await self._opened().request(

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import AsyncIterator, Iterator
 from typing import Any
 
 import pytest
+from aiohttp import web
 
-from peer.client import AsyncClient
-from tests.support.api.fake_api import FakeCluster, fake_cluster
+from peer.client import AsyncClient, Denied
+from tests.support.api.fake_api import FakeCluster, FakePeer, fake_cluster
 from tests.support.client.tools import open_client
 
 
@@ -40,4 +41,37 @@ def test_a_download_that_is_closed_while_another_task_reads_says_so(cluster: Fak
                     asyncio.get_running_loop().call_soon(download.close)
             assert client._core.pulse.idle
 
+    asyncio.run(run())
+
+
+def test_a_refusal_that_begins_while_the_body_is_sent_is_read(
+    cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    has_head, send = asyncio.Event(), AsyncClient.send
+
+    async def refuse(peer: FakePeer, request: web.Request, *_: object) -> web.StreamResponse:
+        response = web.StreamResponse(status=403)
+        await response.prepare(request)
+        await request.read()
+        await response.write_eof(b'{"error": {"code": "AccessDenied", "message": "no"}}')
+        return response
+
+    async def send_and_tell(*arguments: Any) -> Any:
+        response = await send(*arguments)
+        if response.status == 403:
+            has_head.set()
+        return response
+
+    async def body() -> AsyncIterator[bytes]:
+        yield b"before"
+        await has_head.wait()
+        yield b"after"
+
+    async def run() -> None:
+        async with open_client(AsyncClient, cluster, patience_s=0.0) as client, asyncio.timeout(60):
+            with pytest.raises(Denied):
+                await client.put("box", "k", body())
+
+    monkeypatch.setattr(FakePeer, "_data", refuse)
+    monkeypatch.setattr(AsyncClient, "send", send_and_tell)
     asyncio.run(run())
