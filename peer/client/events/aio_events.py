@@ -8,6 +8,7 @@ import aiohttp
 from yarl import URL
 
 from peer.client.events.following import FIRST_S, SILENCE_S, Event, Parser, Silent
+from peer.client.protocol.pulse import STUCK_S
 from peer.client.protocol.wire import MAX_ERROR_BYTES, Request, error_of
 from peer.client.transfers.aio_download import BROKEN, lower
 from peer.client.trust import refusal
@@ -21,7 +22,7 @@ async def stream(
 ) -> AsyncIterator[Event]:
     """Yield the events of the peer at `url` until it ends the stream. Raises Silent if the connection fails, breaks or
     times out, Corrupt for a malformed event, or the error that the peer answered, such as Denied."""
-    timeout = aiohttp.ClientTimeout(total=None, sock_connect=FIRST_S, sock_read=SILENCE_S)
+    timeout = aiohttp.ClientTimeout(total=None, connect=STUCK_S, sock_connect=FIRST_S, sock_read=SILENCE_S)
     target = URL(url + request.path, encoded=True)
     try:
         async with session.get(target, headers=headers, timeout=timeout, allow_redirects=False) as response:

@@ -69,15 +69,17 @@ class Patience:
 
 def queue_signals() -> aiohttp.TraceConfig:
     """Signals of aiohttp that tell the Patience of a request when it waits for a free connection, and when it has one.
-    Pass the Patience as `trace_request_ctx` of the request."""
+    Pass the Patience as `trace_request_ctx` of the request, if it has one."""
 
     async def queued(_: aiohttp.ClientSession, context: SimpleNamespace, __: object) -> None:
         """Tell the request's Patience that it waits for a free connection."""
-        context.trace_request_ctx.queue()
+        if context.trace_request_ctx is not None:
+            context.trace_request_ctx.queue()
 
     async def unqueued(_: aiohttp.ClientSession, context: SimpleNamespace, __: object) -> None:
         """Tell the request's Patience that the wait for a connection is over."""
-        context.trace_request_ctx.unqueue()
+        if context.trace_request_ctx is not None:
+            context.trace_request_ctx.unqueue()
 
     signals = aiohttp.TraceConfig()
     signals.on_connection_queued_start.append(queued)

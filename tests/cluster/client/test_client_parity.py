@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from aiohttp import web
 
-from peer.client import AsyncClient, Denied
+from peer.client import AsyncClient, Denied, NotFound
 from tests.support.api.fake_api import FakeCluster, FakePeer, fake_cluster
 from tests.support.client.tools import open_client
 
@@ -74,4 +74,17 @@ def test_a_refusal_that_begins_while_the_body_is_sent_is_read(
 
     monkeypatch.setattr(FakePeer, "_data", refuse)
     monkeypatch.setattr(AsyncClient, "send", send_and_tell)
+    asyncio.run(run())
+
+
+def test_events_wait_for_a_free_connection(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def run() -> None:
+        async with open_client(AsyncClient, cluster) as client:
+            await client.put("box", "k", bytes(8_000_000))  # more than the sockets buffer
+            download = await client.get("box", "k")
+            asyncio.get_running_loop().call_soon(download.close)
+            with pytest.raises(NotFound):  # the answer of a fake peer, which has no events
+                await anext(client.events())
+
+    monkeypatch.setattr("peer.client.aio.CONNECTIONS", 1)
     asyncio.run(run())
