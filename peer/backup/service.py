@@ -13,7 +13,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, cast
+from typing import Final, cast
 
 from peer.accounts.sealing import Sealer
 from peer.backup.catalog import areas as catalog
@@ -34,8 +34,9 @@ from peer.objects.store import Objects
 from peer.replication import messages
 from peer.replication.env import Reply, RowStore, answer_later
 from peer.replication.keys import HISTORY, OBJECT, SYSTEM, prefix_end
-from peer.replication.messages import BACKUP_WAKE, FAILED, OK
-from peer.replication.quorum import Poll
+from peer.replication.messages import ACK, Ack, Answer, BackupPullOk, Failed, Items
+from peer.replication.quorum import Poll, call
+from peer.replication.record import Array, Record
 from peer.replication.replica import Replica
 from peer.reports.backups import BackupReport, CheckReport
 
@@ -130,7 +131,7 @@ class Backups:
             one.id for one in replica.epoch.everybody if one.id != replica.me and replica.may_be_alive(one.id)
         ]
         if others:
-            await Poll(self._env, replica.send, (BACKUP_WAKE, 0, changed, claim), others, WAKE_S).run()
+            await Poll(self._env, replica.send, messages.BackupWake(0, changed, claim), others, WAKE_S).run()
 
     async def check(self, name: str, everything: bool) -> int:
         """Ask for a check, durably. Return the `asked_us` by which its report is known."""
@@ -197,39 +198,37 @@ class Backups:
         elif self._journal.id and (table in (OBJECT, HISTORY) or catalog.key_of_row(row) is not None):
             self._journal.note(row, ballot)
 
-    def _on_pull(self, message: messages.BackupPull, reply: Reply) -> None:
+    def _on_pull(self, message: messages.BackupPull, reply: Reply[BackupPullOk]) -> None:
         if not self.known:
             self._outdated.set()
         for part in self._parts.values():
             if part.scope == message.scope:
                 part.complete_us = message.complete_us
         entries, cursor, end = self._journal.pull(Cursor(message.journal, message.number))
-        reply((OK, entries, *cursor, end))
+        reply(BackupPullOk(entries, *cursor, end))
 
-    def _on_sync(self, message: messages.BackupSync, reply: Reply) -> None:
+    def _on_sync(self, message: messages.BackupSync, reply: Reply[Items[Array]]) -> None:
         backup = self.known.get(message.name)
         if backup is None or setting_of(backup) != message.setting or not self._begun:
             self._outdated.set()
             raise Unavailable("this peer has other settings of the backup")
         self.worker.on_sync(self._target(backup), message, reply)
 
-    def _on_wake(self, message: messages.BackupWake, reply: Reply) -> None:
-        async def refresh(reply: Reply) -> None:
+    def _on_wake(self, message: messages.BackupWake, reply: Reply[Ack]) -> None:
+        async def refresh(reply: Reply[Ack]) -> None:
             await self._refresh()
-            reply((OK,))
+            reply(ACK)
 
         if message.claim:
             self._want_claims()
         if self._begun and (message.changed or not self.known):
             return answer_later(self._env, refresh, reply, "backups")
-        return reply((OK,))
+        return reply(ACK)
 
-    def _answered(self, member: str, reply: Any) -> None:
-        if isinstance(reply, AtollError):
-            reply = (FAILED, reply.code)
-        if reply[0] != FAILED:
+    def _answered(self, member: str, reply: Answer[Record]) -> None:
+        if not isinstance(reply, Failed | AtollError):
             self._older.discard(member)
-        elif reply[1] == "NotImplemented":
+        elif reply.code == "NotImplemented":
             self._older.add(member)
 
     # --- following the rows, and leading
@@ -352,7 +351,8 @@ class Backups:
             part.greeted = leader or ""
 
     def _greet(self, member: str) -> None:
-        self._replica.send(member, (BACKUP_WAKE, 0, False, False), WAKE_S, partial(self._answered, member))
+        message = messages.BackupWake(0, False, False)
+        call(self._replica.send, member, message, WAKE_S, partial(self._answered, member))
 
     def _resign(self, part: _Part) -> None:
         if part.task is not None:

@@ -35,6 +35,7 @@ from peer.objects.callers import as_system
 from peer.objects.store import Objects
 from peer.replication import messages
 from peer.replication.env import Reply, answer_later
+from peer.replication.messages import BackupSetOk
 from peer.replication.quorum import ask
 from peer.replication.replica import Replica
 
@@ -406,26 +407,26 @@ class Setup:
             raise _conflict(
                 f"no peer of {draft.machine} runs, so its folder cannot be tried; start it", "MachineDown"
             )
-        message = (messages.BACKUP_SET, 0, draft.name, msgspec.msgpack.encode(wish))
+        message = messages.BackupSet(0, draft.name, msgspec.msgpack.encode(wish))
         try:
-            _, status, code, text = await ask(replica.env, replica.send, living, message, DEADLINE_S + 15)
+            reply = await ask(replica.env, replica.send, living, message, DEADLINE_S + 15)
         except Unavailable as error:
             raise UnknownOutcome(
                 f"{draft.machine} did not answer ({error}); see `atoll backup list`"
             ) from None
-        if status:
+        if status := reply.http_status:
             raise (Unavailable if status == 503 else AtollError if status >= 500 else Invalid)(
-                text, code=code, status=status
+                reply.text, code=reply.code, status=status
             )
 
-    def _on_set(self, message: messages.BackupSet, reply: Reply) -> None:
-        async def work(answer: Reply) -> None:
+    def _on_set(self, message: messages.BackupSet, reply: Reply[BackupSetOk]) -> None:
+        async def work(answer: Reply[BackupSetOk]) -> None:
             try:
                 await self.apply(message.name, msgspec.msgpack.decode(message.wish, type=BackupToSet))
             except AtollError as error:
-                answer((messages.OK, error.status, error.code, str(error)))
+                answer(BackupSetOk(error.status, error.code, str(error)))
             else:
-                answer((messages.OK, 0, "", ""))
+                answer(BackupSetOk(0, "", ""))
 
         answer_later(self._replica.env, work, reply, "setting up a backup")
 

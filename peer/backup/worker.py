@@ -9,9 +9,9 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from functools import partial
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from peer.backup.copier import InDoubt
 from peer.backup.instance import LeftOut, Target, cause_of
@@ -23,13 +23,12 @@ from peer.errors import AtollError
 from peer.jobs.workers import Worker
 from peer.replication import messages
 from peer.replication.env import Cancellable, Reply
-from peer.replication.messages import OK
+from peer.replication.messages import Items
+from peer.replication.record import Array, Record
 from peer.replication.replica import Replica
 
 UNKNOWN, RUNS, DONE, LARGER, FAILED = range(5)
-"""The outcome of an order begins with one of these. DONE: whether anything was written, whether the key has settled,
-and perhaps how many files its folder had, and witnesses. LARGER: the lane that it needs. FAILED: cause, message, and
-any file that may still arrive. UNKNOWN: it was not tried."""
+"""The outcome of an order begins with one of these. UNKNOWN: it was not tried."""
 OF_ALL_KEYS: Final = frozenset(
     {
         "unreachable", "unavailable", "tls", "keys", "forbidden", "no-bucket", "full", "slow", "throttled", "marker",
@@ -46,6 +45,23 @@ READS_AT_ONCE: Final = 4
 """Of the first lane's contents. Each takes one of the clients' buffers for a moment."""
 VERSION_BYTES: Final = 16 << 10
 """What each version adds to the size by which a key gets its lane."""
+
+
+class OrderDone(Record, code=DONE):
+    wrote: bool
+    settled: bool
+    listed: int | None = None  # how many files its folder had
+    witnesses: Sequence[str] | None = None
+
+
+class OrderLarger(Record, code=LARGER):
+    lane: int
+
+
+class OrderFailed(Record, code=FAILED):
+    cause: str
+    text: str
+    in_doubt: str | None = None  # a file that may still arrive
 
 
 class Order(NamedTuple):
@@ -81,11 +97,11 @@ class _Session:
         self.after_us = 0
         self.queues: list[deque[tuple[int, Order, dict[bytes, bytes]]]] = [deque() for _ in range(lanes)]
         self.running: list[dict[int, asyncio.Task[None]]] = [{} for _ in range(lanes)]
-        self.outcomes: dict[int, tuple[Any, ...]] = {}
-        self.poll: tuple[tuple[int, ...], Reply, Cancellable] | None = None
+        self.outcomes: dict[int, Array] = {}
+        self.poll: tuple[Sequence[int], Reply[Items[Array]], Cancellable] | None = None
         self.forsaken: Cancellable | None = None
 
-    def keep(self, tickets: tuple[int, ...], cancel: Callable[[asyncio.Task[None]], object]) -> None:
+    def keep(self, tickets: Sequence[int], cancel: Callable[[asyncio.Task[None]], object]) -> None:
         """Drop all other orders."""
         self.outcomes = {ticket: self.outcomes[ticket] for ticket in tickets if ticket in self.outcomes}
         self.queues = [deque(one for one in queue if one[0] in self.outcomes) for queue in self.queues]
@@ -93,7 +109,7 @@ class _Session:
             for ticket in [ticket for ticket in running if ticket not in self.outcomes]:
                 cancel(running.pop(ticket))
 
-    def give_back(self, outcome: tuple[Any, ...]) -> None:
+    def give_back(self, outcome: Array) -> None:
         """End the orders that have not begun."""
         for queue in self.queues:
             while queue:
@@ -103,7 +119,7 @@ class _Session:
         if self.poll is not None:
             (tickets, reply, timer), self.poll = self.poll, None
             timer.cancel()
-            reply((OK, [self.outcomes.get(ticket, (UNKNOWN,)) for ticket in tickets]))
+            reply(Items([self.outcomes.get(ticket, (UNKNOWN,)) for ticket in tickets]))
 
 
 class BackupWorker(Worker):
@@ -129,7 +145,7 @@ class BackupWorker(Worker):
             return "the backup's limit of bytes a second"
         return super().slowed_by()
 
-    def on_sync(self, target: Target, message: messages.BackupSync, reply: Reply) -> None:
+    def on_sync(self, target: Target, message: messages.BackupSync, reply: Reply[Items[Array]]) -> None:
         session = self._sessions.get(message.session)
         if session is None:
             session = self._sessions[message.session] = _Session(target, len(self._options.lanes))
@@ -142,7 +158,7 @@ class BackupWorker(Worker):
                 session.outcomes[ticket] = (RUNS,)
         session.keep(message.tickets, self._cancel_later)
         if self.paused:
-            session.give_back((FAILED, "paused", paused_on(self._replica)))
+            session.give_back(OrderFailed("paused", paused_on(self._replica)))
         if session.forsaken is not None:
             session.forsaken.cancel()
         session.forsaken = self.env.call_later(
@@ -194,29 +210,25 @@ class BackupWorker(Worker):
 
     async def _do(self, session: _Session, ticket: int, order: Order, noted: dict[bytes, bytes]) -> None:
         target = session.target
-        outcome: tuple[Any, ...]
+        outcome: Array
         try:
             area = _InLane(target.area(order.area), order.lane, self._options, self._reads, self._replica)
             synced = await target.sync(
                 area, order.key, order.by_folder, noted, order.distrusted, session.after_us
             )
-            outcome = DONE, synced.files > 0, synced.settled, synced.listed, synced.witnesses
+            outcome = OrderDone(synced.files > 0, synced.settled, synced.listed, synced.witnesses)
             self.did()
             self.last_error = ""
         except LeftOut:
-            outcome = DONE, False, True
+            outcome = OrderDone(wrote=False, settled=True)
         except _Larger as larger:
-            outcome = LARGER, larger.lane
+            outcome = OrderLarger(larger.lane)
         except Exception as error:  # noqa: BLE001 - the leader waits for an outcome whatever happens
             known = error if isinstance(error, AtollError) else self.env.failed("the backup of a key", error)
-            outcome = (
-                FAILED,
-                cause_of(known),
-                str(known),
-                *([known.name] if isinstance(known, InDoubt) else []),
-            )
+            cause = cause_of(known)
+            outcome = OrderFailed(cause, str(known), known.name if isinstance(known, InDoubt) else None)
             self.last_error = str(known)
-            if outcome[1] in OF_ALL_KEYS:
+            if cause in OF_ALL_KEYS:
                 session.give_back((UNKNOWN,))
         if session.running[order.lane].pop(ticket, None) is not None:
             session.outcomes[ticket] = outcome

@@ -40,13 +40,7 @@ _HOW: Final = (
 )
 
 
-class Report(NamedTuple):
-    """A member's reply to KEYS. Keys are given by their fingerprints."""
-
-    in_use: bytes
-    top: bytes
-    is_settled: bool
-    problem: str
+Report = messages.KeysOk
 
 
 class Plan(NamedTuple):
@@ -70,7 +64,7 @@ class Rotation:
         self._look_from: bytes | None = None
         replica.serve(messages.Keys, self._on_keys, votes=False)
 
-    def _on_keys(self, message: messages.Keys, reply: Reply) -> None:
+    def _on_keys(self, message: messages.Keys, reply: Reply[Report]) -> None:
         keys, top, problem = self._keys, b"", ""
         try:
             if (first := keys.read()) in keys.former:
@@ -84,7 +78,7 @@ class Rotation:
             top = fingerprint_of(first)
         except StartupError as error:
             problem = str(error)
-        reply((messages.OK, fingerprint_of(keys.in_use), top, keys.is_settled, problem))
+        reply(Report(fingerprint_of(keys.in_use), top, keys.is_settled, problem))
 
     async def plan(self) -> Plan:
         """Step 1. Raises Conflict if the members' files are not ready, and 501 below CLUSTER_KEY_LEVEL."""
@@ -176,10 +170,9 @@ class Rotation:
 
     async def _report(self, member: str) -> Report | None:
         try:
-            reply = await ask(self._replica.env, self._replica.send, member, (messages.KEYS, 0), ANSWER_S)
+            return await ask(self._replica.env, self._replica.send, member, messages.Keys(0), ANSWER_S)
         except AtollError:
             return None
-        return Report(*reply[1:5])
 
     def _away(self, reports: dict[str, Report]) -> list[str]:
         return self._names(one.id for one in self._replica.epoch.everybody if one.id not in reports)

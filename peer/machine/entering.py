@@ -23,6 +23,8 @@ from peer.machine.settings import MachineConfig
 from peer.machine.whereabouts import FIRST_PEER_PORT, first_port
 from peer.replication import messages
 from peer.replication.env import Reply
+from peer.replication.messages import Failed
+from peer.replication.record import Record
 from peer.rpc.hello import WIRE_LEVEL, Hello
 from peer.rpc.listener import Listener
 from peer.rpc.peers import Peers
@@ -166,14 +168,14 @@ async def _search(
     """An epoch that has some of the disks as members."""
     hello = Hello(known_cluster(held[0].data).cluster_id if held else "", "", 0, WIRE_LEVEL, 0)
 
-    def answer(sender: str, message: list[Any], reply: Reply) -> None:
+    def answer(sender: str, message: list[Any], reply: Reply[Record]) -> None:
         try:
             record = messages.decode(message)
         except ProtocolError as error:
-            return reply((messages.FAILED, error.code, str(error)))
+            return reply(Failed(error.code, str(error)))
         if isinstance(record, messages.Founding):
             return founding.on_message(record, reply)
-        return reply((messages.FAILED, "ServiceUnavailable", "this machine has not entered a cluster yet"))
+        return reply(Failed("ServiceUnavailable", "this machine has not entered a cluster yet"))
 
     peers = Peers(lambda: hello, lambda: keys, answer, lambda _: None)
     listener = Listener(lambda: hello, lambda: keys, {"calls": peers})

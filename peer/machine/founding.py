@@ -31,7 +31,7 @@ from peer.errors import AtollError, ProtocolError, Refused, Unavailable
 from peer.replication import fields as f
 from peer.replication import messages
 from peer.replication.env import Env, Reply, answer_later
-from peer.replication.messages import FAILED, FOUNDING, OK
+from peer.replication.messages import FOUNDING, Failed, FoundingOk
 from peer.rpc.sockets import NotListening
 from peer.runtime.join import Caller
 from ring.epoch import Epoch
@@ -42,7 +42,7 @@ AGAIN = Backoff(0.2, 2.0, factor=1.2, jitter=(0.5, 1.5))
 SHOWN_MOST = 8
 
 Entry = tuple[str, int]
-_QUESTION = (FOUNDING, 0, 0, None)
+_QUESTION = messages.Founding(0, 0, None)
 
 
 class Offer(NamedTuple):
@@ -109,38 +109,38 @@ class Founding:
 
     # --- answers
 
-    def on_message(self, message: messages.Founding, reply: Reply) -> None:
+    def on_message(self, message: messages.Founding, reply: Reply[FoundingOk]) -> None:
         """Answer a question, a request for a ticket, or a proposal."""
         if self._known is not None and self._known.epoch is not None:
-            return reply((OK, self._known.epoch.encode()))
+            return reply(FoundingOk(self._known.epoch.encode()))
         if self._known is not None or not self._me.may_found:
             return reply(
-                (FAILED, "WasMember", "it is no member now, but may have been one, so no cluster is founded")
+                Failed("WasMember", "it is no member now, but may have been one, so no cluster is founded")
             )
         if message.epoch is not None:
             return self._on_proposal(message.ticket, Epoch.decode(message.epoch), reply)
         if message.ticket:
             self._ticket = 1 + self._env.rng.getrandbits(62)
-        return reply((OK, None, self._offer()))
+        return reply(FoundingOk(None, self._offer()))
 
     def _offer(self) -> tuple[Any, ...]:
         accepted = self._accepted.encode() if self._accepted is not None else None
         return self._members, self._listed, self._heard, [*self._me.terms.items()], accepted, self._ticket
 
-    def _on_proposal(self, ticket: int, epoch: Epoch, reply: Reply) -> None:
+    def _on_proposal(self, ticket: int, epoch: Epoch, reply: Reply[FoundingOk]) -> None:
         if not self._is_last_ticket(ticket):
-            return reply((FAILED, "Conflict", "it has been asked or started again meanwhile"))
+            return reply(Failed("Conflict", "it has been asked or started again meanwhile"))
         if self._accepted not in (None, epoch):
-            return reply((FAILED, "Conflict", "it has agreed to found another cluster"))
+            return reply(Failed("Conflict", "it has agreed to found another cluster"))
         self._accepted = epoch
         return answer_later(self._env, partial(self._keep, epoch), reply, "acceptance")
 
     def _is_last_ticket(self, ticket: int) -> bool:
         return ticket != 0 and ticket == self._ticket
 
-    async def _keep(self, epoch: Epoch, reply: Reply) -> None:
+    async def _keep(self, epoch: Epoch, reply: Reply[FoundingOk]) -> None:
         await self._me.keep(epoch)
-        reply((OK, None, self._offer()))
+        reply(FoundingOk(None, self._offer()))
 
     # --- the search
 
@@ -185,7 +185,7 @@ class Founding:
         return await self._propose({offer.address: entry for entry, offer in offers.items()})
 
     async def _propose(self, machines: Mapping[str, Entry]) -> Cluster | str:
-        offers = await self._ask(dict.fromkeys(machines.values(), (FOUNDING, 0, 1, None)))
+        offers = await self._ask(dict.fromkeys(machines.values(), messages.Founding(0, 1, None)))
         if not isinstance(offers, dict):
             return offers
         if [offer.address for offer in offers.values()] != list(machines) or self._disagreements(offers):
@@ -195,12 +195,14 @@ class Founding:
             epoch = Epoch.decode(accepted)
         else:
             epoch = self._me.first_epoch([member for offer in offers.values() for member in offer.members])
-        proposals = {entry: (FOUNDING, 0, offer.ticket, epoch.encode()) for entry, offer in offers.items()}
+        proposals = {
+            entry: messages.Founding(0, offer.ticket, epoch.encode()) for entry, offer in offers.items()
+        }
         if not isinstance(end := await self._ask(proposals), dict):
             return end
         return Cluster(epoch, ())
 
-    async def _ask(self, asked: Mapping[Entry, tuple[Any, ...]]) -> dict[Entry, Offer] | Cluster | str:
+    async def _ask(self, asked: Mapping[Entry, messages.Founding]) -> dict[Entry, Offer] | Cluster | str:
         """Send each entry its message. Return the cluster if any knows it; else the offers if all made one (FOUND-3);
         else what to wait for."""
         calls = [self._env.spawn(self._ask_one(*one), "founding") for one in asked.items()]
@@ -211,7 +213,7 @@ class Founding:
             return Cluster(clusters[0].epoch, tuple(seed for one in clusters for seed in one.seeds))
         return _offers_of_all(answers)
 
-    async def _ask_one(self, entry: Entry, message: tuple[Any, ...]) -> Offer | Cluster | str:
+    async def _ask_one(self, entry: Entry, message: messages.Founding) -> Offer | Cluster | str:
         """If the entry is silent, its first disk may be dead: then a member at one of the next ports counts, too."""
         try:
             return _answer_in(await self._peers.call_address(*entry, message, ASK_S), entry)
@@ -280,19 +282,19 @@ def _offers_of_all(answers: Mapping[Entry, Offer | Cluster | str]) -> dict[Entry
 
 def _answer_in(reply: Sequence[Any], entry: Entry) -> Offer | Cluster | str:
     """What a reply to FOUNDING says; text if it is a refusal. Raises ProtocolError."""
-    match reply:
-        case [status, bytes() as epoch, *_] if status == OK:
+    match messages.Founding.reply_in(reply) if len(reply) > 1 else None:
+        case FoundingOk(epoch=bytes() as epoch):
             try:
                 return Cluster(Epoch.decode(epoch), (entry,))
             except ValueError as error:
                 raise ProtocolError(f"its ring cannot be read: {error}") from None
-        case [status, None, [*fields], *_] if status == OK:
+        case FoundingOk(epoch=None, offer=[*fields]):
             return _offer((FOUNDING, *fields))
-        case [status, "AccessDenied", *_] if status == FAILED:
+        case Failed(code="AccessDenied"):
             # Version 0.8.0 lets a stranger only ask to join.
             return Cluster(None, (entry,))
-        case [status, _, str() as text] if status == FAILED:
-            return text
+        case Failed() as failed if len(failed) == 3 and isinstance(failed.text, str):
+            return failed.text
     raise ProtocolError("its answer is malformed")
 
 

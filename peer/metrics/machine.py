@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import Any, Final
 
 from prometheus_client import CollectorRegistry, Metric
@@ -11,7 +11,7 @@ from prometheus_client import CollectorRegistry, Metric
 from peer.base.machine import Board
 from peer.replication import messages
 from peer.replication.env import Reply, answer_later
-from peer.replication.messages import METRICS, OK
+from peer.replication.messages import Family, Items
 from peer.replication.quorum import Poll
 from peer.replication.replica import Replica
 
@@ -19,7 +19,7 @@ LABEL: Final = "peer_name"
 DEADLINE_S: Final = 2.0
 """A sibling first polls the other peers, which takes a second if one is silent."""
 
-Told = list[tuple[str, str, str, list[tuple[str, dict[str, str], float]]]]
+Told = Sequence[Family]
 """The families of one peer: name, help, type, and samples of name, labels and value."""
 
 
@@ -38,16 +38,16 @@ class Siblings:
         """The metrics of the peers that answer within DEADLINE_S."""
         replica = self._replica
         members = list(dict.fromkeys((replica.me, *self._board.members())))
-        poll = Poll(replica.env, replica.send, (METRICS, 0), members, DEADLINE_S)
+        poll = Poll(replica.env, replica.send, messages.Metrics(0), members, DEADLINE_S)
         await poll.run()
         names = labels_of(
             {member.id: member.name for member in replica.epoch.everybody if member.id in members}
         )
-        return Merged({names.get(member, member): reply[1] for member, reply in poll.oks})
+        return Merged({names.get(member, member): reply.items for member, reply in poll.oks})
 
-    def _on_metrics(self, _: messages.Metrics, reply: Reply) -> None:
-        async def answer(reply: Reply) -> None:
-            reply((OK, told(await self._own())))
+    def _on_metrics(self, _: messages.Metrics, reply: Reply[Items[Family]]) -> None:
+        async def answer(reply: Reply[Items[Family]]) -> None:
+            reply(Items(told(await self._own())))
 
         answer_later(self._replica.env, answer, reply, "metrics")
 

@@ -32,9 +32,10 @@ from peer.objects.multipart.parts import PartRecord
 from peer.objects.references import first_row, rows_naming
 from peer.objects.versions.history import Row
 from peer.objects.writes import Writes
+from peer.replication import messages
 from peer.replication.chunks.rows import split_names
 from peer.replication.keys import HISTORY, OBJECT, PART, SYSTEM, Space, escaped, key_in
-from peer.replication.messages import ABSTAIN, NO_GATE, READ
+from peer.replication.messages import NO_GATE, Abstain
 from peer.replication.quorum import Poll
 from peer.replication.registers import judges
 from peer.replication.registers.coordinator import ROUND_S, Assign, Current, Keep
@@ -212,17 +213,16 @@ class Damage:
         is_current = current is not None and current.head.place == head.place
         row = history.row if is_current else history.row_of(Row.of(head))
         owners, sure = replica.owners_of_row(row).everyone, await self._is_sure()
-        poll = Poll(
-            replica.env, replica.send, (READ, replica.tag, row, known.generation, True), owners, ROUND_S
-        )
+        message = messages.Read(replica.tag, row, known.generation, True)
+        poll = Poll(replica.env, replica.send, message, owners, ROUND_S)
         await poll.run()
-        payloads = (payload_of(reply[2]) for _, reply in poll.oks)
+        payloads = (payload_of(reply.value) for _, reply in poll.oks)
         heads = (decode_head(payload) for payload in payloads if payload is not None)
-        if not poll.refused_with(ABSTAIN) or any(
+        if not poll.refused(Abstain) or any(
             isinstance(one, Head) and one.holder == head.holder for one in heads
         ):
             return False
-        if not sure or len(poll.oks) + sum(reply[0] == ABSTAIN for _, reply in poll.refusals) < len(owners):
+        if not sure or len(poll.oks) + len(poll.refused(Abstain)) < len(owners):
             raise Unsure("some data is on no peer that answers")
         return True
 

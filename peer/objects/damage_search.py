@@ -28,7 +28,7 @@ from peer.jobs.workers import Job, Worker
 from peer.objects.damage import AT_ONCE, Damage, Entry, Unsure, damaged_space
 from peer.objects.heads import INLINE, NAME_BYTES
 from peer.objects.keyrows import HeadRow, HistoryRow, read_row
-from peer.replication import meta
+from peer.replication import messages, meta
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.chunks.rows import KEYS_END, LIVE, ROWS_A_PAGE, decode_chunk_row, decode_reference
 from peer.replication.chunks.store import ChunkStore
@@ -36,7 +36,6 @@ from peer.replication.env import Env, RowStore, read_rows
 from peer.replication.healing.antientropy import AntiEntropy
 from peer.replication.healing.service import Healing
 from peer.replication.keys import HISTORY, OBJECT, SYSTEM, prefix_end
-from peer.replication.messages import WORKERS
 from peer.replication.ownrows import OwnRows, intact_payload
 from peer.replication.replica import Replica
 from peer.reports.report import LossReport
@@ -255,7 +254,9 @@ class DamageSearch(Worker):
 
     def _start_everywhere(self, worker: str) -> None:
         for member in self._replica.epoch.members:
-            self._replica.send(member.id, (WORKERS, 0, "start", [worker], 0.0), START_S, lambda _: None)
+            self._replica.send(
+                member.id, messages.Workers(0, "start", [worker], 0.0), START_S, lambda _: None
+            )
 
     # --- search
 

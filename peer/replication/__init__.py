@@ -4,8 +4,9 @@ Start at `registers.coordinator`, which shows how a key changes, then `replica`,
 
 Each line may import only the lines above it:
 
-    env, ballot, keys, value        clock, randomness, network and disk as interfaces; what a register holds
-    fields, messages                the messages between replicas, checked when they arrive
+    ballot, keys, value             what a register holds
+    record, fields, messages        the requests between replicas, checked when they arrive, and their replies
+    env                             clock, randomness, network and disk as interfaces
     meta                            what a peer stores about itself, with checksums
     quorum                          owners and their majorities; rounds of messages to owners
     selection                       the choice of replicas: which to ask first, when to give up

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import struct
 
-from peer.replication.env import Env
+from peer.jobs.env import Env
 
 NONE = b""
 BALLOT_BYTES = 20

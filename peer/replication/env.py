@@ -18,13 +18,11 @@ from peer.jobs.env import Cancellable as Cancellable
 from peer.jobs.env import Chance as Chance
 from peer.jobs.env import Env as Env
 from peer.jobs.env import Signal as Signal
+from peer.replication.messages import Reply as Reply
 from ring.epoch import Epoch
 
 T = TypeVar("T")
 
-Reply = Callable[[tuple[Any, ...] | AtollError], None]
-"""Answers a message; call it once. An answer is a status with its fields. An error instead leaves open whether anything
-changed."""
 Done = Callable[[Any], None]
 """Called with a result or an AtollError."""
 Write = tuple[str, Any, bytes | None]
@@ -198,11 +196,11 @@ def all_rows(
         start = page[-1][0] + b"\0"
 
 
-def once(reply: Reply) -> Reply:
+def once(reply: Callable[[T], None]) -> Callable[[T], None]:
     """Wrap a reply so that only its first call counts."""
     waits = True
 
-    def first(answer: tuple[Any, ...] | AtollError) -> None:
+    def first(answer: T) -> None:
         """Pass the first answer on to `reply`, and drop later ones."""
         nonlocal waits
         if waits:
@@ -213,7 +211,7 @@ def once(reply: Reply) -> Reply:
 
 
 def answer_later(
-    env: Env, work: Callable[[Reply], Coroutine[Any, Any, None]], reply: Reply, name: str
+    env: Env, work: Callable[[Reply[T]], Coroutine[Any, Any, None]], reply: Reply[T], name: str
 ) -> None:
     """Run `work(reply)` in a new task called `name`; `work` must answer the message. If it raises before it has
     answered, its AtollError is the answer. Any other exception is first turned into one by `Env.failed`."""

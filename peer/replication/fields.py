@@ -148,7 +148,7 @@ Count = Annotated[int, count]
 Limit = Annotated[int, whole(1, 2**32)]
 Gate = Annotated[int, integer]
 Partition = Annotated[int, partition]
-Partitions = Annotated[tuple[int, ...], many(partition)]
+Partitions = Annotated[Sequence[int], many(partition)]
 MemberId = Annotated[str, member_id]
 InsteadOf = Annotated[str, Plain(f"({{0}} == '' or {member_id.test})", "a member id or nothing")]
 """The owner for which bytes are kept because it is out of reach, or ""."""
@@ -156,7 +156,7 @@ Ballot = Annotated[bytes, ballot]
 RowKey = Annotated[bytes, row_key]
 Key = Annotated[bytes, key]
 """A key of any table, or the beginning or end of a range of keys."""
-Keys = Annotated[tuple[bytes, ...], many(key)]
+Keys = Annotated[Sequence[bytes], many(key)]
 Value = Annotated[bytes, value]
 """Bytes of any length; the size of a frame limits them."""
 ChunkName = Annotated[bytes, chunk_name]
@@ -176,22 +176,27 @@ _new: Callable[..., Any] = tuple.__new__
 
 
 class Decoder(Generic[R]):
-    """Makes records of one type, a NamedTuple whose fields are annotated with readers. Fields with a default may be
-    missing at a message's end. With `grows`, fields after the known ones are ignored; otherwise such a message is
-    refused."""
+    """Makes records of one type, a `Record` or NamedTuple whose fields are annotated with readers. Fields with a
+    default may be missing at a message's end. With `grows`, fields after the known ones are ignored; otherwise such a
+    message is refused."""
 
     def __init__(self, name: str, record: Callable[..., R], grows: bool) -> None:
-        """Collect the readers of the NamedTuple class `record`. `name` is what errors call the message."""
+        """Collect the readers of the class `record`. `name` is what errors call the message."""
         hints = get_type_hints(record, include_extras=True)
+        hints = {name: hint for name, hint in hints.items() if not name.startswith("_")}
         self._name = name
+        self._code = getattr(record, "_code", ())
+        self._defaults = record.__new__.__defaults__ or ()
         self._record = record
         self._names = tuple(hints)
         self._reads: tuple[Read, ...] = tuple(hint.__metadata__[0] for hint in hints.values())
         self._most = len(hints)
-        self._least = self._most - len(record._field_defaults)  # type: ignore[attr-defined]
+        self._least = self._most - len(self._defaults)
         self._grows = grows
         plain = [read for read in self._reads if isinstance(read, Plain)]
         self._quick = self._compiled(plain) if len(plain) == len(hints) else None
+        self.is_plain = self._quick is not None
+        """Whether no reader converts its value, as that of a list does."""
 
     def __call__(self, message: Sequence[Any]) -> R:
         """Make the record of a message, whose first element, the operation, is ignored. Raises ProtocolError."""
@@ -208,12 +213,13 @@ class Decoder(Generic[R]):
         function raises TypeError for a wrong number of elements. It takes a fifth of the time of `_checked`. This
         matters because every read and every change of an object sends several messages."""
         names = ", ".join(self._names)
+        elements = ", ".join([*map(repr, self._code), names])
         tests = " and ".join(read.test.format(name) for read, name in zip(reads, self._names, strict=True))
         known = {"new": _new, "record": self._record, "member_id": _MEMBER_ID}
         compiled: Callable[..., R | None] = eval(
-            f"lambda _, {names}: new(record, ({names},)) if {tests} else None", known
+            f"lambda _, {names}: new(record, ({elements},)) if {tests} else None", known
         )
-        compiled.__defaults__ = self._record.__new__.__defaults__
+        compiled.__defaults__ = self._defaults
         return compiled
 
     def _checked(self, fields: Sequence[Any]) -> R:
@@ -222,17 +228,10 @@ class Decoder(Generic[R]):
         if not self._least <= len(fields) <= self._most:
             fields = self._cut(fields)
         try:
-            return self._record(*[read(value) for read, value in zip(self._reads, fields, strict=False)])
+            values = [read(value) for read, value in zip(self._reads, fields, strict=False)]
         except Wrong:
             raise self._refusal(fields) from None
-
-    def own(self, message: tuple[Any, ...]) -> R:
-        """Make the record of a message from this peer itself, without checks if possible. Two kinds of message are
-        still checked, and may raise ProtocolError: one that omits a field, and one whose type has a reader that is not
-        `Plain`, as for a list or an epoch."""
-        if self._quick is None or len(message) <= self._most:
-            return self(message)
-        record: R = _new(self._record, message[1:])
+        record: R = _new(self._record, (*self._code, *values, *self._defaults[len(values) - self._least :]))
         return record
 
     def _cut(self, fields: Sequence[Any]) -> Sequence[Any]:

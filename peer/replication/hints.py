@@ -30,7 +30,7 @@ from peer.base.lanes import Lane
 from peer.errors import AtollError, Corrupt, ReadOnly, Unavailable
 from peer.replication import messages
 from peer.replication.env import Env, Reply, RowStore, Write, answer_later, durable, read_rows
-from peer.replication.messages import FAILED, OK
+from peer.replication.messages import ACK, Ack, Failed, HintsOk
 
 REGISTER, CHUNK, FRAGMENT = 1, 2, 3
 TARGET_BYTES = 8
@@ -319,7 +319,7 @@ class Hints:
         """Up to PAGE durable hints of any target, as (key, value), from the key `after` on (inclusive)."""
         return self._rows.scan("hints", after, b"\xff" * 80, PAGE)
 
-    def on_hints(self, message: messages.Hints, reply: Reply) -> None:
+    def on_hints(self, message: messages.Hints, reply: Reply[HintsOk]) -> None:
         """(HINTS, tag, target, first item, limit) -> OK, [[item, value]], how many are kept for the target. The answer
         has only durable hints, at most PAGE."""
         target = bytes.fromhex(message.target)
@@ -327,9 +327,9 @@ class Hints:
             "hints", target + message.after, target + b"\xff" * 72, min(message.limit, PAGE)
         )
         kept = self.kept.get(message.target, _NOTHING).keys
-        reply((OK, [(key[TARGET_BYTES:], value) for key, value in found], kept))
+        reply(HintsOk([(key[TARGET_BYTES:], value) for key, value in found], kept))
 
-    def on_hinted(self, message: messages.Hinted, reply: Reply) -> None:
+    def on_hinted(self, message: messages.Hinted, reply: Reply[Ack]) -> None:
         """(HINTED, tag, target, [[item, value]]) -> OK, once these hints are deleted here. The target no longer needs
         them, nor the chunks kept with them (`forget`). A hint that was renewed stays (HINT-2). FAILED if the commit
         fails."""
@@ -337,26 +337,26 @@ class Hints:
 
         def forgotten(error: AtollError | None) -> None:
             """Answer OK, or FAILED with the commit's error."""
-            reply((OK,) if error is None else (FAILED, error.code, str(error)))
+            reply(ACK if error is None else Failed(error.code, str(error)))
 
         self.forget([(target + item, value) for item, value in message.items], [], forgotten)
 
-    def on_keep(self, message: messages.HintKeep, reply: Reply) -> None:
+    def on_keep(self, message: messages.HintKeep, reply: Reply[Ack]) -> None:
         """(HINT_KEEP, tag, target, [[item, value]]) -> OK once they are durable here. Also OK if they are dropped,
         because too much is kept for the target (HINT-3). FAILED if the commit fails."""
         answer_later(self._env, partial(self._keep_then, message), reply, "keep hints")
 
-    async def _keep_then(self, message: messages.HintKeep, reply: Reply) -> None:
+    async def _keep_then(self, message: messages.HintKeep, reply: Reply[Ack]) -> None:
         """Store the hints of a HINT_KEEP message, and answer it. If there are too many for the target, they are
         dropped."""
         if not self.room_for(message.target, 0):
             self._drop(len(message.items))
-            return reply((OK,))
+            return reply(ACK)
         try:
             await self.keep(message.target, message.items)
         except AtollError as error:
-            return reply((FAILED, error.code, str(error)))
-        return reply((OK,))
+            return reply(Failed(error.code, str(error)))
+        return reply(ACK)
 
     def forget(
         self, items: Sequence[Item], instead: Sequence[Write], done: Callable[[AtollError | None], None]

@@ -1,21 +1,22 @@
-"""The messages between replicas. Each is an array of the operation and the fields of its record, in order.
+"""The messages between replicas: every request, and the reply that belongs to it.
 
-A record is named after its operation: `AddRef` is the record of ADD_REF. `decode` makes the record from a received
-array, or refuses the array. Handlers get the record.
+A request is an array of its operation and its fields. `class Read(Request[ReadOk], code=READ)` declares one with its OK
+reply; mypy holds callers (`quorum`) and handlers (`Replica.serve`) to that. `decode` checks a received request. Many
+handlers use only the first items of a long list.
 
-A reply is an array that begins with a status. Any status but OK means that the peer that replied did not carry out the
-request, though a PURGE may be partly done. The docstring of a record lists the fields of the OK reply, then explains
-fields of the request. Many handlers use only the first items of a long list. If there is an error instead of a reply,
-it is unknown whether anything changed.
+A reply is an array of a status and its fields, and is not checked. Any status but OK is a `Refusal`. If there is an
+error instead of a reply, it is unknown whether anything changed.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from typing import Annotated, Any, NamedTuple, Protocol
+from collections.abc import Callable, Sequence
+from typing import Annotated, Any, Generic, Literal, Protocol, Self, TypeAlias, TypeVar, get_args, get_origin
 
 from peer.errors import AtollError, Full, ProtocolError, ReadOnly
 from peer.replication import fields as f
+from peer.replication.record import Array, Record
+from peer.reports.report import Report, WorkerReport
 from ring.members import Member
 
 PREPARE, ACCEPT, READ, BALLOT, SCAN, SEEK = 1, 2, 3, 4, 5, 6
@@ -36,18 +37,8 @@ BACKUP_PULL, BACKUP_SYNC, BACKUP_WAKE, BACKUP_SET = 81, 82, 83, 93
 NAMES = {number: name for name, number in list(globals().items()) if name.isupper()}
 """Operation -> its name."""
 
-OK = 0
-CONFLICT = 1  # ballot: the promised or accepted ballot because of which the request is refused
-STALE = 2  # tag: the replier's newer epoch
-NOT_OWNER = 3
-GATE_REFUSED = 4  # gate state ("absent" | "closed" | "newer" | "open"), generation
-IS_FULL = 5  # to ACCEPT: whether this ballot is refused after a restart, too (ACC-5)
-ABSTAIN = 6  # reason: the replier must not vote on this (row damaged, identity not confirmed)
-FENCED = 7  # the replier promised a new epoch, so it accepts no rows in this one
-MISSING = 8
-FAILED = 9  # error code, message
-BUSY = 10  # too many writes wait for the replier's disk; to ACCEPT: as IS_FULL
-READ_ONLY = 11  # the replier's disk takes no writes now; to ACCEPT: as IS_FULL
+OK, CONFLICT, STALE, NOT_OWNER, GATE_REFUSED, IS_FULL = 0, 1, 2, 3, 4, 5
+ABSTAIN, FENCED, MISSING, FAILED, BUSY, READ_ONLY = 6, 7, 8, 9, 10, 11
 
 NO_GATE = -1
 
@@ -57,7 +48,7 @@ REGISTERS, CHUNKS, FRAGMENTS = 0, 1, 2
 NO_ROOM = (IS_FULL, BUSY, READ_ONLY)
 """Statuses of an owner that cannot write now. It has stored nothing."""
 
-WORDS = {
+WORDS: dict[object, str] = {
     CONFLICT: "it knows a higher ballot",
     STALE: "it is in a newer epoch",
     NOT_OWNER: "it does not own the key",
@@ -85,23 +76,141 @@ class Message(Protocol):
         """The tag of the sender's epoch; 0 if the message does not depend on it."""
 
 
+M = TypeVar("M", bound=Message)
+R = TypeVar("R", bound=Record)
+T = TypeVar("T")
+
+# --- replies to many operations
+
+
+class Ack(Record, code=OK):
+    """The request was carried out."""
+
+
+ACK = Ack()
+
+
+class Items(Record, Generic[T], code=OK):
+    items: Sequence[T]
+
+
+class Refusal(Record):
+    """The replier did not carry out the request, though a PURGE may be partly done."""
+
+    @property
+    def status(self) -> object:
+        return self[0]
+
+
+class Conflict(Refusal, code=CONFLICT):
+    ballot: bytes  # promised or accepted
+
+
+class Stale(Refusal, code=STALE):
+    tag: int  # of the replier's epoch
+
+
+class NotOwner(Refusal, code=NOT_OWNER):
+    """The replier does not own the row."""
+
+
+class GateRefusal(Refusal, code=GATE_REFUSED):
+    state: Literal["absent", "closed", "newer", "open"]
+    generation: int
+
+
+class Abstain(Refusal, code=ABSTAIN):
+    reason: str  # why the replier must not vote: row damaged, identity not confirmed
+
+
+class Fenced(Refusal, code=FENCED):
+    """The replier promised a new epoch, so it accepts no rows in this one."""
+
+
+class Missing(Refusal, code=MISSING):
+    """The replier lacks the chunk's bytes."""
+
+
+class Failed(Refusal, code=FAILED):
+    code: str
+    text: str
+
+
+class NoRoom(Refusal):
+    cause: int  # the status, one of NO_ROOM
+    for_good: bool | None = None  # to ACCEPT: whether this ballot is refused after a restart, too (ACC-5)
+
+
+_REFUSALS = {status: kind for kind in Refusal.__subclasses__() for status in kind._code or NO_ROOM}
+
+
+def refusal_in(array: Array) -> Refusal:
+    """The record of a reply that is not OK; a bare `Refusal` if this version does not know its status."""
+    return (_REFUSALS.get(array[0], Refusal) if isinstance(array[0], int) else Refusal).of(array)
+
+
+# --- requests
+
+Answer: TypeAlias = T | Refusal | AtollError
+Reply = Callable[[Answer[T]], None]
+"""Takes the answer to a request whose OK reply is T; call it once."""
+Handler = Callable[[M, Reply[R]], None]
+
+RECORDS: dict[int, type[Request[Any]]] = {}
+"""Operation -> its request."""
+OK_REPLIES: dict[object, type[Any]] = {}
+GROW: set[int] = set()
+"""Operations to which a later version may add fields (`grows`): unknown ones at the end are ignored. Other operations
+are refused if they have unknown fields."""
+
+
+class Request(Record, Generic[R]):
+    """A request whose OK reply is R."""
+
+    tag: f.Tag
+
+    def __init_subclass__(cls, code: int, grows: bool = False) -> None:
+        super().__init_subclass__(code)
+        (ok,) = get_args(vars(cls)["__orig_bases__"][0])
+        RECORDS[code], OK_REPLIES[code] = cls, get_origin(ok) or ok
+        if grows:
+            GROW.add(code)
+
+    @classmethod
+    def reply_in(cls, array: Array) -> R | Refusal:
+        ok: type[R] = OK_REPLIES[cls._code[0]]
+        return ok.of(array) if array[0] == OK else refusal_in(array)
+
+    @classmethod
+    def handled_by(cls, handler: Handler[Self, R]) -> Handler[Self, R]:
+        return handler
+
+
+class Kind(Protocol[M, R]):
+    """The class of a request M whose OK reply is R. A type variable cannot have the bound `Request[R]`."""
+
+    def handled_by(self, handler: Handler[M, R]) -> Handler[M, R]: ...
+
+
 # --- registers; `gate`: the generation of the bucket's configuration that the sender uses, or NO_GATE
 
 
-class Prepare(NamedTuple):
-    """Reply: OK, accepted ballot, value, inline bytes | None, whether the disk is full, purge floor"""
+class PrepareOk(Record, code=OK):
+    ballot: bytes  # the accepted one
+    value: bytes
+    side: bytes | None  # inline bytes
+    disk_full: bool
+    purge_floor: bytes
 
-    tag: f.Tag
+
+class Prepare(Request[PrepareOk], code=PREPARE):
     key: f.RowKey
     ballot: f.Ballot
     gate: f.Gate
     want_side: f.Flag
 
 
-class Accept(NamedTuple):
-    """Reply: OK"""
-
-    tag: f.Tag
+class Accept(Request[Ack], code=ACCEPT):
     key: f.RowKey
     ballot: f.Ballot
     value: f.Value
@@ -109,29 +218,46 @@ class Accept(NamedTuple):
     gate: f.Gate
 
 
-class Read(NamedTuple):
-    """Reply: OK, accepted ballot, value, inline bytes | None, and if it is known the ballot replaced last (REG-5)"""
+class ReadOk(Record, code=OK):
+    ballot: bytes  # the accepted one
+    value: bytes
+    side: bytes | None  # inline bytes
+    replaced: bytes | None = None  # the ballot replaced last, if it is known (REG-5)
 
-    tag: f.Tag
+
+class Read(Request[ReadOk], code=READ):
     key: f.RowKey
     gate: f.Gate
     want_side: f.Flag
 
 
-class Ballot(NamedTuple):
-    """Reply: OK, accepted ballot"""
+class BallotOk(Record, code=OK):
+    ballot: bytes  # the accepted one
 
-    tag: f.Tag
+
+class Ballot(Request[BallotOk], code=BALLOT):
     key: f.RowKey
     gate: f.Gate
 
 
-class Scan(NamedTuple):
-    """Reply: OK, [an answer for each shard, see scan.py]; `walk`: how many rows of a shard the owner may read,
-    tombstones included; 0: the request comes from format level 1, and tombstones are sent"""
+class ShardRows(Record):
+    truncated: bool
+    last: bytes  # the last key covered, if truncated
+    rows: list[tuple[bytes, bytes]]
+    digest: bytes | None = None  # with `walk`: of the rows and the tombstones left out
 
-    tag: f.Tag
-    prefixes: Annotated[tuple[bytes, ...], f.many(f.data(f.PREFIX_BYTES, f.PREFIX_BYTES))]
+
+class ShardDigest(Record):
+    truncated: bool
+    last: bytes
+    digest: bytes
+
+
+class Scan(Request[Items[Array]], code=SCAN):
+    """Asks for the `ShardRows` or `ShardDigest` of each shard, by `mode` (scan.py). `walk`: how many rows of a shard the
+    owner may read, tombstones included; 0: the request comes from format level 1, and tombstones are sent."""
+
+    prefixes: Annotated[Sequence[bytes], f.many(f.data(f.PREFIX_BYTES, f.PREFIX_BYTES))]
     start: f.Key
     end: f.Key
     limit: f.Limit
@@ -140,13 +266,17 @@ class Scan(NamedTuple):
     walk: Annotated[int, f.whole(0, 2**32)] = 0
 
 
-class Seek(NamedTuple):
-    """Reply: OK, {key: entry}, {key: row}, last key covered or nil (seek.py). From format level 7 on. `prefixes` are of one
-    table and bucket; rows are sent for the first `with_rows`. The answer ends after `limit` objects and folders, or after
-    `objects` objects. The last three fields are a `seek.View`"""
+class SeekOk(Record, code=OK):
+    entries: dict[bytes, bytes]
+    rows: dict[bytes, bytes]
+    bound: bytes | None  # the last key covered; None for the whole range
 
-    tag: f.Tag
-    prefixes: Annotated[tuple[bytes, ...], f.many(f.data(f.PREFIX_BYTES, f.PREFIX_BYTES), least=1)]
+
+class Seek(Request[SeekOk], code=SEEK):
+    """From format level 7 on. `prefixes` are of one table and bucket; rows are sent for the first `with_rows`. The answer
+    ends after `limit` objects and folders, or after `objects` objects. The last three fields are a `seek.View`."""
+
+    prefixes: Annotated[Sequence[bytes], f.many(f.data(f.PREFIX_BYTES, f.PREFIX_BYTES), least=1)]
     with_rows: f.Count
     start: f.Key
     end: f.Key
@@ -161,109 +291,105 @@ class Seek(NamedTuple):
 # --- epochs and identity
 
 
-class EpochPrepare(NamedTuple):
-    """Reply: OK, accepted ballot, accepted epoch, whether the replier holds rows"""
+class EpochPrepareOk(Record, code=OK):
+    ballot: bytes  # the accepted one
+    epoch: bytes
+    holds_rows: bool
 
-    tag: f.Tag
+
+class EpochPrepare(Request[EpochPrepareOk], code=EPOCH_PREPARE):
     ballot: f.Ballot
     fence: f.Flag
 
 
-class EpochAccept(NamedTuple):
-    """Reply: OK"""
-
-    tag: f.Tag
+class EpochAccept(Request[Ack], code=EPOCH_ACCEPT):
     ballot: f.Ballot
     epoch: f.EncodedEpoch
 
 
-class EpochRelease(NamedTuple):
-    """Reply: OK"""
-
-    tag: f.Tag
+class EpochRelease(Request[Ack], code=EPOCH_RELEASE, grows=True):
     ballot: f.Ballot
 
 
-class EpochDecided(NamedTuple):
-    """Reply: OK"""
-
-    tag: f.Tag
+class EpochDecided(Request[Ack], code=EPOCH_DECIDED, grows=True):
     epoch: f.EncodedEpoch
 
 
-class EpochGet(NamedTuple):
-    """Reply: OK, epoch"""
-
-    tag: f.Tag
+class EpochOk(Record, code=OK):
+    epoch: bytes
 
 
-class Join(NamedTuple):
-    """Reply: OK, epoch; `replaces`: the member that the new one replaces, or ""; `again`: the new one was that member
-    itself; `more`: [member, the one it replaces] of further disks that join in the same change, unknown to 0.8.0"""
+class EpochGet(Request[EpochOk], code=EPOCH_GET, grows=True):
+    """Asks for the epoch in force."""
 
-    tag: f.Tag
+
+class Join(Request[EpochOk], code=JOIN):
+    """`replaces`: the member that the new one replaces, or ""; `again`: the new one was that member itself; `more`:
+    [member, the one it replaces] of further disks that join in the same change, unknown to 0.8.0."""
+
     level: f.Count
     member: Annotated[Member, f.member]
     replaces: Annotated[str, f.text]
     again: f.Flag
-    more: Annotated[tuple[tuple[Member, str], ...], f.many(f.row(f.member, f.text))] = ()
+    more: Annotated[Sequence[tuple[Member, str]], f.many(f.row(f.member, f.text))] = ()
 
 
-class Founding(NamedTuple):
-    """Reply: OK, epoch; from a machine without a cluster: OK, None, its offer (`peer.machine.founding`); with `epoch`:
-    accept it, if `ticket` is the last one given; without: a `ticket` other than 0 asks for a new one"""
+class FoundingOk(Record, code=OK):
+    epoch: bytes | None
+    offer: Array | None = None  # from a machine without a cluster (`peer.machine.founding.Offer`)
 
-    tag: f.Tag
+
+class Founding(Request[FoundingOk], code=FOUNDING, grows=True):
+    """With `epoch`: accept it, if `ticket` is the last one given. Without: a `ticket` other than 0 asks for a new one."""
+
     ticket: f.Count
     epoch: Annotated[bytes | None, f.epoch_or_none]
 
 
-class Merged(NamedTuple):
-    """Reply: OK, in a joint epoch how many partitions the replier still has to merge; in a final one, how much it
-    still has to fetch (`Healing.to_fetch`); `gone`: members that are not waited for"""
-
-    tag: f.Tag
-    gone: Annotated[tuple[str, ...], f.many(f.member_id)]
+class MergedOk(Record, code=OK):
+    left: int  # in a joint epoch, partitions to merge; in a final one, `Healing.to_fetch`
+    misplaced: int | None = None  # only in an unsettled epoch
 
 
-class Boots(NamedTuple):
-    """Reply: OK, the replier's table before this request; `table`: [member, boot, sequence, nonce], the sender first;
-    `before`: the sender's commit sequence when it started; `lineage`: its starts as [boot, nonce], the present one last"""
+class Merged(Request[MergedOk], code=MERGED, grows=True):
+    """`gone`: members that are not waited for."""
 
-    tag: f.Tag
-    table: Annotated[
-        tuple[tuple[str, int, int, int], ...], f.many(f.row(f.member_id, f.count, f.count, f.count), 1)
-    ]
+    gone: Annotated[Sequence[str], f.many(f.member_id)]
+
+
+Boot = tuple[str, int, int, int]  # member, boot, sequence, nonce
+
+
+class Boots(Request[Items[Boot]], code=BOOTS):
+    """Asks for the replier's table before this request. `table` has the sender first; `before`: the sender's commit
+    sequence when it started; `lineage`: its starts as [boot, nonce], the present one last."""
+
+    table: Annotated[Sequence[Boot], f.many(f.row(f.member_id, f.count, f.count, f.count), 1)]
     before: f.Count
-    lineage: Annotated[tuple[tuple[int, int], ...], f.many(f.row(f.count, f.count), 1)]
+    lineage: Annotated[Sequence[tuple[int, int]], f.many(f.row(f.count, f.count), 1)]
 
 
 # --- chunks; `instead_of`: the owner out of reach for which the bytes are kept, with a hint (hints.py), or ""
 
 
-class AddRef(NamedTuple):
-    """Reply: OK"""
-
-    tag: f.Tag
+class AddRef(Request[Ack], code=ADD_REF):
     name: f.ChunkName
     attempt: f.Attempt
     back: f.Back
     instead_of: f.InsteadOf = ""
 
 
-class AddRefs(NamedTuple):
-    """Reply: OK, [whether the replier holds the chunk's bytes, and has added the reference] (from format level 2 on)"""
+class AddRefs(Request[Items[bool]], code=ADD_REFS):
+    """Asks for each chunk whether the replier holds its bytes, and has added the reference. From format level 2 on."""
 
-    tag: f.Tag
-    names: Annotated[tuple[bytes, ...], f.many(f.chunk_name)]
+    names: Annotated[Sequence[bytes], f.many(f.chunk_name)]
     attempt: f.Attempt
     back: f.Back
 
 
-class StoreChunk(NamedTuple):
-    """Reply: OK (small chunks; larger ones go by bulk transfer)"""
+class StoreChunk(Request[Ack], code=STORE_CHUNK):
+    """For small chunks; larger ones go by bulk transfer."""
 
-    tag: f.Tag
     name: f.ChunkName
     attempt: f.Attempt
     back: f.Back
@@ -271,82 +397,90 @@ class StoreChunk(NamedTuple):
     instead_of: f.InsteadOf = ""
 
 
-class Repair(NamedTuple):
-    """Reply: OK"""
-
-    tag: f.Tag
+class Repair(Request[Ack], code=REPAIR):
     name: f.ChunkName
     source: f.MemberId
 
 
-class Holds(NamedTuple):
-    """Reply: OK, [whether the replier holds a chunk's bytes]"""
+class Holds(Request[Items[bool]], code=HOLDS, grows=True):
+    """Asks for each chunk whether the replier holds its bytes."""
 
-    tag: f.Tag
-    names: Annotated[tuple[bytes, ...], f.many(f.chunk_name)]
+    names: Annotated[Sequence[bytes], f.many(f.chunk_name)]
 
 
 # --- fragments (from format level 5 on)
 
 
-class AddFragmentRefs(NamedTuple):
-    """Reply: OK, [whether the replier holds exactly this fragment, and the reference is durable]; `references`: up to 256
-    of [k, index, name, attempt, back]"""
+class AddFragmentRefs(Request[Items[bool]], code=ADD_FRAGMENT_REFS):
+    """Asks for each of up to 256 references whether the replier holds exactly this fragment, and the reference is
+    durable."""
 
-    tag: f.Tag
     references: Annotated[
-        tuple[tuple[int, int, bytes, bytes, bytes], ...],
+        Sequence[tuple[int, int, bytes, bytes, bytes]],
         f.many(f.row(f.k, f.index, f.chunk_name, f.attempt, f.back)),
     ]
 
 
-class Locate(NamedTuple):
-    """Reply: OK, [[k, index] of each fragment of the chunk that the replier holds]; [1, 0] is a copy"""
+class Locate(Request[Items[tuple[int, int]]], code=LOCATE, grows=True):
+    """Asks for [k, index] of each fragment of the chunk that the replier holds; [1, 0] is a copy."""
 
-    tag: f.Tag
     name: f.ChunkName
 
 
-class Coded(NamedTuple):
-    """Reply: OK; `names`: up to 64 chunks that have the form that the epoch asks for, which the receiver checks soon"""
+class Coded(Request[Ack], code=CODED, grows=True):
+    """`names`: up to 64 chunks that have the form that the epoch asks for, which the receiver checks soon."""
 
-    tag: f.Tag
-    names: Annotated[tuple[bytes, ...], f.many(f.chunk_name)]
+    names: Annotated[Sequence[bytes], f.many(f.chunk_name)]
+
+
+# --- bulk transfers
+
+
+class PartOk(Record, code=OK):
+    """Precedes the bytes of a fragment or a range."""
+
+    length: int  # of the whole chunk
+    sum: bytes
+
+    @property
+    def is_well_formed(self) -> bool:
+        return len(self) == 3 and isinstance(self.length, int) and isinstance(self.sum, bytes)
 
 
 # --- copying; `dataset`: REGISTERS, CHUNKS or FRAGMENTS
 
 
-class CopyDigests(NamedTuple):
-    """Reply: OK, [digest of a partition]"""
+class CopyDigests(Request[Items[bytes]], code=COPY_DIGESTS):
+    """Asks for the digest of each partition."""
 
-    tag: f.Tag
     dataset: f.Count
     partitions: f.Partitions
 
 
-class CopyLeaves(NamedTuple):
-    """Reply: OK, the digest's 16 leaves"""
+class CopyLeavesOk(Record, code=OK):
+    leaves: bytes  # the digest's 16
 
-    tag: f.Tag
+
+class CopyLeaves(Request[CopyLeavesOk], code=COPY_LEAVES):
     dataset: f.Count
     partition: f.Partition
 
 
-class CopyList(NamedTuple):
-    """Reply: OK, [[key, version | None]], next key | None"""
+class CopyListOk(Record, code=OK):
+    versions: list[tuple[bytes, bytes | None]]  # key, version
+    next_key: bytes | None
 
-    tag: f.Tag
+
+class CopyList(Request[CopyListOk], code=COPY_LIST):
     dataset: f.Count
     partition: f.Partition
-    leaves: Annotated[tuple[int, ...], f.many(f.count)]
+    leaves: Annotated[Sequence[int], f.many(f.count)]
     after: f.Key
 
 
-class CopyFetch(NamedTuple):
-    """Reply: OK, [[key, ...]]: the rows of `keys` in their order, cut off when the answer is full"""
+class CopyFetch(Request[Items[Array]], code=COPY_FETCH, grows=True):
+    """Asks for the rows of `keys` in their order (`Dataset.fetch`), cut off when the answer is full."""
 
-    tag: f.Tag
     dataset: f.Count
     keys: f.Keys
 
@@ -354,242 +488,234 @@ class CopyFetch(NamedTuple):
 # --- hints
 
 
-class Hints(NamedTuple):
-    """Reply: OK, [[item, value]], how many hints are kept for the target"""
+class HintsOk(Record, code=OK):
+    hints: Sequence[tuple[bytes, bytes]]  # item, value
+    kept: int  # for the target, in all
 
-    tag: f.Tag
+
+class Hints(Request[HintsOk], code=HINTS):
     target: f.MemberId
     after: f.Key
     limit: f.Limit
 
 
-class Hinted(NamedTuple):
-    """Reply: OK"""
-
-    tag: f.Tag
+class Hinted(Request[Ack], code=HINTED):
     target: f.MemberId
-    items: Annotated[tuple[tuple[bytes, bytes], ...], f.many(f.row(f.item, f.value))]
+    items: Annotated[Sequence[tuple[bytes, bytes]], f.many(f.row(f.item, f.value))]
 
 
-class HintKeep(NamedTuple):
-    """Reply: OK"""
-
-    tag: f.Tag
+class HintKeep(Request[Ack], code=HINT_KEEP, grows=True):
     target: f.MemberId
-    items: Annotated[tuple[tuple[bytes, bytes], ...], f.many(f.row(f.item, f.value))]
+    items: Annotated[Sequence[tuple[bytes, bytes]], f.many(f.row(f.item, f.value))]
 
 
 # --- garbage
 
 
-class Named(NamedTuple):
-    """Reply: OK, [whether the replier's copy of the head, or of a row to which its record may have moved, names the
-    attempt]; `pairs`: [head's row key, attempt]"""
+class Named(Request[Items[bool | None]], code=NAMED, grows=True):
+    """Asks for each [head's row key, attempt] whether the replier's copy of the head, or of a row to which its record may
+    have moved, names the attempt."""
 
-    tag: f.Tag
-    pairs: Annotated[tuple[tuple[bytes, bytes], ...], f.many(f.row(f.key, f.key))]
+    pairs: Annotated[Sequence[tuple[bytes, bytes]], f.many(f.row(f.key, f.key))]
 
 
-class Attempts(NamedTuple):
-    """Reply: OK, [OPEN | OVER | UNKNOWN], see attempts.py"""
+class Attempts(Request[Items[int]], code=ATTEMPTS, grows=True):
+    """Asks for the state of each attempt: OPEN, OVER or UNKNOWN (attempts.py)."""
 
-    tag: f.Tag
     attempts: f.Keys
 
 
-class Drop(NamedTuple):
-    """Reply: OK; `references`: keys of references whose attempts are dead"""
+class Drop(Request[Ack], code=DROP, grows=True):
+    """`references`: keys of references whose attempts are dead."""
 
-    tag: f.Tag
-    references: Annotated[tuple[bytes, ...], f.many(f.reference)]
-
-
-class References(NamedTuple):
-    """Reply: OK, [[[attempt, back pointer | None]] for each chunk]; `chunks`: their keys"""
-
-    tag: f.Tag
-    chunks: Annotated[tuple[bytes, ...], f.many(f.chunk_key)]
+    references: Annotated[Sequence[bytes], f.many(f.reference)]
 
 
-class Held(NamedTuple):
-    """Reply: OK, [whether the replier needs no copy of the chunk from the sender]; `chunks`: [chunk's key,
-    [attempt]]"""
-
-    tag: f.Tag
-    chunks: Annotated[tuple[tuple[bytes, tuple[bytes, ...]], ...], f.many(f.row(f.chunk_key, f.many(f.key)))]
+Backs = Sequence[tuple[bytes, bytes | None]]  # attempt, back pointer
 
 
-class Audit(NamedTuple):
-    """Reply: OK, the replier's token (audit.py), [back pointer | None for each of `references`, which are keys]"""
+class References(Request[Items[Backs]], code=REFERENCES, grows=True):
+    """Asks for the references to each chunk; `chunks`: their keys."""
 
-    tag: f.Tag
-    references: Annotated[tuple[bytes, ...], f.many(f.reference)]
+    chunks: Annotated[Sequence[bytes], f.many(f.chunk_key)]
 
 
-class PurgePromise(NamedTuple):
-    """Reply: OK, [purge floor of each partition]"""
+class Held(Request[Items[bool]], code=HELD, grows=True):
+    """Asks for each [chunk's key, [attempt]] whether the replier needs no copy of the chunk from the sender."""
 
-    tag: f.Tag
+    chunks: Annotated[Sequence[tuple[bytes, Sequence[bytes]]], f.many(f.row(f.chunk_key, f.many(f.key)))]
+
+
+class AuditOk(Record, code=OK):
+    token: int  # see audit.py
+    backs: Sequence[bytes | None]  # the back pointer of each reference
+
+
+class Audit(Request[AuditOk], code=AUDIT, grows=True):
+    references: Annotated[Sequence[bytes], f.many(f.reference)]
+
+
+class PurgePromise(Request[Items[bytes]], code=PURGE_PROMISE):
+    """Asks for a promise, and for the purge floor of each partition."""
+
     partitions: f.Partitions
     ballot: f.Ballot
 
 
-class Purge(NamedTuple):
-    """Reply: OK; `floors`: [partition, floor]"""
-
-    tag: f.Tag
-    floors: Annotated[tuple[tuple[int, bytes], ...], f.many(f.row(f.partition, f.ballot))]
+class Purge(Request[Ack], code=PURGE, grows=True):
+    floors: Annotated[Sequence[tuple[int, bytes]], f.many(f.row(f.partition, f.ballot))]
 
 
-class Floors(NamedTuple):
-    """Reply: OK, [[promised ballot, purge floor] of each partition]"""
+class Floors(Request[Items[tuple[bytes, bytes]]], code=FLOORS, grows=True):
+    """Asks for [promised ballot, purge floor] of each partition."""
 
-    tag: f.Tag
     partitions: f.Partitions
 
 
 # --- usage
 
 
-class Usage(NamedTuple):
-    """Reply: OK, [[size, count] of each label], [[bytes, objects] reserved for each account], whether the replier may
-    lack rows, [member that lacks some]; each partition is counted by its first owner that is neither in `silent` nor in
-    `behind`, or else by the first that is not in `silent`; with `tight` the replier first gives up reservations that no
-    request uses"""
+class UsageOk(Record, code=OK):
+    held: Sequence[tuple[int, int]]  # bytes and objects of each label
+    reserved: Sequence[tuple[int, int]]  # of each account
+    may_lack_rows: bool
+    others_behind: Sequence[str]  # members that lack rows
 
-    tag: f.Tag
-    labels: Annotated[tuple[bytes, ...], f.many(f.label)]
-    accounts: Annotated[tuple[bytes, ...], f.many(f.label)]
-    silent: Annotated[tuple[str, ...], f.many(f.member_id)]
-    behind: Annotated[tuple[str, ...], f.many(f.member_id)]
+
+class Usage(Request[UsageOk], code=USAGE, grows=True):
+    """Each partition is counted by its first owner that is neither in `silent` nor in `behind`, or else by the first that
+    is not in `silent`. With `tight` the replier first gives up reservations that no request uses."""
+
+    labels: Annotated[Sequence[bytes], f.many(f.label)]
+    accounts: Annotated[Sequence[bytes], f.many(f.label)]
+    silent: Annotated[Sequence[str], f.many(f.member_id)]
+    behind: Annotated[Sequence[str], f.many(f.member_id)]
     tight: f.Flag
 
 
 # --- what peers report about themselves
 
 
-class Info(NamedTuple):
-    """Reply: OK, a map about the peer; with `about`: OK, the map of that member, its id. 0.17.0 ignores `about`"""
+class InfoOk(Record, code=OK):
+    report: Report
+    about: str = ""
 
-    tag: f.Tag
+
+class Info(Request[InfoOk], code=INFO, grows=True):
+    """Asks for the replier's report, or for that of the member `about`. 0.17.0 ignores `about`."""
+
     about: Annotated[str, f.text] = ""
 
 
-class Keys(NamedTuple):
-    """Reply: OK, the fields of `peer.clusterkey.rotation.Report`. The replier reads its key files first."""
+class KeysOk(Record, code=OK):
+    in_use: bytes  # a fingerprint
+    top: bytes  # that of the first key in the files
+    is_settled: bool
+    problem: str
 
-    tag: f.Tag
+
+class Keys(Request[KeysOk], code=KEYS, grows=True):
+    """The replier reads its key files first."""
 
 
-class Clock(NamedTuple):
-    """Reply: OK, the replier's own clock, the time that it trusts | None, is its clock set back?, [Misdated];
-    `starting`: the sender has heard no clock yet, or its own has jumped"""
+class ClockOk(Record, code=OK):
+    own_us: int
+    trusted_us: int | None
+    is_set_back: bool = False
+    misdated: Sequence[Sequence[int]] | None = None  # each a `Misdated`
 
-    tag: f.Tag
+
+class Clock(Request[ClockOk], code=CLOCK, grows=True):
+    """`starting`: the sender has heard no clock yet, or its own has jumped."""
+
     starting: f.Flag
 
 
-class Workers(NamedTuple):
-    """Reply: OK, [a map about a worker]"""
+class Workers(Request[Items[WorkerReport]], code=WORKERS):
+    """Gives workers a command, and asks for the status of each."""
 
-    tag: f.Tag
     verb: Annotated[str, f.text]
-    workers: Annotated[tuple[str, ...], f.many(f.text)]
+    workers: Annotated[Sequence[str], f.many(f.text)]
     value: Annotated[float, f.number]
 
 
-class Log(NamedTuple):
-    """Reply: OK, [entry of the journal]: the newest ones after the entry (`boot`, `number`)"""
+class Log(Request[Items[Array]], code=LOG):
+    """Asks for the newest entries of the journal after the entry (`boot`, `number`)."""
 
-    tag: f.Tag
     boot: f.Count
     number: f.Count
     limit: f.Count
 
 
-class History(NamedTuple):
-    """Reply: OK, [sample of the last hour]; `after`: only those later than this one"""
+class History(Request[Items[Array]], code=HISTORY, grows=True):
+    """Asks for the samples of the last hour that are later than `after`."""
 
-    tag: f.Tag
     after: f.Count
 
 
-class Metrics(NamedTuple):
-    """Reply: OK, [family of metrics]; only between the peers of one machine"""
-
-    tag: f.Tag
+Family = tuple[str, str, str, list[tuple[str, dict[str, str], float]]]  # name, help, type, samples
 
 
-class BackupPull(NamedTuple):
-    """Reply: OK, [ballot and row key of each entry] | None if the journal does not reach back so far, the journal's id,
-    the `number` to go on with, the journal's end; `complete_us`: the sender's claim about the backup with this `scope`"""
+class Metrics(Request[Items[Family]], code=METRICS, grows=True):
+    """Only between the peers of one machine."""
 
-    tag: f.Tag
+
+class BackupPullOk(Record, code=OK):
+    entries: Sequence[bytes] | None  # each a ballot and row key; None: the journal does not reach back so far
+    journal: int
+    number: int  # to go on with
+    end: int
+
+
+class BackupPull(Request[BackupPullOk], code=BACKUP_PULL, grows=True):
+    """`complete_us`: the sender's claim about the backup with this `scope`."""
+
     journal: f.Count
     number: f.Count
     scope: Annotated[str, f.text]
     complete_us: f.Count
 
 
-class BackupSync(NamedTuple):
-    """Reply: OK, [an outcome for each of `tickets`]; `orders`: [ticket, area, key, by folder, lane, [damaged file],
-    [[row key, ballot]]], see `peer.backup.worker`"""
+class BackupSync(Request[Items[Array]], code=BACKUP_SYNC, grows=True):
+    """Asks for the outcome of each of `tickets`. `orders`: [ticket, area, key, by folder, lane, [damaged file], [[row key,
+    ballot]]], see `peer.backup.worker`."""
 
-    tag: f.Tag
     name: Annotated[str, f.text]
     setting: f.Value
     session: f.Count
     bytes_per_s: f.Count
     after_us: f.Count
     orders: Annotated[
-        tuple[tuple[int, str, bytes, bool, int, tuple[str, ...], tuple[tuple[bytes, bytes], ...]], ...],
+        Sequence[tuple[int, str, bytes, bool, int, tuple[str, ...], tuple[tuple[bytes, bytes], ...]]],
         f.many(
             f.row(
                 f.count, f.text, f.value, f.flag, f.count, f.many(f.text), f.many(f.row(f.row_key, f.ballot))
             )
         ),
     ]
-    tickets: Annotated[tuple[int, ...], f.many(f.count)]
+    tickets: Annotated[Sequence[int], f.many(f.count)]
 
 
-class BackupWake(NamedTuple):
-    """Reply: OK; the replier reads the rows of backups if they have `changed`, or if it knows of none"""
+class BackupWake(Request[Ack], code=BACKUP_WAKE, grows=True):
+    """The replier reads the rows of backups if they have `changed`, or if it knows of none."""
 
-    tag: f.Tag
     changed: f.Flag
     claim: f.Flag
     """Whether leaders shall write a claim to their targets."""
 
 
-class BackupSet(NamedTuple):
-    """Reply: OK, HTTP status, code and message of a refusal, or 0, "", ""; `wish`: the body of the request, as msgpack"""
+class BackupSetOk(Record, code=OK):
+    http_status: int  # of a refusal; else 0
+    code: str
+    text: str
 
-    tag: f.Tag
+
+class BackupSet(Request[BackupSetOk], code=BACKUP_SET):
+    """`wish`: the body of the request, as msgpack."""
+
     name: Annotated[str, f.text]
     wish: f.Value
 
-
-RECORDS: Mapping[int, type[Message]] = {
-    PREPARE: Prepare, ACCEPT: Accept, READ: Read, BALLOT: Ballot, SCAN: Scan, SEEK: Seek,
-    EPOCH_PREPARE: EpochPrepare, EPOCH_ACCEPT: EpochAccept, EPOCH_RELEASE: EpochRelease, EPOCH_DECIDED: EpochDecided,
-    EPOCH_GET: EpochGet, JOIN: Join, MERGED: Merged, BOOTS: Boots, ADD_REF: AddRef, STORE_CHUNK: StoreChunk,
-    ADD_REFS: AddRefs, INFO: Info, WORKERS: Workers, LOG: Log, HOLDS: Holds, COPY_DIGESTS: CopyDigests,
-    COPY_LEAVES: CopyLeaves, COPY_LIST: CopyList, COPY_FETCH: CopyFetch, HINTS: Hints, HINTED: Hinted,
-    HINT_KEEP: HintKeep, REPAIR: Repair, PURGE_PROMISE: PurgePromise, PURGE: Purge, FLOORS: Floors,
-    NAMED: Named, ATTEMPTS: Attempts, DROP: Drop, REFERENCES: References, HELD: Held, USAGE: Usage, HISTORY: History,
-    METRICS: Metrics, CLOCK: Clock, AUDIT: Audit, KEYS: Keys,
-    BACKUP_PULL: BackupPull, BACKUP_SYNC: BackupSync, BACKUP_WAKE: BackupWake, BACKUP_SET: BackupSet,
-    FOUNDING: Founding, ADD_FRAGMENT_REFS: AddFragmentRefs, LOCATE: Locate, CODED: Coded,
-}  # fmt: skip
-"""Operation -> the type of its record."""
-
-GROW = {
-    EPOCH_RELEASE, EPOCH_DECIDED, EPOCH_GET, MERGED, INFO, HOLDS, COPY_FETCH, HINT_KEEP, PURGE, FLOORS, NAMED, ATTEMPTS,
-    DROP, REFERENCES, HELD, USAGE, HISTORY, FOUNDING, METRICS, LOCATE, CODED, CLOCK, AUDIT, KEYS,
-    BACKUP_PULL, BACKUP_SYNC, BACKUP_WAKE,
-}  # fmt: skip
-"""Operations to which a later version may add fields: unknown ones at the end are ignored. Other operations are refused
-if they have unknown fields."""
 
 DECODERS: dict[int, f.Decoder[Message]] = {
     op: f.Decoder(NAMES[op], record, op in GROW) for op, record in RECORDS.items()
@@ -605,9 +731,11 @@ def decode(message: Sequence[Any]) -> Message:
     return decoder(message)
 
 
-def own(message: tuple[Any, ...]) -> Message:
-    """Make the record of an array that this peer sends to itself. Most such arrays are not checked (`Decoder.own`)."""
-    return DECODERS[message[0]].own(message)
+def own(message: Any) -> Message:
+    """The record of a request that this peer sends to itself. One with only plain fields is not checked."""
+    decoder = DECODERS[message[0]]
+    record: Message = message if decoder.is_plain and type(message) is not tuple else decoder(message)
+    return record
 
 
 def unknown(message: Sequence[Any]) -> ProtocolError:

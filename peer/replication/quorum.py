@@ -11,26 +11,30 @@ both sets, and needs a majority of each set.
 - `ReadRound`: gets the value from one owner, and only ballots from the others of a majority.
 - `AcceptRound`, made by `accept_round`: sends an accept to all owners, and reports the owners that missed the change.
 - `Poll`: waits for an answer from every member.
-- `ask`: sends a message to one member, and returns its answer.
+- `ask`: sends a message to one member, and returns its OK reply. `call` passes any answer to a callback.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from functools import partial
 from itertools import chain
-from typing import Any
+from typing import Any, Generic, TypeVar
 
 from peer.errors import AtollError, Unavailable
+from peer.replication import messages
 from peer.replication.ballot import is_ceiling
 from peer.replication.env import Cancellable, Done, Env
-from peer.replication.messages import ABSTAIN, CONFLICT, FAILED, NO_ROOM, OK, WORDS
+from peer.replication.messages import ABSTAIN, NO_ROOM, OK, OK_REPLIES, WORDS, R, ReadOk, Refusal, Request
+from peer.replication.record import Array
 
 HEDGE_S = 0.12
 """An owner that has not answered after this time is late, and others are asked as well."""
 
 Send = Callable[[str, tuple[Any, ...], float, Done], None]
+F = TypeVar("F", bound=Refusal)
+_new = tuple.__new__  # `Record.of` without its call, for the replies to every put and get
 
 
 class Owners:
@@ -56,19 +60,22 @@ class Answers:
     `silent` has (member, error) for each member that did not reply.
     """
 
-    refusals: list[tuple[str, Any]]
+    refusals: list[tuple[str, Refusal]]
     silent: list[tuple[str, AtollError]]
     future: asyncio.Future[bool]
     _hedge: Cancellable | None
 
     def conflict(self) -> bytes | None:
         """The highest ballot that an owner gave as the reason for refusing the round; None if none did."""
-        ballots = [reply[1] for _, reply in self.refusals if reply[0] == CONFLICT]
-        return max(ballots) if ballots else None
+        return max((refusal.ballot for refusal in self.refused(messages.Conflict)), default=None)
 
-    def refused_with(self, status: int) -> Any | None:
+    def refused(self, kind: type[F]) -> list[F]:
+        """The refusals of this kind, in the order of their arrival."""
+        return [reply for _, reply in self.refusals if isinstance(reply, kind)]
+
+    def refused_with(self, status: int) -> Refusal | None:
         """The first refusal with this status; None if there is none."""
-        return next((reply for _, reply in self.refusals if reply[0] == status), None)
+        return next((reply for _, reply in self.refusals if reply.status == status), None)
 
     def summary(self) -> str:
         """Which members refused or failed, and why, for an error message; five at most. "no answer in time" if none
@@ -86,7 +93,7 @@ class Answers:
             self._hedge = None
 
 
-class Round(Answers):
+class Round(Answers, Generic[R]):
     """Sends one message to owners until `need` of them have said OK, or too few are left that still can.
 
     `await round.future` returns whether enough owners said OK. It does not raise for any reply: `oks`, `refusals` and
@@ -95,19 +102,20 @@ class Round(Answers):
     """
 
     def __init__(
-        self, env: Env, send: Send, message: tuple[Any, ...], need: int, deadline_s: float,
+        self, env: Env, send: Send, message: Request[R], need: int, deadline_s: float,
         late: Callable[[str], None] | None = None,
     ) -> None:  # fmt: skip
         """Set up the round; `start` sends the message. `deadline_s` counts from now."""
         self.env = env
         self.future = env.future()
-        self.oks: list[tuple[str, Any]] = []
+        self.oks: list[tuple[str, R]] = []
         self.refusals = []
         self.silent = []
         self.sent: set[str] = set()
         self.late = late
         self._send = send
         self._message = message
+        self._ok: type[R] = OK_REPLIES[message[0]]
         self._need = need
         self._left = 0
         self._spares: list[str] = []
@@ -127,13 +135,19 @@ class Round(Answers):
             self._settle()
         return self.future
 
+    @property
+    def reply(self) -> R:
+        """The first OK reply. There must be one."""
+        _, reply = self.oks[0]
+        return reply
+
     def _ask(self, member: str) -> None:
         """Send the message to a member, which has until the round's deadline to answer, but at least 10 ms."""
         self.sent.add(member)
         left_s = max(0.01, self._until_s - self.env.now())
         self._send(member, self._message, left_s, partial(self._got, member))
 
-    def _got(self, member: str, reply: Any) -> None:
+    def _got(self, member: str, reply: Array | AtollError) -> None:
         """Note a member's answer. End the round if it is decided. Otherwise ask a spare, if the member failed or
         refused and one is left."""
         self._left -= 1
@@ -141,12 +155,12 @@ class Round(Answers):
         if isinstance(reply, AtollError):
             self.silent.append((member, reply))
         elif reply[0] == OK:
-            self.oks.append((member, reply))
+            self.oks.append((member, reply if type(reply) is self._ok else _new(self._ok, reply)))
             if self._enough():
                 self._finish(True)
             return
         else:
-            self.refusals.append((member, reply))
+            self.refusals.append((member, messages.refusal_in(reply)))
         if not self.future.done():
             if self._spares:
                 self._ask_spare()
@@ -181,11 +195,11 @@ class Round(Answers):
         return len(self.oks) + self._left < self._need
 
 
-class JointRound(Round):
+class JointRound(Round[R]):
     """A round that needs a majority of each of two sets of owners."""
 
     def __init__(
-        self, env: Env, send: Send, message: tuple[Any, ...], owners: Owners, deadline_s: float,
+        self, env: Env, send: Send, message: Request[R], owners: Owners, deadline_s: float,
         late: Callable[[str], None] | None = None,
     ) -> None:  # fmt: skip
         super().__init__(env, send, message, 0, deadline_s, late)
@@ -202,9 +216,9 @@ class JointRound(Round):
 
 
 def ask_majority(
-    env: Env, send: Send, message: tuple[Any, ...], owners: Owners, order: Sequence[str], deadline_s: float,
+    env: Env, send: Send, message: Request[R], owners: Owners, order: Sequence[str], deadline_s: float,
     late: Callable[[str], None] | None = None,
-) -> Round:  # fmt: skip
+) -> Round[R]:  # fmt: skip
     """Start a round that succeeds when a majority of the owners, of each set, have said OK. `order` has all owners, in
     the order in which to ask them. With one set only a majority is asked at first, and the others are spares; with two
     sets all are asked at once. `late(member)` is called for each member that has not answered when a hedge is sent."""
@@ -217,17 +231,35 @@ def ask_majority(
     return one
 
 
-async def ask(env: Env, send: Send, member: str, message: tuple[Any, ...], deadline_s: float) -> Any:
+def call(send: Send, member: str, message: Request[R], deadline_s: float, done: messages.Reply[R]) -> None:
+    """Send one member a message. `done` gets its reply, or the error."""
+
+    def got(answer: Array | AtollError) -> None:
+        done(answer if isinstance(answer, AtollError) else message.reply_in(answer))
+
+    send(member, message, deadline_s, got)
+
+
+def answer_of(
+    env: Env, send: Send, member: str, message: Request[R], deadline_s: float
+) -> Awaitable[messages.Answer[R]]:
+    """As `call`, with a future for the answer."""
+    answer = env.future()
+    call(send, member, message, deadline_s, answer.set_result)
+    return answer
+
+
+async def ask(env: Env, send: Send, member: str, message: Request[R], deadline_s: float) -> R:
     """Send one member a message, and return its reply, which is OK. Raises Unavailable if the member refuses or fails."""
     one = Round(env, send, message, 1, deadline_s)
     if await one.start([member]):
-        return one.oks[0][1]
+        return one.reply
     raise Unavailable(one.summary())
 
 
 async def agreed_by_most(
-    env: Env, send: Send, owners: Owners, message: tuple[Any, ...], deadline_s: float
-) -> Any | None:
+    env: Env, send: Send, owners: Owners, message: messages.Read, deadline_s: float
+) -> ReadOk | None:
     """Send a READ to every owner, and wait for all answers. Return one with the newest chosen value (REG-2, REG-5); None
     if they prove none."""
     everyone = Poll(env, send, message, owners.everyone, deadline_s)
@@ -235,34 +267,34 @@ async def agreed_by_most(
     if (agreed := _one_ballot(everyone, owners)) is not None:
         return agreed
     for holder, reply in everyone.oks:
-        ballot = reply[1]
-        accepted = {member for member, other in everyone.oks if ballot in (other[1], *other[4:5])}
-        not_above = {member for member, other in everyone.oks if other[1] <= ballot}
+        ballot = reply.ballot
+        accepted = {member for member, other in everyone.oks if ballot in (other.ballot, other.replaced)}
+        not_above = {member for member, other in everyone.oks if other.ballot <= ballot}
         if owners.majority(accepted) and owners.majority(not_above):
             # An owner without the row may have purged a newer tombstone, but not while the holder lacks it (FLOOR-2).
             again = Round(env, send, message, 1, deadline_s)
-            return reply if await again.start([holder]) and again.oks[0][1][1] == ballot else None
+            return reply if await again.start([holder]) and again.reply.ballot == ballot else None
     return None
 
 
 async def agreed_by_both(
-    env: Env, send: Send, owners: Owners, message: tuple[Any, ...], deadline_s: float
-) -> Any | None:
+    env: Env, send: Send, owners: Owners, message: messages.Read, deadline_s: float
+) -> ReadOk | None:
     """Send a READ, and wait only until a majority of each set has answered OK. Among these answers, return one whose
     ballot a majority of each set gave. None if there is none, or if too few owners answer."""
     one = ask_majority(env, send, message, owners, owners.everyone, deadline_s)
     return _one_ballot(one, owners) if await one.future else None
 
 
-def _one_ballot(one: Round, owners: Owners) -> Any | None:
+def _one_ballot(one: Round[ReadOk], owners: Owners) -> ReadOk | None:
     """An answer whose ballot a majority of each set gave; None if there is none."""
     for _, reply in one.oks:
-        if owners.majority({member for member, other in one.oks if other[1] == reply[1]}):
+        if owners.majority({member for member, other in one.oks if other.ballot == reply.ballot}):
             return reply
     return None
 
 
-class AcceptRound(Round):
+class AcceptRound(Round[messages.Ack]):
     """Sends an accept to all owners.
 
     If all answers so far are refusals for lack of room, on the disk or in the queue, the round waits for the remaining
@@ -274,15 +306,17 @@ class AcceptRound(Round):
     because that coordinator sends it the value.
     """
 
+    _message: messages.Accept
+
     def __init__(
-        self, env: Env, send: Send, message: tuple[Any, ...], need: int, deadline_s: float,
+        self, env: Env, send: Send, message: messages.Accept, need: int, deadline_s: float,
         late: Callable[[str], None] | None = None, missed: Callable[[str, bytes, bytes], None] | None = None,
     ) -> None:  # fmt: skip
         super().__init__(env, send, message, need, deadline_s, late)
         self._missed = missed
         self._told: set[str] | None = None
 
-    def _got(self, member: str, reply: Any) -> None:
+    def _got(self, member: str, reply: Array | AtollError) -> None:
         """Note an owner's answer, and end the round if it is decided. Once a majority has accepted, report the owners
         that did not (`_tell`)."""
         super()._got(member, reply)
@@ -295,16 +329,20 @@ class AcceptRound(Round):
         coordinator."""
         self._told = self._told or set()
         lacking = [member for member, _ in self.silent]
-        lacking += [member for member, reply in self.refusals if reply[0] != CONFLICT or is_ceiling(reply[1])]
+        lacking += [
+            member
+            for member, reply in self.refusals
+            if not isinstance(reply, messages.Conflict) or is_ceiling(reply.ballot)
+        ]
         for member in lacking:
             if member not in self._told:
                 self._told.add(member)
-                missed(member, self._message[2], self._message[3])
+                missed(member, self._message.key, self._message.ballot)
 
     def _settle(self) -> None:
         """End the round as failed if it can no longer succeed. But wait for the remaining owners while all answers are
         refusals for lack of room."""
-        no_room = self.refusals and all(reply[0] in NO_ROOM for _, reply in self.refusals)
+        no_room = self.refusals and all(reply.status in NO_ROOM for _, reply in self.refusals)
         if self._left and no_room and not self.oks and not self.silent:
             return
         super()._settle()
@@ -312,15 +350,15 @@ class AcceptRound(Round):
     def shut_out(self) -> bool:
         """Whether every owner refused for lack of room and will never accept this ballot, even after a restart (ACC-5)."""
         asked = len(self.oks) + len(self.silent) + len(self.refusals) + self._left
-        return asked == sum(1 for _, reply in self.refusals if reply[0] in NO_ROOM and reply[1])
+        return asked == sum(1 for refusal in self.refused(messages.NoRoom) if refusal.for_good)
 
 
-class JointAcceptRound(JointRound, AcceptRound):
+class JointAcceptRound(JointRound[messages.Ack], AcceptRound):
     """An `AcceptRound` in a joint epoch: sends an accept to the old and the new owners, and needs a majority of each
     set."""
 
     def __init__(
-        self, env: Env, send: Send, message: tuple[Any, ...], owners: Owners, deadline_s: float,
+        self, env: Env, send: Send, message: messages.Accept, owners: Owners, deadline_s: float,
         late: Callable[[str], None] | None = None, missed: Callable[[str, bytes, bytes], None] | None = None,
     ) -> None:  # fmt: skip
         super().__init__(env, send, message, owners, deadline_s, late)
@@ -328,7 +366,7 @@ class JointAcceptRound(JointRound, AcceptRound):
 
 
 def accept_round(
-    env: Env, send: Send, message: tuple[Any, ...], owners: Owners, deadline_s: float,
+    env: Env, send: Send, message: messages.Accept, owners: Owners, deadline_s: float,
     late: Callable[[str], None] | None = None, missed: Callable[[str, bytes, bytes], None] | None = None,
 ) -> AcceptRound:  # fmt: skip
     """Make the round of accepts for these owners. Call its `start` with all of them. `AcceptRound` explains `missed`."""
@@ -337,11 +375,11 @@ def accept_round(
     return AcceptRound(env, send, message, owners.need, deadline_s, late, missed)
 
 
-class Poll(Round):
+class Poll(Round[R]):
     """Asks all members and waits for all answers. They are in `oks`, `refusals` and `silent`."""
 
     def __init__(
-        self, env: Env, send: Send, message: tuple[Any, ...], members: Sequence[str], deadline_s: float
+        self, env: Env, send: Send, message: Request[R], members: Sequence[str], deadline_s: float
     ) -> None:
         super().__init__(env, send, message, max(1, len(members)), deadline_s)
         self._members = members
@@ -350,7 +388,7 @@ class Poll(Round):
         """Ask all members. The future ends when each has answered or failed, with True if all said OK."""
         return self.start(self._members)
 
-    def _got(self, member: str, reply: Any) -> None:
+    def _got(self, member: str, reply: Array | AtollError) -> None:
         """Note a member's answer, and end the round once every member has answered or failed."""
         super()._got(member, reply)
         self._settle()
@@ -370,7 +408,7 @@ class ReadRound(Answers):
     """
 
     def __init__(
-        self, env: Env, send: Send, value: tuple[Any, ...], ballot: tuple[Any, ...], need: int, deadline_s: float,
+        self, env: Env, send: Send, value: messages.Read, ballot: messages.Ballot, need: int, deadline_s: float,
         late: Callable[[str], None] | None = None,
     ) -> None:  # fmt: skip
         """`value` is the READ message and `ballot` the BALLOT message. The attribute `value` gets the first OK reply to
@@ -378,7 +416,7 @@ class ReadRound(Answers):
         self.future = env.future()
         self.refusals = []
         self.silent = []
-        self.value: Any = None
+        self.value: ReadOk | None = None
         self.disagree = False
         self._env = env
         self._send = send
@@ -411,7 +449,7 @@ class ReadRound(Answers):
         left_s = max(0.01, self._until_s - self._env.now())
         self._send(member, self._messages[kind], left_s, partial(self._got, member, kind))
 
-    def _got(self, member: str, kind: int, reply: Any) -> None:
+    def _got(self, member: str, kind: int, reply: Array | AtollError) -> None:
         """Note a member's answer, then end the round or ask further owners if needed. `kind` is 0 if it was asked for
         the value, 1 if for its ballot. An answer after the end of the round is ignored."""
         self._left -= 1
@@ -421,14 +459,18 @@ class ReadRound(Answers):
         if isinstance(reply, AtollError):
             self.silent.append((member, reply))
         elif reply[0] != OK:
-            self.refusals.append((member, reply))
+            self.refusals.append((member, messages.refusal_in(reply)))
             if kind == 0 and reply[0] == ABSTAIN:
                 self._left += 1
                 self._ask(member, 1)
+        elif kind == 1:
+            self._ballots[member] = _new(messages.BallotOk, reply).ballot
+            return self._judge()
         else:
-            self._ballots[member] = reply[1]
-            if kind == 0 and self.value is None:
-                self.value = reply
+            value = reply if type(reply) is ReadOk else _new(ReadOk, reply)
+            self._ballots[member] = value.ballot
+            if self.value is None:
+                self.value = value
             return self._judge()
         self._replace()
 
@@ -471,10 +513,10 @@ class ReadRound(Answers):
             self._ask(self._spares.pop(0), 0)
 
 
-def _words(reply: Any) -> str:
+def _words(reply: Refusal) -> str:
     """What a refusal means, for an error message."""
-    if reply[0] == FAILED:
-        return str(reply[2])
-    if reply[0] == ABSTAIN:
-        return f"it abstains ({reply[1]})"
-    return WORDS.get(reply[0], f"status {reply[0]}")
+    if isinstance(reply, messages.Failed):
+        return str(reply.text)
+    if isinstance(reply, messages.Abstain):
+        return f"it abstains ({reply.reason})"
+    return WORDS.get(reply.status, f"status {reply.status}")

@@ -22,7 +22,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from itertools import islice
-from typing import Any, TypeVar
+from typing import Any
 
 from peer.base.lanes import Cold, Lane
 from peer.errors import AtollError, Unavailable
@@ -38,8 +38,9 @@ from peer.replication.copying.registersync import RegisterDataset
 from peer.replication.env import Done, Env, Network, Reply, RowStore, answer_later, durable, once, warm_rows
 from peer.replication.garbage.attempts import Attempts
 from peer.replication.keys import partition_in
-from peer.replication.messages import ABSTAIN, FAILED, FENCED, NOT_OWNER, REGISTERS, STALE, Message, own
+from peer.replication.messages import REGISTERS, Abstain, Answer, Handler, Kind, M, Message, R, Stale, own
 from peer.replication.quorum import Owners
+from peer.replication.record import Array, Record
 from peer.replication.registers.acceptor import Acceptor
 from peer.replication.registers.coordinator import Registers
 from peer.replication.registers.scan import Scans, answer_scan, read_shards, shards_admit
@@ -55,15 +56,12 @@ _MERGED = b"merged"
 _UNCLEAN, _ANSWERS = 1, 2
 """States of a partition on this peer: a new owner for which PROGRESS-1 does not hold yet, and an owner that answers. 0:
 this peer is no owner."""
-_NOT_YET = (ABSTAIN, "it has not yet deleted the old rows that it held of this partition")
+_NOT_YET = Abstain("it has not yet deleted the old rows that it held of this partition")
 WAITING_MOST = 10_000
 """Most messages that wait while this peer fetches a newer epoch. Further ones are refused as if their epoch were old."""
 PARTITIONS_MOST = 1 << 16
 FETCHES_MOST = 4
 """For one message. Another is needed only if its rows have changed, or left the cache again."""
-
-M = TypeVar("M", bound=Message)
-Handler = Callable[[M, Reply], None]
 
 
 @dataclass(frozen=True, slots=True)
@@ -128,16 +126,16 @@ class Replica:
         self._new_here = self.epochs.current is None
         self.attempts = Attempts(me, boot, self.registers.clock)
         self._on_epoch = listeners.epoch
-        self._row_handlers: dict[type[Message], Handler[Any]] = {
+        self._row_handlers: dict[object, Handler[Any, Any]] = {
             messages.Prepare: self.acceptor.prepare,
             messages.Accept: self.acceptor.accept,
             messages.Read: self.acceptor.read,
             messages.Ballot: self.acceptor.ballot,
         }
-        self._handlers: dict[type[Message], Handler[Any]] = {}
-        self._open_handlers: dict[type[Message], Handler[Any]] = {}
+        self._handlers: dict[object, Handler[Any, Any]] = {}
+        self._open_handlers: dict[object, Handler[Any, Any]] = {}
         self._cache = rows.cache
-        self._reads: dict[type[Message], tuple[Callable[[Any], object], Lane]] = dict.fromkeys(
+        self._reads: dict[object, tuple[Callable[[Any], object], Lane]] = dict.fromkeys(
             self._row_handlers, (self._touch_row, Lane.KEY)
         )
         self.serve(messages.Scan, self._on_scan)
@@ -149,7 +147,7 @@ class Replica:
         self.serve(messages.EpochRelease, self.epochs.on_release)
         self.serve(messages.EpochDecided, self.epochs.on_decided, votes=False)
         self.serve(messages.EpochGet, self._on_get, votes=False)
-        self.serve(messages.Founding, self._on_get, votes=False)
+        self.serve(messages.Founding, self._on_founding, votes=False)
         self.serve(messages.Boots, self.identity.on_boots, votes=False)
         self.serve(messages.CopyDigests, self.copies.on_digests)
         self.serve(messages.CopyLeaves, self.copies.on_leaves)
@@ -172,7 +170,7 @@ class Replica:
         await self.identity.confirm(lambda: self.epoch)
         self.env.spawn_loop(partial(self.identity.report, lambda: list(self.epoch.voters())), "boot reports")
 
-    def serve(self, kind: type[M], handler: Handler[M], *, votes: bool = True) -> None:
+    def serve(self, kind: Kind[M, R], handler: Handler[M, R], *, votes: bool = True) -> None:
         """Set the `handler` for messages of this kind. With `votes`, it gets only messages with the tag of this peer's
         epoch, and only once this peer's identity is confirmed (MSG-1, MSG-2).
 
@@ -187,32 +185,32 @@ class Replica:
         self._reads[kind] = read, lane
 
     def serve_touching(
-        self, kind: type[M], handler: Handler[M], touch: Callable[[M], object], lane: Lane
+        self, kind: Kind[M, R], handler: Handler[M, R], touch: Callable[[M], object], lane: Lane
     ) -> None:
         """`serve` and `reads`, for a handler that changes things while it reads many rows. `touch` reads the same rows."""
 
-        def handle(message: M, reply: Reply) -> None:
+        def handle(message: M, reply: Reply[R]) -> None:
             with suppress(AtollError):  # the handler meets it again
                 self._cache.impatiently(partial(touch, message))
             handler(message, reply)
 
         self.serve(kind, handle)
-        self.reads(kind, touch, lane)
+        self._reads[kind] = touch, lane
 
     def serve_reading(
-        self, kind: type[M], handler: Handler[M], lane: Lane = Lane.BACKGROUND, *, votes: bool = True
+        self, kind: Kind[M, R], handler: Handler[M, R], lane: Lane = Lane.BACKGROUND, *, votes: bool = True
     ) -> None:
         """`serve` and `reads`, for a handler that only reads rows (COLD-2) and answers before it returns."""
 
-        def read(message: M) -> tuple[Any, ...] | AtollError:
-            answers: list[tuple[Any, ...] | AtollError] = []
+        def read(message: M) -> Answer[R]:
+            answers: list[Answer[R]] = []
             handler(message, answers.append)
             return answers[0]
 
         self.serve(
             kind, lambda asked, reply: reply(self._cache.impatiently(partial(read, asked))), votes=votes
         )
-        self.reads(kind, read, lane)
+        self._reads[kind] = read, lane
 
     # --- the ring in force (registers.coordinator.Ring)
 
@@ -368,7 +366,7 @@ class Replica:
         else:
             self._net.call(member, message, deadline_s, done)
 
-    def handle(self, sender: str, message: Message, reply: Reply, fetches: int = 0) -> None:
+    def handle(self, sender: str, message: Message, reply: Reply[Any], fetches: int = 0) -> None:
         """Answer one message from the member `sender` ("" for a peer that has yet to join). `reply` is called at once
         or later; a second time only if a handler raises after it has answered. Never raises.
 
@@ -397,7 +395,7 @@ class Replica:
             return not self.acceptor.has_prepared(message.key, message.ballot)
         return type(message) in self._reads
 
-    def _fetch(self, sender: str, message: Message, reply: Reply, fetches: int) -> None:
+    def _fetch(self, sender: str, message: Message, reply: Reply[Record], fetches: int) -> None:
         """Handle a message after a thread has read its rows (COLD-1), or refuse it. `fetches`: how often one has."""
         if fetches >= FETCHES_MOST:
             return reply(Unavailable("this peer has too little memory to cache the rows that it reads"))
@@ -416,7 +414,7 @@ class Replica:
         self.acceptor.gates.touch(message.prefixes)
         read_shards(self.rows, message)
 
-    def _handle(self, sender: str, message: Any, reply: Reply) -> None:
+    def _handle(self, sender: str, message: Any, reply: Reply[Record]) -> None:
         """Pass a message to its handler, after these checks: the sender's epoch, this peer's confirmed identity, and
         for a request about a row also fence and ownership (MSG-1 to MSG-4). Kinds served with `votes=False` are not
         checked. A kind without a handler is answered with FAILED. Raises what the handler raises."""
@@ -427,13 +425,13 @@ class Replica:
             if message.tag != self.epochs.tag:
                 return self._other_epoch(sender, message, reply)
             if not self.identity.confirmed:
-                return reply((ABSTAIN, "its identity is not confirmed yet"))
+                return reply(Abstain("its identity is not confirmed yet"))
             if self.epochs.fenced:
-                return reply((FENCED,))
+                return reply(messages.Fenced())
             key = message.key
             owned = self._owned[(key[1] << 8) | key[2]]
             if owned != _ANSWERS:
-                return reply(_NOT_YET if owned else (NOT_OWNER,))
+                return reply(_NOT_YET if owned else messages.NotOwner())
             return handler(message, reply)
         handler = self._open_handlers.get(kind)
         if handler is not None:
@@ -441,57 +439,65 @@ class Replica:
         if message.tag != self.epochs.tag:
             return self._other_epoch(sender, message, reply)
         if not self.identity.confirmed:
-            return reply((ABSTAIN, "its identity is not confirmed yet"))
+            return reply(Abstain("its identity is not confirmed yet"))
         handler = self._handlers.get(kind)
         if handler is None:
-            return reply((FAILED, "NotImplemented", f"{kind.__name__} is not implemented by this version"))
+            return reply(
+                messages.Failed("NotImplemented", f"{kind.__name__} is not implemented by this version")
+            )
         return handler(message, reply)
 
-    def _on_scan(self, message: messages.Scan, reply: Reply) -> None:
+    def _on_scan(self, message: messages.Scan, reply: Reply[messages.Items[Array]]) -> None:
         """Answer a part of a listing."""
         if self._answers_for(message.prefixes, reply):
             again = partial(self.handle, self.me, message, reply)
             answer_scan(self.rows, self.acceptor.gates, self.acceptor.waits_for, message, reply, again)
 
-    def _on_seek(self, message: messages.Seek, reply: Reply) -> None:
+    def _on_seek(self, message: messages.Seek, reply: Reply[messages.SeekOk]) -> None:
         """Answer a part of a listing by the index. Under a newer epoch the rows that were read may have been given away."""
         rows, acceptor, again = self.rows, self.acceptor, partial(self.handle, self.me, message, reply)
 
-        def walked(answer: Any) -> None:
-            reply(answer if self.tag == message.tag else (STALE, self.tag))
+        def walked(answer: Answer[messages.SeekOk]) -> None:
+            reply(answer if self.tag == message.tag else Stale(self.tag))
 
         if self._answers_for(message.prefixes, reply) and shards_admit(
             rows, acceptor.gates, acceptor.waits_for, message.prefixes, message.gate, reply, again
         ):
             answer_seek(self.env, rows, acceptor.index, message, walked)
 
-    def _answers_for(self, prefixes: Iterable[bytes], reply: Reply) -> bool:
+    def _answers_for(self, prefixes: Iterable[bytes], reply: Reply[messages.Refusal]) -> bool:
         """Whether this peer may list these shards. If not, it has refused with FENCED or NOT_OWNER."""
         if self.epochs.fenced:
-            reply((FENCED,))
+            reply(messages.Fenced())
         elif not all(self._owned[partition_in(prefix)] == _ANSWERS for prefix in prefixes):
-            reply((NOT_OWNER,))
+            reply(messages.NotOwner())
         else:
             return True
         return False
 
-    def _on_get(self, message: Message, reply: Reply) -> None:
+    def _on_get(self, message: Message, reply: Reply[messages.EpochOk]) -> None:
         """Answer with the current epoch; FAILED before this peer has joined."""
         if self.epochs.current is None:
-            return reply((FAILED, "ServiceUnavailable", "this peer has not joined a cluster yet"))
+            return reply(messages.Failed("ServiceUnavailable", "this peer has not joined a cluster yet"))
         return self.epochs.on_get(messages.EpochGet(message.tag), reply)
 
-    def _other_epoch(self, sender: str, message: Message, reply: Reply) -> None:
+    def _on_founding(self, message: messages.Founding, reply: Reply[messages.FoundingOk]) -> None:
+        self._on_get(
+            message,
+            lambda got: reply(messages.FoundingOk(got.epoch) if isinstance(got, messages.EpochOk) else got),
+        )
+
+    def _other_epoch(self, sender: str, message: Message, reply: Reply[Record]) -> None:
         """Handle a message with another epoch's tag (MSG-1): refuse an older one, and fetch the newer epoch before
         answering a newer one. A newer one is refused with STALE, too, if WAITING_MOST messages wait or this peer has
         not joined yet."""
         if message.tag < self.epochs.tag or self.epochs.current is None or self._waiting >= WAITING_MOST:
-            return reply((STALE, self.epochs.tag))
+            return reply(Stale(self.epochs.tag))
         self._waiting += 1
         answer_later(self.env, partial(self._learn_then, sender, message), reply, "catch up")
         return None
 
-    async def _learn_then(self, sender: str, message: Message, reply: Reply) -> None:
+    async def _learn_then(self, sender: str, message: Message, reply: Reply[Record]) -> None:
         """Try to fetch the sender's newer epoch, then handle its message. Answer STALE if the two epochs still differ."""
         try:
             await self.epochs.catch_up(message.tag, sender)
@@ -502,7 +508,7 @@ class Replica:
         if self.epochs.tag == message.tag:
             self.handle(sender, message, reply)
         else:
-            reply((STALE, self.epochs.tag))
+            reply(Stale(self.epochs.tag))
 
     # --- epochs
 

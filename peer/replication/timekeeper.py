@@ -15,15 +15,15 @@ import logging
 from collections import Counter
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from peer.errors import AtollError, Unavailable
 from peer.jobs.clocks import AGREE_S, Trusted
 from peer.jobs.setbacks import STEP_S, Kept
 from peer.replication import messages, meta
 from peer.replication.env import Done, Reply, RowStore, Signal
-from peer.replication.messages import CLOCK, FAILED, INFO, OK
-from peer.replication.quorum import Poll
+from peer.replication.messages import Answer, ClockOk, Failed, InfoOk
+from peer.replication.quorum import Poll, call
 from peer.replication.replica import Replica
 
 log = logging.getLogger(__name__)
@@ -72,11 +72,11 @@ class Timekeeper:
         self._said = ""
         replica.serve(messages.Clock, self._on_clock, votes=False)
 
-    def _on_clock(self, message: messages.Clock, reply: Reply) -> None:
+    def _on_clock(self, message: messages.Clock, reply: Reply[ClockOk]) -> None:
         trusted = self._clocks.trusted()
         own_us, setbacks = self._env.own_us(), self._clocks.setbacks
         is_set_back = bool(setbacks.behind_s(self._clocks.offset(own_us)))
-        reply((OK, own_us, trusted and trusted.time_us, is_set_back, setbacks.misdated))
+        reply(ClockOk(own_us, trusted and trusted.time_us, is_set_back, setbacks.misdated))
         if message.starting:  # it is a vote that was missing, or has changed
             self._wake.set()
 
@@ -99,7 +99,7 @@ class Timekeeper:
         zones = {member.id: member.zone for member in self._replica.epoch.everybody}
         own = zones.pop(self._replica.me, None)
         asked = self._chosen(zones)
-        message = (CLOCK, 0, self._note_step() or not (self._readings or self._clocks.known))
+        message = messages.Clock(0, self._note_step() or not (self._readings or self._clocks.known))
         send = partial(self._send, {member for member in asked if zones[member] == own})
         complete = not asked or await Poll(self._env, send, message, asked, ASK_S).run()
         self._older &= zones.keys()
@@ -151,33 +151,35 @@ class Timekeeper:
         return [member for _, _, member in sorted(order)[:ASKED_MOST]]
 
     def _send(
-        self, siblings: set[str], member: str, message: tuple[Any, ...], deadline_s: float, done: Done
+        self, siblings: set[str], member: str, message: tuple[object, ...], deadline_s: float, done: Done
     ) -> None:
         sent_s = self._env.now()
 
-        def got(reply: Any) -> None:
-            if isinstance(reply, AtollError):
-                return done(reply)
-            if reply[0] == FAILED and member not in self._older:
+        def got(reply: Answer[ClockOk | InfoOk]) -> None:
+            if isinstance(reply, Failed) and member not in self._older:
                 self._older.add(member)
                 return self._send(siblings, member, message, deadline_s, done)
-            if reply[0] == OK and self._env.now() - sent_s <= LATE_S:
+            if isinstance(reply, ClockOk | InfoOk) and self._env.now() - sent_s <= LATE_S:
                 self._note(member, reply, is_sibling=member in siblings)
             return done(reply)
 
-        self._replica.send(member, (INFO, 0) if member in self._older else message, deadline_s, got)
-
-    def _note(self, member: str, reply: Any, *, is_sibling: bool) -> None:
-        own_us, trusted_us = reply[1], None
-        if not isinstance(own_us, dict):
-            trusted_us = reply[2]
-        elif "own_us" in own_us:
-            self._older.discard(member)
-            own_us = own_us["own_us"]
+        if member in self._older:
+            call(self._replica.send, member, messages.Info(0), deadline_s, got)
         else:
-            own_us = own_us.get("wall_us")
-        is_set_back, misdated = reply[3:5] or (False, ())
-        self._clocks.setbacks.learn(misdated)
+            call(self._replica.send, member, messages.Clock.of(message), deadline_s, got)
+
+    def _note(self, member: str, reply: ClockOk | InfoOk, *, is_sibling: bool) -> None:
+        own_us: int | None
+        trusted_us, is_set_back, misdated = None, False, None
+        if isinstance(reply, ClockOk):
+            own_us, trusted_us = reply.own_us, reply.trusted_us
+            is_set_back, misdated = reply.is_set_back, reply.misdated
+        elif "own_us" in reply.report:
+            self._older.discard(member)
+            own_us = reply.report["own_us"]
+        else:
+            own_us = reply.report.get("wall_us")
+        self._clocks.setbacks.learn(misdated or ())
         if own_us is not None:
             self._readings.pop(member, None)
             self._readings[member] = _Reading(self._clocks.offset(own_us), self._env.now(), is_set_back)

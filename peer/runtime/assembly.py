@@ -41,13 +41,13 @@ from peer.objects.references import NAMING
 from peer.objects.store import Objects
 from peer.outgoing.webhook import Webhooks
 from peer.replication import messages, meta
-from peer.replication.agreement.levels import SEEKS_LEVEL
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.chunks.store import ChunkStore
 from peer.replication.env import Reply, answer_later
 from peer.replication.healing.service import Healing, HealingOptions
 from peer.replication.healing.storage import Storage
 from peer.replication.hints import Hints
+from peer.replication.messages import EpochOk
 from peer.replication.replica import Listeners, Replica
 from peer.replication.timekeeper import Timekeeper
 from peer.rpc.bulkclient import BulkClient
@@ -91,6 +91,7 @@ from peer.storage.datadir import DataDir
 from peer.storage.segments import Limits
 from peer.storage.sqlite import SqliteRows
 from ring.epoch import Epoch
+from ring.levels import SEEKS_LEVEL
 
 CLIENT_BUFFERS, REPLICA_BUFFERS, SERVE_BUFFERS = 24, 12, 4
 
@@ -232,7 +233,7 @@ class Assembly:
         if error := self.cluster_keys.missing():
             self._end(error)
 
-    def _on_join(self, message: messages.Join, reply: Reply) -> None:
+    def _on_join(self, message: messages.Join, reply: Reply[EpochOk]) -> None:
         """Answer a JOIN message in a task, because an admission takes several calls to other peers. Raises Unavailable
         if this peer is in no ring yet."""
         if self.keys.founding:  # a peer that joins now could create a bucket without encryption

@@ -24,7 +24,7 @@ from peer.replication.chunks.ranges import GET_RANGE, answer_range, decode_range
 from peer.replication.chunks.store import ChunkStore, answer_to
 from peer.replication.fragments import holder
 from peer.replication.fragments.names import fragment_name
-from peer.replication.messages import ABSTAIN, FAILED, MISSING, OK
+from peer.replication.messages import ACK, Abstain, Ack, Failed, Missing, PartOk, Refusal
 from peer.replication.replica import Replica
 from peer.rpc.bulkserver import Answer
 from peer.rpc.bulksocket import LEND
@@ -37,7 +37,7 @@ COMMIT_S = 10.0
 """Seconds that a transfer waits for the commit of a row, or for a newer epoch."""
 BUFFER_S = 5.0
 
-Lent = tuple[tuple[Any, ...], tuple[int, int, int] | None]
+Lent = tuple[Ack | PartOk | Refusal, tuple[int, int, int] | None]
 
 
 class Put(NamedTuple):
@@ -99,7 +99,7 @@ class BulkService:
             or epoch is None
             or (sender not in {member.id for member in epoch.everybody} and not newer)
         ):
-            return (FAILED, "AccessDenied", f"{sender or 'a stranger'} is no member of this ring"), None
+            return Failed("AccessDenied", f"{sender or 'a stranger'} is no member of this ring"), None
         try:
             if kind == "put" and payload is not None:
                 return self._put(sender, _PUT(header), payload), None
@@ -112,9 +112,9 @@ class BulkService:
                 return self._get(name, unverified=False, part=part)
         except ProtocolError as error:
             FAILURES.refused(sender, error)
-            return (FAILED, error.code, str(error)), None
+            return Failed(error.code, str(error)), None
         return (
-            (FAILED, "NotImplemented", f"bulk operation {kind!r} is not implemented by this version"),
+            Failed("NotImplemented", f"bulk operation {kind!r} is not implemented by this version"),
             None,
         )
 
@@ -123,16 +123,16 @@ class BulkService:
         """Answer a sibling's get with the place of the chunk in its file, unverified. Whatever is amiss, the answer is
         MISSING: the sibling then sends an ordinary get, which tells the cause."""
         with contextlib.ExitStack() as held:
-            answer: Lent = (MISSING,), None
+            answer: Lent = Missing(), None
             with contextlib.suppress(AtollError, OSError):
                 if sender in {member.id for member in self._replica.epoch.everybody}:
                     name, _ = _wanted(header)
                     if (extent := self._store.of(name).find(name)) is not None:
                         part = held.enter_context(self._files.lent(extent))
-                        answer = ((OK,), part) if len(name) == NAME_BYTES else _lent_fragment(*part)
+                        answer = (ACK, part) if len(name) == NAME_BYTES else _lent_fragment(*part)
             yield answer
 
-    def _put(self, sender: str, put: Put, payload: Lease) -> tuple[Any, ...]:
+    def _put(self, sender: str, put: Put, payload: Lease) -> Ack | Refusal:
         """Store a chunk that has arrived, and answer when it is durable. If the sender's epoch is newer, try to learn
         it first (MSG-1).
 
@@ -140,12 +140,12 @@ class BulkService:
         for a wrong hash or after COMMIT_S. In the last case the chunk may still be stored.
         """
         if payload_name(payload.data) != put.name:
-            return (FAILED, "Corrupt", "the received bytes do not match the chunk's name")
+            return Failed("Corrupt", "the received bytes do not match the chunk's name")
         if put.tag > self._replica.tag:
             self._catch_up(put.tag, sender)
         return self._keep(put, put.name, payload, instead_of=put.instead_of)
 
-    def _put_fragment(self, sender: str, put: holder.PutFragment, payload: Lease) -> tuple[Any, ...]:
+    def _put_fragment(self, sender: str, put: holder.PutFragment, payload: Lease) -> Ack | Refusal:
         """As `_put`."""
         if put.tag > self._replica.tag:
             self._catch_up(put.tag, sender)
@@ -155,11 +155,9 @@ class BulkService:
             return answer_to(error)
         return self._keep(put, name, payload, sum=put.sum)
 
-    def _keep(
-        self, put: Put | holder.PutFragment, name: bytes, payload: Lease, **more: Any
-    ) -> tuple[Any, ...]:
+    def _keep(self, put: Put | holder.PutFragment, name: bytes, payload: Lease, **more: Any) -> Ack | Refusal:
         if not self._replica.identity.confirmed:
-            return (ABSTAIN, "its identity is not confirmed yet")
+            return Abstain("its identity is not confirmed yet")
         if self._store.cold:
             with contextlib.suppress(AtollError):  # the commit reports it
                 self._store.of(name).touch(name, put.attempt)
@@ -178,7 +176,7 @@ class BulkService:
         try:
             return answer_to(stored.result(COMMIT_S))
         except TimeoutError:
-            return (FAILED, "ServiceUnavailable", "the row of this chunk was not committed in time")
+            return Failed("ServiceUnavailable", "the row of this chunk was not committed in time")
 
     def _append(
         self, buffer: Buffer, length: int, name: bytes, done: Callable[[Extent | AtollError], None], leeway: float = 0
@@ -219,11 +217,11 @@ class BulkService:
                     continue  # its bytes were moved after its row was read
                 except Corrupt as error:
                     self._loop.call_soon_threadsafe(store.quarantine, name, extent)
-                    return (FAILED, "Corrupt", str(error)), None
+                    return Failed("Corrupt", str(error)), None
                 if part is not None:
                     return answer_range(lease, name, lease.length, part), lease.hand_on()
-                return (OK,) if store is self._store else holder.strip(lease, lease.length), lease.hand_on()
-        return (MISSING,), None
+                return ACK if store is self._store else holder.strip(lease, lease.length), lease.hand_on()
+        return Missing(), None
 
 
 def _wanted(header: list[Any]) -> tuple[bytes, bool]:
@@ -243,5 +241,5 @@ def _lent_fragment(fd: int, offset: int, length: int) -> Lent:
         os.pread(fd, TRAILER_BYTES, offset + size),
     )
     if header is None or len(trailer) < TRAILER_BYTES:
-        return (MISSING,), None
-    return (OK, unpack_trailer(trailer).length, header[1]), (fd, offset, size)
+        return Missing(), None
+    return PartOk(unpack_trailer(trailer).length, header[1]), (fd, offset, size)

@@ -9,22 +9,23 @@ from peer.base import logs
 from peer.base.failures import FAILURES
 from peer.errors import ProtocolError
 from peer.replication.env import Reply
-from peer.replication.messages import FAILED, FOUNDING, JOIN, NAMES, decode
+from peer.replication.messages import FOUNDING, JOIN, NAMES, Failed, decode
+from peer.replication.record import Record
 from peer.replication.replica import Replica
 
 log = logging.getLogger("atoll.peer")
 
 
-def answer(replica: Replica, sender: str, message: list[Any], reply: Reply) -> None:
+def answer(replica: Replica, sender: str, message: list[Any], reply: Reply[Record]) -> None:
     """Have the replica answer a message. `sender` is "" for a peer without a member id, which may only ask to join. A
     forbidden or malformed message is answered with FAILED."""
     if not sender and message and message[0] not in (JOIN, FOUNDING):
-        return reply((FAILED, "AccessDenied", "a peer that is not a member may only ask to join"))
+        return reply(Failed("AccessDenied", "a peer that is not a member may only ask to join"))
     try:
         record = decode(message)
     except ProtocolError as error:
         FAILURES.refused(sender, error)
-        return reply((FAILED, error.code, str(error)))
+        return reply(Failed(error.code, str(error)))
     if logs.PEER.debugs:
         log.debug("%s from %s", NAMES[message[0]], sender or "a stranger")
     return replica.handle(sender, record, reply)

@@ -23,9 +23,10 @@ from peer.base.addresses import address_text
 from peer.base.rootkey import new_root_key
 from peer.errors import AtollError, Conflict, Full, Invalid, NotFound, Refused, StartupError, Unavailable
 from peer.membership.service import Membership
+from peer.replication import messages
 from peer.replication.agreement.removal import admit_all
 from peer.replication.env import Reply
-from peer.replication.messages import EPOCH_GET, FAILED, JOIN, OK, Join
+from peer.replication.messages import JOIN, EpochOk, Failed, Join
 from peer.replication.quorum import Poll
 from peer.replication.replica import Replica
 from peer.rpc.peers import Peers
@@ -205,18 +206,18 @@ async def ask(
     StartupError if it refuses them, unless it is only busy or answers with one of _LATER."""
     seed = address_text(host, port)
     try:
-        reply = await peers.call_address(host, port, message, within_s)
+        reply = Join.reply_in(await peers.call_address(host, port, message, within_s))
     except (AtollError, OSError) as error:
         if isinstance(error, Refused) and error.code != "Busy":
             raise StartupError(f"{seed} refused this peer: {error}") from error
         return Unavailable(str(error))
-    if reply[0] == OK:
-        return Epoch.decode(reply[1])
-    if reply[0] != FAILED:
-        return Unavailable(f"status {reply[0]}")
-    if reply[1] not in _LATER:
-        raise NotAdmitted(f"{seed} refused this peer: {reply[2]}", reply[1])
-    return Unavailable(str(reply[2]), code=reply[1])
+    if isinstance(reply, EpochOk):
+        return Epoch.decode(reply.epoch)
+    if not isinstance(reply, Failed):
+        return Unavailable(f"status {reply.status}")
+    if reply.code not in _LATER:
+        raise NotAdmitted(f"{seed} refused this peer: {reply.text}", reply.code)
+    return Unavailable(str(reply.text), code=reply.code)
 
 
 async def check_seeds(
@@ -233,7 +234,7 @@ async def check_seeds(
     other = "start it without --join to go on in its own cluster, or give an empty directory to join the other one"
     for host, port in config.join:
         try:
-            await peers.call_address(host, port, (EPOCH_GET, 0), SEED_CALL_S)
+            await peers.call_address(host, port, messages.EpochGet(0), SEED_CALL_S)
             return
         except Refused as error:
             if error.code in ("Self", "Busy") or (error.code == _WRONG_KEY and (host, port) in may_lag):
@@ -260,7 +261,7 @@ async def watch_key(config: PeerConfig, replica: Replica, end: Callable[[AtollEr
         if replica.identity.confirmed:
             return
         epoch = replica.epoch
-        poll = Poll(replica.env, replica.send, (EPOCH_GET, 0), epoch.voters(), SEED_CALL_S)
+        poll = Poll(replica.env, replica.send, messages.EpochGet(0), epoch.voters(), SEED_CALL_S)
         await poll.run()
         rejecting = {member for member, error in poll.silent if error.code == _WRONG_KEY}
         if not rejecting:
@@ -315,7 +316,7 @@ async def check_membership(
     """
     others = chance.sample(places, min(len(places), ASKED_MOST))
     newest, answered, refused, rejects = epoch, 0, "", ""
-    calls = [peers.call_address(host, port, (EPOCH_GET, 0), SEED_CALL_S) for host, port in others]
+    calls = [peers.call_address(host, port, messages.EpochGet(0), SEED_CALL_S) for host, port in others]
     for address, reply in zip(others, await asyncio.gather(*calls, return_exceptions=True), strict=True):
         if isinstance(reply, Refused) and reply.code == _WRONG_KEY:
             rejects = address_text(*address)
@@ -325,8 +326,8 @@ async def check_membership(
             continue
         answered += 1
         with contextlib.suppress(ValueError):
-            if reply[0] == OK:
-                newest = max(newest, Epoch.decode(reply[1]), key=lambda one: one.order)
+            if isinstance(ok := messages.EpochGet.reply_in(reply), EpochOk):
+                newest = max(newest, Epoch.decode(ok.epoch), key=lambda one: one.order)
     if rejects and not answered:  # it starts nevertheless, as the other one may have the old key
         log.warning("%s", _key_rejected(rejects))
     if refused and not answered:
@@ -342,7 +343,7 @@ async def check_membership(
 
 
 async def admit(
-    replica: Replica, ring: Epoch, peers: Peers, gossip: Membership | None, message: Join, reply: Reply,
+    replica: Replica, ring: Epoch, peers: Peers, gossip: Membership | None, message: Join, reply: Reply[EpochOk],
     forgot: Callable[[str], None] = lambda member: None,
 ) -> None:  # fmt: skip
     """Change the ring to admit peers that know the cluster key, in the places of the dead members that the message
@@ -375,12 +376,12 @@ async def admit(
         may_rise = ring.wanted_replicas > ring.replicas
         epoch = await admit_all(decide, ring, arrivals, await replica.copy_bytes() if may_rise else 0)
         ARRIVALS.admitted(one.member.name for one in asked)
-        reply((OK, epoch.encode()))
+        reply(EpochOk(epoch.encode()))
     except (AtollError, ValueError) as error:  # ValueError: no ring can be made with this member
         code = error.code if isinstance(error, AtollError) else "InvalidRequest"
         if code == UNDER_WAY:
             ARRIVALS.expect(((one.member.name, one.member.zone) for one in asked), ASKS_AGAIN_S)
-        reply((FAILED, code, str(error)))
+        reply(Failed(code, str(error)))
 
 
 def _of_level(base: Epoch, level: int) -> Epoch:

@@ -6,10 +6,10 @@ import asyncio
 from collections.abc import Callable
 from typing import Any
 
-from peer.errors import AtollError, Unavailable
+from peer.errors import Unavailable
 from peer.replication.env import Done, Reply
-from peer.replication.messages import INFO, OK, Info
-from peer.replication.quorum import Poll, ask
+from peer.replication.messages import Answer, Info, InfoOk, Refusal, refusal_in
+from peer.replication.quorum import Poll, ask, call
 from peer.replication.replica import Replica
 from peer.reports.report import Report
 from peer.status.tolerance.reach import cut_from
@@ -46,16 +46,18 @@ class Infos:
         Unavailable before it has a ring."""
         return self._own() if member == self._replica.me else self._told.get(member, {})
 
-    def on_info(self, message: Info, reply: Reply) -> None:
+    def on_info(self, message: Info, reply: Reply[InfoOk]) -> None:
         """Answer with this peer's report, or fetch that of a member that the sender cannot reach."""
 
-        def pass_on(answer: Any) -> None:
-            reply(answer if isinstance(answer, AtollError) else (*answer[:2], message.about))
+        def pass_on(answer: Answer[InfoOk]) -> None:
+            if isinstance(answer, Refusal):  # it names the member, too
+                answer = refusal_in((*answer[:2], message.about))
+            reply(InfoOk(answer.report, message.about) if isinstance(answer, InfoOk) else answer)
 
         if not message.about:
-            reply((OK, self._own()))
+            reply(InfoOk(self._own()))
         elif self._lives(message.about):
-            self._replica.send(message.about, (INFO, 0), DEADLINE_S, pass_on)
+            call(self._replica.send, message.about, Info(0), DEADLINE_S, pass_on)
         else:
             reply(Unavailable("that member is not alive"))
 
@@ -65,10 +67,10 @@ class Infos:
         if member == self._replica.me:
             return self._own()
         try:
-            reply = await ask(self._replica.env, self._replica.send, member, (INFO, 0), 2 * DEADLINE_S)
+            reply = await ask(self._replica.env, self._replica.send, member, Info(0), 2 * DEADLINE_S)
         except Unavailable:
             return None
-        self._told[member] = reply[1]
+        self._told[member] = reply.report
         return self._told[member]
 
     async def refresh(self, anew: bool = False) -> None:
@@ -91,9 +93,9 @@ class Infos:
             return None
         asking = self._asking = replica.env.future()
         try:
-            one = Poll(replica.env, self._send, (INFO, 0), others, DEADLINE_S)
+            one = Poll(replica.env, self._send, Info(0), others, DEADLINE_S)
             await one.run()
-            reports = {member: reply[1] for member, reply in one.oks}
+            reports = {member: reply.report for member, reply in one.oks}
             if silent := set(others) - reports.keys():
                 reports |= await self._relayed(silent & cut_from(self._own()), reports)
             self._asked_s = now
@@ -118,11 +120,11 @@ class Infos:
             return {}
 
         def send(member: str, message: tuple[Any, ...], deadline_s: float, done: Done) -> None:
-            self._replica.send(relays[member], (*message, member), deadline_s, done)
+            self._replica.send(relays[member], Info(0, member), deadline_s, done)
 
-        poll = Poll(self._replica.env, send, (INFO, 0), list(relays), DEADLINE_S)
+        poll = Poll(self._replica.env, send, Info(0), list(relays), DEADLINE_S)
         await poll.run()
-        return {member: reply[1] for member, reply in poll.oks if member in reply[2:]}
+        return {member: reply.report for member, reply in poll.oks if reply.about == member}
 
     def _forget(self) -> None:
         """Drop the answers of former members. They would add up, because a peer may come back under a new id."""
@@ -137,17 +139,18 @@ class Infos:
         env = self._replica.env
         sent_s, sent_us = env.now(), env.own_us()
 
-        def got(reply: Any) -> None:
+        def got(reply: Answer[InfoOk]) -> None:
             """Set or remove the member's entry in `offsets`, then pass the reply or error to `done`."""
             self.offsets.pop(member, None)
-            if not isinstance(reply, AtollError) and reply[0] == OK and "wall_us" in reply[1]:
-                theirs_us = reply[1].get("own_us", reply[1]["wall_us"])  # an older version corrects nothing
+            if isinstance(reply, InfoOk) and "wall_us" in reply.report:
+                # An older version corrects nothing.
+                theirs_us = reply.report.get("own_us", reply.report["wall_us"])
                 offset = offset_s(theirs_us, sent_us, env.now() - sent_s)
                 if offset is not None:
                     self.offsets[member] = offset
             done(reply)
 
-        self._replica.send(member, message, deadline_s, got)
+        call(self._replica.send, member, Info.of(message), deadline_s, got)
 
 
 def offset_s(theirs_us: int, sent_us: int, round_trip_s: float) -> float | None:

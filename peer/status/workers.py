@@ -6,7 +6,7 @@ perhaps nothing has changed there. It also names the peers that could not execut
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import cast
 
@@ -14,7 +14,7 @@ from peer.errors import AtollError, NotFound
 from peer.jobs.workers import Workers
 from peer.replication import messages
 from peer.replication.env import Reply, answer_later
-from peer.replication.messages import FAILED, OK, WORKERS
+from peer.replication.messages import Failed, Items
 from peer.replication.quorum import Poll
 from peer.replication.replica import Replica
 from peer.reports import records
@@ -73,17 +73,17 @@ class WorkersView:
             known = ", ".join(self._workers.names)
             raise NotFound(f"there is no worker {worker[:80]!r}; there are {known}", code="NoSuchWorker")
         members = [self._peers.find(node)] if node is not None else self._members()
-        message = (WORKERS, 0, verb, names, value)
+        message = messages.Workers(0, verb, names, value)
         ids = [member.id for member in members]
         poll = Poll(self._replica.env, self._replica.send, message, ids, COMMAND_S)
         await poll.run()
-        told = {member: reply[1] for member, reply in poll.oks}
+        told = {member: reply.items for member, reply in poll.oks}
         workers = [
             one for member in members if member.id in told for one in self._shown(member, told[member.id])
         ]
         why = dict.fromkeys(ids, "it did not answer; perhaps nothing has changed there")
         for refuser, reply in poll.refusals:
-            why[refuser] = reply[2] if reply[0] == FAILED else "it refused the command"
+            why[refuser] = reply.text if isinstance(reply, Failed) else "it refused the command"
         failed: list[records.Failure] = [
             {"node": one.name, "message": why[one.id]} for one in members if one.id not in told
         ]
@@ -94,7 +94,7 @@ class WorkersView:
         return in_order(self._replica.epoch.members)
 
     @staticmethod
-    def _shown(member: Member, statuses: list[WorkerReport]) -> list[records.Worker]:
+    def _shown(member: Member, statuses: Sequence[WorkerReport]) -> list[records.Worker]:
         """The workers of one member in the JSON of the API."""
         node = {"id": member.id, "name": member.name}
         return [
@@ -105,11 +105,11 @@ class WorkersView:
             for status in statuses
         ]
 
-    def _on_command(self, message: messages.Workers, reply: Reply) -> None:
+    def _on_command(self, message: messages.Workers, reply: Reply[Items[WorkerReport]]) -> None:
         """(WORKERS, 0, verb, [worker], value) -> OK, [the new status of each]; or FAILED (`_execute`)."""
         answer_later(self._replica.env, partial(self._execute, message), reply, "a command to workers")
 
-    async def _execute(self, message: messages.Workers, reply: Reply) -> None:
+    async def _execute(self, message: messages.Workers, reply: Reply[Items[WorkerReport]]) -> None:
         """Execute a command, and reply with the new status of the workers, or with FAILED and an AtollError's code and
         text. An unknown verb counts as `start`."""
         verb, names = message.verb, list(message.workers)
@@ -123,5 +123,5 @@ class WorkersView:
             else:
                 self._workers.start(names)
         except AtollError as error:
-            return reply((FAILED, error.code, str(error)))
-        return reply((OK, [status.to_map() for status in self._workers.statuses() if status.name in names]))
+            return reply(Failed(error.code, str(error)))
+        return reply(Items([status.to_map() for status in self._workers.statuses() if status.name in names]))

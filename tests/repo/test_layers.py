@@ -34,6 +34,7 @@ REPLICATION_BASE = tuple(
     f"peer.replication.{module}"
     for module in (
         "env",
+        "record",
         "fields",
         "messages",
         "ballot",

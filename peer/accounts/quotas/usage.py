@@ -23,7 +23,7 @@ from peer.objects.weights import detail_labels
 from peer.replication import messages
 from peer.replication.env import Reply
 from peer.replication.healing.service import Healing
-from peer.replication.messages import OK, STALE, USAGE
+from peer.replication.messages import STALE, Stale, UsageOk
 from peer.replication.quorum import Poll
 from peer.replication.replica import Replica
 from ring.levels import ACCOUNTS_LEVEL, SEEKS_LEVEL
@@ -100,7 +100,7 @@ class Usage:
 
     # --- this peer answers
 
-    def _on_usage(self, message: messages.Usage, reply: Reply) -> None:
+    def _on_usage(self, message: messages.Usage, reply: Reply[UsageOk]) -> None:
         """Answer with this peer's sums for the partitions that it counts (USAGE-1), its reservations, and which members
         may lack rows. With `message.tight`, unused reservations are released first."""
         sums, me = self._counting.sums, self._replica.me
@@ -116,7 +116,7 @@ class Usage:
         held = [(0, 0)] * len(message.labels) if sums is None else sums.of(message.labels, counts)
         lacks = self._lacks()
         reserved = self.reserved(message.accounts, message.tight)
-        reply((OK, held, reserved, lacks.here or not self._counting.complete, sorted(lacks.others)))
+        reply(UsageOk(held, reserved, lacks.here or not self._counting.complete, sorted(lacks.others)))
 
     def first(self) -> Amount:
         """What all buckets hold in the partitions whose first owner is this peer, as far as they are counted yet."""
@@ -182,30 +182,32 @@ class Usage:
             dead = {member for member in members if not replica.may_be_alive(member)}
             silent = dead | members.intersection(self._passed_over())
             asked = sorted(members - silent)
-            message = (
-                USAGE, replica.tag, list(labels), list(accounts), sorted(silent), sorted(behind & members), tight,
-            )  # fmt: skip
+            message = messages.Usage(
+                replica.tag, list(labels), list(accounts), sorted(silent), sorted(behind & members), tight
+            )
             self.asked += 1
             poll = Poll(replica.env, replica.send, message, asked, ASK_S)
             whole = await poll.run()
-            newer = max((reply[1] for _, reply in poll.refusals if reply[0] == STALE), default=0)
+            newer = max((stale.tag for stale in poll.refused(Stale)), default=0)
             if newer > replica.tag:
                 await replica.catch_up(newer)
             answers = dict(poll.oks)
-            told = {owed for reply in answers.values() for owed in reply[4]}
-            now_behind = frozenset(told.union(member for member, reply in answers.items() if reply[3]))
+            told = {owed for reply in answers.values() for owed in reply.others_behind}
+            now_behind = frozenset(
+                told.union(member for member, reply in answers.items() if reply.may_lack_rows)
+            )
             agreed = now_behind <= behind
             doubted = behind if now_behind else now_behind  # the owners chose by the list in the message
             self._behind = behind = now_behind
             if not whole:
-                refused = [member for member, reply in poll.refusals if reply[0] != STALE]
+                refused = [member for member, reply in poll.refusals if reply.status != STALE]
                 until_s = replica.env.now() + PASSED_OVER_S
                 silent_now = [*refused, *(member for member, _ in poll.silent)]
                 self._silent_until_s.update(dict.fromkeys(silent_now, until_s))
             elif agreed:
                 return Totals(
-                    _added([reply[1] for reply in answers.values()], len(labels)),
-                    _added([reply[2] for reply in answers.values()], len(accounts)),
+                    _added([reply.held for reply in answers.values()], len(labels)),
+                    _added([reply.reserved for reply in answers.values()], len(accounts)),
                     len(silent - dead), self._covered(doubted | silent),
                 )  # fmt: skip
         raise Unavailable("the usage is being counted, or the ring is changing; try again", code="SlowDown")

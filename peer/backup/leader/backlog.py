@@ -17,12 +17,23 @@ from functools import partial
 from typing import Any, Final
 
 from peer.backup.options import Options
-from peer.backup.worker import DONE, FAILED, LARGER, OF_ALL_KEYS, RUNS, Order
+from peer.backup.worker import (
+    DONE,
+    FAILED,
+    LARGER,
+    OF_ALL_KEYS,
+    RUNS,
+    Order,
+    OrderDone,
+    OrderFailed,
+    OrderLarger,
+)
 from peer.base.backoff import Backoff
 from peer.errors import AtollError
+from peer.replication import messages
 from peer.replication.env import Cancellable
-from peer.replication.messages import BACKUP_SYNC
 from peer.replication.quorum import ask
+from peer.replication.record import Array
 from peer.replication.replica import Replica
 
 POLL_S: Final = 5.0
@@ -216,7 +227,7 @@ class Backlog:
                     silent = SILENT_MOST if member not in self._peers_for(None) else silent
                     continue
                 tickets = tuple(peer.out)
-                message = (BACKUP_SYNC, self._replica.tag, *self._head, *self._terms(), new, tickets)
+                message = messages.BackupSync(self._replica.tag, *self._head, *self._terms(), new, tickets)
                 try:
                     reply = await ask(self._env, self._replica.send, member, message, POLL_S)
                 except AtollError:
@@ -224,7 +235,7 @@ class Backlog:
                     await self._env.sleep(self._options.retry_s / 2)
                     continue
                 silent = 0
-                self._outcomes(peer, tickets, reply[1])
+                self._outcomes(peer, tickets, reply.items)
         except Exception as error:  # noqa: BLE001 - its jobs must go on, as after silence
             self._env.failed("the handing out of a backup's keys", error)
             await self._env.sleep(self._options.retry_s)
@@ -263,29 +274,32 @@ class Backlog:
             job.again = job.round
         return job.sent
 
-    def _outcomes(self, peer: _Peer, tickets: Sequence[int], outcomes: Sequence[Any]) -> None:
+    def _outcomes(self, peer: _Peer, tickets: Sequence[int], outcomes: Sequence[Array]) -> None:
         worked = failed = False
-        for ticket, (status, *more) in zip(tickets, outcomes, strict=True):
+        for ticket, outcome in zip(tickets, outcomes, strict=True):
+            status = outcome[0]
             if status == RUNS:
                 continue
             job = peer.out.pop(ticket)
             job.out = False
             if status == DONE:
                 worked = True
-                if not more[1] and job.again is None:
+                done = OrderDone.of(outcome)
+                if not done.settled and job.again is None:
                     job.again = self._latest + 1
-                if more[0] and len(more) > 2:
-                    self._rest(job.order[:3], more[2])
-                self._done(job, more[0], more[3] if len(more) > 3 else ())
+                if done.wrote and done.listed is not None:
+                    self._rest(job.order[:3], done.listed)
+                self._done(job, done.wrote, done.witnesses or ())
                 continue
             job.again = None
             if status == FAILED:
-                failed |= more[0] in OF_ALL_KEYS
-                job.distrust(more[2:])
-                self._failed(job, more[0], more[1])
+                failure = OrderFailed.of(outcome)
+                failed |= failure.cause in OF_ALL_KEYS
+                job.distrust([] if failure.in_doubt is None else [failure.in_doubt])
+                self._failed(job, failure.cause, failure.text)
                 continue
             if status == LARGER:
-                job.order = job.order._replace(lane=min(more[0], len(peer.queues) - 1))
+                job.order = job.order._replace(lane=min(OrderLarger.of(outcome).lane, len(peer.queues) - 1))
             self._queue(job)
         if worked:
             peer.pause_s = peer.resume_s = 0.0

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection, Sequence
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from peer.backup.journal import Cursor
 from peer.backup.leader import events
@@ -13,7 +13,10 @@ from peer.backup.leader.continuity import unmet
 from peer.backup.options import Options
 from peer.backup.records import Progress
 from peer.errors import AtollError
-from peer.replication.messages import BACKUP_PULL, OK, STALE
+from peer.replication import messages
+from peer.replication.messages import Answer, BackupPullOk, Stale
+from peer.replication.quorum import answer_of
+from peer.replication.record import Record
 from peer.replication.replica import Replica
 
 PULL_S: Final = 2.0
@@ -30,7 +33,7 @@ class Host(NamedTuple):
     paused: Callable[[], bool]
     older: Collection[str]
     """Members whose version has no journal."""
-    answered: Callable[[str, Any], None]
+    answered: Callable[[str, Answer[Record]], None]
     """Is told each answer to a pull."""
 
 
@@ -70,27 +73,25 @@ class Rounds:
         """Read a member's journal up to where it ends now, and order its keys. Return whether that was done."""
         end = None
         for _ in range(PAGES_MOST):
-            answer = self._env.future()
             cursor = self._claims.journals.cursors.get(member, Cursor())
-            message = (BACKUP_PULL, tag, *cursor, self._scope, self._claims.complete_us)
-            self._replica.send(member, message, PULL_S, answer.set_result)
-            reply = await answer
+            message = messages.BackupPull(tag, *cursor, self._scope, self._claims.complete_us)
+            reply = await answer_of(self._env, self._replica.send, member, message, PULL_S)
             self._host.answered(member, reply)
             try:
-                if isinstance(reply, AtollError) or reply[0] != OK:
-                    if not isinstance(reply, AtollError) and reply[0] == STALE:
-                        await self._replica.catch_up(reply[1])
+                if isinstance(reply, Stale):
+                    await self._replica.catch_up(reply.tag)
+                if not isinstance(reply, BackupPullOk):
                     return False
-                _, entries, journal, number, last = reply
-                if entries is None:
-                    await self._tell(events.JournalBroke(member, Cursor(journal, number), self._env.now()))
+                cursor = Cursor(reply.journal, reply.number)
+                if reply.entries is None:
+                    await self._tell(events.JournalBroke(member, cursor, self._env.now()))
                     return True
-                await self._order_all(entries)
+                await self._order_all(reply.entries)
             except AtollError:
                 return False
-            await self._tell(events.JournalRead(member, Cursor(journal, number)))
-            end = last if end is None else end
-            if number >= end:
+            await self._tell(events.JournalRead(member, cursor))
+            end = reply.end if end is None else end
+            if reply.number >= end:
                 return True
         return False
 

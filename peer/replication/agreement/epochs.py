@@ -39,7 +39,7 @@ from peer.replication import messages, meta
 from peer.replication.agreement.earlier import Earlier
 from peer.replication.ballot import NONE
 from peer.replication.env import Env, Reply, RowStore, Write, durable
-from peer.replication.messages import CONFLICT, EPOCH_GET, FAILED, OK, status_of
+from peer.replication.messages import ACK, Ack, Conflict, EpochOk, EpochPrepareOk, Failed, NoRoom, status_of
 from peer.replication.quorum import Send, ask
 from peer.reports.records import PastEpoch
 from ring import levels
@@ -173,45 +173,45 @@ class Epochs:
 
     # --- acceptor
 
-    def on_prepare(self, message: messages.EpochPrepare, reply: Reply) -> None:
+    def on_prepare(self, message: messages.EpochPrepare, reply: Reply[EpochPrepareOk]) -> None:
         """Promise the ballot for the next epoch durably. Answer with the ballot and epoch that this peer has accepted,
         if any, and whether it holds rows. If the message asks for a fence and this peer holds no rows, fence this peer,
         too (EPOCH-1). CONFLICT if a ballot as high was promised. A failed commit is answered with its status
         (`_persist`)."""
         ballot = message.ballot
         if ballot <= self._promised:
-            return reply((CONFLICT, self._promised))
+            return reply(Conflict(self._promised))
         holds, accepted, value = self._holds_rows(), self._accepted, self._value
         self._promised = ballot
         self._fenced = self._fenced or (message.fence and not holds)
-        self._persist(lambda: reply((OK, accepted, value, holds)), reply)
+        self._persist(lambda: reply(EpochPrepareOk(accepted, value, holds)), reply)
         return None
 
-    def on_accept(self, message: messages.EpochAccept, reply: Reply) -> None:
+    def on_accept(self, message: messages.EpochAccept, reply: Reply[Ack]) -> None:
         """Vote for the proposed epoch, without installing it, and answer OK once that is durable; CONFLICT if a higher
         ballot was promised, FAILED if the epoch cannot follow the current one (EPOCH-5). A failed commit is answered
         with its status (`_persist`)."""
         ballot, value = message.ballot, message.epoch
         if ballot < self._promised:
-            return reply((CONFLICT, self._promised))
+            return reply(Conflict(self._promised))
         if error := incompatibility(self.current, Epoch.decode(value)):
-            return reply((FAILED, error.code, str(error)))
+            return reply(Failed(error.code, str(error)))
         self._promised = self._accepted = ballot
         self._value = value
-        self._persist(lambda: reply((OK,)), reply)
+        self._persist(lambda: reply(ACK), reply)
         return None
 
-    def on_release(self, message: messages.EpochRelease, reply: Reply) -> None:
+    def on_release(self, message: messages.EpochRelease, reply: Reply[Ack]) -> None:
         """Release the fence: the proposer of this ballot has given up, and knows that nothing was decided (EPOCH-2).
         CONFLICT if this is not the ballot promised last; then the fence stays. A failed commit is answered with its
         status (`_persist`)."""
         if message.ballot != self._promised:
-            return reply((CONFLICT, self._promised))
+            return reply(Conflict(self._promised))
         self._fenced = False
-        self._persist(lambda: reply((OK,)), reply)
+        self._persist(lambda: reply(ACK), reply)
         return None
 
-    def _persist(self, durable: Callable[[], None], reply: Reply) -> None:
+    def _persist(self, durable: Callable[[], None], reply: Reply[messages.Refusal]) -> None:
         """Store this peer's vote. Once it is durable, lift `self.level` to that of the accepted epoch (EPOCH-6) and
         call `durable`. If the commit fails, answer with the status of the error; vote and fence then stay changed in
         memory."""
@@ -221,7 +221,7 @@ class Epochs:
         def done(error: AtollError | None) -> None:
             """Answer with the commit's error, or else update `self.level` and call `durable`."""
             if error is not None:
-                reply((status_of(error),))
+                reply(NoRoom(status_of(error)))
             else:
                 self._raise_level(level)
                 durable()
@@ -237,22 +237,22 @@ class Epochs:
 
     # --- learner
 
-    def on_decided(self, message: messages.EpochDecided, reply: Reply) -> None:
+    def on_decided(self, message: messages.EpochDecided, reply: Reply[Ack]) -> None:
         """Install a decided epoch, and answer OK once it is durable, or with the error. OK at once if the current epoch
         is as new or newer."""
 
         def installed(error: AtollError | None) -> None:
             """Answer OK, FAILED if the epoch was refused, or the status of the commit's error."""
             if isinstance(error, Refused):
-                return reply((FAILED, error.code, str(error)))
-            return reply((status_of(error),) if error else (OK,))
+                return reply(Failed(error.code, str(error)))
+            return reply(NoRoom(status_of(error)) if error else ACK)
 
         self.begin_install(Epoch.decode(message.epoch), installed)
 
-    def on_get(self, message: messages.EpochGet, reply: Reply) -> None:
+    def on_get(self, message: messages.EpochGet, reply: Reply[EpochOk]) -> None:
         """Answer with the current epoch."""
         assert self.current is not None
-        reply((OK, self.current.encode()))
+        reply(EpochOk(self.current.encode()))
 
     def begin_install(self, epoch: Epoch, then: Callable[[AtollError | None], None]) -> None:
         """Persist a decided epoch and use it, unless the current one is as new or newer. While the commit is pending,
@@ -316,8 +316,8 @@ class Epochs:
             others = [m.id for m in self.current.everybody if m.id not in (self._me, first)]
             for member in [first, *others] if first else others:
                 with contextlib.suppress(AtollError):
-                    reply = await ask(self._env, self._send, member, (EPOCH_GET, 0), ROUND_S)
-                    await self.install(Epoch.decode(reply[1]))
+                    reply = await ask(self._env, self._send, member, messages.EpochGet(0), ROUND_S)
+                    await self.install(Epoch.decode(reply.epoch))
                 if self.tag >= tag:
                     return
             await self._env.sleep(0.05)

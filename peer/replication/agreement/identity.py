@@ -39,7 +39,7 @@ import msgpack
 from peer.errors import AtollError
 from peer.replication import messages, meta
 from peer.replication.env import Env, Reply, RowStore, durable
-from peer.replication.messages import BOOTS, OK, status_of
+from peer.replication.messages import Boot, Items, NoRoom, status_of
 from peer.replication.quorum import Poll, Send
 from ring.epoch import Epoch
 
@@ -151,11 +151,11 @@ class Identity:
         one = await self._exchange(asked, GRACE_S)
         return sum(1 for member, _ in one.oks if member in voters) >= needed
 
-    async def _judge(self, answers: Poll) -> None:
+    async def _judge(self, answers: Poll[Items[Boot]]) -> None:
         """Record what the others have seen. If they have seen more of this peer than it remembers, stop voting
         (`_record_amnesia`) and raise Amnesia (ID-1)."""
         for _, reply in answers.oks:
-            for member, boot, sequence, nonce in reply[1]:
+            for member, boot, sequence, nonce in reply.items:
                 if member != self.me:
                     self._note(member, boot, sequence, nonce)
                 elif not self._remembers((boot, nonce), sequence):
@@ -187,12 +187,12 @@ class Identity:
         """The error for a data directory that is an old copy and must not vote."""
         return Amnesia(f"this data directory is an old copy ({why}). It must not vote under its old id")
 
-    def _message(self) -> tuple[object, ...]:
+    def _message(self) -> messages.Boots:
         """The BOOTS message: this peer's start and commit sequence, what it has seen of others, and its lineage."""
         mine = (self.me, self.boot, self._rows.sequence, self._nonce)
-        return (BOOTS, 0, [mine, *self._known()], self._before, self._lineage)
+        return messages.Boots(0, [mine, *self._known()], self._before, self._lineage)
 
-    def on_boots(self, message: messages.Boots, reply: Reply) -> None:
+    def on_boots(self, message: messages.Boots, reply: Reply[Items[Boot]]) -> None:
         """Record the starts that the sender lists, its own and those of others. Answer with the starts that this peer
         knew before, and with its own if that is confirmed (ID-5).
 
@@ -210,7 +210,7 @@ class Identity:
             if sender not in self.old_copies:
                 self.old_copies.add(sender)
                 self.on_old_copy(sender)
-            return reply((OK, before))  # the sender is an old copy: keep the evidence (ID-4)
+            return reply(Items(before))  # the sender is an old copy: keep the evidence (ID-4)
         self.old_copies.discard(sender)
         for member, *seen in table:
             if member != self.me:
@@ -218,11 +218,11 @@ class Identity:
         self._forget_continued(sender, sender_before, lineage)
         # A start that was noted may not be durable: its commit may be under way, or have failed.
         if self._starts_durable == self._starts_noted:
-            return reply((OK, before))
+            return reply(Items(before))
 
         def done(error: AtollError | None) -> None:
             """Answer with the starts known before, or with the status of the commit's error."""
-            reply((status_of(error),) if error is not None else (OK, before))
+            reply(NoRoom(status_of(error)) if error is not None else Items(before))
 
         self._persist(done)
         return None
@@ -334,7 +334,7 @@ class Identity:
         except Amnesia as error:
             self._on_amnesia(error)
 
-    async def _exchange(self, members: list[str], patience_s: float) -> Poll:
+    async def _exchange(self, members: list[str], patience_s: float) -> Poll[Items[Boot]]:
         """Send these members a BOOTS message, wait up to `patience_s` for all answers, and record them (`_judge`).
         Return the finished poll. Raises Amnesia."""
         sequence = self._rows.sequence

@@ -33,13 +33,13 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import replace
-from typing import Any
 
 from peer.errors import AtollError, Conflict, Unavailable, UnknownOutcome
+from peer.replication import messages
 from peer.replication.agreement.epochs import Epochs, tag_of
 from peer.replication.ballot import NONE, BallotClock
 from peer.replication.env import Env
-from peer.replication.messages import EPOCH_ACCEPT, EPOCH_DECIDED, EPOCH_PREPARE, EPOCH_RELEASE, STALE
+from peer.replication.messages import Stale
 from peer.replication.quorum import Poll, Round, Send
 from ring.changes import joint_of, same_owners
 from ring.epoch import Epoch
@@ -166,19 +166,19 @@ class Proposals:
         majority = len(voters) // 2 + 1
         asked = [member.id for member in base.members] if fence else sorted(voters)
         need = len(asked) if fence else majority
-        prepare = Round(self._env, self._send, (EPOCH_PREPARE, tag, ballot, fence), need, ROUND_S)
+        prepare = Round(self._env, self._send, messages.EpochPrepare(tag, ballot, fence), need, ROUND_S)
         enough = await prepare.start(asked)
-        newer = prepare.refused_with(STALE)
-        if newer is not None and newer[1] > tag:
+        newer = prepare.refused(Stale)
+        if newer and newer[0].tag > tag:
             # Another change won, and its announcement did not reach this peer.
-            await self._epochs.catch_up(newer[1])
+            await self._epochs.catch_up(newer[0].tag)
             return NONE if self._epochs.tag > tag else ballot
         conflict = prepare.conflict()
         if conflict is not None:
             return conflict
-        accepted = [reply for member, reply in prepare.oks if member in voters and reply[1] != NONE]
-        holds = any(reply[3] for _, reply in prepare.oks)
-        value = max(accepted, key=lambda reply: reply[1])[2] if accepted else b""
+        accepted = [reply for member, reply in prepare.oks if member in voters and reply.ballot != NONE]
+        holds = any(reply.holds_rows for _, reply in prepare.oks)
+        value = max(accepted, key=lambda reply: reply.ballot).epoch if accepted else b""
         if fence and (holds or not enough):
             heard = {member for member, _ in prepare.oks}
             if len(accepted) + len(voters - heard) < majority:
@@ -197,7 +197,7 @@ class Proposals:
                 raise _FenceFirst
             value = b""
         value = value or wanted.encode()
-        accept = Round(self._env, self._send, (EPOCH_ACCEPT, tag, ballot, value), majority, ROUND_S)
+        accept = Round(self._env, self._send, messages.EpochAccept(tag, ballot, value), majority, ROUND_S)
         if not await accept.start(sorted(voters)):
             return accept.conflict() or ballot
         await self._announce(base, Epoch.decode(value))
@@ -206,7 +206,7 @@ class Proposals:
     async def _release(self, members: list[str], tag: int, ballot: bytes) -> None:
         """Ask members to release the fence that this ballot has raised (EPOCH-2). Members that do not get the message
         stay fenced until the next epoch (`lift_fence`)."""
-        release = Round(self._env, self._send, (EPOCH_RELEASE, tag, ballot), len(members), ROUND_S)
+        release = Round(self._env, self._send, messages.EpochRelease(tag, ballot), len(members), ROUND_S)
         await release.start(members)
 
     async def _announce(self, base: Epoch, epoch: Epoch) -> None:
@@ -219,7 +219,7 @@ class Proposals:
         except AtollError as error:
             failed = error
         others = sorted({member.id for member in (*base.everybody, *epoch.everybody)} - {self._me})
-        message: tuple[Any, ...] = (EPOCH_DECIDED, 0, epoch.encode())
+        message = messages.EpochDecided(0, epoch.encode())
         await Poll(self._env, self._send, message, others, TELL_S).run()
         if failed is not None:
             raise UnknownOutcome(
@@ -233,7 +233,7 @@ class Proposals:
         assert epoch is not None
         voters = [voter for voter in epoch.voters() if voter != self._me]
         need = len(epoch.voters()) // 2 + 1 - (self._me in epoch.voters())
-        message: tuple[Any, ...] = (EPOCH_DECIDED, 0, epoch.encode())
+        message = messages.EpochDecided(0, epoch.encode())
         while not await Round(self._env, self._send, message, need, ROUND_S).start(voters):
             await self._env.sleep(TELL_S)
 

@@ -3,18 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
+from peer.replication import messages
 from peer.replication.env import Env
-from peer.replication.messages import INFO
 from peer.replication.quorum import Poll, Send
+from peer.reports.report import Report
 from ring.epoch import Epoch
 from ring.room import bytes_of_a_copy, bytes_of_a_fragment
 
 ASKED_MOST = 16
 ASK_S = 2.0
 
-Reports = dict[str, dict[str, Any]]
+Reports = dict[str, Report]
 
 
 class Sizes(NamedTuple):
@@ -52,9 +53,9 @@ async def sizes(env: Env, send: Send, epoch: Epoch, alive: Callable[[str], bool]
 async def _reports(env: Env, send: Send, members: Sequence[str]) -> Reports:
     if not members:
         return {}
-    poll = Poll(env, send, (INFO, 0), members, ASK_S)
+    poll = Poll(env, send, messages.Info(0), members, ASK_S)
     await poll.run()
-    return {member: reply[1] for member, reply in poll.oks}
+    return {member: reply.report for member, reply in poll.oks}
 
 
 def _whole(reports: Reports) -> Reports:

@@ -34,7 +34,7 @@ from peer.replication.fragments.holder import Holder
 from peer.replication.fragments.names import fragment_name
 from peer.replication.fragments.search import part_of
 from peer.replication.fragments.seating import Seating
-from peer.replication.messages import OK, REPAIR
+from peer.replication.messages import ACK, Ack
 from ring.code import LEAST_BYTES
 from ring.levels import ADD_REFS_LEVEL, CODES_LEVEL
 
@@ -249,14 +249,14 @@ class Chunks:
             return None
         self._repairing.add(one)
         self.counts["read_repairs"] += 1
-        message = (REPAIR, self._ring.tag, name, source)
+        message = messages.Repair(self._ring.tag, name, source)
         return self._ring.send(owner, message, REPAIR_S, lambda _: self._repairing.discard(one))
 
-    def on_repair(self, message: messages.Repair, reply: Reply) -> None:
+    def on_repair(self, message: messages.Repair, reply: Reply[Ack]) -> None:
         """Handle another peer's notice that this peer lacks a good copy or fragment of a chunk, and answer OK at once.
         The chunk's partition is then compared with `message.source` soon."""
         self.store.settled(message.name, lambda: self._lacks(message.name, message.source))
-        reply((OK,))
+        reply(ACK)
 
     def _lacks(self, name: bytes, source: str) -> None:
         """Have this peer's fragment of a chunk repaired, or its copy, or both."""

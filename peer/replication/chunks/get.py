@@ -12,14 +12,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any
 
 from peer.base.buffers import BufferPool, Lease
-from peer.errors import AtollError, Corrupt, Lost, NotFound, Refused, Unavailable
+from peer.errors import AtollError, Corrupt, Lost, NotFound, Unavailable
 from peer.replication.chunks.ranges import fetch_range
-from peer.replication.chunks.shared import Shared, error_of, has_none, silent_ones, summary_of
+from peer.replication.chunks.shared import Shared, Transferred, error_of, has_none, silent_ones, summary_of
 from peer.replication.env import Cancellable
-from peer.replication.messages import OK
 from peer.replication.selection import Watchdog
 
 READ_S = 60.0
@@ -143,12 +141,12 @@ class Get:
                 return self._fetch(member, lease)
             return self._got(member, lease, result)
 
-        def received(lease: Lease, result: Any) -> None:
+        def received(lease: Lease, result: Transferred) -> None:
             if isinstance(result, AtollError):
                 return got(lease, result)
             reply, length = result
-            if reply[0] != OK:
-                return got(lease, error_of(reply) or Refused("refused"))
+            if error := error_of(reply):
+                return got(lease, error)
 
             def named(lease: Lease, name: bytes) -> None:
                 good = name == self.name

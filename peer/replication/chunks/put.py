@@ -13,14 +13,15 @@ by bulk transfer.
 from __future__ import annotations
 
 from contextlib import nullcontext
-from typing import Any
 
 from peer.base.buffers import Lease
 from peer.errors import AtollError, Full, NotFound, Unavailable
-from peer.replication.chunks.shared import Shared, error_of, newest_tag, silent_ones, summary_of
+from peer.replication import messages
+from peer.replication.chunks.shared import Shared, Transferred, error_of, newest_tag, silent_ones, summary_of
 from peer.replication.chunks.store import SMALL_BYTES
 from peer.replication.env import Cancellable
-from peer.replication.messages import ADD_REF, MISSING, STORE_CHUNK
+from peer.replication.messages import Ack, Answer, Missing
+from peer.replication.quorum import call
 from peer.replication.selection import Watchdog
 
 SEND_S = 60.0
@@ -148,24 +149,26 @@ class Put:
         self._users += 1  # the bytes may have to be sent next
         self._asking.add(member)
 
-        def replied(reply: Any) -> None:
+        def replied(reply: Answer[Ack]) -> None:
             """Send the bytes if the member lacks them and was not cut off; else note its answer."""
             if member not in self._asking:  # cut off meanwhile: the buffer may be in use for something else
                 return self._answered(member, error_of(reply))
             self._asking.discard(member)
-            if not isinstance(reply, AtollError) and reply[0] == MISSING:
+            if isinstance(reply, Missing):
                 self._send_bytes(member)
             else:
                 self._answered(member, error_of(reply))
             return self._end_use()
 
-        message = (ADD_REF, self._ring.tag, self._name, self._attempt, self._back, *self._for_owner(member))
-        self._ring.send(member, message, CALL_S, replied)
+        message = messages.AddRef(
+            self._ring.tag, self._name, self._attempt, self._back, self._for_owner(member)
+        )
+        call(self._ring.send, member, message, CALL_S, replied)
 
-    def _for_owner(self, member: str) -> tuple[str, ...]:
-        """The last field of a message to this member: the owner for which it stands in. Nothing for an owner itself."""
+    def _for_owner(self, member: str) -> str:
+        """The owner for which this member stands in; "" for an owner itself."""
         slot = self._pending[member]
-        return () if slot == member else (slot,)
+        return "" if slot == member else slot
 
     def _send_bytes(self, member: str) -> None:
         """Store the bytes on a member, by the cheapest way. If this put has no bytes, the member counts as failed."""
@@ -192,17 +195,20 @@ class Put:
         """Send a small chunk in a message. The bytes are copied once for all members."""
         if not self._copy:
             self._copy = bytes(lease.data)
-        head = (STORE_CHUNK, self._ring.tag, self._name, self._attempt, self._back, self._copy)
-        self._ring.send(
-            member, head + self._for_owner(member), CALL_S, lambda reply: self._answered(member, error_of(reply))
-        )  # fmt: skip
+        instead_of = self._for_owner(member)
+        message = messages.StoreChunk(
+            self._ring.tag, self._name, self._attempt, self._back, self._copy, instead_of
+        )
+        self._ring.send(member, message, CALL_S, lambda reply: self._answered(member, error_of(reply)))
 
     def _transfer(self, member: str, lease: Lease) -> None:
         """Send a larger chunk from the buffer, by bulk transfer."""
         self._users += 1
-        header = ("put", self._ring.tag, self._name, self._attempt, self._back, *self._for_owner(member))
+        header: tuple[object, ...] = ("put", self._ring.tag, self._name, self._attempt, self._back)
+        if instead_of := self._for_owner(member):
+            header += (instead_of,)
 
-        def sent(_: Lease, result: Any) -> None:
+        def sent(_: Lease, result: Transferred) -> None:
             self._answered(member, error_of(result if isinstance(result, AtollError) else result[0]))
             self._end_use()
 

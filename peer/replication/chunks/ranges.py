@@ -11,11 +11,11 @@ from typing import Annotated, Any, NamedTuple
 
 from peer.base.buffers import Lease
 from peer.base.erasure import fragment_bytes
-from peer.errors import AtollError, Corrupt, ProtocolError, Refused
+from peer.errors import AtollError, Corrupt, ProtocolError
 from peer.replication import fields as f
-from peer.replication.chunks.shared import Shared, error_of
+from peer.replication.chunks.shared import Shared, Transferred, error_of
 from peer.replication.env import Cancellable
-from peer.replication.messages import OK
+from peer.replication.messages import PartOk
 from peer.storage.records import FRAGMENT_NAME_BYTES, NAME_BYTES, TRAILER_BYTES, range_sum, unpack_trailer
 from ring.levels import SEEKS_LEVEL
 
@@ -24,7 +24,7 @@ _Offset = Annotated[int, f.whole(0, 2**31 - 1)]
 
 
 class GetRange(NamedTuple):
-    """Send bytes [start, stop) of a copy or a fragment, as far as it has them. Answered with (OK, the chunk's length, sum)
+    """Send bytes [start, stop) of a copy or a fragment, as far as it has them. Answered with `PartOk`
     and the payload, or as the get of a chunk."""
 
     tag: f.Tag
@@ -60,10 +60,10 @@ def cut(lease: Lease, name: bytes, size: int, wanted: range) -> int:
     return length
 
 
-def answer_range(lease: Lease, name: bytes, size: int, wanted: range) -> tuple[Any, ...]:
+def answer_range(lease: Lease, name: bytes, size: int, wanted: range) -> PartOk:
     """As `cut`, but return the answer to the request."""
     length = cut(lease, name, size, wanted)
-    return OK, length, range_sum(name, length, lease.data, wanted)
+    return PartOk(length, range_sum(name, length, lease.data, wanted))
 
 
 def fetch_range(
@@ -73,23 +73,23 @@ def fetch_range(
     """Take over `lease`, and receive the `wanted` bytes of a record into its buffer: a fragment's into `place`, a copy's
     where they lie in the chunk. `done` gets the chunk's length. Unless that is the expected one, bytes may be missing."""
 
-    def received(lease: Lease, result: Any) -> None:
+    def received(lease: Lease, result: Transferred) -> None:
         if isinstance(result, AtollError):
             return done(lease, result)
         reply, size = result
-        if reply[0] != OK:
-            return done(lease, error_of(reply) or Refused("refused"))
+        if error := error_of(reply):
+            return done(lease, error)
         data = lease.buffer.payload(size) if place is None else place[:size]
-        match list(reply):
-            case [_, int(length), total] if total == range_sum(name, length, data, wanted):
-                held = length if len(name) == NAME_BYTES else fragment_bytes(length, name[0])
-                if size == len(range(wanted.start, min(wanted.stop, held))):
-                    if place is None and wanted.start:
-                        lease.select(wanted.start + size, start=wanted.start)[:] = data
-                    return done(lease, length)
+        part = PartOk.of(reply)
+        if part.is_well_formed and part.sum == range_sum(name, part.length, data, wanted):
+            held = part.length if len(name) == NAME_BYTES else fragment_bytes(part.length, name[0])
+            if size == len(range(wanted.start, min(wanted.stop, held))):
+                if place is None and wanted.start:
+                    lease.select(wanted.start + size, start=wanted.start)[:] = data
+                return done(lease, part.length)
         shared.counts["corrupt"] += 1
         return done(lease, Corrupt(f"{member} sent bytes that are not the range"))
 
-    header = (GET_RANGE, shared.ring.tag, name, wanted.start, wanted.stop)
+    header = (GET_RANGE, *GetRange(shared.ring.tag, name, wanted.start, wanted.stop))
     into = lease.buffer if place is None else place
     return shared.bulk.call(member, header, None, into, silence_s, lease.until(received))

@@ -9,11 +9,12 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 from functools import partial
-from typing import Any
 
+from peer.replication import messages
 from peer.replication.chunks.put import CALL_S
 from peer.replication.chunks.shared import Shared
-from peer.replication.messages import ADD_REFS, OK
+from peer.replication.messages import Answer, Items
+from peer.replication.quorum import call
 
 NAMES_MOST = 256
 """Most chunks in one message."""
@@ -44,18 +45,18 @@ class Refer:
         self._pending = len(wanted)
         for owner, names in wanted.items():
             if ring.may_be_alive(owner):
-                message = (ADD_REFS, ring.tag, names, self._attempt, self._back)
-                ring.send(owner, message, CALL_S, partial(self._answered, owner, names))
+                message = messages.AddRefs(ring.tag, names, self._attempt, self._back)
+                call(ring.send, owner, message, CALL_S, partial(self._answered, owner, names))
             else:
                 self._answered(owner, names, None)
         left: list[bytes] = await self._future
         return left
 
-    def _answered(self, owner: str, names: Sequence[bytes], reply: Any) -> None:
+    def _answered(self, owner: str, names: Sequence[bytes], reply: Answer[Items[bool]] | None) -> None:
         """Note an owner's answer, which has for each of `names` whether the reference was added. Any other reply means
         none was. Set the result of `run` once it is known, and from then on keep hints for what owners lack."""
-        added = isinstance(reply, tuple | list) and reply[0] == OK and len(reply[1]) == len(names)
-        for name, here in zip(names, reply[1] if added else [False] * len(names), strict=True):
+        added = reply.items if isinstance(reply, Items) and len(reply.items) == len(names) else None
+        for name, here in zip(names, added or [False] * len(names), strict=True):
             if here:
                 self._filled[name] += 1
             else:

@@ -9,10 +9,12 @@ from peer.base.buffers import Buffer, BufferPool
 from peer.base.etag import DEFAULT_CHUNK_BYTES
 from peer.base.lanes import Lane
 from peer.errors import AtollError, Corrupt, Full, NotFound, ReadOnly, Refused, Unavailable
+from peer.replication import messages
 from peer.replication.chunks.store import ChunkStore, OtherEpoch
-from peer.replication.env import Cancellable, Cluster, Done, Env, Reply, Work, here
+from peer.replication.env import Cancellable, Cluster, Done, Env, Work, here
 from peer.replication.fragments.memory import parity_buffer_bytes
-from peer.replication.messages import BUSY, FAILED, IS_FULL, MISSING, OK, READ_ONLY, STALE
+from peer.replication.messages import BUSY, IS_FULL, OK, READ_ONLY, WORDS, Handler, M, R, Stale, refusal_in
+from peer.replication.record import Array
 from peer.replication.selection import SILENT_S, LastHeard, Lateness
 from ring.hashing import partition_of
 
@@ -32,7 +34,7 @@ class ChunkRing(Cluster, Protocol):
     def degraded(self) -> frozenset[str]:
         """Members that report a slow or read-only disk, or a blocked event loop."""
 
-    def serve(self, kind: type[Any], handler: Callable[[Any, Reply], None]) -> None:
+    def serve(self, kind: messages.Kind[M, R], handler: Handler[M, R]) -> None:
         """Set the handler for messages of this kind."""
 
     def reads(self, kind: type[Any], read: Callable[[Any], object], lane: Lane) -> None:
@@ -134,25 +136,29 @@ def summary_of(failures: Sequence[tuple[str, AtollError]]) -> str:
     return "; ".join(f"{member}: {getattr(error, 'brief', error)}" for member, error in failures[:5])
 
 
-def error_of(reply: Any) -> AtollError | None:
-    """The error that a reply from another peer stands for; None if the reply is OK."""
+Transferred = tuple[Array, int] | AtollError
+"""The result of a bulk call: the reply, and how many bytes were received."""
+
+
+def error_of(reply: Array | AtollError) -> AtollError | None:
+    """The error that an answer stands for; None if it is OK."""
     if isinstance(reply, AtollError):
         return reply
-    if reply[0] == OK:
-        return None
-    if reply[0] == IS_FULL:
-        return Full("its disk is full")
-    if reply[0] == BUSY:
-        return Unavailable("too many writes wait for its disk")
-    if reply[0] == READ_ONLY:
-        return ReadOnly("its disk is read-only")
-    if reply[0] == MISSING:
+    return None if reply[0] == OK else failure_of(refusal_in(reply))
+
+
+def failure_of(answer: messages.Refusal | AtollError) -> AtollError:
+    if isinstance(answer, AtollError):
+        return answer
+    if isinstance(answer, messages.NoRoom):
+        return {IS_FULL: Full, BUSY: Unavailable, READ_ONLY: ReadOnly}[answer.cause](WORDS[answer.cause])
+    if isinstance(answer, messages.Missing):
         return NotFound("it does not hold the chunk")
-    if reply[0] == STALE:
-        return OtherEpoch(reply[1])
-    if reply[0] == FAILED:
-        return Refused(str(reply[2]), code=str(reply[1]))
-    return Refused(f"it refused with status {reply[0]}")
+    if isinstance(answer, Stale):
+        return OtherEpoch(answer.tag)
+    if isinstance(answer, messages.Failed):
+        return Refused(str(answer.text), code=str(answer.code))
+    return Refused(f"it refused with status {answer.status}")
 
 
 def newest_tag(errors: Iterable[AtollError]) -> int:

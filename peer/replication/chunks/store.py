@@ -52,7 +52,7 @@ from peer.replication.chunks.rows import (
 )
 from peer.replication.env import Env, Reply, Ring, RowStore, Write, answer_later, warm_rows
 from peer.replication.hints import Hints
-from peer.replication.messages import BUSY, FAILED, IS_FULL, MISSING, OK, READ_ONLY, STALE
+from peer.replication.messages import ACK, BUSY, IS_FULL, READ_ONLY, Ack, Failed, Items, NoRoom, Refusal
 from peer.storage.records import NAME_BYTES, Extent, described, sum_in
 
 log = logging.getLogger(__name__)
@@ -125,18 +125,20 @@ class OtherEpoch(Refused):
         self.tag = tag
 
 
-def answer_to(error: AtollError | None) -> tuple[Any, ...]:
+def answer_to(error: AtollError | None) -> Ack | Refusal:
     """The reply that tells another peer how its write ended: OK for None, STALE for OtherEpoch, IS_FULL, READ_ONLY, or
     FAILED with the code and text of any other error."""
-    if error is None:
-        return (OK,)
+    return ACK if error is None else refusal_for(error)
+
+
+def refusal_for(error: AtollError) -> Refusal:
     if isinstance(error, OtherEpoch):
-        return (STALE, error.tag)
+        return messages.Stale(error.tag)
     if isinstance(error, Full):
-        return (IS_FULL,)
+        return NoRoom(IS_FULL)
     if isinstance(error, ReadOnly):
-        return (READ_ONLY,)
-    return (FAILED, error.code, str(error))
+        return NoRoom(READ_ONLY)
+    return Failed(error.code, str(error))
 
 
 class ChunkStore:
@@ -462,58 +464,60 @@ class ChunkStore:
 
     # --- messages from other coordinators
 
-    def on_store(self, message: messages.StoreChunk, reply: Reply) -> None:
+    def on_store(self, message: messages.StoreChunk, reply: Reply[Ack]) -> None:
         """Store a small chunk, and answer OK once bytes and reference are durable. BUSY if too many writes are queued,
         FAILED if the bytes exceed SMALL_BYTES or do not match the name, else the status of the error (`answer_to`).
         Larger chunks come by bulk transfer."""
         if self._rows.congested:
-            return reply((BUSY,))
+            return reply(NoRoom(BUSY))
         if len(message.data) > SMALL_BYTES or blake3(message.data).digest() != message.name:
-            return reply((FAILED, "Corrupt", "the received bytes do not match the chunk's name"))
+            return reply(Failed("Corrupt", "the received bytes do not match the chunk's name"))
         if lease := self._pool.try_take():
             with lease:
                 return self._put_small(lease, message, reply)
         answer_later(self._env, partial(self._store_later, message), reply, "store a chunk")
         return None
 
-    async def _store_later(self, message: messages.StoreChunk, reply: Reply) -> None:
+    async def _store_later(self, message: messages.StoreChunk, reply: Reply[Ack]) -> None:
         """Wait for a free buffer, then store the chunk of a message. Answer FAILED if none is free within TAKE_S."""
         try:
             lease = await self._pool.take(TAKE_S)
         except AtollError as error:
-            return reply((FAILED, error.code, str(error)))
+            return reply(Failed(error.code, str(error)))
         with lease:
             return self._put_small(lease, message, reply)
 
-    def _put_small(self, lease: Lease, message: messages.StoreChunk, reply: Reply) -> None:
-        tag, name, attempt, back, data, instead_of = message
-        lease.fill(data)
-        self.put(
-            lease, name, attempt, back, lambda error: reply(answer_to(error)), instead_of=instead_of, tag=tag
-        )
+    def _put_small(self, lease: Lease, message: messages.StoreChunk, reply: Reply[Ack]) -> None:
+        name, attempt, back, instead_of = message.name, message.attempt, message.back, message.instead_of
 
-    def on_add_ref(self, message: messages.AddRef, reply: Reply) -> None:
+        def done(error: AtollError | None) -> None:
+            reply(answer_to(error))
+
+        lease.fill(message.data)
+        self.put(lease, name, attempt, back, done, instead_of=instead_of, tag=message.tag)
+
+    def on_add_ref(self, message: messages.AddRef, reply: Reply[Ack]) -> None:
         """Add a reference, and answer OK once it is durable, or MISSING if this peer does not hold the bytes. BUSY if
         too many writes are queued; any other error is answered with its status (`answer_to`)."""
         if self._rows.congested:
-            return reply((BUSY,))
+            return reply(NoRoom(BUSY))
 
         def done(error: AtollError | None) -> None:
             """Answer MISSING for NotFound, otherwise as `answer_to`."""
-            reply((MISSING,) if isinstance(error, NotFound) else answer_to(error))
+            reply(messages.Missing() if isinstance(error, NotFound) else answer_to(error))
 
         return self.refer(message.name, message.attempt, message.back, done, message.instead_of)
 
-    def on_add_refs(self, message: messages.AddRefs, reply: Reply) -> None:
+    def on_add_refs(self, message: messages.AddRefs, reply: Reply[Items[bool]]) -> None:
         """Add references to the chunks that this peer holds. When they are durable, answer with a list that says for
         each chunk whether it is held. BUSY if too many writes are queued; any other error is answered with its status
         (`answer_to`)."""
         if self._rows.congested:
-            return reply((BUSY,))
+            return reply(NoRoom(BUSY))
 
         def done(result: list[bool] | AtollError) -> None:
             """Answer OK and which chunks are held, or with the status of the error."""
-            reply(answer_to(result) if isinstance(result, AtollError) else (OK, result))
+            reply(refusal_for(result) if isinstance(result, AtollError) else Items(result))
 
         return self.refer_all(message.names, message.attempt, message.back, done)
 

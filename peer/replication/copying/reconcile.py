@@ -26,8 +26,9 @@ from peer.replication import messages
 from peer.replication.copying.digests import LEAVES, Digests, leaf_of
 from peer.replication.env import Env, Reply, Ring, RowStore, answer_later, read_rows
 from peer.replication.keys import scan_ranges
-from peer.replication.messages import COPY_DIGESTS, COPY_FETCH, COPY_LEAVES, COPY_LIST, OK, STALE
+from peer.replication.messages import CopyLeavesOk, CopyListOk, Items, R, Request, Stale
 from peer.replication.quorum import Send, ask
+from peer.replication.record import Array
 
 ASK_S = 5.0  # deadline of one request
 PARTITIONS_MOST = 512  # in one COPY_DIGESTS message
@@ -91,7 +92,7 @@ def differing_leaves(mine: bytes, theirs: bytes) -> list[int]:
     return [at for at in range(LEAVES) if theirs[8 * at : 8 * at + 8] != mine[8 * at : 8 * at + 8]]
 
 
-def _lacking(dataset: Dataset, listed: Sequence[Any]) -> list[bytes]:
+def _lacking(dataset: Dataset, listed: Sequence[tuple[bytes, bytes | None]]) -> list[bytes]:
     return [key for key, version in listed if version is not None and dataset.lacks(key, version)]
 
 
@@ -135,19 +136,19 @@ class Copies:
             raise ProtocolError(f"this peer copies no dataset {number}")
         return dataset
 
-    def on_digests(self, message: messages.CopyDigests, reply: Reply) -> None:
+    def on_digests(self, message: messages.CopyDigests, reply: Reply[Items[bytes]]) -> None:
         """(COPY_DIGESTS, tag, dataset, [partition]) -> OK, [root, 8 bytes, for each of the first PARTITIONS_MOST].
         Missing digests are built first; STALE if the ring changes meanwhile."""
         dataset, partitions = self._asked(message.dataset), message.partitions[:PARTITIONS_MOST]
         if all(dataset.digests.ready(partition) for partition in partitions):
-            return reply((OK, [dataset.digests.root(partition) for partition in partitions]))
+            return reply(Items([dataset.digests.root(partition) for partition in partitions]))
         answer_later(
             self._env, partial(self._digests_later, dataset, partitions, message.tag), reply, "digests"
         )
         return None
 
     async def _digests_later(
-        self, dataset: Dataset, partitions: Sequence[int], tag: int, reply: Reply
+        self, dataset: Dataset, partitions: Sequence[int], tag: int, reply: Reply[Items[bytes]]
     ) -> None:
         """Build the digests that a COPY_DIGESTS message asks for, and answer it. Answer STALE if the ring has changed
         meanwhile."""
@@ -156,28 +157,31 @@ class Copies:
             await self.build(dataset, [partition])
             # Read each as soon as it is ready: under load they are never all ready at the same time.
             roots.append(dataset.digests.root(partition))
-        reply((OK, roots) if self._ring.tag == tag else (STALE, self._ring.tag))
+        reply(Items(roots) if self._ring.tag == tag else Stale(self._ring.tag))
 
-    def on_leaves(self, message: messages.CopyLeaves, reply: Reply) -> None:
+    def on_leaves(self, message: messages.CopyLeaves, reply: Reply[CopyLeavesOk]) -> None:
         """(COPY_LEAVES, tag, dataset, partition) -> OK, 16 leaves of 8 bytes. A missing digest is built first; STALE if
         the ring changes meanwhile."""
         dataset, partition = self._asked(message.dataset), message.partition
         if dataset.digests.ready(partition):
-            return reply((OK, dataset.digests.leaves(partition)))
+            return reply(CopyLeavesOk(dataset.digests.leaves(partition)))
         answer_later(self._env, partial(self._leaves_later, dataset, partition, message.tag), reply, "leaves")
         return None
 
-    async def _leaves_later(self, dataset: Dataset, partition: int, tag: int, reply: Reply) -> None:
+    async def _leaves_later(
+        self, dataset: Dataset, partition: int, tag: int, reply: Reply[CopyLeavesOk]
+    ) -> None:
         """Build the digest that a COPY_LEAVES message asks for, and answer it. Answer STALE if the ring has changed
         meanwhile."""
         await self.build(dataset, [partition])
-        reply((OK, dataset.digests.leaves(partition)) if self._ring.tag == tag else (STALE, self._ring.tag))
+        leaves = dataset.digests.leaves(partition)
+        reply(CopyLeavesOk(leaves) if self._ring.tag == tag else Stale(self._ring.tag))
 
-    def on_list(self, message: messages.CopyList, reply: Reply) -> None:
+    def on_list(self, message: messages.CopyList, reply: Reply[CopyListOk]) -> None:
         """(COPY_LIST, tag, dataset, partition, [leaf], first key) -> OK, [[key, version | None]], next key | None, as
         `page` returns them."""
         self._asked(message.dataset)
-        reply((OK, *self.page(message.dataset, message.partition, message.leaves, message.after)))
+        reply(CopyListOk(*self.page(message.dataset, message.partition, message.leaves, message.after)))
 
     def page(
         self, number: int, partition: int, leaves: Sequence[int], after: bytes
@@ -189,10 +193,10 @@ class Copies:
         rows, following = scan_ranges(dataset.listed, dataset.ranges(partition), after, LIST_MOST)
         return [row for row in rows if leaf_of(row[0]) in wanted], following
 
-    def on_fetch(self, message: messages.CopyFetch, reply: Reply) -> None:
+    def on_fetch(self, message: messages.CopyFetch, reply: Reply[Items[Array]]) -> None:
         """(COPY_FETCH, tag, dataset, [key]) -> OK, [[key, ...]]: the rows of the first FETCH_KEYS_MOST keys, in their
         order. A long answer is cut off, but not before its first row."""
-        reply((OK, self._asked(message.dataset).fetch(message.keys[:FETCH_KEYS_MOST])))
+        reply(Items(self._asked(message.dataset).fetch(message.keys[:FETCH_KEYS_MOST])))
 
     # --- this peer pulls
 
@@ -280,7 +284,7 @@ class Copies:
         """Request the rows of these keys from `member`. The result has the format of `Dataset.fetch`. It may be cut
         off, but has at least one row: ask again for the remaining keys. Raises Unavailable, also if the ring has
         changed since the epoch `tag` (COPY-4)."""
-        _, found = await self._ask(member, (COPY_FETCH, tag, number, list(keys[:FETCH_KEYS_MOST])))
+        found = (await self._ask(member, messages.CopyFetch(tag, number, keys[:FETCH_KEYS_MOST]))).items
         if not found:
             raise Unavailable(f"{member} sent none of the rows it listed; trying again")
         if self._ring.tag != tag:
@@ -289,20 +293,20 @@ class Copies:
 
     async def roots(self, number: int, member: str, tag: int, partitions: Sequence[int]) -> list[bytes]:
         """Request another owner's digest roots of these partitions; PARTITIONS_MOST at most. Raises CopyFailed."""
-        return list((await self._ask(member, (COPY_DIGESTS, tag, number, list(partitions))))[1])
+        return list((await self._ask(member, messages.CopyDigests(tag, number, list(partitions)))).items)
 
     async def leaves(self, number: int, member: str, tag: int, partition: int) -> bytes:
         """Request the leaves of another owner's digest. Raises CopyFailed."""
-        return bytes((await self._ask(member, (COPY_LEAVES, tag, number, partition)))[1])
+        return bytes((await self._ask(member, messages.CopyLeaves(tag, number, partition))).leaves)
 
     async def listed(
         self, number: int, member: str, tag: int, partition: int, leaves: Sequence[int], after: bytes
-    ) -> tuple[list[Any], bytes | None]:
+    ) -> tuple[list[tuple[bytes, bytes | None]], bytes | None]:
         """Request a page of another owner's rows, as `page` returns it. Raises CopyFailed."""
-        _, found, more = await self._ask(member, (COPY_LIST, tag, number, partition, list(leaves), after))
-        return found, more
+        page = await self._ask(member, messages.CopyList(tag, number, partition, list(leaves), after))
+        return page.versions, page.next_key
 
-    async def _ask(self, member: str, message: tuple[Any, ...]) -> Any:
+    async def _ask(self, member: str, message: Request[R]) -> R:
         """Send one member a message and return its reply, which is OK. Raises CopyFailed if the member refuses or fails."""
         try:
             return await ask(self._env, self._send, member, message, ASK_S)

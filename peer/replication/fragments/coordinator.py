@@ -171,8 +171,10 @@ class Fragments:
             seating = None if shared.ring.epoch.seats is None else Seating(shared, name)
             if seating is None or seating.k != k or seating.holders.get(index, shared.me) == shared.me:
                 return False
-            _, length, total = holder.strip(lease, size)
-            put = holder.PutFragment(seating.tag, k, index, name, length, total, attempt, back, by_coder)
+            part = holder.strip(lease, size)
+            put = holder.PutFragment(
+                seating.tag, k, index, name, part.length, part.sum, attempt, back, by_coder
+            )
             header = (holder.PUT_FRAGMENT, *put)
             took = await self._each(
                 [seating.holders[index]], lambda one, done: send(shared, one, header, lease.data, lease, done), failures

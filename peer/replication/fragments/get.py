@@ -12,20 +12,20 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Sequence
 from contextlib import ExitStack
 from functools import partial
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from blake3 import blake3
 
 from peer.base.buffers import PAGE_BYTES, Lease
 from peer.base.erasure import combine, fragment_bytes
-from peer.errors import AtollError, Corrupt, NotFound, Refused
+from peer.errors import AtollError, Corrupt, NotFound
 from peer.replication.chunks.get import READ_S, TAKE_S
-from peer.replication.chunks.shared import Shared, error_of, silent_ones
+from peer.replication.chunks.shared import Shared, Transferred, error_of, silent_ones
 from peer.replication.env import Cancellable, Signal
 from peer.replication.fragments.holder import GET_FRAGMENT
 from peer.replication.fragments.memory import data_place, parity_place, sum_of
 from peer.replication.fragments.names import fragment_name
-from peer.replication.messages import OK
+from peer.replication.messages import PartOk
 from peer.replication.selection import SILENT_S, Watchdog
 from peer.storage.records import TRAILER_BYTES, sum_in, unpack_trailer
 
@@ -61,15 +61,15 @@ def fetch(
     """Take over `lease`, and receive a fragment into the start of `place`, which lies in its buffer. With `lend`,
     or without `verify`, the member sends it unverified."""
 
-    def received(_: Lease, result: Any) -> None:
+    def received(_: Lease, result: Transferred) -> None:
         if isinstance(result, AtollError):
             return done(result)
         reply, size = result
-        if reply[0] != OK:
-            return done(error_of(reply) or Refused("refused"))
-        match list(reply):
-            case [_, int(length), bytes(total)] if length > 0 and size == fragment_bytes(length, source.k):
-                return done(Received(size, length, total))
+        if error := error_of(reply):
+            return done(error)
+        part = PartOk.of(reply)
+        if part.is_well_formed and part.length > 0 and size == fragment_bytes(part.length, source.k):
+            return done(Received(size, part.length, part.sum))
         return done(Corrupt(f"{source.member} sent bytes that are not the fragment"))
 
     header = ("lend" if lend else GET_FRAGMENT, shared.ring.tag, source.k, source.seat, name)  # FRAG-3

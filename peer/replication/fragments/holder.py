@@ -6,17 +6,17 @@ FRAG-3  Every request names k and index. A holder answers for exactly that fragm
 
 from __future__ import annotations
 
-from typing import Annotated, Any, NamedTuple
+from typing import Annotated, NamedTuple
 
 from peer.base.buffers import Lease
 from peer.base.erasure import fragment_bytes
 from peer.errors import AtollError, Corrupt, ProtocolError
 from peer.replication import fields as f
 from peer.replication import messages
-from peer.replication.chunks.store import ChunkStore, answer_to
+from peer.replication.chunks.store import ChunkStore, refusal_for
 from peer.replication.env import Reply
 from peer.replication.fragments.names import COPY, fragment_name
-from peer.replication.messages import BUSY, OK
+from peer.replication.messages import BUSY, Items, NoRoom, PartOk
 from peer.storage.records import TRAILER_BYTES, pack_trailer, payload_name, sum_in, unpack_trailer
 from ring.epoch import Epoch
 from ring.levels import CODES_LEVEL
@@ -40,7 +40,7 @@ class PutFragment(NamedTuple):
 
 
 class GetFragment(NamedTuple):
-    """Send a fragment without its trailer. Answered with (OK, the chunk's length, sum) and the payload, or (MISSING,).
+    """Send a fragment without its trailer. Answered with `PartOk` and the payload, or `Missing`.
     With `unverified` the holder need not check the sum."""
 
     tag: f.Tag
@@ -68,11 +68,11 @@ def complete(put: PutFragment, payload: Lease, epoch: Epoch) -> bytes:
     return fragment_name(put.k, put.seat, put.name)
 
 
-def strip(lease: Lease, size: int) -> tuple[Any, ...]:
+def strip(lease: Lease, size: int) -> PartOk:
     """Make the fragment, whose payload of `size` bytes was read, the lease's data. Return the answer to its get."""
     length = unpack_trailer(lease.select(size)).length
     lease.select(size - TRAILER_BYTES)
-    return OK, length, sum_in(lease.buffer)
+    return PartOk(length, sum_in(lease.buffer))
 
 
 class Holder:
@@ -82,15 +82,15 @@ class Holder:
         """`store` is that of the copies."""
         self._store = store
 
-    def on_add_refs(self, message: messages.AddFragmentRefs, reply: Reply) -> None:
+    def on_add_refs(self, message: messages.AddFragmentRefs, reply: Reply[Items[bool]]) -> None:
         """Add references to the fragments that this peer holds, and say for each whether it is durable."""
         if len(message.references) > REFERENCES_MOST:
             raise ProtocolError(f"ADD_FRAGMENT_REFS: more than {REFERENCES_MOST} references")
         if self._store.congested:
-            return reply((BUSY,))
+            return reply(NoRoom(BUSY))
 
         def done(result: list[bool] | AtollError) -> None:
-            reply(answer_to(result) if isinstance(result, AtollError) else (OK, result))
+            reply(refusal_for(result) if isinstance(result, AtollError) else Items(result))
 
         references = [(fragment_name(*one[:3]), *one[3:]) for one in message.references]
         return self._store.fragments.confirm(references, done)
@@ -99,7 +99,7 @@ class Holder:
         for k, index, name, attempt, _ in message.references[:REFERENCES_MOST]:
             self._store.fragments.touch(fragment_name(k, index, name), attempt)
 
-    def on_locate(self, message: messages.Locate, reply: Reply) -> None:
+    def on_locate(self, message: messages.Locate, reply: Reply[Items[tuple[int, int]]]) -> None:
         """Say which fragments of a chunk this peer holds, and whether it has a copy."""
         copy = [] if self._store.find(message.name) is None else [COPY]
-        reply((OK, copy + self._store.fragments_of(message.name)))
+        reply(Items(copy + self._store.fragments_of(message.name)))

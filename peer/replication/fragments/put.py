@@ -14,16 +14,18 @@ from typing import Any
 from peer.base.buffers import Lease
 from peer.base.erasure import combine, fragment_bytes
 from peer.errors import AtollError, Full, ReadOnly, Unavailable
+from peer.replication import messages
 from peer.replication.chunks.get import TAKE_S
 from peer.replication.chunks.put import CALL_S, FALLBACK_S, SEND_S, STRAGGLE_S
-from peer.replication.chunks.shared import Shared, error_of
+from peer.replication.chunks.shared import Shared, Transferred, error_of
 from peer.replication.chunks.store import Ended, OtherEpoch
 from peer.replication.env import Cancellable, Signal
-from peer.replication.fragments.holder import PUT_FRAGMENT
+from peer.replication.fragments.holder import PUT_FRAGMENT, PutFragment
 from peer.replication.fragments.memory import data_place, parity_place, sum_of
 from peer.replication.fragments.names import fragment_name
 from peer.replication.fragments.seating import Seating
-from peer.replication.messages import ADD_FRAGMENT_REFS, OK
+from peer.replication.messages import Answer, Items
+from peer.replication.quorum import call
 from peer.replication.selection import SILENT_S, Watchdog
 from peer.storage.records import TRAILER_BYTES, pack_trailer
 
@@ -85,18 +87,11 @@ class Encoded(ExitStack):
                     by_coder=self._by_coder,
                 )  # fmt: skip
                 return
-            fields = (
-                tag,
-                k,
-                index,
-                self._name,
-                self._length,
-                total,
-                self._attempt,
-                self._back,
-                self._by_coder,
+            assert tag is not None
+            put = PutFragment(
+                tag, k, index, self._name, self._length, total, self._attempt, self._back, self._by_coder
             )
-            self._running.append(send(shared, member, (PUT_FRAGMENT, *fields), view, lease, done))
+            self._running.append(send(shared, member, (PUT_FRAGMENT, *put), view, lease, done))
 
     def cancel(self) -> None:
         """End the transfers that still run."""
@@ -109,7 +104,7 @@ def send(
 ) -> Cancellable:  # fmt: skip
     """Take over `lease`, and send `payload`, which lies in its buffer, to be stored."""
 
-    def sent(_: Lease, result: Any) -> None:
+    def sent(_: Lease, result: Transferred) -> None:
         done(error_of(result if isinstance(result, AtollError) else result[0]))
 
     return shared.bulk.call(member, header, payload, None, SEND_S, lease.until(sent))
@@ -165,8 +160,8 @@ class FragmentPut:
             return
         for index in sorted(self._pending):
             references = [(seating.k, index, seating.name, self._attempt, self._back)]
-            message = (ADD_FRAGMENT_REFS, seating.tag, references)
-            self._shared.ring.send(seating.holders[index], message, CALL_S, partial(self._asked, index))
+            message = messages.AddFragmentRefs(seating.tag, references)
+            call(self._shared.ring.send, seating.holders[index], message, CALL_S, partial(self._asked, index))
 
     async def _send_until_decided(self, lease: Lease) -> None:
         await self._until(lambda: bool(self._lacking))
@@ -194,8 +189,8 @@ class FragmentPut:
 
     # --- the holders' answers
 
-    def _asked(self, index: int, reply: Any) -> None:
-        if isinstance(reply, AtollError) or reply[0] != OK or list(reply[1]) == [True]:
+    def _asked(self, index: int, reply: Answer[Items[bool]]) -> None:
+        if not isinstance(reply, Items) or list(reply.items) == [True]:
             self._answered(index, error_of(reply))
         elif self._outcome is None:
             self._lacking.append(index)

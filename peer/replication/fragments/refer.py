@@ -4,16 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import partial
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from peer.errors import AtollError, Refused, Unavailable
+from peer.replication import messages
 from peer.replication.chunks.put import CALL_S
 from peer.replication.chunks.shared import Shared, error_of
 from peer.replication.env import Signal
 from peer.replication.fragments.holder import REFERENCES_MOST
 from peer.replication.fragments.put import BEHIND_S
 from peer.replication.fragments.seating import Seating
-from peer.replication.messages import ADD_FRAGMENT_REFS
+from peer.replication.messages import Answer, Items
+from peer.replication.quorum import call
 
 Reference = tuple[bytes, bytes, bytes]
 """(chunk name, attempt, back pointer)"""
@@ -108,17 +110,16 @@ class Confirm:
                     (self._seatings[at].k, index, *self._references[at]) for at, index in page
                 ]  # FRAG-3
                 self._asked.append(member)
-                message = (ADD_FRAGMENT_REFS, self.said.tag, fields)
-                self._shared.ring.send(member, message, CALL_S, partial(self._answered, member, page))
+                message = messages.AddFragmentRefs(self.said.tag, fields)
+                call(self._shared.ring.send, member, message, CALL_S, partial(self._answered, member, page))
 
-    def _answered(self, member: str, page: list[tuple[int, int]], reply: Any) -> None:
+    def _answered(self, member: str, page: list[tuple[int, int]], reply: Answer[Items[bool]]) -> None:
         self._asked.remove(member)
-        error = error_of(reply) or (
-            None if len(reply[1]) == len(page) else Refused("its answer is malformed")
-        )
-        if error is not None:
-            self.said.failures[member] = error
-        answers = reply[1] if error is None else [None] * len(page)
+        answers: Sequence[bool | None] = [None] * len(page)
+        if isinstance(reply, Items) and len(reply.items) == len(page):
+            answers = reply.items
+        else:
+            self.said.failures[member] = error_of(reply) or Refused("its answer is malformed")
         for (at, index), here in zip(page, answers, strict=True):
             self._pending[at].discard(index)
             if here is not None:

@@ -15,20 +15,21 @@ import logging
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
-from typing import Any
 
 from peer.base.buffers import BufferPool, Lease
-from peer.errors import AtollError, Corrupt, Lost, NotFound, Refused, Unavailable
+from peer.errors import AtollError, Corrupt, Lost, NotFound, Unavailable
+from peer.replication import messages
 from peer.replication.chunks.get import HEDGE_READ_S, TAKE_S, Get
 from peer.replication.chunks.ranges import partial_range
-from peer.replication.chunks.shared import Shared, error_of, has_none, newest_tag, summary_of
+from peer.replication.chunks.shared import Shared, failure_of, has_none, newest_tag, summary_of
 from peer.replication.chunks.store import OtherEpoch
 from peer.replication.env import Signal
 from peer.replication.fragments.get import Gather, Source
 from peer.replication.fragments.names import ALL_SEATS, COPY, fragment_name
 from peer.replication.fragments.seating import Seating
 from peer.replication.fragments.spans import Spans
-from peer.replication.messages import LOCATE, OK
+from peer.replication.messages import Answer, Items
+from peer.replication.quorum import call
 
 log = logging.getLogger(__name__)
 
@@ -68,15 +69,15 @@ class Survey:
         for member in members:
             if member not in self.held and member not in self.failures and member not in self.pending:
                 self.pending.add(member)
-                message = (LOCATE, self.tag, self._name)
-                self._shared.ring.send(member, message, LOCATE_S, partial(self._answered, member))
+                message = messages.Locate(self.tag, self._name)
+                call(self._shared.ring.send, member, message, LOCATE_S, partial(self._answered, member))
 
-    def _answered(self, member: str, reply: Any) -> None:
+    def _answered(self, member: str, reply: Answer[Items[tuple[int, int]]]) -> None:
         self.pending.discard(member)
-        if isinstance(reply, AtollError) or reply[0] != OK:
-            self.failures[member] = error_of(reply) or Refused("refused")
+        if not isinstance(reply, Items):
+            self.failures[member] = failure_of(reply)
         else:
-            self.held[member] = [(k, index) for k, index in reply[1] if (k, index) in _FORMS]
+            self.held[member] = [(k, index) for k, index in reply.items if (k, index) in _FORMS]
         self.changed.set()
 
     async def until(self, reached: Callable[[], bool], most_s: float | None = None) -> None:

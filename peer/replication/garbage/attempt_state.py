@@ -28,7 +28,7 @@ from peer.replication import messages
 from peer.replication.env import Cluster, Env, Reply
 from peer.replication.garbage.attempts import ASKED_MOST, OVER, coordinator_of
 from peer.replication.keys import OBJECT, gate_key_of, partition_in
-from peer.replication.messages import ATTEMPTS, NAMED, NO_GATE, OK
+from peer.replication.messages import NO_GATE, Items, Request, T
 from peer.replication.quorum import Send, ask
 from peer.replication.registers.coordinator import Current, Registers
 from peer.replication.registers.gates import gate_passed
@@ -106,9 +106,9 @@ class AttemptStates:
 
     # --- an owner of heads answers
 
-    def on_named(self, message: messages.Named, reply: Reply) -> None:
+    def on_named(self, message: messages.Named, reply: Reply[Items[bool | None]]) -> None:
         """(NAMED, tag, [[head's row key, attempt]]) -> OK, [`names` for each of the first PAIRS_MOST]."""
-        reply((OK, [self.names(back, attempt) for back, attempt in message.pairs[:PAIRS_MOST]]))
+        reply(Items([self.names(back, attempt) for back, attempt in message.pairs[:PAIRS_MOST]]))
 
     def names(self, back: bytes, attempt: bytes) -> bool:
         """Whether this peer's copy of the head, or of a row to which its record may have moved (`Naming.elsewhere`),
@@ -144,7 +144,7 @@ class AttemptStates:
         for member, batch in batches.items():
             for at in range(0, len(batch), PAIRS_MOST):
                 some = batch[at : at + PAIRS_MOST]
-                message = (NAMED, self._cluster.tag, some)
+                message = messages.Named(self._cluster.tag, some)
                 reply = await ask_for_each(self._env, self._cluster.send, member, message, ASK_S)
                 if reply is not None:
                     found.update(zip(some, reply, strict=True))
@@ -213,7 +213,7 @@ class AttemptStates:
         for coordinator, batch in asked.items():
             for at in range(0, len(batch), ASKED_MOST):
                 some = batch[at : at + ASKED_MOST]
-                message = (ATTEMPTS, self._cluster.tag, some)
+                message = messages.Attempts(self._cluster.tag, some)
                 states = await ask_for_each(self._env, self._cluster.send, coordinator, message, ASK_S)
                 if states is None:
                     silent.add(coordinator)
@@ -291,12 +291,14 @@ class AttemptStates:
 
 
 async def ask_for_each(
-    env: Env, send: Send, member: str, message: tuple[Any, ...], deadline_s: float
-) -> Any | None:
-    """Send a member a message whose third element is a list of items, and return the list in its answer, which has one
+    env: Env, send: Send, member: str, message: Request[Items[T]], deadline_s: float
+) -> Sequence[T] | None:
+    """Send a member a message whose last field is a list of items, and return the list in its answer, which has one
     answer for each item. None if the member fails, refuses, or sends a list of another length."""
     try:
-        answers = (await ask(env, send, member, message, deadline_s))[1]
+        answers = (await ask(env, send, member, message, deadline_s)).items
     except Unavailable:
         return None
-    return answers if len(answers) == len(message[2]) else None
+    asked = message[-1]
+    assert isinstance(asked, Sequence)
+    return answers if len(answers) == len(asked) else None

@@ -36,7 +36,7 @@ from peer.errors import AtollError, Unavailable
 from peer.replication import messages
 from peer.replication.ballot import NONE, BallotClock, counter_of
 from peer.replication.env import Reply
-from peer.replication.messages import OK
+from peer.replication.messages import Items
 from peer.replication.registers.coordinator import Assign, Current, Judge, Keep
 from ring.epoch import Epoch
 
@@ -131,6 +131,6 @@ class Attempts:
             return UNKNOWN
         return OPEN if boot == self._boot and number in self._open else OVER
 
-    def on_ask(self, message: messages.Attempts, reply: Reply) -> None:
+    def on_ask(self, message: messages.Attempts, reply: Reply[Items[int]]) -> None:
         """(ATTEMPTS, tag, [attempt]) -> OK, [OPEN | OVER | UNKNOWN, for each of the first ASKED_MOST]."""
-        reply((OK, [self.state(attempt) for attempt in message.attempts[:ASKED_MOST]]))
+        reply(Items([self.state(attempt) for attempt in message.attempts[:ASKED_MOST]]))

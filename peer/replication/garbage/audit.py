@@ -31,7 +31,7 @@ from peer.replication.env import Cluster, Env, Reply, RowStore, read_rows
 from peer.replication.garbage.attempt_state import AttemptStates, Pair
 from peer.replication.garbage.orphans import told_of
 from peer.replication.garbage.survey import survey
-from peer.replication.messages import AUDIT, OK
+from peer.replication.messages import AuditOk
 from peer.replication.quorum import ask
 from peer.replication.registers.acceptor import Stored
 from peer.replication.value import payload_of
@@ -93,16 +93,16 @@ class Audit:
         found = blake3(tag.to_bytes(16, "big"))
         for member in filter(self._cluster.may_be_alive, sorted(one.id for one in epoch.members)):
             try:
-                found.update(b"%s %d" % (member.encode(), (await self._ask(member, []))[1]))
+                found.update(b"%s %d" % (member.encode(), (await self._ask(member, [])).token))
             except Unavailable:
                 return None
         return found.digest(16)
 
-    def on_audit(self, message: messages.Audit, reply: Reply) -> None:
+    def on_audit(self, message: messages.Audit, reply: Reply[AuditOk]) -> None:
         """(AUDIT, tag, [key of a reference]) -> OK, token, [back pointer | None, for each of the first NOTES_A_STEP]."""
         if self._token is None:
             self._token = self._env.rng.getrandbits(63)
-        reply((OK, self._token, self.backs(message)))
+        reply(AuditOk(self._token, self.backs(message)))
 
     def backs(self, message: messages.Audit) -> list[bytes | None]:
         return [self._back_of(key) for key in message.references[:NOTES_A_STEP]]
@@ -111,8 +111,10 @@ class Audit:
         seated = filter(None, map(self._store.fragments.back_of, self._store.in_seats(key)))
         return self._store.back_of(key) or next(seated, None)
 
-    async def _ask(self, member: str, references: list[bytes]) -> Any:
-        return await ask(self._env, self._cluster.send, member, (AUDIT, self._cluster.tag, references), ASK_S)
+    async def _ask(self, member: str, references: list[bytes]) -> AuditOk:
+        return await ask(
+            self._env, self._cluster.send, member, messages.Audit(self._cluster.tag, references), ASK_S
+        )
 
     # --- an owner of heads checks
 
@@ -178,6 +180,6 @@ class Audit:
                 by_member.setdefault(member, []).append(key)
         found: list[Pair] = []
         for member, keys in by_member.items():
-            backs = (await self._ask(member, keys))[2]
+            backs = (await self._ask(member, keys)).backs
             found += [(back, key[NAME_END:]) for key, back in zip(keys, backs, strict=True) if back]
         return found

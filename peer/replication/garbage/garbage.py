@@ -61,7 +61,7 @@ from peer.replication.env import Cluster, Env, Reply, RowStore, read_rows
 from peer.replication.garbage.attempt_state import AttemptStates, Pair
 from peer.replication.garbage.audit import Audit
 from peer.replication.garbage.orphans import FragmentOrphans, Orphans, told_of
-from peer.replication.messages import DROP, OK
+from peer.replication.messages import ACK, Ack
 from peer.replication.quorum import Round
 from peer.storage.records import NAME_BYTES
 from ring.members import LEAVING
@@ -237,7 +237,7 @@ class Garbage(Worker):
         for key in message.references[:KEYS_A_MESSAGE]:
             self._store.touch(key[2:NAME_END], key[NAME_END:])
 
-    def on_drop(self, message: messages.Drop, reply: Reply) -> None:
+    def on_drop(self, message: messages.Drop, reply: Reply[Ack]) -> None:
         """(DROP, tag, [key of a reference]) -> OK, once the first KEYS_A_MESSAGE of these references, whose attempts
         are dead, are deleted here. The attempts are remembered as dead, and the chunks are queued to be checked as
         orphans. A failed commit is answered with its status."""
@@ -264,7 +264,7 @@ class Garbage(Worker):
             for key in seated:
                 self.check(key[: fragments.name_end])
                 self.fragment_orphans.release(key[: fragments.name_end])
-            return reply((OK,))
+            return reply(ACK)
 
         fragments.drop(seated, dropped)
         self._store.drop(keys, dropped)
@@ -440,7 +440,9 @@ class Garbage(Worker):
             for at in range(0, len(batch), KEYS_A_MESSAGE):
                 some = batch[at : at + KEYS_A_MESSAGE]
                 if self._cluster.may_be_alive(member):
-                    one = Round(self.env, self._cluster.send, (DROP, self._cluster.tag, some), 1, ASK_S)
+                    one = Round(
+                        self.env, self._cluster.send, messages.Drop(self._cluster.tag, some), 1, ASK_S
+                    )
                     one.start([member])
                     rounds.append(one)
                 else:

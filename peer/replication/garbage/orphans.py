@@ -22,7 +22,7 @@ from peer.replication.chunks.rows import COPIES, chunk_partition, copy_key
 from peer.replication.chunks.store import ChunkStore
 from peer.replication.env import Cluster, Env, Reply, RowStore, durable, read_rows
 from peer.replication.garbage.attempt_state import AttemptStates, ask_for_each
-from peer.replication.messages import HELD, OK, REFERENCES
+from peer.replication.messages import Backs, Items, Request, T
 from ring.epoch import Epoch
 
 CHUNKS_A_STEP = 64
@@ -204,7 +204,7 @@ class Orphans:
         dead: list[bytes] = []
         for member, batch in self._by_member(sets).items():
             answer = await self._ask(
-                member, (REFERENCES, self._cluster.tag, [copy_key(key, tables) for key in batch])
+                member, messages.References(self._cluster.tag, [copy_key(key, tables) for key in batch])
             )
             for chunk, references in zip(batch, answer or (), strict=answer is not None):
                 heard[chunk].add(member)
@@ -252,7 +252,7 @@ class Orphans:
         held_by: dict[bytes, set[str]] = {chunk: set() for chunk in chunks}
         for member, batch in self._by_member(sets).items():
             asked = [(copy_key(chunk, tables), references[chunk]) for chunk in batch]
-            answer = await self._ask(member, (HELD, tag, asked))
+            answer = await self._ask(member, messages.Held(tag, asked))
             for chunk, held in zip(batch, answer or (), strict=answer is not None):
                 if held:
                     held_by[chunk].add(member)
@@ -274,7 +274,7 @@ class Orphans:
                 asked.setdefault(member, []).append(chunk)
         return asked
 
-    async def _ask(self, member: str, message: tuple[Any, ...]) -> Any | None:
+    async def _ask(self, member: str, message: Request[Items[T]]) -> Sequence[T] | None:
         """Send a member a message with a list of items, and return its list of answers, one for each item. None if it
         fails or refuses, or if gossip believes it dead; then it is not asked."""
         if not self._cluster.may_be_alive(member):
@@ -283,24 +283,17 @@ class Orphans:
 
     # --- messages from other owners
 
-    def on_references(self, message: messages.References, reply: Reply) -> None:
+    def on_references(self, message: messages.References, reply: Reply[Items[Backs]]) -> None:
         """(REFERENCES, tag, [chunk's key]) -> OK, [[[attempt, back pointer | None]]]. The answer covers CHUNKS_A_STEP
         chunks at most, with up to REFERENCES_MOST references each, to its copy or its fragments."""
         chunks = message.chunks[:CHUNKS_A_STEP]
-        reply((OK, [references_in_both(self._store, chunk) for chunk in chunks]))
+        reply(Items([references_in_both(self._store, chunk) for chunk in chunks]))
 
-    def on_held(self, message: messages.Held, reply: Reply) -> None:
+    def on_held(self, message: messages.Held, reply: Reply[Items[bool]]) -> None:
         """(HELD, tag, [[chunk's key, [attempt]]]) -> OK, [for each of the first CHUNKS_A_STEP chunks, whether this peer
         needs nothing of the sender's copy and references (`ChunkStore.needs_no_copy`)]."""
-        reply(
-            (
-                OK,
-                [
-                    self._store.needs_no_copy(chunk, attempts)
-                    for chunk, attempts in message.chunks[:CHUNKS_A_STEP]
-                ],
-            )
-        )
+        chunks = message.chunks[:CHUNKS_A_STEP]
+        reply(Items([self._store.needs_no_copy(chunk, attempts) for chunk, attempts in chunks]))
 
 
 class FragmentOrphans(Orphans):

@@ -30,7 +30,7 @@ from peer.replication.ballot import NONE, ceiling
 from peer.replication.copying.digests import Digests
 from peer.replication.env import Cluster, Env, Reply, RowStore, answer_later, read_rows
 from peer.replication.keys import partition_in, ranges_of
-from peer.replication.messages import COPY_DIGESTS, FAILED, OK, PURGE, PURGE_PROMISE, REGISTERS, status_of
+from peer.replication.messages import ACK, REGISTERS, Ack, Failed, Items, NoRoom, R, Request, status_of
 from peer.replication.quorum import Poll
 from peer.replication.registers.acceptor import Acceptor, Stored
 from peer.replication.value import KIND_SLICE, TOMBSTONES, decode_row, is_tombstone
@@ -244,17 +244,17 @@ class Purge(Worker):
         No floor is sent if the ring has changed meanwhile.
         """
         tag = self._cluster.tag
-        promised = await self._ask(owners, (PURGE_PROMISE, tag, partitions, floor))
+        promised = await self._ask(owners, messages.PurgePromise(tag, partitions, floor))
         if promised is None:
             return 0
-        roots = await self._ask(owners, (COPY_DIGESTS, tag, REGISTERS, partitions))
+        roots = await self._ask(owners, messages.CopyDigests(tag, REGISTERS, partitions))
         if roots is None:
             return 0
         agreed: list[tuple[int, bytes]] = []
         behind: list[tuple[int, bytes]] = []
         for at, partition in enumerate(partitions):
-            floors = {reply[at] for reply in promised}
-            if len({reply[at] for reply in roots}) == 1 and max(floors) <= floor:
+            floors = {reply.items[at] for reply in promised}
+            if len({reply.items[at] for reply in roots}) == 1 and max(floors) <= floor:
                 agreed.append((partition, floor))  # FLOOR-2
             elif max(floors):
                 behind.append((partition, max(floors)))  # PURGE-1
@@ -266,17 +266,17 @@ class Purge(Worker):
     async def _tell(self, owners: Sequence[str], floors: list[tuple[int, bytes]]) -> None:
         """Have all owners adopt these floors, each (partition, floor), and delete their tombstones up to them. If one
         fails or refuses, a later pass sends the floors again."""
-        if await self._ask(owners, (PURGE, self._cluster.tag, floors), REMOVE_S) is not None:
+        if await self._ask(owners, messages.Purge(self._cluster.tag, floors), REMOVE_S) is not None:
             self._reported.update((partition, (floor, tuple(owners))) for partition, floor in floors)
 
     async def _ask(
-        self, owners: Sequence[str], message: tuple[Any, ...], within_s: float = ASK_S
-    ) -> list[Any] | None:
+        self, owners: Sequence[str], message: Request[R], within_s: float = ASK_S
+    ) -> list[R] | None:
         """Ask all owners, and return the list in each answer. If one fails or refuses, set `last_error` and return
         None."""
         one = Poll(self.env, self._cluster.send, message, owners, within_s)
         if await one.run():
-            return [reply[1] if len(reply) > 1 else [] for _, reply in one.oks]
+            return [reply for _, reply in one.oks]
         self.last_error = f"not all owners agree on what may be purged: {one.summary()}"
         return None
 
@@ -311,7 +311,7 @@ class Purge(Worker):
 
     # --- answers of an owner
 
-    def on_promise(self, message: messages.PurgePromise, reply: Reply) -> None:
+    def on_promise(self, message: messages.PurgePromise, reply: Reply[Items[bytes]]) -> None:
         """(PURGE_PROMISE, tag, [partition], ballot) -> OK, [floor of each partition], once the promise is durable
         (FLOOR-1). Only the first PARTITIONS_A_STEP partitions count. A failed commit is answered with its status."""
         partitions = message.partitions[:PARTITIONS_A_STEP]
@@ -320,29 +320,29 @@ class Purge(Worker):
         def durable(error: AtollError | None) -> None:
             """Answer with the partitions' floors, or with the status of the failed commit."""
             if error is not None:
-                return reply((status_of(error),))
-            return reply((OK, [floors.floor_of(partition) for partition in partitions]))
+                return reply(NoRoom(status_of(error)))
+            return reply(Items([floors.floor_of(partition) for partition in partitions]))
 
         floors.promise(partitions, message.ballot, durable)
 
-    def on_purge(self, message: messages.Purge, reply: Reply) -> None:
+    def on_purge(self, message: messages.Purge, reply: Reply[Ack]) -> None:
         """(PURGE, tag, [[partition, floor]]) -> OK, once the floors are durable and the tombstones deleted (FLOOR-3).
         Only the first PARTITIONS_A_STEP partitions count. `_purge` lists the other answers."""
         answer_later(self.env, partial(self._purge, message), reply, "purge")
 
-    async def _purge(self, message: messages.Purge, reply: Reply) -> None:
+    async def _purge(self, message: messages.Purge, reply: Reply[Ack]) -> None:
         """Purge the first PARTITIONS_A_STEP partitions of a PURGE message, and answer it: OK, FAILED if the ring
         changes, or the status of a failed commit. What was purged until then stays purged."""
-        answer: tuple[Any, ...] = (FAILED, "ServiceUnavailable", "the ring changed during the purge")
+        answer: messages.Answer[Ack] = Failed("ServiceUnavailable", "the ring changed during the purge")
         try:
             for partition, floor in message.floors[:PARTITIONS_A_STEP]:
                 if not await self._purge_one(partition, floor, message.tag):
                     break
                 self.detail["partitions"] += 1
             else:
-                answer = (OK,)
+                answer = ACK
         except AtollError as error:
-            answer = (status_of(error),)
+            answer = NoRoom(status_of(error))
         reply(answer)
 
     async def _purge_one(self, partition: int, floor: bytes, tag: int) -> bool:

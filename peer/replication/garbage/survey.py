@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from blake3 import blake3
 
+from peer.replication import messages
 from peer.replication.copying.reconcile import ASK_S, PARTITIONS_MOST
 from peer.replication.env import Cluster, Env
-from peer.replication.messages import COPY_DIGESTS, REGISTERS
+from peer.replication.messages import REGISTERS
 from peer.replication.quorum import Round
 
 
@@ -24,9 +25,9 @@ async def survey(env: Env, cluster: Cluster) -> bytes | None:
     for member in filter(cluster.may_be_alive, sorted(owned)):
         found.update(member.encode())
         for at in range(0, len(owned[member]), PARTITIONS_MOST):
-            message = (COPY_DIGESTS, tag, REGISTERS, owned[member][at : at + PARTITIONS_MOST])
+            message = messages.CopyDigests(tag, REGISTERS, owned[member][at : at + PARTITIONS_MOST])
             one = Round(env, cluster.send, message, 1, ASK_S)
             if not await one.start([member]):
                 return None
-            found.update(b"".join(one.oks[0][1][1]))
+            found.update(b"".join(one.reply.items))
     return found.digest(16)

@@ -18,9 +18,9 @@ from typing import Any
 
 from peer.errors import AtollError
 from peer.jobs.workers import Worker
+from peer.replication import messages
 from peer.replication.agreement.removal import remove_dead
 from peer.replication.agreement.sizes import Sizes, sizes
-from peer.replication.messages import EPOCH_GET
 from peer.replication.quorum import Poll
 from peer.replication.replica import Replica
 from ring.epoch import Epoch
@@ -196,7 +196,7 @@ class Eviction(Worker):
         (REMOVE-1)."""
         zones = {one.zone for one in epoch.members if one.id in going}
         mates = [one.id for one in epoch.members if one.zone in zones and one.id not in dead]
-        poll = Poll(self.env, self._replica.send, (EPOCH_GET, 0), [*going, *mates], CALL_S)
+        poll = Poll(self.env, self._replica.send, messages.EpochGet(0), [*going, *mates], CALL_S)
         await poll.run()
         answered = {member for member, _ in poll.oks}
         if alive := [member for member in going if member in answered]:

@@ -13,11 +13,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import partial
-from typing import Any
 
 from peer.base.backoff import Backoff
 from peer.errors import AtollError, Corrupt, Full, Unavailable
 from peer.jobs.workers import Worker
+from peer.replication import messages
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.chunks.rows import FRAGMENTS, NAME_END, chunk_partition, copy_key
 from peer.replication.copying.reconcile import Pulled
@@ -25,7 +25,7 @@ from peer.replication.env import durable, read_rows
 from peer.replication.healing.chunksync import ChunkDataset
 from peer.replication.hints import CHUNK, FRAGMENT, PAGE, REGISTER, TARGET_BYTES, Item, chunk_value, size_in
 from peer.replication.keys import partition_in
-from peer.replication.messages import HINT_KEEP, HINTED, HINTS, REGISTERS
+from peer.replication.messages import REGISTERS, R, Request
 from peer.replication.quorum import ask
 from peer.replication.replica import Replica
 from ring.epoch import Epoch
@@ -171,7 +171,8 @@ class Handoff(Worker):
         full."""
         me, tag = self._replica.me, self._replica.tag
         after = self._after.get(member, b"")
-        _, found, left = await self._ask(member, (HINTS, tag, me, after, PAGE))
+        reply = await self._ask(member, messages.Hints(tag, me, after, PAGE))
+        found, left = reply.hints, reply.kept
         items: list[Item] = [(item, value) for item, value in found]
         pulled = Pulled()
         done = await self._registers([one for one in items if one[0][0] == REGISTER], tag, pulled)
@@ -180,7 +181,7 @@ class Handoff(Worker):
         if pulled.bytes > STEP_BYTES:  # the next step requests the rest of this page again
             items = items[:0]
         if done:
-            await self._ask(member, (HINTED, tag, me, done))
+            await self._ask(member, messages.Hinted(tag, me, done))
             self.did(len(done), pulled.bytes)
         self._failures.pop(member, None)
         self.last_error = "" if len(done) == len(found) else self.last_error
@@ -334,9 +335,9 @@ class Handoff(Worker):
         keeper = next((m for m in self._replica.prefer(others) if self._replica.may_be_alive(m)), None)
         if keeper is None:
             raise Unavailable("no other member is alive to take over the hints of this peer; start one")
-        await self._ask(keeper, (HINT_KEEP, self._replica.tag, target, [(item, value)]))
+        await self._ask(keeper, messages.HintKeep(self._replica.tag, target, [(item, value)]))
 
-    async def _ask(self, member: str, message: tuple[Any, ...]) -> Any:
+    async def _ask(self, member: str, message: Request[R]) -> R:
         """Send one member a message and return its reply, which is OK. Raises Unavailable if the member refuses or
         fails."""
         try:

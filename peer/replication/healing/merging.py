@@ -26,13 +26,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from functools import partial
-from typing import Any
 
 from peer.errors import Unavailable
+from peer.replication import messages
 from peer.replication.copying.reconcile import ASK_S, CopyFailed, Pulled, differing_leaves
 from peer.replication.env import Write, read_rows
 from peer.replication.keys import OBJECT
-from peer.replication.messages import FLOORS, REGISTERS
+from peer.replication.messages import REGISTERS
 from peer.replication.quorum import Poll
 from peer.replication.replica import Replica
 
@@ -74,14 +74,14 @@ class Merging:
         others = [source for source in sources if source != self._me]
         if not others:
             return []
-        poll = Poll(self._env, self._replica.send, (FLOORS, tag, list(partitions)), others, ASK_S)
+        poll = Poll(self._env, self._replica.send, messages.Floors(tag, list(partitions)), others, ASK_S)
         if not await poll.run():
             failed = next(source for source in others if source not in {member for member, _ in poll.oks})
             raise CopyFailed(failed, poll.summary())
         mine = self._acceptor.floors
         writes: list[Write] = []
         for at, partition in enumerate(partitions):
-            known = [reply[1][at] for _, reply in poll.oks]
+            known = [reply.items[at] for _, reply in poll.oks]
             promised, floor = (max(pair[which] for pair in known) for which in (0, 1))
             writes += mine.take_over(partition, promised, floor)
         return writes
@@ -153,7 +153,7 @@ class Merging:
 
     async def _listed(
         self, source: str, tag: int, partition: int, leaves: Sequence[int], after: bytes
-    ) -> tuple[list[Any], bytes | None]:
+    ) -> tuple[list[tuple[bytes, bytes | None]], bytes | None]:
         """A page of one source's rows in these leaves, with versions, and the key at which the next page begins
         (`Copies.page`)."""
         if source == self._me:

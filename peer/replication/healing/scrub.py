@@ -31,7 +31,7 @@ from peer.base.backoff import Backoff
 from peer.base.buffers import Buffer, Lease
 from peer.errors import AtollError, Corrupt, NotFound
 from peer.jobs.workers import Worker
-from peer.replication import meta
+from peer.replication import messages, meta
 from peer.replication.chunks.rows import (
     COPIES,
     FRAGMENTS,
@@ -48,7 +48,6 @@ from peer.replication.env import Done, durable, read_rows
 from peer.replication.garbage.orphans import holders_of, live_sets
 from peer.replication.healing.chunksync import ChunkDataset
 from peer.replication.healing.storage import Storage
-from peer.replication.messages import REFERENCES
 from peer.replication.quorum import ask
 from peer.replication.replica import Replica
 from peer.replication.value import decode_row, decode_side
@@ -479,9 +478,9 @@ class Scrub(Worker):
         failed: AtollError | None = None
         for owner in owners:
             try:
-                message = (REFERENCES, self._replica.tag, [copy_key(chunk, store.tables)])
+                message = messages.References(self._replica.tag, [copy_key(chunk, store.tables)])
                 reply = await ask(self.env, self._replica.send, owner, message, ASK_S)
-                backs = {theirs: back for theirs, back in reply[1][0] if back is not None}
+                backs = {theirs: back for theirs, back in reply.items[0] if back is not None}
                 if attempt in backs:
                     return await durable(self.env, partial(store.refer, chunk[2:], attempt, backs[attempt]))
             except AtollError as error:

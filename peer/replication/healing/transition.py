@@ -35,7 +35,7 @@ from peer.replication.copying.reconcile import PARTITIONS_MOST, CopyFailed
 from peer.replication.env import Reply, RowStore, Write, durable, read_rows
 from peer.replication.healing.merging import Merging
 from peer.replication.keys import partition_in, ranges_of
-from peer.replication.messages import MERGED, OK
+from peer.replication.messages import Items, MergedOk
 from peer.replication.quorum import Poll
 from peer.replication.replica import Replica
 from ring.changes import ChangeRefused, completed, differing, rebalanced, removed, settled
@@ -307,18 +307,18 @@ class Transition(Worker):
 
     # --- the end
 
-    def _on_merged(self, message: messages.Merged, reply: Reply) -> None:
+    def _on_merged(self, message: messages.Merged, reply: Reply[MergedOk]) -> None:
         """(MERGED, tag, gone) -> OK, how many partitions this peer still has to merge in that epoch. If the epoch is
         final, the number is `_left_here`; if it is also unsettled, whether this peer has misplaced fragments follows."""
         if not self._has_planned():
             self._plan(self._replica.epoch)
         epoch = self._replica.epoch
         if epoch.kind == "joint":
-            reply((OK, len(self._todo)))
+            reply(MergedOk(len(self._todo)))
         elif epoch.unsettled:
-            reply((OK, self._left_here(epoch, message.gone), self._holding().misplaced))
+            reply(MergedOk(self._left_here(epoch, message.gone), self._holding().misplaced))
         else:
-            reply((OK, self._left_here(epoch, message.gone)))
+            reply(MergedOk(self._left_here(epoch, message.gone)))
 
     def _left_here(self, epoch: Epoch, gone: Collection[str]) -> int:
         """`to_fetch(gone)`, plus 1 while this peer fetches fragments, or is leaving and holds some (FRAG-7)."""
@@ -327,10 +327,10 @@ class Transition(Worker):
             return self._to_fetch(gone) + self._holding().some
         return self._to_fetch(gone) + (epoch.unsettled and self._holding().fetching)
 
-    def _on_floors(self, message: messages.Floors, reply: Reply) -> None:
+    def _on_floors(self, message: messages.Floors, reply: Reply[Items[tuple[bytes, bytes]]]) -> None:
         """(FLOORS, tag, [partition]) -> OK, [[promised ballot, purge floor] for each of the first PARTITIONS_MOST]."""
         floors = self._replica.acceptor.floors
-        reply((OK, [floors.known(partition) for partition in message.partitions[:PARTITIONS_MOST]]))
+        reply(Items([floors.known(partition) for partition in message.partitions[:PARTITIONS_MOST]]))
 
     async def _finish(self) -> None:
         """Propose the final epoch, if it is this peer's turn and all other new owners have merged, too. Called when
@@ -407,12 +407,12 @@ class Transition(Worker):
     async def _ask_left(self, members: list[str], gone: Collection[str]) -> int:
         """Ask these members how much they still have to merge or to fetch, and return the sum (`_left`). Sets
         `_unfinished` to those that have some left, and `_misplaced`."""
-        poll = Poll(self.env, self._replica.send, (MERGED, self._tag, list(gone)), members, ASK_S)
+        poll = Poll(self.env, self._replica.send, messages.Merged(self._tag, list(gone)), members, ASK_S)
         await poll.run()
-        answered = {member: int(reply[1]) + (member in gone) for member, reply in poll.oks}
+        answered = {member: int(reply.left) + (member in gone) for member, reply in poll.oks}
         left = {member: answered.get(member, int(member not in gone)) for member in members}
         self._unfinished = {member for member in members if left[member]}
-        self._misplaced = any(any(reply[2:]) for _, reply in poll.oks)
+        self._misplaced = any(reply.misplaced for _, reply in poll.oks)
         return sum(left.values())
 
     async def _note_recovered(self, epoch: Epoch) -> bool:

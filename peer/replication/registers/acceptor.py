@@ -30,7 +30,7 @@ from peer.replication import messages
 from peer.replication.ballot import NONE, after
 from peer.replication.env import Reply, RowStore, Write
 from peer.replication.keys import GATE, OBJECT, partition_in
-from peer.replication.messages import ABSTAIN, BUSY, CONFLICT, IS_FULL, OK, READ_ONLY, status_of
+from peer.replication.messages import ACK, BUSY, IS_FULL, OK, READ_ONLY, Ack, BallotOk, Conflict, NoRoom
 from peer.replication.registers.floors import Floors
 from peer.replication.registers.gates import Gates, is_gate
 from peer.replication.registers.index import Index
@@ -139,7 +139,7 @@ class Acceptor:
         """Whether no accept is waiting for its commit."""
         return not self._pending
 
-    def prepare(self, message: messages.Prepare, reply: Reply) -> None:
+    def prepare(self, message: messages.Prepare, reply: Reply[messages.PrepareOk]) -> None:
         """Promise the ballot, and answer with the accepted state, whether the disk is full, and the purge floor. A
         pending commit of the row is waited for (ACC-2). If a ballot as high was accepted, or counts as promised
         (BOUND-3, FLOOR-1), answer CONFLICT with the highest such ballot. Other answers: the gate's refusal, ABSTAIN for
@@ -151,11 +151,11 @@ class Acceptor:
         if key in self._pending:
             return self._after_commit(key, lambda: self.prepare(message, reply))
         if self._rows.read_only or self._rows.congested:  # ACC-6
-            return reply((READ_ONLY if self._rows.read_only else BUSY,))
+            return reply(NoRoom(READ_ONLY if self._rows.read_only else BUSY))
 
         def resume(error: AtollError | None) -> None:
             """Handle the prepare again once the commit of the bound H has ended; refuse it if that commit failed."""
-            reply((status_of(error),)) if error is not None else self.prepare(message, reply)
+            reply(NoRoom(messages.status_of(error))) if error is not None else self.prepare(message, reply)
 
         if not self.promises.may_promise(ballot, resume):
             return None
@@ -167,16 +167,16 @@ class Acceptor:
         floor = self.promises.floor if entry is None else entry.promised
         promised = max(floor, accepted.ballot, self.floors.promised(key))
         if ballot <= promised:
-            return reply((CONFLICT, promised))
+            return reply(Conflict(promised))
         if entry is not None:
             entry.promised = ballot
         else:
             weight = self._weight(key, accepted)
             self.promises.remember(key, Entry(ballot, accepted.ballot, accepted.side_id, weight))
         full = self._now() < self._full_until_s or not self._rows.roomy
-        reply((OK, accepted.ballot, accepted.value, side, full, self.floors.floor(key)))
+        reply(messages.PrepareOk(accepted.ballot, accepted.value, side, full, self.floors.floor(key)))
 
-    def accept(self, message: messages.Accept, reply: Reply) -> None:
+    def accept(self, message: messages.Accept, reply: Reply[Ack]) -> None:
         """Store (ballot, value) durably and answer OK, or CONFLICT with the higher ballot. A repeat of a stored accept
         gets OK, unless a higher ballot was promised since. Refuses with the gate's refusal, or for lack of room
         (ACC-5). Raises ProtocolError if the value for a gate is malformed."""
@@ -190,18 +190,18 @@ class Acceptor:
         if ballot == entry.ballot and ballot == entry.promised:
             if key in self._pending:
                 return self._after_commit(key, lambda: self.accept(message, reply))
-            return reply((OK,))
+            return reply(ACK)
         purged = self.floors.promised(key)
         if ballot < entry.promised or ballot <= entry.ballot or ballot <= purged:
-            return reply((CONFLICT, max(entry.promised, entry.ballot, purged)))
+            return reply(Conflict(max(entry.promised, entry.ballot, purged)))
         room = self._room_for(key, value)
         if room != OK:
             self._undo(key, ballot)
-            return reply((room, self.promises.covers(ballot)))
+            return reply(NoRoom(room, self.promises.covers(ballot)))
         return self._store(key, entry, Accepted(ballot, value, 0), message.side, reply)
 
     def merge(
-        self, key: bytes, ballot: bytes, value: bytes, side: bytes | None, reply: Reply, void: bool = False
+        self, key: bytes, ballot: bytes, value: bytes, side: bytes | None, reply: Reply[Ack], void: bool = False
     ) -> None:  # fmt: skip
         """Store what another owner has accepted, as if its accept had arrived here late.
 
@@ -213,12 +213,12 @@ class Acceptor:
         entry = self._entry(key)
         promised = entry.promised
         if (ballot < promised and not void) or ballot <= entry.ballot:
-            return reply((CONFLICT, max(promised, entry.ballot)))
+            return reply(Conflict(max(promised, entry.ballot)))
         if entry.ballot == NONE and ballot <= self.floors.floor(key):  # FLOOR-3: it was deleted
-            return reply((CONFLICT, self.floors.floor(key)))
+            return reply(Conflict(self.floors.floor(key)))
         room = self._room_for(key, value)
         if room != OK:
-            return reply((room, False))
+            return reply(NoRoom(room, False))
         self._store(key, entry, Accepted(ballot, value, 0), side, reply, copied=True)
         entry.promised = max(promised, ballot)
         return None
@@ -267,7 +267,7 @@ class Acceptor:
             return OK
         return IS_FULL
 
-    def learn(self, key: bytes, ballot: bytes, value: bytes, side: bytes | None, reply: Reply) -> None:
+    def learn(self, key: bytes, ballot: bytes, value: bytes, side: bytes | None, reply: Reply[Ack]) -> None:
         """Store a value that is known to be chosen. Answers OK once it is durable, or CONFLICT if this owner has
         accepted a ballot as high. IS_FULL, READ_ONLY or BUSY if it cannot be stored.
 
@@ -277,10 +277,10 @@ class Acceptor:
         """
         entry = self._entry(key)
         if ballot <= entry.ballot:
-            return reply((CONFLICT, entry.ballot))
+            return reply(Conflict(entry.ballot))
         room = self._room_for(key, value)
         if room != OK:
-            return reply((room, False))
+            return reply(NoRoom(room, False))
         return self._store(key, entry, Accepted(ballot, value, 0), side, reply, copied=True)
 
     def discard(self, keys: Sequence[bytes], done: Callable[[AtollError | None], None]) -> None:
@@ -309,7 +309,13 @@ class Acceptor:
         self._rows.commit(writes, discarded)
 
     def _store(
-        self, key: bytes, entry: Entry, new: Accepted, side: bytes | None, reply: Reply, copied: bool = False
+        self,
+        key: bytes,
+        entry: Entry,
+        new: Accepted,
+        side: bytes | None,
+        reply: Reply[Ack],
+        copied: bool = False,
     ) -> None:
         """Queue the commit of an accept that passed all checks. `entry` and the cache of gates change at once. `side`
         are the new inline bytes, if any; the old ones are deleted. `reply` is called when the commit has ended."""
@@ -362,7 +368,7 @@ class Acceptor:
                 return self._pending_value(key) or decode_row(key, self._rows.get("rows", key)).value
         return None
 
-    def read(self, message: messages.Read, reply: Reply) -> None:
+    def read(self, message: messages.Read, reply: Reply[messages.ReadOk]) -> None:
         """Answer with the accepted state, with its inline bytes if wanted, after any pending commit of the row (ACC-2).
         Other answers: the gate's refusal, and ABSTAIN for a damaged row (ACC-4)."""
         key = message.key
@@ -376,10 +382,10 @@ class Acceptor:
         except Corrupt as error:
             return self._abstain(key, error, reply)
         entry = self.promises.get(key)
-        replaced = (entry.replaced,) if entry is not None and entry.replaced else ()
-        reply((OK, accepted.ballot, accepted.value, side, *replaced))
+        replaced = entry.replaced if entry is not None and entry.replaced else None
+        reply(messages.ReadOk(accepted.ballot, accepted.value, side, replaced))
 
-    def ballot(self, message: messages.Ballot, reply: Reply) -> None:
+    def ballot(self, message: messages.Ballot, reply: Reply[BallotOk]) -> None:
         """Answer with the accepted ballot alone, after any pending commit of the row (ACC-2). Other answers: the gate's
         refusal, and ABSTAIN for a damaged row. If the ballot is in memory, the row is not checked for damage."""
         key = message.key
@@ -390,12 +396,12 @@ class Acceptor:
             return self._after_commit(key, lambda: self.ballot(message, reply))
         entry = self.promises.get(key)
         if entry is not None:
-            return reply((OK, entry.ballot))
+            return reply(BallotOk(entry.ballot))
         try:
             accepted, _ = self._accepted(key, False)
         except Corrupt as error:
             return self._abstain(key, error, reply)
-        reply((OK, accepted.ballot))
+        reply(BallotOk(accepted.ballot))
 
     def has_prepared(self, key: bytes, ballot: bytes) -> bool:
         """Whether this ballot is the row's newest promise."""
@@ -449,7 +455,7 @@ class Acceptor:
 
     def _committed(
         self, key: bytes, old: bytes | None, ballot: bytes, weight: Weight | None, bound: Write | None,
-        error: AtollError | None, reply: Reply,
+        error: AtollError | None, reply: Reply[Ack],
     ) -> None:  # fmt: skip
         """Called when the commit of an accept has ended: update the state in memory, answer, and handle the messages
         that waited. `old` is the ballot that was replaced (None: no row), `bound` the write from `Promises.cover`, if
@@ -471,14 +477,14 @@ class Acceptor:
             if isinstance(error, Full):
                 self._full_until_s = self._now() + FULL_FOR_S
             self._undo(key, ballot)
-            reply((status_of(error), self.promises.covers(ballot)))
+            reply(NoRoom(messages.status_of(error), self.promises.covers(ballot)))
         else:
             self.bad.pop(key, None)
             if (entry := self.promises.get(key)) is not None:
                 entry.replaced = old
             self.on_commit(key, old, ballot)
             self.on_row(key, ballot)
-            reply((OK,))
+            reply(ACK)
         for resume in waiting:
             resume()
 
@@ -599,8 +605,8 @@ class Acceptor:
                 "row %s is damaged on this disk; it will be repaired from the other owners", key.hex()
             )
 
-    def _abstain(self, key: bytes, error: Corrupt, reply: Reply) -> None:
+    def _abstain(self, key: bytes, error: Corrupt, reply: Reply[messages.Refusal]) -> None:
         """Note a damaged row, and answer ABSTAIN with the error (ACC-4)."""
         self.damaged += 1
         self.found_bad(key)
-        reply((ABSTAIN, str(error)))
+        reply(messages.Abstain(str(error)))

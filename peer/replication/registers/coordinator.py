@@ -25,27 +25,17 @@ from collections import OrderedDict
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, NamedTuple, Protocol
+from typing import NamedTuple, Protocol
 
 from peer.base.backoff import Backoff
 from peer.errors import Abstained, AtollError, Full, ReadOnly, Unavailable, UnknownOutcome
+from peer.replication import messages
 from peer.replication.ballot import NONE, BallotClock
 from peer.replication.env import Cluster, Env
-from peer.replication.messages import (
-    ABSTAIN,
-    ACCEPT,
-    BALLOT,
-    FENCED,
-    GATE_REFUSED,
-    IS_FULL,
-    NO_GATE,
-    PREPARE,
-    READ,
-    READ_ONLY,
-    STALE,
-)
+from peer.replication.messages import ABSTAIN, FENCED, IS_FULL, NO_GATE, READ_ONLY, STALE, PrepareOk, ReadOk
 from peer.replication.quorum import (
     HEDGE_S,
+    Answers,
     Owners,
     Poll,
     ReadRound,
@@ -233,14 +223,15 @@ class Registers:
         while True:
             owners = ring.owners_of_row(key)
             left_s = min(ROUND_S, until_s - env.now())
-            value = (READ, ring.tag, key, gate, want_side)
+            value = messages.Read(ring.tag, key, gate, want_side)
             if owners.joint:
                 both = await agreed_by_both(env, shared.send, owners, value, left_s)
-                return None if both is None else Current(both[1], payload_of(both[2]), both[3])
-            ballot = (BALLOT, ring.tag, key, gate)
+                return None if both is None else _current(both)
+            ballot = messages.Ballot(ring.tag, key, gate)
             one = ReadRound(env, shared.send, value, ballot, owners.need, left_s, shared.late)
             if await one.start(shared.prefer(owners.everyone)):
-                return Current(one.value[1], payload_of(one.value[2]), one.value[3])
+                assert one.value is not None
+                return _current(one.value)
             if one.disagree:
                 return None
             await shared.after_refusal([one], until_s, sent=False)
@@ -271,11 +262,11 @@ class _Shared:
 
     async def agreed(self, key: bytes, gate: int, want_side: bool) -> Current | None:
         """Ask all owners, and return the newest chosen value without a repair; None if the answers prove none."""
-        owners, message = self.ring.owners_of_row(key), (READ, self.ring.tag, key, gate, want_side)
+        owners, message = self.ring.owners_of_row(key), messages.Read(self.ring.tag, key, gate, want_side)
         most = await agreed_by_most(self.env, self.send, owners, message, ROUND_S)
-        return None if most is None else Current(most[1], payload_of(most[2]), most[3])
+        return None if most is None else _current(most)
 
-    async def after_refusal(self, rounds: Sequence[Round | ReadRound], until_s: float, sent: bool) -> None:
+    async def after_refusal(self, rounds: Sequence[Answers], until_s: float, sent: bool) -> None:
         """Handle rounds that found no majority. If an owner has a newer epoch or is fenced, and the time `until_s` has
         not come, try to fetch the epoch or lift the fence, and return: the caller tries again. Otherwise raise
         UnknownOutcome if `sent`, else GateRefused, Full, ReadOnly or Unavailable. `sent` says that an accept of the
@@ -287,16 +278,15 @@ class _Shared:
                     continue
                 if self.env.now() >= until_s:
                     break
-                if status == STALE:
-                    return await self.ring.catch_up(refusal[1])
+                if isinstance(refusal, messages.Stale):
+                    return await self.ring.catch_up(refusal.tag)
                 return await self.ring.lift_fence()
         why = "; ".join(one.summary() for one in rounds)
         if sent:
             raise UnknownOutcome(f"the write may or may not have happened ({why}); read before you repeat it")
         for one in rounds:
-            gate = one.refused_with(GATE_REFUSED)
-            if gate is not None:
-                raise GateRefused(gate[1], gate[2])
+            if gates := one.refused(messages.GateRefusal):
+                raise GateRefused(gates[0].state, gates[0].generation)
         if any(one.refused_with(IS_FULL) for one in rounds):
             raise _full(why)
         error = Abstained if any(one.refused_with(ABSTAIN) for one in rounds) else Unavailable
@@ -335,7 +325,7 @@ class _Change:
         self.highest = NONE
         self.anew = False  # accept the judged value once more, even if it is chosen
         self.tries = 0
-        self.prepared: Round  # the round that prepared the present ballot
+        self.prepared: Round[PrepareOk]  # the round that prepared the present ballot
         self.until_s = until_s
         self.tag = -1  # of the epoch that this attempt uses, in both of its rounds
         self.owners = Owners(())
@@ -366,7 +356,7 @@ class _Change:
         shared.counts["joint"] += self.owners.joint
         ballot = shared.clock.next(self.highest)
         self.highest = ballot
-        message = (PREPARE, self.tag, self.key, ballot, self.gate, self.want_side)
+        message = messages.Prepare(self.tag, self.key, ballot, self.gate, self.want_side)
         order = shared.prefer(self.owners.everyone)
         prepare = ask_majority(
             shared.env, shared.send, message, self.owners, order, self._round_s(), shared.late
@@ -375,31 +365,31 @@ class _Change:
             await self._failed(prepare)
             return None
         for owner, reply in prepare.oks:
-            shared.full_disks.note(owner, reply[4])
+            shared.full_disks.note(owner, reply.disk_full)
         self.prepared = prepare
-        member, best = max(prepare.oks, key=lambda ok: ok[1][1])
-        chosen = all(reply[1] == best[1] for _, reply in prepare.oks)
+        member, best = max(prepare.oks, key=lambda ok: ok[1].ballot)
+        chosen = all(reply.ballot == best.ballot for _, reply in prepare.oks)
         if chosen:
-            shared.remember_chosen(self.key, newest_operation(best[2]))
-        if self.sent and max(reply[5] for _, reply in prepare.oks) >= self.sent:
+            shared.remember_chosen(self.key, newest_operation(best.value))
+        if self.sent and max(reply.purge_floor for _, reply in prepare.oks) >= self.sent:
             raise UnknownOutcome(  # FLOOR-4: the history that shows the outcome may be purged
                 "the key was deleted before the outcome of this write was known; read the key"
             )
         if self.sent:
-            mine = best[1] >= self.sent and names_operation(best[2], self.op_id, self.follows)
+            mine = best.ballot >= self.sent and names_operation(best.value, self.op_id, self.follows)
             if mine is None:
                 raise UnknownOutcome(
                     "many other writes followed before the outcome of this one was known; read the key"
                 )
             if mine:
                 return _as_done(await self._identity(ballot, member, best, chosen))
-            if chosen and best[1] > self.last_sent:
+            if chosen and best.ballot > self.last_sent:
                 # a value without this change is chosen above all accepts sent: none of them can be chosen now
                 self.sent = NONE
             else:
                 chosen = False  # a minority may hold this change until a higher accept replaces it (REG-3)
         elif self.repeatable:
-            done = names_operation(best[2], self.op_id, self.since or b"")
+            done = names_operation(best.value, self.op_id, self.since or b"")
             if done:
                 return _as_done(await self._identity(ballot, member, best, chosen))  # REG-4
             if done is None and self.since is not None:
@@ -408,7 +398,7 @@ class _Change:
                 )
         return await self._decide(ballot, member, best, chosen)
 
-    async def _decide(self, ballot: bytes, member: str, best: Any, chosen: bool) -> Current | None:
+    async def _decide(self, ballot: bytes, member: str, best: PrepareOk, chosen: bool) -> Current | None:
         """Call the judge with the value of the highest ballot, and carry out its decision. None means that another
         attempt is needed. Raises the judge's error, and the refusal of owners without room; then nothing has changed. A
         failed accept raises as `_failed`. Raises UnknownOutcome if the judge changes nothing, but owners lack the room to
@@ -417,13 +407,15 @@ class _Change:
         `best` is the PREPARE reply with the highest accepted ballot, and `member` its sender. `chosen`: whether its
         value is known to be chosen.
         """
-        floor = max(reply[5] for _, reply in self.prepared.oks)
-        current = Current(best[1], payload_of(best[2]), best[3], under=ballot, floor=floor, value=best[2])
+        floor = max(reply.purge_floor for _, reply in self.prepared.oks)
+        current = Current(
+            best.ballot, payload_of(best.value), best.side, under=ballot, floor=floor, value=best.value
+        )
         wanted = self.judge(current)
         if isinstance(wanted, Assign):
             if not self.sent and (refusal := await self._lack_of_room(wanted.payload, ballot)):
                 raise refusal  # REG-3: certain, as no accept of this change is in doubt
-            value = wrap(wanted.payload, best[2], self.op_id)
+            value = wrap(wanted.payload, best.value, self.op_id)
             if await self._accept(ballot, value, wanted.side, new=True):
                 self.shared.remember_chosen(self.key, self.op_id)
                 return Current(ballot, wanted.payload, wanted.side, current.payload, done=True)
@@ -450,10 +442,10 @@ class _Change:
         """
         if not needs_room(self.key, payload):
             return None
-        message = (PREPARE, self.tag, self.key, ballot, self.gate, False)
+        message = messages.Prepare(self.tag, self.key, ballot, self.gate, False)
         return await self.shared.full_disks.refusal(self.shared.send, message, self.owners, self.prepared)
 
-    async def _identity(self, ballot: bytes, member: str, best: Any, chosen: bool) -> Current | None:
+    async def _identity(self, ballot: bytes, member: str, best: PrepareOk, chosen: bool) -> Current | None:
         """Return the value in `best`, the PREPARE reply of `member`. Unless `chosen`, first have it accepted anew under
         `ballot` (REG-2); a register without a row then gets a tombstone. None means that another attempt is needed.
         Raises as `_failed`.
@@ -462,36 +454,36 @@ class _Change:
         `Registers.settle` needs the accept (`self.anew`), so it gets Full or Unavailable in that case.
         """
         if chosen:
-            return Current(best[1], payload_of(best[2]), best[3])
-        if refusal := await self._lack_of_room(payload_of(best[2]), ballot):
+            return _current(best)
+        if refusal := await self._lack_of_room(payload_of(best.value), ballot):
             agreed = await self.shared.agreed(self.key, self.gate, self.want_side)
-            if agreed is not None and agreed.ballot == best[1]:
+            if agreed is not None and agreed.ballot == best.ballot:
                 if self.anew:
                     raise refusal
                 return agreed
-        side = best[3]
-        if best[1] == NONE:
+        side = best.side
+        if best.ballot == NONE:
             stands = Current(ballot, None, None)
             return stands if await self._accept(ballot, NEVER_WRITTEN, None) else None
         if side is None and not self.want_side:
-            held = await self._side_of(member, best[1])
+            held = await self._side_of(member, best.ballot)
             if held is None:
                 # an owner that has lost the inline bytes abstains from the next prepare
                 self.want_side = True
                 return None
-            side = held[3]
-        if await self._accept(ballot, best[2], side):
-            return Current(ballot, payload_of(best[2]), side)
+            side = held.side
+        if await self._accept(ballot, best.value, side):
+            return Current(ballot, payload_of(best.value), side)
         return None
 
-    async def _side_of(self, member: str, ballot: bytes) -> Any | None:
+    async def _side_of(self, member: str, ballot: bytes) -> ReadOk | None:
         """Fetch the value with its inline bytes from the owner that reported this ballot, and return the READ reply.
         None if the owner fails, refuses, or holds another ballot by now."""
         shared = self.shared
-        message = (READ, self.tag, self.key, self.gate, True)
+        message = messages.Read(self.tag, self.key, self.gate, True)
         fetch = Round(shared.env, shared.send, message, 1, self._round_s())
-        if await fetch.start([member]) and fetch.oks[0][1][1] == ballot:
-            return fetch.oks[0][1]
+        if await fetch.start([member]) and fetch.reply.ballot == ballot:
+            return fetch.reply
         return None
 
     async def _accept(self, ballot: bytes, value: bytes, side: bytes | None, *, new: bool = False) -> bool:
@@ -510,7 +502,7 @@ class _Change:
             if not self.sent:
                 self.sent = ballot
                 self.follows = shared.last_chosen.get(self.key, b"")
-        message = (ACCEPT, self.tag, self.key, ballot, value, side, self.gate)
+        message = messages.Accept(self.tag, self.key, ballot, value, side, self.gate)
         accept = accept_round(
             shared.env, shared.send, message, self.owners, self._round_s(), shared.late, shared.missed
         )
@@ -519,12 +511,12 @@ class _Change:
         if new and accept.shut_out():
             self.sent, self.last_sent = doubts
         for member, reply in accept.refusals:
-            if reply[0] == IS_FULL:
+            if reply.status == IS_FULL:
                 shared.full_disks.note(member, True)
         await self._failed(accept)
         return False
 
-    async def _failed(self, one: Round) -> None:
+    async def _failed(self, one: Answers) -> None:
         """Handle a round without a majority. Return if another attempt may succeed; its ballot will be above any
         conflicting one. Otherwise raise as `after_refusal`, or Unavailable (SlowDown) if conflicts used up the time and
         no accept is in doubt."""
@@ -555,6 +547,10 @@ class _Change:
     def _round_s(self) -> float:
         """Seconds for the next round: the time that is left for the change, at least 0.05 and at most ROUND_S."""
         return max(0.05, min(ROUND_S, self.until_s - self.shared.env.now()))
+
+
+def _current(reply: ReadOk | PrepareOk) -> Current:
+    return Current(reply.ballot, payload_of(reply.value), reply.side)
 
 
 def _as_done(stands: Current | None) -> Current | None:
@@ -649,7 +645,7 @@ class FullDisks:
         return [owner for owner in owners if owner in self._until_s]
 
     async def refusal(
-        self, send: Send, message: tuple[Any, ...], owners: Owners, prepared: Round
+        self, send: Send, message: messages.Prepare, owners: Owners, prepared: Round[PrepareOk]
     ) -> AtollError | None:
         """The error to raise instead of sending an accept that needs disk space; None if a majority is expected to take
         it.
@@ -668,7 +664,7 @@ class FullDisks:
         more = Poll(self._env, send, message, rest, DISK_ANSWER_S)
         await more.run()
         for owner, reply in prepared.oks[heard:] + more.oks:  # an owner asked twice promised the first time
-            self.note(owner, reply[4])
+            self.note(owner, reply.disk_full)
             promised.add(owner)
         full = self.among(owners.everyone)
         if not full or owners.majority(promised.difference(full)):

@@ -10,14 +10,13 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from typing import Any
 
 import msgpack
 
 from peer.errors import Corrupt, Refused
 from peer.replication.env import RowStore
 from peer.replication.keys import OBJECT, gate_key_of
-from peer.replication.messages import ABSTAIN, GATE_REFUSED, NO_GATE
+from peer.replication.messages import NO_GATE, Abstain, GateRefusal, Refusal
 from peer.replication.value import decode_row, payload_of
 
 OPEN, CLOSED = 1, 2
@@ -76,14 +75,14 @@ class Gates:
         self.admitted: set[tuple[tuple[bytes, ...], int]] = set()
         """(shards, generation) of listings that were admitted since a gate last changed."""
 
-    def refusal(self, row_key: bytes, generation: int) -> tuple[Any, ...] | None:
+    def refusal(self, row_key: bytes, generation: int) -> Refusal | None:
         """None if a request with this configuration generation may read or change the row, else the reply that refuses
         it. Gates and rows of the table SYSTEM have no gate, and always pass."""
         if row_key[0] < OBJECT:
             return None
         return self.shard_refusal(gate_key_of(row_key), generation)
 
-    def shard_refusal(self, gate_key: bytes, generation: int) -> tuple[Any, ...] | None:
+    def shard_refusal(self, gate_key: bytes, generation: int) -> Refusal | None:
         """None if a request with this configuration generation may read or change the rows that the gate guards, else
         the reply that refuses it. An open gate at generation g admits g and all newer generations, a closed one only
         BEHIND - g. An absent gate refuses, unless this owner may not have merged it yet (`may_lack`). For a damaged
@@ -93,20 +92,18 @@ class Gates:
         except KeyError:
             gate = self._load(gate_key)
         if gate is None:
-            return None if self._may_lack(gate_key) else (GATE_REFUSED, "absent", 0)
+            return None if self._may_lack(gate_key) else GateRefusal("absent", 0)
         if gate is _DAMAGED:
-            return (ABSTAIN, "the gate's row does not match its checksum")
+            return Abstain("the gate's row does not match its checksum")
         state, stands_at = gate
         if generation <= BEHIND:
             return (
-                None
-                if state != OPEN and stands_at == BEHIND - generation
-                else (GATE_REFUSED, "open", stands_at)
+                None if state != OPEN and stands_at == BEHIND - generation else GateRefusal("open", stands_at)
             )
         if state != OPEN:
-            return (GATE_REFUSED, "closed", stands_at)
+            return GateRefusal("closed", stands_at)
         if stands_at > generation:
-            return (GATE_REFUSED, "newer", stands_at)
+            return GateRefusal("newer", stands_at)
         return None
 
     def generation_for(self, row_key: bytes) -> int:

@@ -35,7 +35,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from itertools import accumulate
 from operator import itemgetter
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import blake3
 
@@ -43,8 +43,9 @@ from peer.errors import AtollError, Corrupt, Refused, Unavailable
 from peer.replication import messages
 from peer.replication.env import Env, Reply, RowStore
 from peer.replication.keys import OBJECT, PREFIX_BYTES, Space, gate_key_of, prefix_end
-from peer.replication.messages import EPOCH_GET, GATE_REFUSED, OK, SCAN, STALE
+from peer.replication.messages import EpochOk, GateRefusal, Items, R, Refusal, ShardDigest, ShardRows
 from peer.replication.quorum import HEDGE_S, Owners, Round, Send
+from peer.replication.record import Array
 from peer.replication.registers.coordinator import Current, Registers, Ring
 from peer.replication.registers.gates import GateRefused, Gates
 from peer.replication.registers.seek import READING_S, WALK_S, Seek, View, is_proven
@@ -96,7 +97,7 @@ class Stale(Refused):
 
 def answer_scan(
     rows: RowStore, gates: Gates, waits_for: Callable[[bytes, Callable[[], None]], bool], message: messages.Scan,
-    reply: Reply, again: Callable[[], None] | None = None,
+    reply: Reply[Items[Array]], again: Callable[[], None] | None = None,
 ) -> None:  # fmt: skip
     """Answer with a page of rows, or its digest, for each of the first SHARDS_MOST shards. If the gate of one shard
     refuses, that refusal is the whole answer (SCAN-3). `waits_for(gate key, resume)` says whether a commit of that gate
@@ -104,12 +105,12 @@ def answer_scan(
     prefixes = message.prefixes[:SHARDS_MOST]
     again = again or partial(answer_scan, rows, gates, waits_for, message, reply)
     if shards_admit(rows, gates, waits_for, prefixes, message.gate, reply, again):
-        reply((OK, rows.cache.impatiently(partial(read_shards, rows, message))))
+        reply(Items(rows.cache.impatiently(partial(read_shards, rows, message))))
 
 
 def shards_admit(
     rows: RowStore, gates: Gates, waits_for: Callable[[bytes, Callable[[], None]], bool],
-    prefixes: Sequence[bytes], generation: int, reply: Reply, again: Callable[[], None],
+    prefixes: Sequence[bytes], generation: int, reply: Reply[Refusal], again: Callable[[], None],
 ) -> bool:  # fmt: skip
     """Whether the gates of all these shards admit a listing now. If not, the refusal was sent (SCAN-3), or `again` is
     called after the pending commit of a gate (SCAN-4). Raises Cold."""
@@ -130,11 +131,11 @@ def shards_admit(
     return True
 
 
-def read_shards(rows: RowStore, message: messages.Scan) -> list[tuple[Any, ...]]:
+def read_shards(rows: RowStore, message: messages.Scan) -> list[ShardRows | ShardDigest]:
     """The answer for each shard (COLD-2)."""
     start, end, limit = message.start, message.end, min(message.limit, ROWS_MOST + 1)
     walk = min(message.walk, WALK_ROWS)
-    answers: list[tuple[Any, ...]] = []
+    answers: list[ShardRows | ShardDigest] = []
     for prefix in message.prefixes[:SHARDS_MOST]:
         stop = prefix + end if end else prefix_end(prefix)
         if walk:
@@ -146,7 +147,7 @@ def read_shards(rows: RowStore, message: messages.Scan) -> list[tuple[Any, ...]]
 
 def _answer_shard(
     rows: RowStore, start: bytes, stop: bytes, limit: int, mode: int
-) -> tuple[bool, bytes, Any]:
+) -> ShardRows | ShardDigest:
     """Read up to `limit` rows with start <= key < stop, tombstones included; fewer if they are large (`_that_fit`).
     Return (truncated, last key if so, rows), or their digest in place of the rows in mode DIGEST. `truncated` means
     that more rows may follow."""
@@ -159,12 +160,15 @@ def _answer_shard(
         kept = _that_fit([len(key) + size for key, _, size in heads], limit)
     truncated = kept < len(found) or len(found) >= limit
     del found[kept:]
-    return truncated, found[-1][0] if truncated else b"", found if mode == ROWS else digest_of(found)
+    last = found[-1][0] if truncated else b""
+    if mode == DIGEST:
+        return ShardDigest(truncated, last, digest_of(found))
+    return ShardRows(truncated, last, found)
 
 
 def _walk_shard(
     rows: RowStore, start: bytes, stop: bytes, limit: int, walk: int, mode: int
-) -> tuple[bool, bytes, list[tuple[bytes, bytes]], bytes] | tuple[bool, bytes, bytes]:
+) -> ShardRows | ShardDigest:
     """Return (truncated, last key if so, rows without tombstones, digest of all rows); in mode DIGEST without the rows.
 
     The first step reads `limit` rows, which is enough for a listing without tombstones. If fewer than half of `limit`
@@ -192,9 +196,9 @@ def _walk_shard(
         truncated = True
     last = found[-1][0] if truncated else b""
     if mode == DIGEST:
-        return truncated, last, digest_of(found)
+        return ShardDigest(truncated, last, digest_of(found))
     sent = found if kept == len(found) else without_tombstones(found)  # SCAN-6
-    return truncated, last, sent, digest_of(found)
+    return ShardRows(truncated, last, sent, digest_of(found))
 
 
 def _that_fit(sizes: list[int], limit: int) -> int:
@@ -243,9 +247,9 @@ class _Shard:
     owners: Owners
     order: list[str]  # the owners, in the order to ask them
     asked: int  # owners in `order` that were asked in the first round
-    rows: Any = None
-    digests: list[tuple[bool, bytes, bytes]] = field(default_factory=list)
-    answers: dict[str, Any] = field(default_factory=dict)  # of the second round, by member
+    rows: ShardRows | None = None
+    digests: list[ShardDigest] = field(default_factory=list)
+    answers: dict[str, ShardRows] = field(default_factory=dict)  # of the second round, by member
 
     @property
     def need(self) -> int:
@@ -261,7 +265,7 @@ class _Asked:
     mode: int
     batch: list[_Shard]
     second: bool
-    round: Round
+    round: Round[Items[Array]]
     taken: bool = False
 
     def take(self) -> None:
@@ -269,33 +273,33 @@ class _Asked:
         if self.taken or not self.round.oks:
             return
         self.taken = True
-        for shard, answer in zip(self.batch, self.round.oks[0][1][1], strict=True):
+        for shard, answer in zip(self.batch, self.round.reply.items, strict=True):
             if self.second:
-                shard.answers[self.member] = answer
+                shard.answers[self.member] = ShardRows.of(answer)
             elif self.mode == DIGEST:
-                shard.digests.append(answer)
+                shard.digests.append(ShardDigest.of(answer))
             elif shard.rows is None:  # otherwise a spare has answered first
-                shard.rows = answer
+                shard.rows = ShardRows.of(answer)
 
 
-def _least_bound(answers: list[Any]) -> bytes | None:
+def _least_bound(answers: list[ShardRows]) -> bytes | None:
     """The smallest last key among truncated answers, without its shard prefix; None if none is truncated (SCAN-2)."""
-    return min((last[PREFIX_BYTES:] for truncated, last, *_ in answers if truncated), default=None)
+    return min((answer.last[PREFIX_BYTES:] for answer in answers if answer.truncated), default=None)
 
 
-def _awaited(rounds: list[Round]) -> list[str]:
+def _awaited(rounds: list[Round[R]]) -> list[str]:
     """The members that have neither answered nor failed."""
     return sorted({member for one in rounds for member in one.sent})
 
 
-def _failure(rounds: list[Round]) -> AtollError:
+def _failure(rounds: list[Round[R]]) -> AtollError:
     """The error for rounds that brought too few answers: Stale, GateRefused or Unavailable."""
     for one in rounds:
-        if newer := one.refused_with(STALE):
-            return Stale(newer[1])
+        if newer := one.refused(messages.Stale):
+            return Stale(newer[0].tag)
     for one in rounds:
-        if refusal := one.refused_with(GATE_REFUSED):
-            return GateRefused(refusal[1], refusal[2])
+        if gates := one.refused(GateRefusal):
+            return GateRefused(gates[0].state, gates[0].generation)
     why = "; ".join(dict.fromkeys(one.summary() for one in rounds if not one.oks))
     return Unavailable(f"no majority of the owners answered ({why}); try again")
 
@@ -445,12 +449,11 @@ class Scans:
         """Send the requests for these batches, which map (member, mode) to shards, SHARDS_A_MESSAGE in each message.
         `second` marks the second round, whose answers go to `answers` of each shard."""
         fields = (ask.start, ask.end, ask.limit, ask.gate)
-        walk = (ask.walk,) if ask.walk else ()  # peers of format level 1 refuse a message with this field
         asked = []
         for (member, mode), shards in batches.items():
             for at in range(0, len(shards), SHARDS_A_MESSAGE):
                 batch = shards[at : at + SHARDS_A_MESSAGE]
-                message = (SCAN, ask.tag, [shard.prefix for shard in batch], *fields, mode, *walk)
+                message = messages.Scan(ask.tag, [shard.prefix for shard in batch], *fields, mode, ask.walk)
                 one = Round(self._env, self._send, message, 1, READING_S)
                 one.start([member])
                 asked.append(_Asked(member, mode, batch, second, one))
@@ -476,7 +479,7 @@ class Scans:
             self._patiently(rounds, taken) if most_s is None else self._until(rounds, taken, most_s)
         )
 
-    async def _promptly(self, rounds: list[Round], enough: Callable[[], bool]) -> bool:
+    async def _promptly(self, rounds: list[Round[R]], enough: Callable[[], bool]) -> bool:
         """As `_until`, for HEDGE_S. Owners that are alive get the time of a walk: another one's disk would be as cold."""
         if await self._until(rounds, enough, HEDGE_S):
             return True
@@ -487,13 +490,13 @@ class Scans:
             return True
         return len(alive.oks) == len(awaited) and await self._until(rounds, enough, 2 * WALK_S)
 
-    def _call(self, members: list[str]) -> Round:
+    def _call(self, members: list[str]) -> Round[EpochOk]:
         """Send them a message that needs no disk, to learn which are alive."""
-        alive = Round(self._env, self._send, (EPOCH_GET, self._ring.tag), len(members), SCAN_S / 2)
+        alive = Round(self._env, self._send, messages.EpochGet(self._ring.tag), len(members), SCAN_S / 2)
         alive.start(members)
         return alive
 
-    async def _patiently(self, rounds: list[Round], enough: Callable[[], bool]) -> bool:
+    async def _patiently(self, rounds: list[Round[R]], enough: Callable[[], bool]) -> bool:
         """As `_until`, for SCAN_S; and on while an owner that is awaited is alive."""
         until_s = self._env.now() + READING_S  # a message to this peer itself has no deadline
         if await self._until(rounds, enough, SCAN_S / 2):
@@ -506,7 +509,7 @@ class Scans:
                 break
         return False
 
-    async def _until(self, rounds: list[Round], enough: Callable[[], bool], most_s: float) -> bool:
+    async def _until(self, rounds: list[Round[R]], enough: Callable[[], bool], most_s: float) -> bool:
         """Wait until `enough()`, which is asked whenever a round ends; at most until all have, or for `most_s` seconds.
         Return whether it holds."""
         ended = self._env.future()
@@ -539,11 +542,10 @@ class Scans:
             return False
         if not shard.digests:
             return True
-        truncated, last, rows, *walked = shard.rows
-        mine = walked[0] if walked else digest_of(rows)
-        return all(
-            theirs[0] == truncated and theirs[1] == last and theirs[2] == mine for theirs in shard.digests
-        )
+        mine = shard.rows
+        assert mine is not None
+        expected = mine.truncated, mine.last, mine.digest or digest_of(mine.rows)
+        return all((theirs.truncated, theirs.last, theirs.digest) == expected for theirs in shard.digests)
 
     async def _merge(self, shards: list[_Shard], bound: bytes | None, limit: int, gate: int) -> Page:
         """Build a page of at most `limit` keys. It ends at `bound`, or earlier where the answer of an owner about a
@@ -578,7 +580,8 @@ class Scans:
     ) -> None:
         """Add the live keys of one shard's rows, up to `bound`, to `entries`, and damaged rows to `unsure`, to be
         read."""
-        rows = shard.rows[2]
+        assert shard.rows is not None
+        rows = shard.rows.rows
         if bound is not None:
             rows = rows[: bisect_right(rows, shard.prefix + bound, key=_KEY)]
         for row_key, row in rows:
@@ -597,8 +600,8 @@ class Scans:
         """Compare the owners' rows up to `bound`. If a key's newest value `is_proven`, add it to `entries`, unless it is a
         tombstone. Add the other row keys, and those whose newest row is damaged, to `unsure`, to be read."""
         held: dict[bytes, dict[str, bytes]] = {}
-        for member, (_, _, rows) in shard.answers.items():
-            for row_key, row in rows:
+        for member, answer in shard.answers.items():
+            for row_key, row in answer.rows:
                 if bound is None or row_key[PREFIX_BYTES:] <= bound:
                     held.setdefault(row_key, {})[member] = row
         for row_key, copies in held.items():

@@ -30,7 +30,7 @@ from peer.errors import AtollError, Corrupt
 from peer.replication import messages
 from peer.replication.env import Env, Reply, RowStore
 from peer.replication.keys import OBJECT, Space, first_column, prefix_end, unescaped
-from peer.replication.messages import ABSTAIN, OK, SEEK
+from peer.replication.messages import ABSTAIN, Abstain
 from peer.replication.quorum import Owners, Round, Send
 from peer.replication.registers.coordinator import Ring
 from peer.replication.registers.index import (
@@ -52,7 +52,7 @@ from peer.replication.value import BALLOT_SLICE, payload_in
 
 FOLDER = b""
 """In a page, the payload of a witness: its folder exists, and the page may lack the folder's other keys."""
-NO_INDEX = (ABSTAIN, "its index of keys is not ready")
+NO_INDEX = Abstain("its index of keys is not ready")
 WALK_S = 0.5
 """After this time an owner answers with what it has."""
 READING_S = 12.0
@@ -95,18 +95,14 @@ class View(NamedTuple):
         return prefix_end(key[:SPACE_BYTES] + (folder if plain else first_column(folder)))
 
 
-class Answer(NamedTuple):
-    """An owner's answer; all keys are those of the index. `bound` is the last key covered, None for the whole range."""
-
-    entries: dict[bytes, bytes]
-    rows: dict[bytes, bytes]
-    bound: bytes | None
+Answer = messages.SeekOk
+"""An owner's answer; all keys are those of the index."""
 
 
 # --- an owner's side
 
 
-def answer_seek(env: Env, rows: RowStore, index: Index, ask: messages.Seek, reply: Reply) -> None:
+def answer_seek(env: Env, rows: RowStore, index: Index, ask: messages.Seek, reply: Reply[Answer]) -> None:
     """Answer a request whose gates admit it, or abstain (SEEK-1). A walk that waits for the disk is made in a thread, and
     not repeated on the loop, where it would go further. So `reply` may be called under another epoch."""
     if not index.ready:
@@ -120,7 +116,7 @@ def answer_seek(env: Env, rows: RowStore, index: Index, ask: messages.Seek, repl
     def answer(error: AtollError | None = None) -> None:
         if error is None and walked == [None]:
             index.found_damaged(rotten=True)
-        reply(error or ((OK, *walked[0]) if walked and walked[0] else NO_INDEX))
+        reply(error or (walked[0] if walked and walked[0] else NO_INDEX))
 
     if not rows.cache.cold:
         with suppress(Cold, Corrupt):
@@ -226,8 +222,8 @@ class Seek:
         """Ask a majority of each shard's owners, the first of them for rows; in a joint epoch all. `asked`: tag, start,
         end, limit and gate."""
         self._env, self._send, self._space, self._view, self._asked = env, send, space, view, asked
-        self.rounds: list[Round] = []
-        self._open: list[tuple[str, list[Group], Round]] = []
+        self.rounds: list[Round[Answer]] = []
+        self._open: list[tuple[str, list[Group], Round[Answer]]] = []
         self._answers: list[Answer] = []
         groups: dict[Owners, Group] = {}
         self._shards: dict[bytes, tuple[bytes, Group]] = {}
@@ -265,7 +261,7 @@ class Seek:
         prefixes = [prefix for group in with_rows + without for prefix in group.prefixes]
         objects = min(limit, limit * 3 * len(prefixes) // (2 * self._space.shards) + 8)
         rows = sum(len(group.prefixes) for group in with_rows)
-        message = (SEEK, tag, prefixes, rows, start, end, limit, objects, gate, *self._view)
+        message = messages.Seek(tag, prefixes, rows, start, end, limit, objects, gate, *self._view)
         one = Round(self._env, self._send, message, 1, READING_S)
         self.rounds.append(one)
         self._open.append((member, with_rows + without, one))
@@ -288,7 +284,7 @@ class Seek:
     def _take(self) -> None:
         for member, groups, one in self._open:
             if one.oks:
-                self._answers.append(Answer(*one.oks[0][1][1:]))
+                self._answers.append(one.reply)
                 for group in groups:
                     group.answers[member] = self._answers[-1]
         self._open = [asked for asked in self._open if not asked[2].oks]

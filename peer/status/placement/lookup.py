@@ -18,7 +18,7 @@ from peer.replication import messages
 from peer.replication.ballot import NONE
 from peer.replication.env import Reply
 from peer.replication.keys import partition_in
-from peer.replication.messages import BALLOT, HOLDS, LOCATE, OK
+from peer.replication.messages import Items
 from peer.replication.quorum import Poll
 from peer.replication.replica import Replica
 from peer.reports import records
@@ -95,11 +95,10 @@ class Lookup:
         or did not answer, or if no answer shows a head. `row`: the head's row key. `gate`: the generation of the
         bucket's configuration."""
         living = [owner for owner in owners if self._replica.may_be_alive(owner)]
-        poll = Poll(
-            self._replica.env, self._replica.send, (BALLOT, self._replica.tag, row, gate), living, ASK_S
-        )
+        message = messages.Ballot(self._replica.tag, row, gate)
+        poll = Poll(self._replica.env, self._replica.send, message, living, ASK_S)
         await poll.run()
-        ballots: dict[str, bytes] = {member: reply[1] for member, reply in poll.oks}
+        ballots: dict[str, bytes] = {member: reply.ballot for member, reply in poll.oks}
         newest = max(ballots.values(), default=NONE)
         if newest == NONE:
             return dict.fromkeys(owners)
@@ -165,13 +164,13 @@ class Lookup:
                     wanted.setdefault(member, []).append(name)
         polls = []
         for member, asked in wanted.items():
-            poll = Poll(self._replica.env, self._replica.send, (HOLDS, 0, asked), [member], ASK_S)
+            poll = Poll(self._replica.env, self._replica.send, messages.Holds(0, asked), [member], ASK_S)
             polls.append((asked, poll, poll.run()))
         held: dict[tuple[str, bytes], bool] = {}
         for asked, poll, ended in polls:
             await ended
             for member, reply in poll.oks:
-                held |= {(member, name): bool(here) for name, here in zip(asked, reply[1], strict=False)}
+                held |= {(member, name): bool(here) for name, here in zip(asked, reply.items, strict=False)}
         return held
 
     async def _located(self, chunks: Sequence[bytes]) -> dict[bytes, Located]:
@@ -185,19 +184,21 @@ class Lookup:
                 if epoch.seats is not None and not epoch.unsettled:
                     members = epoch.holders(partition_of(name, epoch.partition_power))
                 asked = [one for one in members if one not in silent and replica.may_be_alive(one)]
-                poll = Poll(replica.env, replica.send, (LOCATE, replica.tag, name), asked, ASK_S)
+                poll = Poll(replica.env, replica.send, messages.Locate(replica.tag, name), asked, ASK_S)
                 polls.append((name, asked, poll, poll.run()))
             for name, asked, poll, ended in polls:
                 await ended
-                found[name] = {one: [(k, index) for k, index in reply[1] if k > 1] for one, reply in poll.oks}
+                found[name] = {
+                    one: [(k, index) for k, index in reply.items if k > 1] for one, reply in poll.oks
+                }
                 silent.update(one for one in asked if one not in found[name])
         return found
 
-    def _on_holds(self, message: messages.Holds, reply: Reply) -> None:
+    def _on_holds(self, message: messages.Holds, reply: Reply[Items[bool]]) -> None:
         """(HOLDS, 0, [chunk name]) -> OK, [whether this peer holds the chunk]. The durable rows decide, and the bytes
         are not read; a chunk known to be damaged or lost counts as not held. Names beyond CHUNKS_MOST are ignored."""
         store = self._objects.chunks.store
-        reply((OK, [store.find(name) is not None for name in message.names[:CHUNKS_MOST]]))
+        reply(Items([store.find(name) is not None for name in message.names[:CHUNKS_MOST]]))
 
 
 def with_fragments(chunk: records.Chunk, snapshot: Snapshot, located: Located) -> records.Chunk:

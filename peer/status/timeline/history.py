@@ -20,8 +20,9 @@ from peer.base.times import iso_time
 from peer.errors import AtollError
 from peer.replication import messages
 from peer.replication.env import Reply
-from peer.replication.messages import HISTORY, OK
+from peer.replication.messages import Items
 from peer.replication.quorum import Poll
+from peer.replication.record import Array
 from peer.replication.replica import Replica
 from peer.reports import records
 from peer.reports.report import Report
@@ -198,19 +199,19 @@ class History:
     async def _asked(self, members: Collection[str], after: int, last: int) -> list[Sample]:
         """Ask these members for their samples with `after` < slot <= `last`. Return one for each slot (HIST-3), oldest
         first. Members that do not answer are skipped."""
-        poll = Poll(self._replica.env, self._replica.send, (HISTORY, 0, after), sorted(members), ASK_S)
+        poll = Poll(self._replica.env, self._replica.send, messages.History(0, after), sorted(members), ASK_S)
         if members:
             await poll.run()
         found: dict[int, Sample] = {}
         for _, reply in poll.oks:
-            for one in samples_in(reply[1]):
+            for one in samples_in(reply.items):
                 if after < one.slot <= last and (one.slot not in found or one.peers > found[one.slot].peers):
                     found[one.slot] = one
         return [found[slot] for slot in sorted(found)]
 
-    def _on_history(self, message: messages.History, reply: Reply) -> None:
+    def _on_history(self, message: messages.History, reply: Reply[Items[Array]]) -> None:
         """(HISTORY, 0, after) -> OK, this peer's samples of later slots, oldest first."""
-        reply((OK, [tuple(one) for one in self._hour.samples if one.slot > message.after]))
+        reply(Items([tuple(one) for one in self._hour.samples if one.slot > message.after]))
 
 
 def counters_of(info: Report) -> Counted:

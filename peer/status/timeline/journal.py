@@ -15,8 +15,9 @@ from typing import Final, NamedTuple
 from peer.base.times import iso_time
 from peer.replication import messages
 from peer.replication.env import Reply
-from peer.replication.messages import LOG, OK
+from peer.replication.messages import Items
 from peer.replication.quorum import Poll
+from peer.replication.record import Array
 from peer.replication.replica import Replica
 from peer.reports.records import Level, Log, LogEntry, LogKind
 from peer.reports.report import Report
@@ -196,14 +197,14 @@ class ClusterJournal:
         polls = {}
         for mark in set(marks.values()):
             some = [member for member, one in marks.items() if one == mark]
-            poll = Poll(self._replica.env, self._replica.send, (LOG, 0, *mark, limit), some, ASK_S)
+            poll = Poll(self._replica.env, self._replica.send, messages.Log(0, *mark, limit), some, ASK_S)
             polls[mark] = poll, poll.run()
         told: dict[str, list[Entry]] = {}
         failed: dict[str, str] = {}
         for poll, ended in polls.values():
             await ended
             for member, reply in poll.oks:
-                entries = entries_in(reply[1])
+                entries = entries_in(reply.items)
                 if entries is None:
                     failed[member] = "its answer is malformed"
                 else:
@@ -237,10 +238,10 @@ class ClusterJournal:
         members: tuple[Member, ...] = self._replica.epoch.everybody
         return {member.id: member.name for member in members}
 
-    def _on_log(self, message: messages.Log, reply: Reply) -> None:
+    def _on_log(self, message: messages.Log, reply: Reply[Items[Array]]) -> None:
         """(LOG, 0, boot, number, limit) -> OK, this peer's newest `limit` entries after that mark, oldest first."""
         found = self._journal.since((message.boot, message.number), min(message.limit, KEPT))
-        reply((OK, [tuple(entry) for entry in found]))
+        reply(Items([tuple(entry) for entry in found]))
 
 
 def _mark(told: Iterable[int]) -> Mark:

@@ -142,7 +142,7 @@ def test_every_operation_is_decoded_as_it_was_released() -> None:
         assert m.own((operation, *fields)) == record
         if operation != m.JOIN:
             told = msgpack.unpackb(msgpack.packb(record), strict_map_key=False)
-            assert told[: len(fields)] == fields
+            assert told[: 1 + len(fields)] == [operation, *fields]
 
 
 @settings(max_examples=examples(300), deadline=None)

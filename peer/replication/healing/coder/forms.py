@@ -12,13 +12,15 @@ from collections.abc import Collection, Sequence
 from peer.base.buffers import Lease
 from peer.base.erasure import fragment_bytes
 from peer.errors import Refused
+from peer.replication import messages
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.chunks.put import CALL_S
 from peer.replication.chunks.shared import error_of
 from peer.replication.fragments.coordinator import Failures
 from peer.replication.fragments.refer import Confirmed, Reference
 from peer.replication.garbage.orphans import live_sets
-from peer.replication.messages import ADD_REFS
+from peer.replication.messages import Items
+from peer.replication.quorum import answer_of
 from peer.replication.replica import Replica
 from ring.hashing import partition_of
 
@@ -104,16 +106,14 @@ class AsCopies(Form):
         while left:
             calls = []
             for (owner, attempt, back), asked in left[:MESSAGES_AT_ONCE]:
-                calls.append((owner, asked, replica.env.future()))
-                message = (ADD_REFS, self.tag, [references[at][0] for at, _ in asked], attempt, back)
-                replica.send(owner, message, CALL_S, calls[-1][2].set_result)
+                message = messages.AddRefs(self.tag, [references[at][0] for at, _ in asked], attempt, back)
+                calls.append((owner, asked, answer_of(replica.env, replica.send, owner, message, CALL_S)))
             for owner, asked, call in calls:
                 reply = await call
-                error = error_of(reply)
-                if error is not None or len(reply[1]) != len(asked):
-                    said.failures[owner] = error or Refused("its answer is malformed")
+                if not isinstance(reply, Items) or len(reply.items) != len(asked):
+                    said.failures[owner] = error_of(reply) or Refused("its answer is malformed")
                     continue
-                for (at, index), here in zip(asked, reply[1], strict=True):
+                for (at, index), here in zip(asked, reply.items, strict=True):
                     (said.indexes if here else said.lacking)[at].add(index)
             left = [one for one in left[MESSAGES_AT_ONCE:] if one[0][0] not in said.failures]
         return said

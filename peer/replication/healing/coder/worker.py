@@ -26,7 +26,7 @@ from peer.replication.healing.coder.forms import Form, form_of
 from peer.replication.healing.coder.misplaced import Misplaced, run_of
 from peer.replication.healing.coder.supply import IsMissed, Parcel, Supply
 from peer.replication.healing.coder.turns import Turn, Turns
-from peer.replication.messages import CODED, OK, REFERENCES
+from peer.replication.messages import ACK, Ack
 from peer.replication.replica import Replica
 from peer.reports.report import CodingReport
 from ring.hashing import partition_of
@@ -95,10 +95,10 @@ class Coder(Worker):
             self._soon[name] = None
             self.wake()
 
-    def _on_coded(self, message: messages.Coded, reply: Reply) -> None:
+    def _on_coded(self, message: messages.Coded, reply: Reply[Ack]) -> None:
         for name in message.names[:CHUNKS_A_STEP]:
             self.check(name)
-        reply((OK,))
+        reply(ACK)
 
     def ring_changed(self) -> None:
         if self.misplaced.begun:
@@ -242,7 +242,7 @@ class Coder(Worker):
 
     async def _mend(self, form: Form, parcel: Parcel) -> None:
         """Learn the back pointers of damaged references from the places."""
-        message = (REFERENCES, form.tag, [self._chunks.store.key_of(parcel.name)])
+        message = messages.References(form.tag, [self._chunks.store.key_of(parcel.name)])
         for member in filter(self._replica.may_be_alive, filter(None, form.places(parcel.partition))):
             for theirs in await ask_for_each(self.env, self._replica.send, member, message, ASK_S) or ():
                 parcel.backs |= {one: back for one, back in theirs if parcel.backs.get(one, b"") is None}
@@ -272,7 +272,7 @@ class Coder(Worker):
                 names.setdefault(member, []).append(parcel.name)
         for member, some in names.items():
             if member != self._replica.me and self._replica.may_be_alive(member):
-                self._replica.send(member, (CODED, self._replica.tag, some), ASK_S, lambda _: None)
+                self._replica.send(member, messages.Coded(self._replica.tag, some), ASK_S, lambda _: None)
 
     async def _clear(self, form: Form, parcels: Sequence[Parcel]) -> set[bytes]:
         """Delete the parcels that all places have confirmed (FRAG-4), and return their runs."""

@@ -18,13 +18,13 @@ import msgpack
 
 from peer.errors import AtollError, Conflict, Full, NotFound, Unavailable, UnknownOutcome
 from peer.jobs.workers import Workers
+from peer.replication import messages
 from peer.replication.agreement.identity import Amnesia
 from peer.replication.healing.antientropy import AntiEntropy
 from peer.replication.healing.departure import Departure, Removed
 from peer.replication.healing.eviction import Eviction
 from peer.replication.healing.indexing import Indexing
 from peer.replication.healing.transition import Transition
-from peer.replication.messages import EPOCH_GET
 from peer.replication.quorum import Round
 from peer.replication.replica import Replica
 from peer.runtime import dispatch
@@ -463,8 +463,8 @@ async def was_removed(env: SimEnv, replica: Replica) -> bool:
     answers, or if that member's epoch is joint."""
     epoch = replica.epochs.current
     for other in epoch.everybody if epoch is not None else ():
-        ask = Round(env, replica.send, (EPOCH_GET, 0), 1, 1.0)
+        ask = Round(env, replica.send, messages.EpochGet(0), 1, 1.0)
         if other.id != replica.me and await ask.start([other.id]):
-            newest = Epoch.decode(ask.oks[0][1][1])
+            newest = Epoch.decode(ask.reply.epoch)
             return newest.kind == "final" and newest.member(replica.me) is None
     return False

@@ -24,8 +24,8 @@ from peer.machine.admission import admitted
 from peer.machine.founding import Candidate, Entry, Founding
 from peer.replication import messages
 from peer.replication.agreement.proposals import RingRefused
-from peer.replication.env import Reply
 from peer.replication.replica import Replica
+from peer.rpc.link import Reply
 from peer.rpc.peers import Peers
 from peer.runtime.join import admit
 from ring.changes import Arrival, ChangeRefused

@@ -11,10 +11,10 @@ from peer.errors import AtollError, NotFound, ProtocolError, Unavailable
 from peer.replication import fields
 from peer.replication.chunks.ranges import GET_RANGE, GetRange, answer_range
 from peer.replication.chunks.store import ChunkStore, answer_to
-from peer.replication.env import Reply
 from peer.replication.fragments import holder
 from peer.replication.fragments.names import fragment_name
 from peer.replication.messages import DECODERS, FAILED, MISSING, OK
+from peer.rpc.link import Reply
 from peer.runtime.bulkservice import Put
 from tools.lab.sim.cluster.peers import SimPeer
 
@@ -83,11 +83,11 @@ class SimBulk:
 
     def listen(self, store: ChunkStore) -> None:
         """Serve the transfers of other peers."""
-        replica = self._peer.live_replica
-        replica.serve(Bulk, partial(self.serve, store))
-        replica.serve(BulkPut, partial(self._put, store))
-        replica.serve(BulkFragment, partial(self._get_fragment, store), votes=False)
-        replica.serve(GetRange, partial(self._get_range, store), votes=False)
+        serve: Callable[..., None] = self._peer.live_replica.serve  # these are no messages of real peers
+        serve(Bulk, partial(self.serve, store))
+        serve(BulkPut, partial(self._put, store))
+        serve(BulkFragment, partial(self._get_fragment, store), votes=False)
+        serve(GetRange, partial(self._get_range, store), votes=False)
 
     def call(
         self, member_id: str, header: tuple[Any, ...], payload: memoryview | None, into: Buffer | memoryview | None,
@@ -144,7 +144,7 @@ class SimBulk:
             if isinstance(result, int):
                 lease.select(result)
                 if wanted is not None:
-                    answer = answer_range(lease, name, result, wanted)
+                    answer: tuple[object, ...] = answer_range(lease, name, result, wanted)
                 else:
                     answer = holder.strip(lease, result) if store is store.fragments else (OK,)
                 return reply((*answer, bytes(lease.data)))

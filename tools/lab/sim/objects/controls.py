@@ -32,7 +32,7 @@ from peer.replication.healing.coder.turns import Turns
 from peer.replication.healing.coder.worker import Coder
 from peer.replication.healing.service import Healing
 from peer.replication.keys import OBJECT
-from peer.replication.messages import ACCEPT, AddFragmentRefs
+from peer.replication.messages import ACCEPT, AddFragmentRefs, R
 from peer.replication.quorum import Poll
 from peer.replication.replica import Replica
 from peer.replication.value import REMOVING
@@ -263,7 +263,7 @@ def _remove_unmarked(remove: Real, self: ChunkStore, chunk: bytes, *rest: Any) -
     self._committing.pop(chunk[2:], None)
 
 
-class _MostWillDo(Poll):
+class _MostWillDo(Poll[R]):
     def _finish(self, result: bool) -> None:
         super()._finish(2 * len(self.oks) > len(self._members))
 
