@@ -66,7 +66,8 @@ class TupleField(Field[T]):
 
     def of(self, more: More | None) -> T | None:
         stored: Any = more.get(self.name) if more else None
-        value: T | None = stored and tuple(stored)
+        stored = stored and tuple(stored)
+        value: T | None = stored
         return value
 
 
