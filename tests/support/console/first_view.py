@@ -11,14 +11,19 @@ ENTRIES = ("start.js", "drive/drive.js")
 _IMPORT = re.compile(r'^(?:import|export|\}) (?:[^"\n]*from )?"(\.[^"]+)";', re.MULTILINE)
 
 
+def served() -> dict[str, File]:
+    """Return the page's files by their paths below `web/`."""
+    return {path.split("/", 3)[3]: file for path, file in pages().assets.items()}
+
+
 def first_view() -> dict[str, File]:
     """Return ENTRIES and all that they import statically, as a peer serves them, by their paths below `web/`."""
-    served = {path.split("/", 3)[3]: file for path, file in pages().assets.items()}
+    files = served()
     found: dict[str, File] = {}
     waiting = list(ENTRIES)
     while waiting:
         if (name := waiting.pop()) not in found:
-            found[name] = served[name]
-            for other in _IMPORT.findall(served[name].content.decode()):
+            found[name] = files[name]
+            for other in _IMPORT.findall(files[name].content.decode()):
                 waiting.append(posixpath.normpath(posixpath.join(posixpath.dirname(name), other)))
     return found

@@ -7,13 +7,13 @@ import { dialog, field } from "../ui/dialog.js";
 import { progress } from "../ui/progress.js";
 import { fail, toast } from "../ui/toast.js";
 import { renameDrive } from "../you/drives.js";
-import { backItems } from "./file-list/acts.js";
 import { removeDrive } from "./move-copy-delete/carry.js";
-import { loadDrives } from "./drives/drives.js";
-import { share } from "./later.js";
+import { loadDrives } from "./drives/load.js";
+import { share } from "./sharing/share.js";
 import { folderOf } from "./listing/names.js";
 
 /** @typedef {import("./drives/drives.js").Drive} Drive */
+/** @typedef {import("../ui/menu.js").Item} Item */
 
 /** Deletes a drive. The user must type its name first, because it cannot be restored.
  * @param {{name: string, title: string}} drive */
@@ -34,14 +34,14 @@ export async function askAndRemove({ name, title }) {
   toast(`The drive “${title}” is deleted`);
 }
 
-/** @param {Drive} drive @returns {import("../ui/menu.js").Item[]} */
-export const driveItems = (drive) => [
+/** @param {Drive} drive @param {Item[]} back Its "Go back to…", if it has one. @returns {Item[]} */
+export const driveItems = (drive, back) => [
   {
     name: "Share the drive",
     icon: "link",
     run: () => void share(drive.name, { ...folderOf("", ""), name: drive.title }).catch(fail),
   },
-  ...backItems(drive.name, ""),
+  ...back,
   { name: "Settings", icon: "settings", run: () => go("~buckets", drive.name) },
   { name: "Rename the drive", icon: "edit", run: () => void renameDrive(drive).catch(fail) },
   { name: "Delete the drive", icon: "bin", danger: true, run: () => void askAndRemove(drive).catch(fail) },

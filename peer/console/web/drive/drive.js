@@ -14,8 +14,10 @@ import { lastLine, shell } from "../ui/shell.js";
 import { fail } from "../ui/toast.js";
 import { waiting } from "../ui/waiting.js";
 import { stored, uploadWorker } from "../upload/queue.js";
+import { backItems } from "./file-list/acts.js";
 import { dropTarget } from "./file-list/carried.js";
-import { drives, KEPT_DAYS, loadDrives, make } from "./drives/drives.js";
+import { drives, KEPT_DAYS, make } from "./drives/drives.js";
+import { loadDrives } from "./drives/load.js";
 import { outside } from "./shared-with-me/ended.js";
 import { narrow } from "./file-list/files.js";
 import { foundPage } from "./search/find.js";
@@ -188,7 +190,7 @@ export function room() {
     ...dropTarget({ bucket: drive.name, prefix: "" }, (carried, target) => put(carried, target).catch(fail)),
     oncontextmenu(/** @type {MouseEvent} */ event) {
       event.preventDefault();
-      driveItems(drive).then((items) => menu({ x: event.clientX, y: event.clientY }, items));
+      driveItems(drive, backItems(drive.name, "")).then((items) => menu({ x: event.clientX, y: event.clientY }, items));
     },
   });
   const groups = () => [

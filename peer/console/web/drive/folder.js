@@ -236,8 +236,12 @@ export function folderPage(bucket, prefix) {
     const acts = prefix ? actsOf(here, [folderOf(prefix, folderAround(prefix))], { open: () => {} }) : [];
     return acts.filter((one) => one.icon === "download" || one.icon === "link");
   };
-  const all =
-    async () => [...more(), ...whole(), ...sortItems(), ...(drive && !prefix ? await driveItems(drive) : back())];
+  const all = async () => [
+    ...more(),
+    ...whole(),
+    ...sortItems(),
+    ...(drive && !prefix ? await driveItems(drive, back()) : back()),
+  ];
   const open = (/** @type {() => Item[] | Promise<Item[]>} */ items) => async (/** @type {Event} */ event) =>
     menu(/** @type {Element} */ (event.currentTarget), await items());
   for (

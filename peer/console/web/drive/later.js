@@ -1,7 +1,8 @@
 /** Parts of the drive that its first view does not need. They are loaded when the page is idle (`rest`), or earlier if
- * they are used. After that the page does not depend on the peer that served it. */
+ * they are used. After that the page does not depend on the peer that served it.
+ *
+ * Only modules of the first view import this one. The parts import each other directly. */
 
-import { h } from "../core/dom.js";
 import { soon } from "../core/soon.js";
 import { fail } from "../ui/toast.js";
 
@@ -67,21 +68,12 @@ export const bring = (...given) => organise.run((its) => its.bring(...given));
 export const remove = (...given) => organise.run((its) => its.remove(...given));
 /** @type {typeof import("../upload/start.js").upload} */
 export const upload = (...given) => start.run((its) => its.upload(...given));
-/** @type {typeof import("../upload/start.js").again} */
-export const again = (...given) => start.run((its) => its.again(...given));
 
 /** @type {typeof import("./preview/preview.js").viewer} */
 export const viewer = (...given) => void looks.run((its) => its.viewer(...given)).catch(fail);
 
 /** @type {typeof import("./preview/grid.js").thumbnail} */
 export const thumbnail = (...given) => void grid.run((its) => its.thumbnail(...given)).catch(() => {});
-
-/** @type {typeof import("./preview/preview.js").preview} */
-export function preview(...given) {
-  const box = h("div", { class: "preview" });
-  looks.ready().then((its) => box.replaceWith(its.preview(...given)), () => {});
-  return box;
-}
 
 /** @type {typeof import("./sharing/share.js").share} */
 export const share = (...given) => sharing.run((its) => its.share(...given));
@@ -91,8 +83,9 @@ export const openShared = (...given) => lent.run((its) => its.openShared(...give
 export const download = (...given) => saving.run((its) => its.download(...given));
 /** @type {typeof import("./rewind/rewind.js").rewind} */
 export const rewind = (...given) => past.run((its) => its.rewind(...given));
-/** The menu of a drive; empty if its module cannot be loaded. @param {import("./drives/drives.js").Drive} drive */
-export const driveItems = (drive) => whole.run((its) => its.driveItems(drive)).catch(() => []);
+/** The menu of a drive; empty if its module cannot be loaded.
+ * @param {Parameters<typeof import("./drive-menu.js").driveItems>} given */
+export const driveItems = (...given) => whole.run((its) => its.driveItems(...given)).catch(() => []);
 
 /** @param {Parameters<typeof import("./details/details.js").details>} given */
 export const details = (...given) => facts.view((its) => its.details(...given));

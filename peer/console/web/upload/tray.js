@@ -11,7 +11,7 @@ import { toStorage } from "../ui/to-storage.js";
 import { fail } from "../ui/toast.js";
 import { namesRead, preparation } from "./pick.js";
 import { changedIn, checking, clear, drop, isBusy, moved, pause, rate, rows, stalled, stop, waiting } from "./queue.js";
-import { again } from "../drive/later.js";
+import { again } from "./start.js";
 import { reload, remove, resume, unfinished } from "./unfinished.js";
 
 /** @typedef {import("./queue.js").Row} Row */

@@ -10,7 +10,7 @@ import { forget, kept } from "../link/kept.js";
 import { toast } from "../ui/toast.js";
 import { again as read, chosen, renamed } from "./pick.js";
 import { arrived, idOf, isBusy, rows } from "./queue.js";
-import { upload } from "../drive/later.js";
+import { upload } from "./start.js";
 
 /** `upload`: the id of a file's upload in parts, "" for a folder or several loose files. `handles`: empty if the
  * files have to be chosen again.

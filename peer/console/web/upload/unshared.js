@@ -1,12 +1,13 @@
 /** Explains an upload that was refused because its share has ended or changed. */
 
-import { noLonger, onlyView } from "../drive/shared-with-me/ended.js";
 import {
   editShareAt,
   formerShareAt,
   isForeign,
   loadReceived,
   nameOfShare,
+  noLonger,
+  onlyView,
   received,
   shareAt,
 } from "../drive/drives/received.js";

@@ -3,13 +3,13 @@
 import { h, show } from "../../core/dom.js";
 import { counted, exactly, size } from "../../core/format.js";
 import { icon } from "../../core/icons.js";
-import { ended, signal } from "../../core/signal.js";
+import { ended, signal, untracked } from "../../core/signal.js";
 import { menuButton } from "../../ui/menu.js";
 import { fail } from "../../ui/toast.js";
 import { download } from "../download/download.js";
 import { driveNamed } from "../drives/drives.js";
 import { address, factsOf, forDevelopers } from "./facts.js";
-import { preview } from "../later.js";
+import { preview } from "../preview/preview.js";
 import { folderAround, folderOf } from "../listing/names.js";
 import { isForeign } from "../drives/received.js";
 import { stays } from "../drives/retention.js";
@@ -77,7 +77,7 @@ export function details(here, entry, { open, share, more }) {
       ? h(
         "button",
         { type: "button", class: "bare to-viewer", "aria-label": `Open ${entry.name}`, onclick: open },
-        preview(bucket, entry, (made) => (of_picture.value = made.dataset.facts ?? "")),
+        untracked(() => preview(bucket, entry, (made) => (of_picture.value = made.dataset.facts ?? ""))),
       )
       : "",
     h(

@@ -3,9 +3,8 @@
 
 import { random } from "../../core/random.js";
 import { signal } from "../../core/signal.js";
-import { ask, at, Problem, user } from "../../link/api.js";
+import { ask, at, Problem } from "../../link/api.js";
 import { setSetting } from "../../link/settings.js";
-import { loadReceived } from "./received.js";
 
 /** `versions`: it keeps what is deleted or replaced. `suspended`: it did so earlier, and still has those versions.
  * `folders`: a policy lets the user list only these. `title` is `given`, with the bucket's name if another has it, too.
@@ -26,36 +25,10 @@ export const driveOf = (bucket) => ({
   suspended: bucket.versioning === "suspended",
 });
 
-/** Loads the drives, sorted by title. A user without one gets a first drive, unless it is an operator, is under a
- * policy, or this is only a look for changes. */
-export async function loadDrives(looks = false) {
-  /** @type {Drive[]} */
-  const found = [];
-  const shares = loadReceived(); // an address may name a drive of someone else
-  let after = "";
-  do {
-    const page = await ask(`/v1/buckets?limit=1000${after ? `&after=${encodeURIComponent(after)}` : ""}`).catch((
-      error,
-    ) => error.status === 403 ? { buckets: [] } : Promise.reject(error));
-    found.push(...page.buckets.map(driveOf));
-    after = page.next ?? "";
-  } while (after);
-  if (!looks && !found.length && user.value && !user.value.operator && !user.value.limited) {
-    found.push(await first(user.value.tenant));
-  }
-  await shares;
-  for (const same of Map.groupBy(found, (one) => one.given).values()) {
-    if (same.length === 1) continue;
-    for (const one of same) one.title = `${one.given} (${one.name})`;
-  }
-  found.sort((a, b) => a.title.localeCompare(b.title));
-  if (JSON.stringify(found) !== JSON.stringify(drives.value)) drives.value = found;
-}
-
 /** Makes the first drive. Its bucket name is derived from the tenant's name, so that several pages that open at once make
  * only one.
  * @param {string} tenant */
-async function first(tenant) {
+export async function makeFirst(tenant) {
   const title = "My files";
   try {
     return await make(title, mixed(tenant));

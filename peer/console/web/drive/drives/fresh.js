@@ -1,7 +1,8 @@
 /** Keeps the drives up to date: other clients change their settings while the page is open. */
 
 import { ask, at, user } from "../../link/api.js";
-import { driveNamed, driveOf, drives, loadDrives } from "./drives.js";
+import { driveNamed, driveOf, drives } from "./drives.js";
+import { loadDrives } from "./load.js";
 import { isForeign } from "./received.js";
 
 const EVERY_MS = 60_000;

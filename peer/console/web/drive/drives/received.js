@@ -57,6 +57,11 @@ export const mayEdit = (bucket, prefix) => !isForeign(bucket) || Boolean(editSha
 export const nameOfShare = ({ bucket, key, prefix, title }) =>
   (key ?? prefix ?? "").replace(/\/$/, "").split("/").at(-1) || title || bucket;
 
+/** @param {Received} share */
+export const noLonger = (share) => `“${nameOfShare(share)}” is no longer shared with you`;
+/** @param {Received} share */
+export const onlyView = (share) => `You can now only view “${nameOfShare(share)}”.`;
+
 /** Where the path of a folder begins for the user: at its drive, or at the shared folder.
  * @param {string} bucket @param {string} prefix @returns {{prefix: string, title: string}} */
 export function rootOf(bucket, prefix) {

@@ -6,16 +6,20 @@ import { file, go, place, to } from "../../core/route.js";
 import { Problem, refusals, user } from "../../link/api.js";
 import { fail } from "../../ui/toast.js";
 import { openShared } from "../later.js";
-import { formerShareAt, isForeign, loadReceived, nameOfShare, received, shareAt, unread } from "../drives/received.js";
+import {
+  formerShareAt,
+  isForeign,
+  loadReceived,
+  noLonger,
+  onlyView,
+  received,
+  shareAt,
+  unread,
+} from "../drives/received.js";
 
 /** @typedef {import("../drives/received.js").Received} Received */
 
 const EVERY_MS = 10_000;
-
-/** @param {Received} share */
-export const noLonger = (share) => `“${nameOfShare(share)}” is no longer shared with you`;
-/** @param {Received} share */
-export const onlyView = (share) => `You can now only view “${nameOfShare(share)}”.`;
 
 /** Shown for a folder of another's drive that no share covers. @param {string} bucket @param {string} prefix */
 export function outside(bucket, prefix) {

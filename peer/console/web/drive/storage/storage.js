@@ -12,7 +12,7 @@ import { each } from "../move-copy-delete/carry.js";
 import { follow } from "../listing/changes.js";
 import { drives, within } from "../drives/drives.js";
 import { kindOf } from "../listing/kinds.js";
-import { remove } from "../later.js";
+import { remove } from "../move-copy-delete/organise.js";
 import { folderAround, folderOf } from "../listing/names.js";
 import { Pasts } from "../versions/pasts.js";
 import { empty, forever, frees, pastsOf } from "../versions/purge.js";
