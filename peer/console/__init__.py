@@ -8,6 +8,6 @@ bidi       makes characters visible that change the order of a name
 headers    what browsers may do with the page, and with what users stored
 lab        failures on purpose, for clusters of `atoll dev`
 
-The source of the page is in `web/`: plain modules, without a build, beginning with `web/start.js`. Requests that only the
-page sends are handled in `peer.api.accounts.console`.
+The source of the page is in `web/`: plain modules, without a build, beginning with `web/start.js`. Its libraries are in
+`web/vendor/`. Requests that only the page sends are handled in `peer.api.accounts.console`.
 """

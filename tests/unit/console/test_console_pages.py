@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import posixpath
 import re
 from importlib import resources
@@ -47,3 +48,19 @@ def test_scripts_are_served_without_comments_and_keep_their_line_numbers() -> No
             assert {now for now, _ in zip(sent, kept, strict=True) if now} <= set(kept)
             lost = [old.strip() for now, old in zip(sent, kept, strict=True) if now != old]
             assert all(one.startswith(("/**", "*", "//")) for one in lost), name
+
+
+def test_libraries_are_served_as_they_were_built_and_with_their_licences() -> None:
+    vendor = resources.files("peer.console").joinpath("web/vendor")
+    libraries = {name: file.content for name, file in files().items() if name.startswith("vendor/")}
+    for digest, name in re.findall(r"(\w+)  \./(.+)", vendor.joinpath("SHA256SUMS").read_text()):
+        built = vendor.joinpath(name).read_bytes()
+        assert hashlib.sha256(built).hexdigest() == digest, name
+        assert libraries.pop(f"vendor/{name}").splitlines()[1:] == built.splitlines()[1:]
+        assert b"Permission is hereby granted" in built
+    assert not libraries
+
+
+def test_no_room_waits_for_a_library() -> None:
+    needed = loaded_with("start.js", "drive/drive.js", "control/control.js")
+    assert not [name for name in needed if name.startswith("vendor/")]

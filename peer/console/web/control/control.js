@@ -240,3 +240,6 @@ function build() {
     home: to(),
   });
 }
+
+/** Loaded when the page is idle: by the time a backup is added, the peer may be gone or upgraded. */
+export const rest = () => import("../core/age.js");

@@ -1,6 +1,6 @@
 /** Which names exist, and what fits, without a cluster. */
 
-import { Md5 } from "./md5.js";
+import { md5 } from "../vendor/md5.js";
 import { existing, inOrder, isUnchanged, justBefore, respelled } from "./names.js";
 import { fitting, groups, roomIn } from "./room.js";
 
@@ -117,11 +117,12 @@ Deno.test("times are the same at the coarser of their precisions", () => {
 
 Deno.test("MD5 is right at the ends of blocks, and in pieces", () => {
   const bytes = (/** @type {number} */ length) => Uint8Array.from({ length }, (_, at) => at * 7);
-  same([0, 55, 56, 64].map((length) => new Md5().add(bytes(length)).sum()), [
+  same([0, 55, 56, 64].map((length) => md5(bytes(length)).toBase64()), [
     "1B2M2Y8AsgTpgAmY7PhCfg==",
     "jSQoAoimllWf2NWqG22Mbg==",
     "7yxytyVMkkWeSY7d1Kzlcw==",
     "ovyzmiU7m3hbH5dRj6N2gw==",
   ]);
-  same(new Md5().add(bytes(300).subarray(0, 128)).add(bytes(300).subarray(128)).sum(), "BO/R5qTgbjeUaUFUJ521gg==");
+  const pieces = md5.create().update(bytes(300).subarray(0, 128)).update(bytes(300).subarray(128));
+  same(pieces.digest().toBase64(), "BO/R5qTgbjeUaUFUJ521gg==");
 });

@@ -6,9 +6,9 @@
 import { answers } from "../link/health.js";
 import { STORED_BEFORE } from "../link/uncoded.js";
 import { sentence, silence } from "../link/words.js";
+import { md5 } from "../vendor/md5.js";
 import { Batch, CHANGED } from "./batch.js";
 import { partSize } from "./engine.js";
-import { Md5 } from "./md5.js";
 import { Busy, Gate, Locked, Peers, Refused, Silent, Slots, watch } from "./peers.js";
 
 /** @typedef {import("./batch.js").Entry} Entry */
@@ -116,11 +116,13 @@ async function bytesOf(blob) {
   }
 }
 
+const base64 = (/** @type {Uint8Array} */ bytes) => btoa(String.fromCharCode(...bytes));
+
 /** SHA-256 in base64. Browsers hash only in secure contexts; elsewhere it is "", and the peer checks only the length.
  * @param {Uint8Array<ArrayBuffer>} bytes */
 async function hash(bytes) {
   if (!crypto.subtle) return "";
-  return btoa(String.fromCharCode(...new Uint8Array(await crypto.subtle.digest("SHA-256", bytes))));
+  return base64(new Uint8Array(await crypto.subtle.digest("SHA-256", bytes)));
 }
 
 /** @param {string} sha256 @returns {Record<string, string>} */
@@ -139,7 +141,7 @@ function carrier({ bucket, prefix, replace }, begun, stop) {
   return {
     async read(entry) {
       const bytes = entry.file ? await bytesOf(entry.file) : new Uint8Array();
-      return { entry, bytes, sha256: await hash(bytes), md5: new Md5().add(bytes).sum() };
+      return { entry, bytes, sha256: await hash(bytes), md5: base64(md5(bytes)) };
     },
 
     async form(origin, files, operation, sent, end) {
@@ -231,12 +233,12 @@ function inParts(base, key, entry, condition, begun, stop) {
       }),
 
     async md5(gate, end) {
-      const md5 = new Md5();
+      const sum = md5.create();
       for (let at = 0; at < file.size; at += SUMMED_BYTES) {
         await gate.passed(end);
-        md5.add(await bytesOf(file.slice(at, at + SUMMED_BYTES)));
+        sum.update(await bytesOf(file.slice(at, at + SUMMED_BYTES)));
       }
-      return md5.sum();
+      return base64(sum.digest());
     },
 
     hash: async (blob) => hash(await bytesOf(blob)),

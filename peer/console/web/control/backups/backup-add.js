@@ -1,6 +1,5 @@
 /** The dialog that adds a backup. The private key is made here, and leaves the page only as a file. */
 
-import { ageKey } from "../../core/age.js";
 import { h } from "../../core/dom.js";
 import { DAY_MS } from "../../core/format.js";
 import { scope, signal } from "../../core/signal.js";
@@ -66,9 +65,9 @@ function target() {
 }
 
 /** The fields for the key. A new one counts as saved once the page has read it back from a file, because browsers do not
- * tell whether a download was kept, and some hold back those of pages without TLS. */
-function key() {
-  const { identity, recipient } = ageKey();
+ * tell whether a download was kept, and some hold back those of pages without TLS.
+ * @param {{identity: string, recipient: string}} made */
+function key({ identity, recipient }) {
   const [kind, own, saved] = [signal("new"), signal(""), signal(/** @type {boolean | null} */ (null))];
   const file = keyFile(recipient);
   const compare = async (/** @type {Event} */ event) => {
@@ -108,10 +107,11 @@ function key() {
 }
 
 /** Resolves to the new backup; undefined if the dialog was closed. @param {string[]} taken The names in use. */
-export function addBackup(taken) {
+export async function addBackup(taken) {
+  const { ageKey } = await import("../../core/age.js");
   const [name, days] = [signal(""), signal("")];
   const [done, end] = scope(() => {
-    const [where, cipher] = [target(), key()];
+    const [where, cipher] = [target(), key(ageKey())];
     const add = () => {
       const wanted = name.value.trim();
       if (!NAME.test(wanted)) throw new Error("A name has up to 63 lower-case letters, digits and dashes.");
