@@ -1,11 +1,7 @@
+import { same } from "../core/same.test.js";
 import { dueWords, planRule } from "./expiry.js";
 import { planBlock, planPolicy, planPublic, publicPrefixes, statementWords } from "./policy.js";
 import { publicPart } from "./public.js";
-
-/** @param {unknown} found @param {unknown} wanted */
-function same(found, wanted) {
-  if (JSON.stringify(found) !== JSON.stringify(wanted)) throw new Error(`${JSON.stringify(found)}`);
-}
 
 /** @param {Record<string, unknown>} set @returns {any} */
 const known = (set, more = {}) => ({ bucket: { name: "b", versioning: "enabled", ...more }, set });

@@ -1,14 +1,9 @@
 /** Which names exist, and what fits, without a cluster. */
 
+import { same } from "../core/same.test.js";
 import { md5 } from "../vendor/md5.js";
 import { existing, inOrder, isUnchanged, justBefore, respelled } from "./names.js";
 import { fitting, groups, roomIn } from "./room.js";
-
-/** @param {unknown} seen @param {unknown} wanted */
-function same(seen, wanted) {
-  const [one, other] = [JSON.stringify(seen), JSON.stringify(wanted)];
-  if (one !== other) throw new Error(`${one} is not ${other}`);
-}
 
 /** A bucket that is listed as the API does it, and counts the pages. @param {string[]} keys */
 function bucket(keys) {

@@ -1,5 +1,6 @@
 /** The engine against peers that die, lose answers and refuse, without a browser: `deno test`. */
 
+import { same } from "../core/same.test.js";
 import { Batch, FORM_FILES, forms } from "./batch.js";
 import { partSize, Upload } from "./engine.js";
 import { Busy, Gate, Locked, Peers, Refused, Silent, Slots, watch } from "./peers.js";
@@ -8,12 +9,6 @@ import { LARGE } from "./sizes.js";
 /** @typedef {import("./engine.js").There} There */
 /** What happens to a request. "lost": it is carried out, but its answer is lost.
  * @typedef {"" | "silent" | "busy" | "lost" | "locked" | Error} Fate */
-
-/** @param {unknown} seen @param {unknown} wanted */
-function same(seen, wanted) {
-  const [one, other] = [JSON.stringify(seen), JSON.stringify(wanted)];
-  if (one !== other) throw new Error(`${one} is not ${other}`);
-}
 
 /** The value of a promise, or the message of its error. @param {Promise<unknown>} promise */
 const outcome = (promise) => promise.catch((error) => `failed: ${error.message}`);

@@ -1,12 +1,6 @@
+import { same } from "../core/same.test.js";
 import { deviceOf } from "./device.js";
 import { lines } from "./lines.js";
-
-/** @param {unknown} found @param {unknown} wanted */
-function same(found, wanted) {
-  if (JSON.stringify(found) !== JSON.stringify(wanted)) {
-    throw new Error(`${JSON.stringify(found)}, not ${JSON.stringify(wanted)}`);
-  }
-}
 
 Deno.test("a session's user agent is shown as browser and system, with its network", () => {
   const like = "AppleWebKit/537.36 (KHTML, like Gecko)";

@@ -1,5 +1,7 @@
 /** The search for the newest rows of the audit log, against a log in memory. */
 
+import { same } from "../../core/same.test.js";
+
 const PEER = "http://127.0.0.1:1";
 const DAY_MS = 86_400_000;
 const READ_MOST = 10_000;
@@ -32,11 +34,6 @@ async function search(times, { who = "", of = () => "ann", until } = {}) {
   } finally {
     globalThis.fetch = real;
   }
-}
-
-/** @param {unknown} found @param {unknown} wanted */
-function same(found, wanted) {
-  if (JSON.stringify(found) !== JSON.stringify(wanted)) throw new Error(`${found} is not ${wanted}`);
 }
 
 /** The times of so many rows, `apart_ms` apart, of which the last is `ago_ms` old.

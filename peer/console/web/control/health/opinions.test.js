@@ -1,11 +1,5 @@
+import { same } from "../../core/same.test.js";
 import { columnsOf, rowsOf } from "./opinions.js";
-
-/** @param {unknown} seen @param {unknown} wanted */
-function same(seen, wanted) {
-  if (JSON.stringify(seen) !== JSON.stringify(wanted)) {
-    throw new Error(`${JSON.stringify(seen)} is not ${JSON.stringify(wanted)}`);
-  }
-}
 
 /** @param {number} count @param {Record<string, Record<string, string> | null>} believes
  * @param {Record<string, string>} [gone] The members that most do not believe alive. */

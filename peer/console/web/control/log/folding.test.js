@@ -1,11 +1,5 @@
+import { same } from "../../core/same.test.js";
 import { folded, isWanted, told } from "./folding.js";
-
-/** @param {unknown} seen @param {unknown} wanted */
-function same(seen, wanted) {
-  if (JSON.stringify(seen) !== JSON.stringify(wanted)) {
-    throw new Error(`${JSON.stringify(seen)} is not ${JSON.stringify(wanted)}`);
-  }
-}
 
 /** @param {number} second @param {string} name @param {string} message @param {string} [level] */
 const entry = (second, name, message, level = "info") => ({

@@ -1,10 +1,6 @@
+import { same } from "../../core/same.test.js";
 import { byMachine, folded } from "../log/folding.js";
 import { grouped, whole } from "./machines.js";
-
-/** @param {unknown} found @param {unknown} wanted */
-function same(found, wanted) {
-  if (JSON.stringify(found) !== JSON.stringify(wanted)) throw new Error(`${JSON.stringify(found)} is not ${wanted}`);
-}
 
 /** @param {string} zone @param {number} number */
 const peer = (zone, number, word = "alive") => ({

@@ -1,13 +1,7 @@
 /** The chart of the last hour, without a browser: `deno test`. */
 
+import { same } from "../../core/same.test.js";
 import { causes, decades, extended, marks, newest, placed, roundUp, runs, spanOf, ticks } from "./hour.js";
-
-/** @param {unknown} seen @param {unknown} wanted */
-function same(seen, wanted) {
-  if (JSON.stringify(seen) !== JSON.stringify(wanted)) {
-    throw new Error(`${JSON.stringify(seen)} is not ${JSON.stringify(wanted)}`);
-  }
-}
 
 const START = Date.parse("2026-12-24T13:00:00Z");
 const MINUTE = 60_000;

@@ -1,11 +1,5 @@
+import { same } from "../../core/same.test.js";
 import { DEGRADED, FULL, missing, MOVED, moved, MOVING, outline, ranked, UNAVAILABLE } from "./partitions.js";
-
-/** @param {unknown} seen @param {unknown} wanted */
-function same(seen, wanted) {
-  if (JSON.stringify(seen) !== JSON.stringify(wanted)) {
-    throw new Error(`${JSON.stringify(seen)} is not ${JSON.stringify(wanted)}`);
-  }
-}
 
 const members = ["a", "b", "c", "d"].map((id) => ({ id, name: id }));
 /** @param {Record<string, string>} [states] */

@@ -1,11 +1,7 @@
+import { same } from "../../core/same.test.js";
 import { Deletions, holds, isFolder } from "./deletions.js";
 import { Pasts } from "../versions/pasts.js";
 import { Tally } from "../storage/tally.js";
-
-/** @param {unknown} found @param {unknown} wanted */
-function same(found, wanted) {
-  if (JSON.stringify(found) !== JSON.stringify(wanted)) throw new Error(JSON.stringify(found));
-}
 
 /** Versions, the newest first: `f` is a file of 10 bytes, `d` a marker, `m` a move's marker; then its second, and after a
  * colon its batch. @param {Record<string, string>} keys */

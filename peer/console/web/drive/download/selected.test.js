@@ -1,9 +1,5 @@
+import { same } from "../../core/same.test.js";
 import { commands, commonFolder } from "./selected.js";
-
-/** @param {unknown} found @param {unknown} wanted */
-function same(found, wanted) {
-  if (found !== wanted) throw new Error(`${JSON.stringify(found)} instead of ${JSON.stringify(wanted)}`);
-}
 
 Deno.test("the longest common folder of a selection is found", () => {
   same(commonFolder(["a/b/c", "a/b/d/"]), "a/b/");

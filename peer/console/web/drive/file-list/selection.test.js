@@ -1,5 +1,6 @@
 /** Keys and clicks in a list of files, without a browser. */
 
+import { same } from "../../core/same.test.js";
 import { Selection } from "./selection.js";
 
 /** @param {string} names */
@@ -16,9 +17,6 @@ const files = (names) =>
     etag: "",
   }));
 const told = (/** @type {Selection} */ one) => `${one.current.value}: ${one.all.map((each) => each.name).join(" ")}`;
-const same = (/** @type {string} */ seen, /** @type {string} */ wanted) => {
-  if (seen !== wanted) throw new Error(`“${seen}” is not “${wanted}”`);
-};
 
 Deno.test("arrows, Shift, Control and Space select as in a file manager", () => {
   const selection = new Selection();

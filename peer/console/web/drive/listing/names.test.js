@@ -1,5 +1,6 @@
 /** The order of names while they come, without a browser. */
 
+import { same } from "../../core/same.test.js";
 import { checked, folderAround, Names } from "./names.js";
 
 /** @param {string} name @param {number} size @returns {import("./names.js").Entry} */
@@ -15,9 +16,6 @@ const file = (name, size) => ({
   etag: "",
 });
 const told = (/** @type {Names} */ names) => names.all.map((one) => one.name).join(" ");
-const same = (/** @type {unknown} */ seen, /** @type {unknown} */ wanted) => {
-  if (seen !== wanted) throw new Error(`${seen} is not ${wanted}`);
-};
 
 Deno.test("folders come first and numbers sort by value, in whatever order names arrive", () => {
   const names = new Names({ by: "name", down: false });

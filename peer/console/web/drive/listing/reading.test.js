@@ -1,5 +1,6 @@
 /** Reading a long folder while peers fail, without a browser. */
 
+import { same } from "../../core/same.test.js";
 import { Reading } from "./reading.js";
 
 const ORDER = /** @type {const} */ ({ by: "name", down: false });
@@ -15,10 +16,6 @@ const file = (name) => ({
   type: "",
   etag: "",
 });
-const same = (/** @type {unknown} */ seen, /** @type {unknown} */ wanted) => {
-  const [one, two] = [JSON.stringify(seen), JSON.stringify(wanted)];
-  if (one !== two) throw new Error(`${one} is not ${two}`);
-};
 
 /** A folder of `names` in pages of two. `fails`: errors by the number of the request.
  * @param {string[]} names @param {Record<number, Error>} [fails] */

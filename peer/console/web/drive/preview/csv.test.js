@@ -1,10 +1,5 @@
+import { same } from "../../core/same.test.js";
 import { sheetOf } from "./csv.js";
-
-/** @param {unknown} found @param {unknown} wanted */
-function same(found, wanted) {
-  const [a, b] = [JSON.stringify(found), JSON.stringify(wanted)];
-  if (a !== b) throw new Error(`${a} instead of ${b}`);
-}
 
 /** @param {string} text @param {boolean} [cut] @param {string} [separator] */
 function cells(text, cut = false, separator = undefined) {

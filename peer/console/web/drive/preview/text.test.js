@@ -1,9 +1,5 @@
+import { same } from "../../core/same.test.js";
 import { decoded, legacyOf, numbers, unicodeOf } from "./text.js";
-
-/** @param {unknown} found @param {unknown} wanted */
-function same(found, wanted) {
-  if (found !== wanted) throw new Error(`${JSON.stringify(found)} instead of ${JSON.stringify(wanted)}`);
-}
 
 /** @param {number[] | Uint8Array} given @param {boolean} [cut] @param {string} [type] */
 function read(given, cut = false, type = "text/plain; charset=utf-8") {

@@ -1,10 +1,7 @@
+import { same } from "../../core/same.test.js";
+
 Object.defineProperty(globalThis, "location", { value: new URL("http://127.0.0.1:1"), configurable: true });
 const { reachOf, whyEnded } = await import("./reach.js");
-
-/** @param {unknown} found @param {unknown} wanted */
-function same(found, wanted) {
-  if (found !== wanted) throw new Error(`${JSON.stringify(found)} instead of ${JSON.stringify(wanted)}`);
-}
 
 Deno.test("a link's host tells whether it works only on this computer or in the local network", () => {
   same(reachOf("http://127.0.0.1:7401/s/x"), "on this computer");
