@@ -29,7 +29,8 @@ class Option(NamedTuple):
     multiple: bool = False
     remembered: bool = True
     """Whether a restart takes it from DIR/peer.json."""
-    secret: bool = False
+    secret: str = ""
+    """Of a secret, the variable that may hold it."""
 
     @property
     def unit(self) -> str:
@@ -61,9 +62,9 @@ def file(flag: str, help: str, *, remembered: bool = True) -> Path | None:
     return declare(None, Option(flag, "FILE", help, Path, remembered=remembered))
 
 
-def secret(flag: str = "", help: str = "") -> str:
-    """Read from the file that the flag names, or from the variable named after the field. Never stored or shown."""
-    return declare("", Option(flag, "FILE", help, remembered=False, secret=True), in_repr=False)
+def secret(variable: str, flag: str = "", help: str = "") -> str:
+    """Read from the file that the flag names, or from the variable. Never stored or shown."""
+    return declare("", Option(flag, "FILE", help, remembered=False, secret=variable), in_repr=False)
 
 
 def port(flag: str, help: str, default: int) -> int:

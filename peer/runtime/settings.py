@@ -112,13 +112,15 @@ class PeerConfig:
         "--root-access-key", "KEY", "The root's access key, instead of a random one.", remembered=False
     )
     root_secret_key: str = option.secret(
-        "--root-secret-key-file", "File with the root's secret key; `-` reads stdin."
+        "ATOLL_ROOT_SECRET_KEY", "--root-secret-key-file", "File with the root's secret key; `-` reads stdin."
     )
     first_user: str = option.text(
         "--first-user", "NAME", "Create this operator if the cluster has none.", remembered=False
     )
     first_user_password: str = option.secret(
-        "--first-user-password-file", "File with that user's password; `-` reads stdin."
+        "ATOLL_FIRST_USER_PASSWORD",
+        "--first-user-password-file",
+        "File with that user's password; `-` reads stdin.",
     )
 
     tls_cert: Path | None = option.file("--tls-cert", "Serve S3 and API over TLS; with --tls-key.")
@@ -216,7 +218,7 @@ class PeerConfig:
     smtp_password_file: Path | None = option.file(
         "--smtp-password-file", "File with the mail server's password."
     )
-    smtp_password: str = option.secret()
+    smtp_password: str = option.secret("ATOLL_SMTP_PASSWORD")
     """Used instead of `smtp_password_file`."""
     mail_from: str = option.text("--mail-from", "ADDRESS", "The sender of mails.")
     alert: str = option.declare(
@@ -306,7 +308,7 @@ OPTIONS: dict[str, Option] = {item.name: item.metadata[Option] for item in field
 _KINDS = {name: declared.kind for name, declared in OPTIONS.items() if declared.remembered}
 REMEMBERED = frozenset(_KINDS)
 """The fields that a restart takes from DIR/peer.json, unless new options replace them."""
-SECRETS = {name: f"ATOLL_{name.upper()}" for name, declared in OPTIONS.items() if declared.secret}
+SECRETS = {name: declared.secret for name, declared in OPTIONS.items() if declared.secret}
 """The secret fields, and their variables."""
 _BOUNDS = {
     name: (declared.flag, declared.amount(bounds[0]), declared.amount(bounds[1]), declared.unit)
