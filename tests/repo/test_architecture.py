@@ -131,11 +131,11 @@ def test_formats_md_has_the_version_numbers_of_the_code() -> None:
 
 
 def test_formats_md_has_the_format_levels_of_the_code() -> None:
-    """Goal: formats.md lists every format level with the database and wire versions that it needs."""
+    """Goal: formats.md lists every format level with the versions of database, wire and Atoll that it needs."""
     table = FORMATS.partition("| level | allows |")[2].partition("\n\n")[0]
-    told = re.findall(r"^\| (\d+) \| .+ \| (\d+) \| (\w+) \|$", table, re.MULTILINE)
+    told = re.findall(r"^\| (\d+) \| .+ \| (\d+) \| (\w+) \| ([\d.]+) \|$", table, re.MULTILINE)
     wanted = [
-        (str(level), str(needed.database), str(needed.wire or "any"))
+        (str(level), str(needed.database), str(needed.wire or "any"), needed.since)
         for level, needed in levels.NEEDS.items()
     ]
     assert told == wanted
