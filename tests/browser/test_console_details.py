@@ -199,7 +199,8 @@ def test_at_a_peer_without_details_and_previews_the_page_says_so_and_shows_text(
     page = desk.page
     desk.put("old.md", gzip.compress(b"# Plan"), ContentEncoding="gzip")
     page.route(
-        "**/details/**", lambda route: route.fulfill(status=404, json={"error": {"code": "NoSuchPath"}})
+        "**/v1/buckets/*/details/**",
+        lambda route: route.fulfill(status=404, json={"error": {"code": "NoSuchPath"}}),
     )
     page.route(
         "**/*preview=large", lambda route: route.fulfill(status=400, json={"error": {"unknown": "preview"}})
@@ -216,7 +217,8 @@ def test_details_that_cannot_be_read_say_so_and_are_asked_for_again(desk: Desk) 
     page = desk.page
     desk.put("a.bin", b"a")
     page.route(
-        "**/details/**", lambda route: route.fulfill(status=500, json={"error": {"message": "it broke"}})
+        "**/v1/buckets/*/details/**",
+        lambda route: route.fulfill(status=500, json={"error": {"message": "it broke"}}),
     )
     desk.select("a.bin")
     until(page, "could not be read. It broke", "aside")
