@@ -198,7 +198,7 @@ class Decoder(Generic[R]):
         self.is_plain = self._quick is not None
         """Whether no reader converts its value, as that of a list does."""
 
-    def read(self, message: Sequence[Any]) -> R:
+    def __call__(self, message: Sequence[Any]) -> R:
         """Make the record of a message, whose first element, the operation, is ignored. Raises ProtocolError."""
         if self._quick is not None:
             try:
@@ -207,8 +207,6 @@ class Decoder(Generic[R]):
             except TypeError:
                 pass  # too many fields, or too few
         return self._checked(message[1:])
-
-    __call__ = read  # slower than the call of a method
 
     def _compiled(self, reads: Sequence[Plain]) -> Callable[..., R | None]:
         """Compile a function that takes a message's elements and returns the record, or None if a test fails. The

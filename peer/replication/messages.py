@@ -728,7 +728,7 @@ def decode(message: Sequence[Any]) -> Message:
     decoder = DECODERS.get(message[0]) if message and type(message[0]) is int else None
     if decoder is None:
         raise unknown(message)
-    return decoder.read(message)
+    return decoder(message)
 
 
 def own(message: Any) -> Message:

@@ -144,8 +144,8 @@ class Round(Answers, Generic[R]):
     def _ask(self, member: str) -> None:
         """Send the message to a member, which has until the round's deadline to answer, but at least 10 ms."""
         self.sent.add(member)
-        left_s = self._until_s - self.env.now()
-        self._send(member, self._message, left_s if left_s > 0.01 else 0.01, partial(self._got, member))
+        left_s = max(0.01, self._until_s - self.env.now())
+        self._send(member, self._message, left_s, partial(self._got, member))
 
     def _got(self, member: str, reply: Array | AtollError) -> None:
         """Note a member's answer. End the round if it is decided. Otherwise ask a spare, if the member failed or
@@ -320,10 +320,9 @@ class AcceptRound(Round[messages.Ack]):
         """Note an owner's answer, and end the round if it is decided. Once a majority has accepted, report the owners
         that did not (`_tell`)."""
         super()._got(member, reply)
-        if self.silent or self.refusals:
-            self._settle()
-            if self._missed is not None and self._enough():
-                self._tell(self._missed)
+        self._settle()
+        if (self.silent or self.refusals) and self._missed is not None and self._enough():
+            self._tell(self._missed)
 
     def _tell(self, missed: Callable[[str, bytes, bytes], None]) -> None:
         """Call `missed` once for each owner that failed or refused, unless it promised a higher ballot to another
@@ -434,7 +433,7 @@ class ReadRound(Answers):
     def start(self, order: Sequence[str]) -> asyncio.Future[bool]:
         """Ask the first owner for the value and the next `need` - 1 for their ballots, and return the future. `order`
         has all owners; the rest are spares."""
-        self._spares = [*order[self._need :]]
+        self._spares = list(order[self._need :])
         self._hedge = self._env.call_later(HEDGE_S, self._hedge_now)
         first = order[: self._need]
         self._left = len(first)
@@ -447,10 +446,8 @@ class ReadRound(Answers):
         """Ask a member for the value (`kind` 0) or its ballot (1). It has until the round's deadline to answer, but at
         least 10 ms."""
         self._outstanding.add(member)
-        left_s = self._until_s - self._env.now()
-        self._send(
-            member, self._messages[kind], left_s if left_s > 0.01 else 0.01, partial(self._got, member, kind)
-        )
+        left_s = max(0.01, self._until_s - self._env.now())
+        self._send(member, self._messages[kind], left_s, partial(self._got, member, kind))
 
     def _got(self, member: str, kind: int, reply: Array | AtollError) -> None:
         """Note a member's answer, then end the round or ask further owners if needed. `kind` is 0 if it was asked for
@@ -480,8 +477,8 @@ class ReadRound(Answers):
     def _judge(self) -> None:
         """End the round if the ballots differ, or if enough are equal and the value is there. If only the value is
         missing, or no answer is outstanding, ask further owners (`_replace`)."""
-        ballots = self._ballots
-        if len(ballots) > 1 and len({*ballots.values()}) > 1:
+        ballots = self._ballots.values()
+        if len(ballots) > 1 and len(set(ballots)) > 1:
             self.disagree = True
             self._finish(False)
         elif len(ballots) >= self._need and self.value is not None:

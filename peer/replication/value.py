@@ -147,7 +147,7 @@ def decode_row(key: bytes, row: bytes | None) -> Accepted:
     crc, version, ballot, side_id = _HEADER.unpack_from(row)
     if zlib.crc32(memoryview(row)[4:], zlib.crc32(key)) != crc or version != _VERSION:
         raise Corrupt(f"the metadata row {key.hex()} does not match its checksum")
-    return tuple.__new__(Accepted, (ballot, row[ROW_HEADER_BYTES:], side_id))  # twice as fast as the call
+    return Accepted(ballot, row[ROW_HEADER_BYTES:], side_id)
 
 
 def payload_in(key: bytes, row: bytes) -> bytes | None:

@@ -222,13 +222,12 @@ class Registers:
         env, ring, shared = self._env, self._ring, self._shared
         while True:
             owners = ring.owners_of_row(key)
-            tag, left_s = ring.tag, until_s - env.now()
-            left_s = left_s if left_s < ROUND_S else ROUND_S
-            value = messages.Read(tag, key, gate, want_side)
+            left_s = min(ROUND_S, until_s - env.now())
+            value = messages.Read(ring.tag, key, gate, want_side)
             if owners.joint:
                 both = await agreed_by_both(env, shared.send, owners, value, left_s)
                 return None if both is None else _current(both)
-            ballot = messages.Ballot(tag, key, gate)
+            ballot = messages.Ballot(ring.tag, key, gate)
             one = ReadRound(env, shared.send, value, ballot, owners.need, left_s, shared.late)
             if await one.start(shared.prefer(owners.everyone)):
                 assert one.value is not None
@@ -365,13 +364,11 @@ class _Change:
         if not await prepare.future:
             await self._failed(prepare)
             return None
-        self.prepared = prepare
-        (member, best), chosen = prepare.oks[0], True
         for owner, reply in prepare.oks:
             shared.full_disks.note(owner, reply.disk_full)
-            chosen = chosen and reply.ballot == best.ballot
-            if reply.ballot > best.ballot:
-                member, best = owner, reply
+        self.prepared = prepare
+        member, best = max(prepare.oks, key=lambda ok: ok[1].ballot)
+        chosen = all(reply.ballot == best.ballot for _, reply in prepare.oks)
         if chosen:
             shared.remember_chosen(self.key, newest_operation(best.value))
         if self.sent and max(reply.purge_floor for _, reply in prepare.oks) >= self.sent:
