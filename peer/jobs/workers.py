@@ -289,6 +289,8 @@ class Workers:
         self._env = env
         self._notes = notes
         self._all: dict[str, Worker] = {}
+        self.known: dict[str, Worker] = {}
+        """The workers that run, and those that will (`expect`)."""
         self._states: dict[str, str] = {}
         self._paced: dict[str, int] = {}
         self._throttle = throttle
@@ -296,9 +298,13 @@ class Workers:
         self._paused: set[str] = set(notes.load(_PAUSED, ()))
         self._rates: dict[str, float] = notes.load(_RATES, {})
 
+    def expect(self, *workers: Worker) -> None:
+        """Accept commands for these workers before they are added, which may be hours later."""
+        self.known |= {worker.name: worker for worker in workers}
+
     def add(self, worker: Worker) -> None:
         """Run this worker from now on. A pause or limit that is stored for its name applies (WORK-3)."""
-        self._all[worker.name] = worker
+        self._all[worker.name] = self.known[worker.name] = worker
         worker.per_second = self._rates.get(worker.name, worker.per_second) or None
         worker.paused = worker.name in self._paused
         self._states[worker.name] = "idle"
@@ -354,8 +360,8 @@ class Workers:
     def start(self, names: list[str]) -> None:
         """Have these workers begin now. A paused worker stays paused. Unknown names are ignored."""
         for name in names:
-            if name in self._all:
-                self._all[name].start()
+            if name in self.known:
+                self.known[name].start()
 
     def wake(self) -> None:
         """Have all workers that are not paused try again at once, because what failed may succeed now."""

@@ -365,6 +365,7 @@ class Assembly:
         self.backups = Backups(
             self.replica, self.rows, objects, self.accounts.sealer, open_store, on_data_disk=on_data_disk
         )
+        self.healing.workers.expect(*self.system_workers, self.backups.worker, self.accounts.counting)
         self.running.backups = self.backups.reports
         note = partial(self.reporter.process, "client_hidden", level=WARNING)
         proxies = Proxies(parse_networks(config.trusted_proxies), note, self.env.now)

@@ -68,9 +68,9 @@ class WorkersView:
             raise NotFound(
                 f"no command {verb[:80]!r} for workers; there are {', '.join(VERBS)}", code="NoSuchPath"
             )
-        names = self._workers.names if worker == ALL else [worker]
-        if not set(names) <= set(self._workers.names):
-            known = ", ".join(self._workers.names)
+        names = list(self._workers.known) if worker == ALL else [worker]
+        if not set(names) <= set(self._workers.known):
+            known = ", ".join(self._workers.known)
             raise NotFound(f"there is no worker {worker[:80]!r}; there are {known}", code="NoSuchWorker")
         members = [self._peers.find(node)] if node is not None else self._members()
         message = messages.Workers(0, verb, names, value)

@@ -110,6 +110,11 @@ class Healing:
         self._pace = Pace()
         self.eviction = Eviction(replica, seen, options.evict_after_s)
         self.mirror = Mirror(replica, self._has_all_of)
+        self._after_adoption = (
+            self.recovery, self.handoff, self.anti_entropy, self.garbage, self.purge, self.scrub, self.eviction,
+            self.coder, self.indexing,
+        )  # fmt: skip
+        self.workers.expect(self.transition, *self._after_adoption)
 
         chunks.on_bad_copy, chunks.on_bad_fragment = self._bad_copy, self._bad_fragment
         self.scrub.on_pass = self._scrubbed
@@ -149,10 +154,7 @@ class Healing:
 
     def _begin(self) -> None:
         """Start all workers besides the transition and the adoption."""
-        for worker in (
-            self.recovery, self.handoff, self.anti_entropy, self.garbage, self.purge, self.scrub, self.eviction,
-            self.coder, self.indexing,
-        ):  # fmt: skip
+        for worker in self._after_adoption:
             self.workers.add(worker)
         self.coder.misplaced.follow()
 

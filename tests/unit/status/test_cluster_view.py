@@ -493,7 +493,7 @@ def test_a_command_to_workers_says_why_it_failed_on_a_peer(reply: Any, message: 
     """Goal: a peer that cannot execute a command is reported with its error, and not as silent."""
     peers = Peers()
     peers.replica.send = lambda member, _, deadline_s, done: done(reply if member == "two" else (OK, []))
-    workers: Any = SimpleNamespace(names=["scrub"])
+    workers: Any = SimpleNamespace(known=["scrub"])
     told = asyncio.run(WorkersView(peers.replica, workers, peers.view).command("pause", "scrub", None, 0.0))
     assert told["failed"] == [{"node": "two", "message": message}]
 
