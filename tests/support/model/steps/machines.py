@@ -8,6 +8,7 @@ from tests.support.model.cluster import MASTER_KEY
 from tests.support.model.reference import Bucket, Version
 from tests.support.model.run import Run, judge, need
 from tests.support.model.steps import step
+from tests.support.waiting import wait_until
 
 
 @step(crashes=1)
@@ -44,6 +45,10 @@ def gateway_dies(run: Run):
     cluster = run.cluster
     need(len(cluster.peers) > 1)
     cluster.start_again()
+    # Until then a new cluster needs both of its first peers, and its status says so.
+    wait_until(
+        lambda: run.operate("GET", "/v1/cluster")["epoch"]["kind"] == "final", "the last peer has joined"
+    )
     cluster.kill(cluster.gateway)
     cluster.gateway = (cluster.gateway + 1) % len(cluster.peers)
 
