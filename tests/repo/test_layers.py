@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import ast
 import re
+from collections import Counter
 from collections.abc import Iterator
 from functools import cache
 from pathlib import Path
@@ -501,6 +502,17 @@ def in_table(text: str) -> set[str]:
                 break
             found.update(names)
     return found
+
+
+def test_the_listing_of_a_folder_fits_a_screen() -> None:
+    """Goal: a folder with more than 36 entries is split by subject."""
+    entries = Counter(
+        path.parent.relative_to(ROOT)
+        for top in (*PACKAGES, "tests")
+        for path in (ROOT / top).rglob("[!_.]*")
+        if path.suffix != ".pyc" and "node_modules" not in path.parts
+    )
+    assert {folder: count for folder, count in entries.items() if count > 36} == {}
 
 
 def test_no_test_imports_another() -> None:
