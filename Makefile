@@ -13,7 +13,7 @@ CONDA  := micromamba create --yes --quiet --channel conda-forge --prefix
 # Where this is set, every peer and every command of the tests would compile all of Atoll anew, half of a start's work.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: run check test compiled test-slow test-outside test-soak test-figures test-full test-newest test-oldest test-pythons acceptance s3-tests test-deps clients containers lint types lock picture screens clean
+.PHONY: run check test compiled test-slow test-changed test-outside test-soak test-figures test-full test-newest test-oldest test-pythons acceptance s3-tests test-deps clients containers lint types lock picture screens clean
 
 run: $(STAMP)
 	$(BIN)/atoll dev
@@ -34,6 +34,13 @@ compiled: $(DEV)
 # The tests that `make test` leaves out, by their markers. `ONLY=tests/cluster/backup` runs those of some folders or files.
 test-slow: compiled
 	$(BIN)/python $(TESTS) -m slow $(ONLY)
+
+# The slow tests of the rooms that differ from SINCE. pytest exits with 5 if those have none.
+SINCE ?= $(shell git rev-parse --verify --quiet --abbrev-ref origin/main || echo main)
+test-changed: $(DEV)
+	@files=$$($(BIN)/python -m tests.support.changed $(SINCE)) || exit; \
+	echo "$$(echo $$files | wc -w) test files concern the changes since $(SINCE)."; \
+	[ -z "$$files" ] || $(BIN)/python $(TESTS) -m slow $$files || [ $$? = 5 ]
 
 test-outside: $(DEV) clients containers
 	$(BIN)/python -m pytest -m outside $(ONLY)

@@ -1,0 +1,63 @@
+"""`make test-changed` finds the tests that a change concerns."""
+
+from __future__ import annotations
+
+import subprocess
+
+import pytest
+
+from tests import ROOT
+from tests.support.changed import ALSO, changed_files, concerned_tests, folders_of
+
+PACKAGES = ("peer/*", "tools/*", "atoll", "gossip", "ring", "tui")
+ROOMS = [str(path.relative_to(ROOT)) for name in PACKAGES for path in ROOT.glob(f"{name}/__init__.py")]
+
+
+def test_every_room_has_a_folder_of_tests_and_every_folder_a_room():
+    assert [room for room in ROOMS if not any((ROOT / one).is_dir() for one in folders_of(room))] == []
+    reached = tuple(f"{folder}/" for room in ROOMS for folder in folders_of(room) if folder != "tests")
+    exempt = ("tests/unit/base/", "tests/cluster/base/", "tests/fuzz/")  # all tests concern the base
+    assert [
+        file for file in concerned_tests(["pyproject.toml"]) if not file.startswith(reached + exempt)
+    ] == []
+
+
+def test_the_table_names_only_what_exists():
+    assert all((ROOT / "tests" / folder).is_dir() for folder in ALSO)
+    known = {room.split("/")[-2] for room in ROOMS} | {"deploy", "tools"}
+    assert {room for rooms in ALSO.values() for room in rooms.split()} <= known
+
+
+@pytest.mark.parametrize(
+    ("changed", "test"),
+    [
+        ("peer/console/web/drive/new.js", "tests/browser/test_console.py"),
+        ("peer/backup/setup.py", "tests/cluster/backup/test_backup_commands.py"),
+        ("tools/clikit/audience.py", "tests/cluster/model/test_model.py"),  # by its import
+        ("tests/support/model/laws.py", "tests/cluster/model/test_model.py"),  # through another helper
+        (
+            "tests/support/model/routes.py",
+            "tests/cluster/model/test_model.py",
+        ),  # `from package import module`
+        ("tests/data/level-9.tar.xz", "tests/cluster/machine/test_serve_formats.py"),
+        ("tests/sim/test_sim_backup.py", "tests/sim/test_sim_backup.py"),
+    ],
+)
+def test_a_change_concerns_its_tests_but_not_all(changed, test):
+    tests = concerned_tests([changed])
+    assert test in tests
+    assert "tests/unit/ring/test_ring_movement.py" not in tests
+
+
+def test_committed_moved_and_new_files_count(tmp_path):
+    def git(*words):
+        subprocess.run(["git", "-c", "user.name=t", "-c", "user.email=", *words], cwd=tmp_path, check=True)
+
+    git("init")
+    for name in ("kept", "moved", "committed"):
+        (tmp_path / name).write_text(name)
+        git("add", name)
+        git("commit", "--no-gpg-sign", "-m", name)
+    git("mv", "moved", "there")
+    (tmp_path / "new ü").touch()
+    assert changed_files("HEAD~1", tmp_path) == ["committed", "moved", "there", "new ü"]

@@ -1,0 +1,113 @@
+"""`python -m tests.support.changed COMMIT` prints the test files that the changes since that commit concern.
+
+A room of the source concerns the folders of tests that have its name, those in ALSO, and the tests that import the
+changed module. A helper or a file of data concerns the tests that name it, directly or through other helpers.
+"""
+
+from __future__ import annotations
+
+import re
+import subprocess
+import sys
+from collections.abc import Iterable
+from functools import cache
+from pathlib import Path, PurePosixPath
+
+from tests import ROOT
+
+SOURCE = ("atoll", "deploy", "gossip", "peer", "ring", "tools", "tui")
+EVERYTHING = ("pyproject.toml", "requirements", "peer/base/", "peer/errors.py", "peer/__init__.py")
+"""Changes of these concern all tests."""
+ALSO = {
+    "browser": "console api",
+    "terminal": "tui reports",
+    "repo": "atoll container deploy metrics",
+    "sim": "backup gossip jobs lab objects replication ring",
+    "cluster/accounts": "access oidc",
+    "cluster/api": "access accounts bucketsettings console http objects rewind",
+    "cluster/backup": "restoring",
+    "cluster/cli": "client clikit tools",
+    "cluster/containers": "container deploy",
+    "cluster/machine": "runtime status",
+    "cluster/model": "access accounts api backup objects restoring rewind s3",
+    "cluster/notifications": "outgoing",
+    "cluster/offsite": "backup outgoing",
+    "cluster/peers": "clusterkey gossip membership objects recovery replication ring rpc runtime storage tls",
+    "cluster/s3": "access bucketsettings http objects",
+    "cluster/status": "reports",
+    "cluster/tools": "lab",
+    "unit/cli": "clikit",
+    "unit/offsite": "backup",
+    "unit/tools": "lab",
+}
+"""A folder of tests -> the rooms of other names that it tests."""
+
+
+def changed_files(since: str, root: Path = ROOT) -> list[str]:
+    """What differs from the last commit that HEAD shares with `since`, uncommitted and new files included."""
+
+    def git(*words: str) -> list[str]:
+        printed = subprocess.check_output(["git", *words], cwd=root, text=True, timeout=60)
+        return printed.split("\0")[:-1]
+
+    tracked = git("diff", "-z", "--name-only", "--no-renames", "--merge-base", since, "--")
+    return tracked + git("ls-files", "-z", "--others", "--exclude-standard")
+
+
+def folders_of(file: str) -> list[str]:
+    """The folders all of whose tests a file concerns. Some may not exist."""
+    top, *rest = file.split("/")
+    if file.startswith(EVERYTHING):
+        return ["tests"]
+    if top == "tests" and (rest[-1] == "conftest.py" or rest == ["__init__.py"]):
+        return [file.rpartition("/")[0]]
+    if top not in SOURCE:
+        return []
+    room = rest[0] if top in ("peer", "tools") and len(rest) > 1 else top
+    others = [folder for folder, rooms in ALSO.items() if room in rooms.split()]
+    return [f"tests/{folder}" for folder in (f"unit/{room}", f"cluster/{room}", *others)]
+
+
+def concerned_tests(changed: Iterable[str]) -> list[str]:
+    concerned = set(changed)
+    pending = list(concerned)
+    while pending:
+        file = pending.pop()
+        # Most helpers import much of the source, so only a test's own imports of it count.
+        users = {user for user in _users_of(file) if file.startswith("tests/") or _is_test(user)}
+        pending += users - concerned
+        concerned |= users
+    folders = tuple(f"{folder}/" for file in concerned for folder in folders_of(file))
+    return [file for file in _texts() if _is_test(file) and (file in concerned or file.startswith(folders))]
+
+
+def _users_of(file: str) -> list[str]:
+    if _is_test(file):
+        return []
+    path = PurePosixPath(file)
+    name, pattern = path.name, re.escape(path.name)
+    if path.suffix == ".py":
+        module = file.removesuffix(".py").removesuffix("/__init__").replace("/", ".")
+        package, _, name = module.rpartition(".")
+        pattern = rf"{module}\b|from {package} import (?:\([^)]*|.*)\b{name}\b"
+    elif file.startswith("tests/data/"):
+        name = re.split(r"\W", path.parts[2])[0]
+        pattern = rf"{re.escape(path.parts[2])}|{name}-[{{*]"  # also f"level-{level}.tar.xz"
+    return [user for user, text in _texts().items() if name in text and re.search(pattern, text)]
+
+
+def _is_test(file: str) -> bool:
+    return file.rpartition("/")[2].startswith("test_")
+
+
+@cache
+def _texts() -> dict[str, str]:
+    return {str(path.relative_to(ROOT)): path.read_text() for path in sorted(ROOT.glob("tests/**/*.py"))}
+
+
+if __name__ == "__main__":
+    since = sys.argv[1]
+    try:
+        print("\n".join(concerned_tests(changed_files(since))))
+    except subprocess.CalledProcessError:
+        sys.exit(f"cannot compare with {since}; name a commit, as in `make test-changed SINCE=HEAD~3`")
