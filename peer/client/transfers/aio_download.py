@@ -14,10 +14,11 @@ import aiohttp
 
 from peer.client.content.bodies import AsyncSource, Bytes, IterableSource, MemorySource, Progress, Source
 from peer.client.content.files import output_file, write_all
+from peer.client.network.connections import MAX_ANSWER_BYTES
 from peer.client.protocol.attempts import AttemptError, Attempts, Fate
 from peer.client.protocol.core import Meter
 from peer.client.protocol.pulse import Waiting
-from peer.client.protocol.wire import Request
+from peer.client.protocol.wire import MAX_ERROR_BYTES, Request
 from peer.client.transfers.transfer import DownloadBase, Incoming
 from peer.errors import Unavailable
 
@@ -97,7 +98,8 @@ class AsyncDownload(DownloadBase):
                 answer = await self._send(url, self._incoming.request(), waiting)
                 headers = lower(answer.headers)
                 if not self._accept(answer, headers):
-                    raise self._incoming.refusal(answer.status, headers, await read_whole(answer))
+                    body = await read_whole(answer, MAX_ERROR_BYTES)
+                    raise self._incoming.refusal(answer.status, headers, body)
             except AttemptError as error:
                 await asyncio.sleep(self._pause_after(error))
             except BaseException as error:
@@ -192,10 +194,15 @@ def lower(headers: Mapping[str, str]) -> dict[str, str]:
     return {name.lower(): value for name, value in headers.items()}
 
 
-async def read_whole(response: aiohttp.ClientResponse) -> bytes:
-    """Return the whole body of an answer. Raises AttemptError if it is cut off."""
+async def read_whole(response: aiohttp.ClientResponse, limit: int = MAX_ANSWER_BYTES) -> bytes:
+    """Return the whole body of an answer. Raises AttemptError if it is cut off, or has `limit` bytes or more."""
+    body = bytearray()
     try:
-        return await response.read()
+        async with response:  # closes the connection, unless the body has ended
+            while block := await response.content.readany():
+                body += block
+                if len(body) >= limit:
+                    raise ConnectionError("the answer was cut off")
     except BROKEN as problem:
-        response.close()
         raise AttemptError(Fate.LOST, problem) from problem
+    return bytes(body)

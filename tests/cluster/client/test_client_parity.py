@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from aiohttp import web
 
-from peer.client import AsyncClient, Denied, NotFound
+from peer.client import AsyncClient, AtollError, Denied, NotFound
 from tests.support.api.fake_api import FakeCluster, FakePeer, fake_cluster
 from tests.support.client.tools import open_client
 
@@ -88,3 +88,15 @@ def test_events_wait_for_a_free_connection(cluster: FakeCluster, monkeypatch: py
 
     monkeypatch.setattr("peer.client.aio.CONNECTIONS", 1)
     asyncio.run(run())
+
+
+@pytest.mark.parametrize(("method", "limit"), [("delete", 64 << 20), ("get", 64 << 10)])
+def test_an_overlong_answer_counts_as_cut_off(
+    kind: Any, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, method: str, limit: int
+) -> None:
+    async def refuse(*_: object) -> web.Response:
+        return web.Response(status=403, body=bytes(limit))
+
+    monkeypatch.setattr(FakePeer, "_data", refuse)
+    with open_client(kind, cluster, patience_s=0.0) as client, pytest.raises(AtollError, match="was cut off"):
+        getattr(client, method)("box", "k")
