@@ -99,9 +99,13 @@ class Origin(NamedTuple):
     former: list[Former]
     """The latest first; never empty."""
 
+    def stored(self) -> list[Any]:
+        """The field as a decoded head has it, so that heads compare equal."""
+        return [*self[:-1], [list(name) for name in self.former]]
+
     def into(self, more: More | None) -> More | None:
         """Return the optional fields with this origin."""
-        return fields.ORIGIN.into(more, (*self[:-1], [list(name) for name in self.former]))
+        return fields.ORIGIN.into(more, tuple(self.stored()))
 
 
 class Destination(NamedTuple):

@@ -194,15 +194,7 @@ class Uploads:
     """What the uploads of one peer share: chunks, buffers, and turns to fill a buffer."""
 
     def __init__(
-        self,
-        env: Env,
-        ring: Ring,
-        chunks: Chunks,
-        pool: BufferPool,
-        inline_max: int,
-        work: Work = here,
-        turns: Turns | None = None,
-        writer: VerifyingWriter | None = None,
+        self, env: Env, ring: Ring, chunks: Chunks, pool: BufferPool, inline_max: int, work: Work = here
     ) -> None:
         """`inline_max`: the size of the largest body that is not cut into chunks. `work` compresses and encrypts."""
         self.env = env
@@ -211,9 +203,8 @@ class Uploads:
         self.inline_max = inline_max
         self.work = work
         self._ring = ring
-        self._writer = writer or chunks
-        self._turns = turns or Turns(env, pool)
-        self.turn = self._turns.take
+        self._writer: Chunks | VerifyingWriter = chunks
+        self._turns = Turns(env, pool)
 
     @property
     def chunk_bytes(self) -> int:
@@ -277,15 +268,18 @@ class Uploads:
     def starved_s(self) -> float | None:
         return self._turns.starved_s
 
-    def verified(self) -> Uploads:
-        """Uploads with the same turns and buffers that read each chunk back."""
-        writer = VerifyingWriter(self.chunks, self.pool)
-        return Uploads(
-            self.env, self._ring, self.chunks, self.pool, self.inline_max, self.work, self._turns, writer
-        )
+    def turn(self) -> contextlib.AbstractAsyncContextManager[None]:
+        return self._turns.take()
 
 
-VerifiedUploads = Uploads.verified  # released name
+class VerifiedUploads(Uploads):
+    """Uploads with the turns and buffers of `uploads` that read each chunk back."""
+
+    def __init__(self, uploads: Uploads) -> None:
+        chunks, pool = uploads.chunks, uploads.pool
+        super().__init__(uploads.env, uploads._ring, chunks, pool, uploads.inline_max, uploads.work)
+        self._turns = uploads._turns
+        self._writer = VerifyingWriter(chunks, pool)
 
 
 class Upload:

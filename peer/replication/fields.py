@@ -195,8 +195,6 @@ class Decoder(Generic[R]):
         self._grows = grows
         plain = [read for read in self._reads if isinstance(read, Plain)]
         self._quick = self._compiled(plain) if len(plain) == len(hints) else None
-        self.is_plain = self._quick is not None
-        """Whether no reader converts its value, as that of a list does."""
 
     def __call__(self, message: Sequence[Any]) -> R:
         """Make the record of a message, whose first element, the operation, is ignored. Raises ProtocolError."""
@@ -232,6 +230,11 @@ class Decoder(Generic[R]):
         except Wrong:
             raise self._refusal(fields) from None
         record: R = _new(self._record, (*self._code, *values, *self._defaults[len(values) - self._least :]))
+        return record
+
+    def own(self, message: Any) -> R:
+        """The record of a message from this peer itself. A record with only `Plain` fields is not checked."""
+        record: R = message if self._quick and type(message) is self._record else self(message)
         return record
 
     def _cut(self, fields: Sequence[Any]) -> Sequence[Any]:

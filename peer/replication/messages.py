@@ -732,10 +732,8 @@ def decode(message: Sequence[Any]) -> Message:
 
 
 def own(message: Any) -> Message:
-    """The record of a request that this peer sends to itself. One with only plain fields is not checked."""
-    decoder = DECODERS[message[0]]
-    record: Message = message if decoder.is_plain and type(message) is not tuple else decoder(message)
-    return record
+    """The record of a request that this peer sends to itself."""
+    return DECODERS[message[0]].own(message)
 
 
 def unknown(message: Sequence[Any]) -> ProtocolError:

@@ -23,7 +23,14 @@ from peer.api.arguments import time_us
 from peer.api.context import Call, links_url
 from peer.api.data.objects import text_of
 from peer.api.declare import Later, route
+from peer.api.sharing.bodies import RECEIVE_MOST as RECEIVE_MOST  # released, like those of `moves`
 from peer.api.sharing.bodies import NewShare, Share, ShareChange, SharedWith, Shares
+from peer.api.sharing.moves import STEPS_MOST as STEPS_MOST
+from peer.api.sharing.moves import AllConcerned as AllConcerned
+from peer.api.sharing.moves import Concerned as Concerned
+from peer.api.sharing.moves import Moves as Moves
+from peer.api.sharing.moves import Step as Step
+from peer.api.sharing.moves import announce_moves as announce_moves
 from peer.api.sharing.parties import maker_of, recipient_of, scene_of, sender_id
 from peer.api.sharing.receiving import keep_folder
 from peer.base.shapes import about

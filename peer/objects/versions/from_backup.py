@@ -53,7 +53,16 @@ from peer.objects.levels import need
 from peer.objects.metadata import redirects
 from peer.objects.multipart.parts import LIST_IN_HEAD, Part, encode_parts
 from peer.objects.names import check_key
-from peer.objects.upload import Body, Upload, Uploads, incomplete, is_etag_of, read_all, stored_inline
+from peer.objects.upload import (
+    Body,
+    Upload,
+    Uploads,
+    VerifiedUploads,
+    incomplete,
+    is_etag_of,
+    read_all,
+    stored_inline,
+)
 from peer.objects.versions.history import (
     NULL_COLUMN,
     STANDS,
@@ -336,7 +345,7 @@ class _Restore:
         if head.size > self._uploads.largest:
             raise too_large(self._uploads.largest)
         if read_back or self._saved.elsewhere:
-            self._uploads = self._uploads.verified()
+            self._uploads = VerifiedUploads(self._uploads)
         holder = self._holder = self._attempts.enter_context(self._replica.attempts.one())
         more = fields.HOLDER.into(fields.without(head.more, *_OF_BYTES), holder)
         more = fields.RESTORED.into(more, self._replica.env.wall_us())
