@@ -20,7 +20,7 @@ DEADLINE_S: Final = 2.0
 """A sibling first polls the other peers, which takes a second if one is silent."""
 
 Told = Sequence[Family]
-"""The families of one peer: name, help, type, and samples of name, labels and value."""
+"""The families of one peer."""
 
 
 class Siblings:

@@ -201,7 +201,6 @@ def once(reply: Callable[[T], None]) -> Callable[[T], None]:
     waits = True
 
     def first(answer: T) -> None:
-        """Pass the first answer on to `reply`, and drop later ones."""
         nonlocal waits
         if waits:
             waits = False

@@ -320,8 +320,7 @@ class Hints:
         return self._rows.scan("hints", after, b"\xff" * 80, PAGE)
 
     def on_hints(self, message: messages.Hints, reply: Reply[HintsOk]) -> None:
-        """(HINTS, tag, target, first item, limit) -> OK, [[item, value]], how many are kept for the target. The answer
-        has only durable hints, at most PAGE."""
+        """Answer only with durable hints."""
         target = bytes.fromhex(message.target)
         found = self._rows.scan(
             "hints", target + message.after, target + b"\xff" * 72, min(message.limit, PAGE)
@@ -330,25 +329,19 @@ class Hints:
         reply(HintsOk([(key[TARGET_BYTES:], value) for key, value in found], kept))
 
     def on_hinted(self, message: messages.Hinted, reply: Reply[Ack]) -> None:
-        """(HINTED, tag, target, [[item, value]]) -> OK, once these hints are deleted here. The target no longer needs
-        them, nor the chunks kept with them (`forget`). A hint that was renewed stays (HINT-2). FAILED if the commit
-        fails."""
+        """Delete hints that their target no longer needs, with their chunks. A renewed hint stays (HINT-2)."""
         target = bytes.fromhex(message.target)
 
         def forgotten(error: AtollError | None) -> None:
-            """Answer OK, or FAILED with the commit's error."""
             reply(ACK if error is None else Failed(error.code, str(error)))
 
         self.forget([(target + item, value) for item, value in message.items], [], forgotten)
 
     def on_keep(self, message: messages.HintKeep, reply: Reply[Ack]) -> None:
-        """(HINT_KEEP, tag, target, [[item, value]]) -> OK once they are durable here. Also OK if they are dropped,
-        because too much is kept for the target (HINT-3). FAILED if the commit fails."""
+        """Answer OK once the hints are durable here, or dropped because too much is kept for the target (HINT-3)."""
         answer_later(self._env, partial(self._keep_then, message), reply, "keep hints")
 
     async def _keep_then(self, message: messages.HintKeep, reply: Reply[Ack]) -> None:
-        """Store the hints of a HINT_KEEP message, and answer it. If there are too many for the target, they are
-        dropped."""
         if not self.room_for(message.target, 0):
             self._drop(len(message.items))
             return reply(ACK)

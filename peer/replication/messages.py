@@ -72,8 +72,7 @@ class Message(Protocol):
     """What every record has: the tag of the sender's epoch, or 0 if the message does not depend on it."""
 
     @property
-    def tag(self) -> int:
-        """The tag of the sender's epoch; 0 if the message does not depend on it."""
+    def tag(self) -> int: ...
 
 
 M = TypeVar("M", bound=Message)
@@ -348,7 +347,7 @@ class Founding(Request[FoundingOk], code=FOUNDING, grows=True):
 
 class MergedOk(Record, code=OK):
     left: int  # in a joint epoch, partitions to merge; in a final one, `Healing.to_fetch`
-    misplaced: int | None = None  # only in an unsettled epoch
+    misplaced: int | None = None  # whether it has misplaced fragments; only in an unsettled epoch
 
 
 class Merged(Request[MergedOk], code=MERGED, grows=True):
@@ -458,7 +457,7 @@ class CopyDigests(Request[Items[bytes]], code=COPY_DIGESTS):
 
 
 class CopyLeavesOk(Record, code=OK):
-    leaves: bytes  # the digest's 16
+    leaves: bytes  # 16, of 8 bytes each
 
 
 class CopyLeaves(Request[CopyLeavesOk], code=COPY_LEAVES):
@@ -640,7 +639,7 @@ class Workers(Request[Items[WorkerReport]], code=WORKERS):
 
 
 class Log(Request[Items[Array]], code=LOG):
-    """Asks for the newest entries of the journal after the entry (`boot`, `number`)."""
+    """Asks for the newest entries of the journal after the entry (`boot`, `number`), oldest first."""
 
     boot: f.Count
     number: f.Count
@@ -648,7 +647,7 @@ class Log(Request[Items[Array]], code=LOG):
 
 
 class History(Request[Items[Array]], code=HISTORY, grows=True):
-    """Asks for the samples of the last hour that are later than `after`."""
+    """Asks for the samples of the last hour that are later than `after`, oldest first."""
 
     after: f.Count
 

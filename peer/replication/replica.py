@@ -476,7 +476,6 @@ class Replica:
         return False
 
     def _on_get(self, message: Message, reply: Reply[messages.EpochOk]) -> None:
-        """Answer with the current epoch; FAILED before this peer has joined."""
         if self.epochs.current is None:
             return reply(messages.Failed("ServiceUnavailable", "this peer has not joined a cluster yet"))
         return self.epochs.on_get(messages.EpochGet(message.tag), reply)

@@ -41,7 +41,7 @@ Lent = tuple[Ack | PartOk | Refusal, tuple[int, int, int] | None]
 
 
 class Put(NamedTuple):
-    """Store the payload. Answered with (OK,) when the row and the reference are durable. `instead_of` as in
+    """Store the payload. Answered with `Ack` when the row and the reference are durable. `instead_of` as in
     `messages.AddRef`; `by_coder` (from format level 5 on) as in `ChunkStore.put`."""
 
     tag: f.Tag
@@ -53,7 +53,7 @@ class Put(NamedTuple):
 
 
 class Get(NamedTuple):
-    """Send a chunk. Answered with (OK,) and the payload, which is verified first, or with (MISSING,)."""
+    """Send a chunk. Answered with `Ack` and the payload, which is verified first, or with `Missing`."""
 
     tag: f.Tag
     name: f.ChunkName

@@ -347,7 +347,7 @@ async def admit(
     forgot: Callable[[str], None] = lambda member: None,
 ) -> None:  # fmt: skip
     """Change the ring to admit peers that know the cluster key, in the places of the dead members that the message
-    names. `reply` gets (OK, the encoded epoch) or (FAILED, code, text).
+    names.
 
     `ring` is the epoch that was in force when the message arrived, because the peer's hello was checked against its
     format level. If the peer says that it was a member of `ring` and comes back under a new id, `forgot` is called with

@@ -106,12 +106,10 @@ class WorkersView:
         ]
 
     def _on_command(self, message: messages.Workers, reply: Reply[Items[WorkerReport]]) -> None:
-        """(WORKERS, 0, verb, [worker], value) -> OK, [the new status of each]; or FAILED (`_execute`)."""
         answer_later(self._replica.env, partial(self._execute, message), reply, "a command to workers")
 
     async def _execute(self, message: messages.Workers, reply: Reply[Items[WorkerReport]]) -> None:
-        """Execute a command, and reply with the new status of the workers, or with FAILED and an AtollError's code and
-        text. An unknown verb counts as `start`."""
+        """An unknown verb counts as `start`."""
         verb, names = message.verb, list(message.workers)
         try:
             if verb == "pause":

@@ -242,7 +242,6 @@ class Epochs:
         is as new or newer."""
 
         def installed(error: AtollError | None) -> None:
-            """Answer OK, FAILED if the epoch was refused, or the status of the commit's error."""
             if isinstance(error, Refused):
                 return reply(Failed(error.code, str(error)))
             return reply(NoRoom(status_of(error)) if error else ACK)
@@ -250,7 +249,6 @@ class Epochs:
         self.begin_install(Epoch.decode(message.epoch), installed)
 
     def on_get(self, message: messages.EpochGet, reply: Reply[EpochOk]) -> None:
-        """Answer with the current epoch."""
         assert self.current is not None
         reply(EpochOk(self.current.encode()))
 

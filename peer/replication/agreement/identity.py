@@ -188,7 +188,6 @@ class Identity:
         return Amnesia(f"this data directory is an old copy ({why}). It must not vote under its old id")
 
     def _message(self) -> messages.Boots:
-        """The BOOTS message: this peer's start and commit sequence, what it has seen of others, and its lineage."""
         mine = (self.me, self.boot, self._rows.sequence, self._nonce)
         return messages.Boots(0, [mine, *self._known()], self._before, self._lineage)
 
@@ -221,7 +220,6 @@ class Identity:
             return reply(Items(before))
 
         def done(error: AtollError | None) -> None:
-            """Answer with the starts known before, or with the status of the commit's error."""
             reply(NoRoom(status_of(error)) if error is not None else Items(before))
 
         self._persist(done)

@@ -126,8 +126,7 @@ class OtherEpoch(Refused):
 
 
 def answer_to(error: AtollError | None) -> Ack | Refusal:
-    """The reply that tells another peer how its write ended: OK for None, STALE for OtherEpoch, IS_FULL, READ_ONLY, or
-    FAILED with the code and text of any other error."""
+    """The reply that tells another peer how its write ended."""
     return ACK if error is None else refusal_for(error)
 
 
@@ -465,9 +464,7 @@ class ChunkStore:
     # --- messages from other coordinators
 
     def on_store(self, message: messages.StoreChunk, reply: Reply[Ack]) -> None:
-        """Store a small chunk, and answer OK once bytes and reference are durable. BUSY if too many writes are queued,
-        FAILED if the bytes exceed SMALL_BYTES or do not match the name, else the status of the error (`answer_to`).
-        Larger chunks come by bulk transfer."""
+        """Store a small chunk, and answer once bytes and reference are durable."""
         if self._rows.congested:
             return reply(NoRoom(BUSY))
         if len(message.data) > SMALL_BYTES or blake3(message.data).digest() != message.name:
@@ -497,26 +494,21 @@ class ChunkStore:
         self.put(lease, name, attempt, back, done, instead_of=instead_of, tag=message.tag)
 
     def on_add_ref(self, message: messages.AddRef, reply: Reply[Ack]) -> None:
-        """Add a reference, and answer OK once it is durable, or MISSING if this peer does not hold the bytes. BUSY if
-        too many writes are queued; any other error is answered with its status (`answer_to`)."""
+        """Add a reference if this peer holds the bytes, and answer once it is durable."""
         if self._rows.congested:
             return reply(NoRoom(BUSY))
 
         def done(error: AtollError | None) -> None:
-            """Answer MISSING for NotFound, otherwise as `answer_to`."""
             reply(messages.Missing() if isinstance(error, NotFound) else answer_to(error))
 
         return self.refer(message.name, message.attempt, message.back, done, message.instead_of)
 
     def on_add_refs(self, message: messages.AddRefs, reply: Reply[Items[bool]]) -> None:
-        """Add references to the chunks that this peer holds. When they are durable, answer with a list that says for
-        each chunk whether it is held. BUSY if too many writes are queued; any other error is answered with its status
-        (`answer_to`)."""
+        """Add references to the chunks that this peer holds, and answer once they are durable."""
         if self._rows.congested:
             return reply(NoRoom(BUSY))
 
         def done(result: list[bool] | AtollError) -> None:
-            """Answer OK and which chunks are held, or with the status of the error."""
             reply(refusal_for(result) if isinstance(result, AtollError) else Items(result))
 
         return self.refer_all(message.names, message.attempt, message.back, done)

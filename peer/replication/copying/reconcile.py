@@ -137,8 +137,7 @@ class Copies:
         return dataset
 
     def on_digests(self, message: messages.CopyDigests, reply: Reply[Items[bytes]]) -> None:
-        """(COPY_DIGESTS, tag, dataset, [partition]) -> OK, [root, 8 bytes, for each of the first PARTITIONS_MOST].
-        Missing digests are built first; STALE if the ring changes meanwhile."""
+        """Missing digests are built first; STALE if the ring changes meanwhile."""
         dataset, partitions = self._asked(message.dataset), message.partitions[:PARTITIONS_MOST]
         if all(dataset.digests.ready(partition) for partition in partitions):
             return reply(Items([dataset.digests.root(partition) for partition in partitions]))
@@ -150,8 +149,6 @@ class Copies:
     async def _digests_later(
         self, dataset: Dataset, partitions: Sequence[int], tag: int, reply: Reply[Items[bytes]]
     ) -> None:
-        """Build the digests that a COPY_DIGESTS message asks for, and answer it. Answer STALE if the ring has changed
-        meanwhile."""
         roots = []
         for partition in partitions:
             await self.build(dataset, [partition])
@@ -160,8 +157,7 @@ class Copies:
         reply(Items(roots) if self._ring.tag == tag else Stale(self._ring.tag))
 
     def on_leaves(self, message: messages.CopyLeaves, reply: Reply[CopyLeavesOk]) -> None:
-        """(COPY_LEAVES, tag, dataset, partition) -> OK, 16 leaves of 8 bytes. A missing digest is built first; STALE if
-        the ring changes meanwhile."""
+        """A missing digest is built first; STALE if the ring changes meanwhile."""
         dataset, partition = self._asked(message.dataset), message.partition
         if dataset.digests.ready(partition):
             return reply(CopyLeavesOk(dataset.digests.leaves(partition)))
@@ -171,15 +167,11 @@ class Copies:
     async def _leaves_later(
         self, dataset: Dataset, partition: int, tag: int, reply: Reply[CopyLeavesOk]
     ) -> None:
-        """Build the digest that a COPY_LEAVES message asks for, and answer it. Answer STALE if the ring has changed
-        meanwhile."""
         await self.build(dataset, [partition])
         leaves = dataset.digests.leaves(partition)
         reply(CopyLeavesOk(leaves) if self._ring.tag == tag else Stale(self._ring.tag))
 
     def on_list(self, message: messages.CopyList, reply: Reply[CopyListOk]) -> None:
-        """(COPY_LIST, tag, dataset, partition, [leaf], first key) -> OK, [[key, version | None]], next key | None, as
-        `page` returns them."""
         self._asked(message.dataset)
         reply(CopyListOk(*self.page(message.dataset, message.partition, message.leaves, message.after)))
 
@@ -194,8 +186,7 @@ class Copies:
         return [row for row in rows if leaf_of(row[0]) in wanted], following
 
     def on_fetch(self, message: messages.CopyFetch, reply: Reply[Items[Array]]) -> None:
-        """(COPY_FETCH, tag, dataset, [key]) -> OK, [[key, ...]]: the rows of the first FETCH_KEYS_MOST keys, in their
-        order. A long answer is cut off, but not before its first row."""
+        """A long answer is cut off, but not before its first row."""
         reply(Items(self._asked(message.dataset).fetch(message.keys[:FETCH_KEYS_MOST])))
 
     # --- this peer pulls
@@ -307,7 +298,7 @@ class Copies:
         return page.versions, page.next_key
 
     async def _ask(self, member: str, message: Request[R]) -> R:
-        """Send one member a message and return its reply, which is OK. Raises CopyFailed if the member refuses or fails."""
+        """As `ask`, but raises CopyFailed."""
         try:
             return await ask(self._env, self._send, member, message, ASK_S)
         except Unavailable as error:

@@ -100,6 +100,5 @@ class Holder:
             self._store.fragments.touch(fragment_name(k, index, name), attempt)
 
     def on_locate(self, message: messages.Locate, reply: Reply[Items[tuple[int, int]]]) -> None:
-        """Say which fragments of a chunk this peer holds, and whether it has a copy."""
         copy = [] if self._store.find(message.name) is None else [COPY]
         reply(Items(copy + self._store.fragments_of(message.name)))

@@ -107,7 +107,6 @@ class AttemptStates:
     # --- an owner of heads answers
 
     def on_named(self, message: messages.Named, reply: Reply[Items[bool | None]]) -> None:
-        """(NAMED, tag, [[head's row key, attempt]]) -> OK, [`names` for each of the first PAIRS_MOST]."""
         reply(Items([self.names(back, attempt) for back, attempt in message.pairs[:PAIRS_MOST]]))
 
     def names(self, back: bytes, attempt: bytes) -> bool:

@@ -132,5 +132,4 @@ class Attempts:
         return OPEN if boot == self._boot and number in self._open else OVER
 
     def on_ask(self, message: messages.Attempts, reply: Reply[Items[int]]) -> None:
-        """(ATTEMPTS, tag, [attempt]) -> OK, [OPEN | OVER | UNKNOWN, for each of the first ASKED_MOST]."""
         reply(Items([self.state(attempt) for attempt in message.attempts[:ASKED_MOST]]))

@@ -99,7 +99,6 @@ class Audit:
         return found.digest(16)
 
     def on_audit(self, message: messages.Audit, reply: Reply[AuditOk]) -> None:
-        """(AUDIT, tag, [key of a reference]) -> OK, token, [back pointer | None, for each of the first NOTES_A_STEP]."""
         if self._token is None:
             self._token = self._env.rng.getrandbits(63)
         reply(AuditOk(self._token, self.backs(message)))

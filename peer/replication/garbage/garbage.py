@@ -238,9 +238,8 @@ class Garbage(Worker):
             self._store.touch(key[2:NAME_END], key[NAME_END:])
 
     def on_drop(self, message: messages.Drop, reply: Reply[Ack]) -> None:
-        """(DROP, tag, [key of a reference]) -> OK, once the first KEYS_A_MESSAGE of these references, whose attempts
-        are dead, are deleted here. The attempts are remembered as dead, and the chunks are queued to be checked as
-        orphans. A failed commit is answered with its status."""
+        """Answer once the references are deleted here. Their attempts are remembered as dead, and the chunks are queued
+        to be checked as orphans."""
         keys = message.references[:KEYS_A_MESSAGE]
         for key in keys:
             self._states.learn(key[NAME_END:])

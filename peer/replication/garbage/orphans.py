@@ -275,8 +275,7 @@ class Orphans:
         return asked
 
     async def _ask(self, member: str, message: Request[Items[T]]) -> Sequence[T] | None:
-        """Send a member a message with a list of items, and return its list of answers, one for each item. None if it
-        fails or refuses, or if gossip believes it dead; then it is not asked."""
+        """As `ask_for_each`; None, without asking, if gossip believes the member dead."""
         if not self._cluster.may_be_alive(member):
             return None
         return await ask_for_each(self._env, self._cluster.send, member, message, ASK_S)
@@ -284,14 +283,11 @@ class Orphans:
     # --- messages from other owners
 
     def on_references(self, message: messages.References, reply: Reply[Items[Backs]]) -> None:
-        """(REFERENCES, tag, [chunk's key]) -> OK, [[[attempt, back pointer | None]]]. The answer covers CHUNKS_A_STEP
-        chunks at most, with up to REFERENCES_MOST references each, to its copy or its fragments."""
+        """Answer with up to REFERENCES_MOST references to each chunk: to its copy or its fragments."""
         chunks = message.chunks[:CHUNKS_A_STEP]
         reply(Items([references_in_both(self._store, chunk) for chunk in chunks]))
 
     def on_held(self, message: messages.Held, reply: Reply[Items[bool]]) -> None:
-        """(HELD, tag, [[chunk's key, [attempt]]]) -> OK, [for each of the first CHUNKS_A_STEP chunks, whether this peer
-        needs nothing of the sender's copy and references (`ChunkStore.needs_no_copy`)]."""
         chunks = message.chunks[:CHUNKS_A_STEP]
         reply(Items([self._store.needs_no_copy(chunk, attempts) for chunk, attempts in chunks]))
 

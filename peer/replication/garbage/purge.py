@@ -272,8 +272,7 @@ class Purge(Worker):
     async def _ask(
         self, owners: Sequence[str], message: Request[R], within_s: float = ASK_S
     ) -> list[R] | None:
-        """Ask all owners, and return the list in each answer. If one fails or refuses, set `last_error` and return
-        None."""
+        """The replies of all owners. If one fails or refuses, set `last_error` and return None."""
         one = Poll(self.env, self._cluster.send, message, owners, within_s)
         if await one.run():
             return [reply for _, reply in one.oks]
@@ -312,13 +311,11 @@ class Purge(Worker):
     # --- answers of an owner
 
     def on_promise(self, message: messages.PurgePromise, reply: Reply[Items[bytes]]) -> None:
-        """(PURGE_PROMISE, tag, [partition], ballot) -> OK, [floor of each partition], once the promise is durable
-        (FLOOR-1). Only the first PARTITIONS_A_STEP partitions count. A failed commit is answered with its status."""
+        """Answer once the promise is durable (FLOOR-1)."""
         partitions = message.partitions[:PARTITIONS_A_STEP]
         floors = self._acceptor.floors
 
         def durable(error: AtollError | None) -> None:
-            """Answer with the partitions' floors, or with the status of the failed commit."""
             if error is not None:
                 return reply(NoRoom(status_of(error)))
             return reply(Items([floors.floor_of(partition) for partition in partitions]))
@@ -326,13 +323,11 @@ class Purge(Worker):
         floors.promise(partitions, message.ballot, durable)
 
     def on_purge(self, message: messages.Purge, reply: Reply[Ack]) -> None:
-        """(PURGE, tag, [[partition, floor]]) -> OK, once the floors are durable and the tombstones deleted (FLOOR-3).
-        Only the first PARTITIONS_A_STEP partitions count. `_purge` lists the other answers."""
+        """Answer once the floors are durable and the tombstones deleted (FLOOR-3)."""
         answer_later(self.env, partial(self._purge, message), reply, "purge")
 
     async def _purge(self, message: messages.Purge, reply: Reply[Ack]) -> None:
-        """Purge the first PARTITIONS_A_STEP partitions of a PURGE message, and answer it: OK, FAILED if the ring
-        changes, or the status of a failed commit. What was purged until then stays purged."""
+        """If the ring changes or a commit fails, what was purged until then stays purged."""
         answer: messages.Answer[Ack] = Failed("ServiceUnavailable", "the ring changed during the purge")
         try:
             for partition, floor in message.floors[:PARTITIONS_A_STEP]:

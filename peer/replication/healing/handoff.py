@@ -338,8 +338,6 @@ class Handoff(Worker):
         await self._ask(keeper, messages.HintKeep(self._replica.tag, target, [(item, value)]))
 
     async def _ask(self, member: str, message: Request[R]) -> R:
-        """Send one member a message and return its reply, which is OK. Raises Unavailable if the member refuses or
-        fails."""
         try:
             return await ask(self.env, self._replica.send, member, message, ASK_S)
         except Unavailable as error:

@@ -308,8 +308,6 @@ class Transition(Worker):
     # --- the end
 
     def _on_merged(self, message: messages.Merged, reply: Reply[MergedOk]) -> None:
-        """(MERGED, tag, gone) -> OK, how many partitions this peer still has to merge in that epoch. If the epoch is
-        final, the number is `_left_here`; if it is also unsettled, whether this peer has misplaced fragments follows."""
         if not self._has_planned():
             self._plan(self._replica.epoch)
         epoch = self._replica.epoch
@@ -328,7 +326,6 @@ class Transition(Worker):
         return self._to_fetch(gone) + (epoch.unsettled and self._holding().fetching)
 
     def _on_floors(self, message: messages.Floors, reply: Reply[Items[tuple[bytes, bytes]]]) -> None:
-        """(FLOORS, tag, [partition]) -> OK, [[promised ballot, purge floor] for each of the first PARTITIONS_MOST]."""
         floors = self._replica.acceptor.floors
         reply(Items([floors.known(partition) for partition in message.partitions[:PARTITIONS_MOST]]))
 

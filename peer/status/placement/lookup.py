@@ -195,8 +195,7 @@ class Lookup:
         return found
 
     def _on_holds(self, message: messages.Holds, reply: Reply[Items[bool]]) -> None:
-        """(HOLDS, 0, [chunk name]) -> OK, [whether this peer holds the chunk]. The durable rows decide, and the bytes
-        are not read; a chunk known to be damaged or lost counts as not held. Names beyond CHUNKS_MOST are ignored."""
+        """The durable rows decide, and the bytes are not read. A chunk known to be damaged or lost is not held."""
         store = self._objects.chunks.store
         reply(Items([store.find(name) is not None for name in message.names[:CHUNKS_MOST]]))
 

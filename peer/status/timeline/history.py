@@ -210,7 +210,6 @@ class History:
         return [found[slot] for slot in sorted(found)]
 
     def _on_history(self, message: messages.History, reply: Reply[Items[Array]]) -> None:
-        """(HISTORY, 0, after) -> OK, this peer's samples of later slots, oldest first."""
         reply(Items([tuple(one) for one in self._hour.samples if one.slot > message.after]))
 
 

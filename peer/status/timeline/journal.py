@@ -239,7 +239,6 @@ class ClusterJournal:
         return {member.id: member.name for member in members}
 
     def _on_log(self, message: messages.Log, reply: Reply[Items[Array]]) -> None:
-        """(LOG, 0, boot, number, limit) -> OK, this peer's newest `limit` entries after that mark, oldest first."""
         found = self._journal.since((message.boot, message.number), min(message.limit, KEPT))
         reply(Items([tuple(entry) for entry in found]))
 
