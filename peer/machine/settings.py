@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from peer.errors import Invalid
+from peer.errors import invalid_argument
 from ring.wishes import understood
 
 
@@ -16,7 +16,7 @@ def parse_code(text: str | None) -> str:
     try:
         return "" if text is None else understood(text)
     except ValueError as error:
-        raise Invalid(f"--code: {error}", code="InvalidArgument") from None
+        raise invalid_argument(f"--code: {error}") from None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -29,7 +29,7 @@ from typing import Any
 import msgpack
 
 from peer.base.caches import remember
-from peer.errors import AtollError, Conflict, Invalid, NotFound, Unavailable
+from peer.errors import AtollError, Conflict, NotFound, Unavailable, invalid_argument
 from peer.objects import callers
 from peer.objects.callers import CALLER, JUDGED, OPERATORS
 from peer.objects.encryption.bucketkeys import BucketKeys, KeyId
@@ -156,7 +156,7 @@ class Buckets:
         (BucketAlreadyExists) if another tenant has the name."""
         check_bucket_name(name)
         if not 1 <= shards <= MAX_SHARDS:
-            raise Invalid(f"a bucket has 1 to {MAX_SHARDS} shards, not {shards}", code="InvalidArgument")
+            raise invalid_argument(f"a bucket has 1 to {MAX_SHARDS} shards, not {shards}")
         existing = await self._read(name)
         if existing is not None and existing.state == DELETING:
             existing = await self._settle(existing)

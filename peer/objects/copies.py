@@ -12,7 +12,7 @@ import contextlib
 from collections.abc import Awaitable, Callable
 from typing import NamedTuple, TypeVar
 
-from peer.errors import AtollError, Conflict, Invalid, Lost, NotFound
+from peer.errors import AtollError, Conflict, Lost, NotFound, invalid_argument
 from peer.objects import callers, fields
 from peer.objects.classes import class_of, labelled
 from peer.objects.commit import Done, Gains, HeadChange
@@ -212,4 +212,4 @@ class Copies:
 def check_move(source: Found, bucket: str, key: bytes) -> None:
     """Raise Invalid if source and target are the same."""
     if (source.bucket, source.key) == (bucket, key):
-        raise Invalid("source and target of a move are the same object", code="InvalidArgument")
+        raise invalid_argument("source and target of a move are the same object")

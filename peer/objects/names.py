@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from peer.errors import Invalid
+from peer.errors import Invalid, invalid_argument
 
 MAX_KEY_BYTES = 1024
 _BUCKET = re.compile(r"[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]")
@@ -37,7 +37,7 @@ def _bucket_problem(name: str) -> str:
 def check_key(raw: bytes) -> bytes:
     """Return the key. Raises Invalid if it is empty, too long or not UTF-8."""
     if not raw:
-        raise Invalid("an object key must not be empty", code="InvalidArgument")
+        raise invalid_argument("an object key must not be empty")
     if len(raw) > MAX_KEY_BYTES:
         raise Invalid(
             f"the key is {len(raw)} bytes long; at most {MAX_KEY_BYTES} are allowed, shorten it",
@@ -46,7 +46,5 @@ def check_key(raw: bytes) -> bytes:
     try:
         raw.decode("utf-8")
     except UnicodeDecodeError as error:
-        raise Invalid(
-            f"the key is not UTF-8 (byte {error.start}); encode it as UTF-8", code="InvalidArgument"
-        ) from None
+        raise invalid_argument(f"the key is not UTF-8 (byte {error.start}); encode it as UTF-8") from None
     return raw

@@ -18,7 +18,7 @@ from typing import Any, Final, NamedTuple
 
 import msgpack
 
-from peer.errors import Invalid
+from peer.errors import Invalid, invalid_argument
 from peer.objects.heads import Bucket
 from ring.levels import EVENTS_LEVEL
 
@@ -202,4 +202,4 @@ def _members(events: Iterable[str]) -> set[str]:
 
 def _wrong(why: str) -> Invalid:
     """The error (InvalidArgument) for notification rules that are refused for this reason."""
-    return Invalid(f"these rules for notifications cannot be set: {why}", code="InvalidArgument")
+    return invalid_argument(f"these rules for notifications cannot be set: {why}")

@@ -24,7 +24,7 @@ from gossip.record import HOST_BYTES, NAME_BYTES
 from peer.base.addresses import Network, address_text
 from peer.base.etag import DEFAULT_CHUNK_BYTES
 from peer.base.system import is_file
-from peer.errors import Invalid, StartupError
+from peer.errors import Invalid, StartupError, invalid_argument
 from peer.http.limits import HttpLimits
 from peer.http.sites import DEFAULT_DOMAIN, Sites, name_in
 from peer.runtime import option
@@ -248,7 +248,7 @@ class PeerConfig:
     def __post_init__(self) -> None:
         """Raise Invalid for the first wrong option."""
         for problem in _problems(self):
-            raise Invalid(problem, code="InvalidArgument")
+            raise invalid_argument(problem)
 
     @property
     def advertised_host(self) -> str:
@@ -586,7 +586,7 @@ def parse_address(text: str, usual_port: int | None = None) -> tuple[str, int]:
         colon and plain and _is_host(host) and port.isascii() and port.isdigit() and 1 <= int(port) <= 65535
     ):
         form = "HOST:PEERPORT, as in" if usual_port is None else "HOST or HOST:PEERPORT, as in nas-1,"
-        raise Invalid(f"--join {text!r}: give {form} 10.0.0.1:7402 or [::1]:7402", code="InvalidArgument")
+        raise invalid_argument(f"--join {text!r}: give {form} 10.0.0.1:7402 or [::1]:7402")
     return host, int(port)
 
 

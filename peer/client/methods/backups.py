@@ -12,7 +12,7 @@ from peer.client.methods.operations import Operation
 from peer.client.model import parse_time
 from peer.client.protocol import wire
 from peer.client.protocol.calls import Call, Trace, given, read, remove, send
-from peer.errors import Invalid
+from peer.errors import invalid_argument
 
 PATH = "/v1/backups"
 
@@ -66,7 +66,7 @@ class BackupOperations:
         Raises Invalid, NotFound, Conflict, and UnknownOutcome after a lost answer.
         """
         if isinstance(buckets, str):
-            raise Invalid("buckets is a list of names, not one name", code="InvalidArgument")
+            raise invalid_argument("buckets is a list of names, not one name")
         body = given(
             to=to, credentials=None if credentials is None else dict(credentials), encrypt_to=encrypt_to,
             plain=plain or None, buckets=None if buckets is None else list(buckets), keep_s=keep_s,
@@ -94,5 +94,5 @@ class BackupOperations:
 
 def _path(name: str) -> str:
     if not wire.text("a name", name).strip(" ."):
-        raise Invalid(f"{name!r} is not a name for a backup", code="InvalidArgument")
+        raise invalid_argument(f"{name!r} is not a name for a backup")
     return f"{PATH}/{quote(name, safe='')}"

@@ -26,7 +26,7 @@ from peer.client.protocol.calls import (
     send,
     without_retries,
 )
-from peer.errors import Invalid
+from peer.errors import invalid_argument
 
 _CALLED = {"lifecycle": "lifecycle rules", "cors": "CORS rules"}
 
@@ -77,7 +77,7 @@ class BucketOperations:
         if the name is malformed.
         """
         if shards is not None and shards < 1:
-            raise Invalid(f"{shards} shards: a bucket has at least one", code="InvalidArgument")
+            raise invalid_argument(f"{shards} shards: a bucket has at least one")
         body = None if shards is None else {"shards": shards}
         path, what = wire.bucket_path(name) + wire.query({"tenant": tenant}), f"create bucket {name}"
         request = json_request(
@@ -194,7 +194,7 @@ class BucketOperations:
 def _path(name: str, setting: str, tenant: str | None = None) -> str:
     # Without this check, the removal of the setting "" would delete the bucket.
     if not re.fullmatch("[a-z]+(-[a-z]+)*", setting):
-        raise Invalid(f"{setting[:80]!r} is not the name of a setting, such as cors", code="InvalidArgument")
+        raise invalid_argument(f"{setting[:80]!r} is not the name of a setting, such as cors")
     return f"{wire.bucket_path(name)}/{setting}" + wire.query({"tenant": tenant})
 
 

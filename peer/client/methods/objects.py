@@ -48,7 +48,7 @@ from peer.client.protocol.calls import (
     without_retries,
 )
 from peer.client.protocol.wire import Repeat, Request, is_unknown, parse_json
-from peer.errors import AtollError, Conflict, Invalid, UnknownOutcome
+from peer.errors import AtollError, Conflict, UnknownOutcome, invalid_argument
 
 T = TypeVar("T")
 Conditions = tuple[str | None, str | None]
@@ -91,7 +91,7 @@ class ObjectOperations:
         from the name in `now` if it has that. Peers of version 0.10.0 and earlier refuse it (Invalid).
         """
         if limit is not None and limit < 1:
-            raise Invalid(f"limit {limit}: a page has room for at least one name", code="InvalidArgument")
+            raise invalid_argument(f"limit {limit}: a page has room for at least one name")
 
         asked = {
             "prefix": prefix or None,
@@ -320,7 +320,7 @@ class ObjectOperations:
         `forever` the end. Raises NotFound, Invalid, Conflict, Denied.
         """
         if user is None and group is None:  # the peer would make a link
-            raise Invalid("name a user or a group to share with", code="InvalidArgument")
+            raise invalid_argument("name a user or a group to share with")
         expires = None if life is None else _end_of(life)
         asked = given(key=key, prefix=prefix, user=user, group=group, expires=expires)
         asked |= {"bucket": bucket, "edit": edit, "forever": forever}
@@ -531,6 +531,4 @@ def _end_of(life: timedelta) -> str:
     try:
         return format_time(datetime.now(UTC) + life)
     except OverflowError:
-        raise Invalid(
-            "the link would expire after the year 9999; give a shorter time", code="InvalidArgument"
-        ) from None
+        raise invalid_argument("the link would expire after the year 9999; give a shorter time") from None

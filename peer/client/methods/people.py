@@ -30,7 +30,7 @@ from peer.client.protocol.calls import (
 )
 from peer.client.protocol.core import Core
 from peer.client.protocol.wire import Repeat, parse_json
-from peer.errors import AtollError, Denied, Invalid
+from peer.errors import AtollError, Denied, Invalid, invalid_argument
 
 
 @dataclass(frozen=True, slots=True)
@@ -563,7 +563,7 @@ class AccountOperations:
 def _path(kind: str, name: str) -> str:
     """The path of one record, such as a user. Raises Invalid for an empty or blank name."""
     if not wire.text("a name", name).strip():
-        raise Invalid("a name has at least one character", code="InvalidArgument")
+        raise invalid_argument("a name has at least one character")
     return f"/v1/{kind}/{quote(name, safe='')}"
 
 

@@ -13,7 +13,7 @@ from peer.client.methods.operations import Operation
 from peer.client.model import Record
 from peer.client.protocol import wire
 from peer.client.protocol.calls import Call, Steps, Trace, every, remove, send
-from peer.errors import Invalid
+from peer.errors import invalid_argument
 
 T = TypeVar("T")
 
@@ -138,16 +138,14 @@ class PolicyOperations:
 def names(given: Iterable[str] | None) -> list[str] | None:
     """Names of policies or groups, as peers keep them."""
     if isinstance(given, str):
-        raise Invalid(
-            f"policies and groups are lists of names, as in [{given[:80]!r}]", code="InvalidArgument"
-        )
+        raise invalid_argument(f"policies and groups are lists of names, as in [{given[:80]!r}]")
     return None if given is None else sorted({wire.text("a name", name) for name in given})
 
 
 def path_of(kind: str, name: str, tenant: str | None = None) -> str:
     """The path of a record whose name needs a letter or digit."""
     if not wire.text("a name", name).strip(" ."):
-        raise Invalid("a name has at least one letter or digit", code="InvalidArgument")
+        raise invalid_argument("a name has at least one letter or digit")
     return f"/v1/{kind}/{quote(name, safe='')}" + wire.query({"tenant": tenant})
 
 

@@ -29,6 +29,7 @@ from peer.errors import (
     Unavailable,
     UnknownArgument,
     UnknownOutcome,
+    invalid_argument,
 )
 
 MAX_KEY_BYTES = 1024
@@ -99,7 +100,7 @@ def repeat_of_deletion(versions: Iterable[str | None]) -> Repeat:
 def text(what: str, given: object) -> str:
     """Return `given` if it is a str. Raises Invalid otherwise; `what` says in the message what it was given for."""
     if not isinstance(given, str):
-        raise Invalid(f"{what} is text (str), not {type(given).__name__}", code="InvalidArgument")
+        raise invalid_argument(f"{what} is text (str), not {type(given).__name__}")
     return given
 
 
@@ -169,7 +170,7 @@ def conditions(if_match: str | None, if_none_match: str | None) -> dict[str, str
         if etag is not None:
             bare = text(f"the ETag for {name}", etag).strip().strip('"')
             if '"' in bare or not bare.isascii() or not bare.isprintable():
-                raise Invalid(f"{etag!r} is not an ETag", code="InvalidArgument")
+                raise invalid_argument(f"{etag!r} is not an ETag")
             headers[name] = "*" if bare == "*" else f'"{bare}"'
     return headers
 

@@ -28,7 +28,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.hazmat.primitives.ciphers.algorithms import AES256
 from cryptography.hazmat.primitives.ciphers.modes import CTR
 
-from peer.errors import Invalid, KeyNeeded
+from peer.errors import Invalid, KeyNeeded, invalid_argument
 from peer.objects.encryption.ciphers import KEY_BYTES, apply
 
 NONCE_BYTES: Final = 16
@@ -98,7 +98,7 @@ def check(envelope: bytes, access: Access) -> None:
         if not envelope:
             raise Invalid("the object is not encrypted with a key of its client (SSE-C); leave the key out")
         if access.sums(envelope) is None:
-            raise Invalid("the object is encrypted with another key (SSE-C)", code="InvalidArgument")
+            raise invalid_argument("the object is encrypted with another key (SSE-C)")
 
 
 class Keystream:

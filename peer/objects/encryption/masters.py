@@ -21,7 +21,7 @@ from blake3 import blake3
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-from peer.errors import AtollError, Corrupt, Invalid, Unavailable
+from peer.errors import AtollError, Corrupt, Unavailable, invalid_argument
 
 FINGERPRINT_BYTES: Final = 8
 KEYS_MOST: Final = 16
@@ -38,9 +38,8 @@ def masters_in(text: str, source: str) -> list[bytes]:
     lines = [line.partition("#")[0].strip() for line in text.splitlines()]
     found = [line for line in lines if line]
     if not found or len(found) > KEYS_MOST or not all(map(_KEY.fullmatch, found)):
-        raise Invalid(
-            f"{source} holds no master key: give 64 hex digits, as `openssl rand -hex 32` prints them, or a few such lines",
-            code="InvalidArgument",
+        raise invalid_argument(
+            f"{source} holds no master key: give 64 hex digits, as `openssl rand -hex 32` prints them, or a few such lines"
         )
     return [bytes.fromhex(line) for line in found]
 

@@ -17,7 +17,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple, Protocol, TypeVar
 
-from peer.errors import AtollError, Conflict, Invalid
+from peer.errors import AtollError, Conflict, Invalid, invalid_argument
 from peer.objects import callers, fields
 from peer.objects.allowance import Allowance, metered
 from peer.objects.conditions import Conditions, try_again
@@ -264,9 +264,7 @@ class Multipart:
         known. Raises Invalid unless `number` is from 1 to PARTS_MOST, and as `_taking_parts`."""
         place = upload_in(upload)
         if not 1 <= number <= PARTS_MOST:
-            raise Invalid(
-                f"parts have numbers from 1 to {PARTS_MOST:,}, not {number}", code="InvalidArgument"
-            )
+            raise invalid_argument(f"parts have numbers from 1 to {PARTS_MOST:,}, not {number}")
         known, user = await self._at(
             bucket, key, place, lambda rows: self._taking_parts(rows, found, customer)
         )
@@ -515,7 +513,7 @@ def _place_of(upload: str) -> bytes:
     """Return the place of an upload id. Raises Invalid if it is malformed."""
     place = place_in(upload)
     if place is None:
-        raise Invalid(f"{upload[:80]!r} is not an upload id", code="InvalidArgument")
+        raise invalid_argument(f"{upload[:80]!r} is not an upload id")
     return place
 
 

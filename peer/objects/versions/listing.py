@@ -14,7 +14,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from operator import attrgetter
 
-from peer.errors import Invalid
+from peer.errors import invalid_argument
 from peer.objects.heads import NEVER, NULL, Bucket, Head, place_in, version_at
 from peer.objects.pages import Current, PageBuilder, Position, settle_heads
 from peer.objects.versions.history import column_of
@@ -204,7 +204,7 @@ def _place_behind(after: str, apart: list[Head]) -> bytes | None:
         return next((version.place for version in apart if version.is_null), None)
     place = place_in(after)
     if place is None:
-        raise Invalid(f"{after[:80]!r} is not a version id", code="InvalidArgument")
+        raise invalid_argument(f"{after[:80]!r} is not a version id")
     return place
 
 

@@ -15,7 +15,7 @@ from datetime import UTC, date, datetime, timedelta
 from typing import Final, NamedTuple
 
 from peer.base.times import DAY_US, SECOND_US, iso_time
-from peer.errors import Denied, Invalid
+from peer.errors import Denied, Invalid, invalid_argument
 from peer.objects import fields
 from peer.objects.fields import More
 from peer.objects.heads import Bucket, Head
@@ -89,11 +89,11 @@ class Default(NamedTuple):
         if self == Default():
             return self
         if self.mode not in MODES:
-            raise Invalid(f"the mode is {' or '.join(MODES)}, not {self.mode[:80]!r}", code="InvalidArgument")
+            raise invalid_argument(f"the mode is {' or '.join(MODES)}, not {self.mode[:80]!r}")
         if (self.days > 0) == (self.years > 0) or min(self.days, self.years) < 0:
-            raise Invalid("give either days or years, 1 or more", code="InvalidArgument")
+            raise invalid_argument("give either days or years, 1 or more")
         if self.total_days > DAYS_MOST:
-            raise Invalid(f"retention may last {DAYS_MOST:,} days at most", code="InvalidArgument")
+            raise invalid_argument(f"retention may last {DAYS_MOST:,} days at most")
         return self
 
     @property

@@ -98,7 +98,7 @@ class Lookup:
         message = messages.Ballot(self._replica.tag, row, gate)
         poll = Poll(self._replica.env, self._replica.send, message, living, ASK_S)
         await poll.run()
-        ballots: dict[str, bytes] = {member: reply.ballot for member, reply in poll.oks}
+        ballots = {member: reply.ballot for member, reply in poll.oks}
         newest = max(ballots.values(), default=NONE)
         if newest == NONE:
             return dict.fromkeys(owners)

@@ -20,7 +20,7 @@ from peer.replication.agreement.identity import Amnesia
 from peer.replication.healing.departure import Departure, Removed
 from peer.replication.healing.eviction import Eviction
 from peer.replication.healing.transition import Transition
-from peer.replication.messages import EPOCH_GET, Join
+from peer.replication.messages import EpochGet, Join
 from peer.replication.replica import Replica
 from peer.rpc.peers import Peers
 from peer.runtime.cluster_file import joined_at
@@ -266,7 +266,7 @@ class Link(SimLink):
         if not there.running or there.id != member_id:
             return False
         try:
-            await self.call_address(host, port, (EPOCH_GET, 0), timeout_s)
+            await self.call_address(host, port, EpochGet(0), timeout_s)
         except AtollError:
             return None
         return True
