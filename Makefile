@@ -39,7 +39,7 @@ test-slow: compiled
 SINCE ?= $(shell git rev-parse --verify --quiet --abbrev-ref origin/main || echo main)
 test-changed: $(DEV)
 	@files=$$($(BIN)/python -m tests.support.changed $(SINCE)) || exit; \
-	echo "$$(echo $$files | wc -w) test files concern the changes since $(SINCE)."; \
+	echo "$$(echo $$files | wc -w) test files concern the changes since $(SINCE); only their slow tests run."; \
 	[ -z "$$files" ] || $(BIN)/python $(TESTS) -m slow $$files || [ $$? = 5 ]
 
 test-outside: $(DEV) clients containers

@@ -139,6 +139,7 @@ def test_formats_md_has_the_format_levels_of_the_code() -> None:
         for level, needed in levels.NEEDS.items()
     ]
     assert told == wanted
+    assert max(levels.NEEDS) == levels.READS, "declare the level above READS"
 
 
 def test_format_levels_are_named_from_their_table() -> None:
