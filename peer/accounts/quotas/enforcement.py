@@ -87,11 +87,15 @@ class Ledger:
         self.used_s = 0.0
         self.left: Amount | None = None
         """What was left of the limits when the coordinator last asked."""
+        self._limits: Limits | None = None
         self._settling: deque[tuple[float, Amount]] = deque()
 
     def take(self, wanted: Amount, limits: Limits, now_s: float) -> bool:
-        """Take space for a request from the block. Return False, and take nothing, if the block is too small. `limits`
-        only says which of bytes and objects are limited, and so have to fit."""
+        """Take space for a request from the block. Return False, and take nothing, if the block is too small. A block
+        holds only for the `limits` under which it was granted."""
+        if self._limits not in (None, limits):
+            self.free, self.left = NOTHING, None
+        self._limits = limits
         if not _within(wanted, self.free, limits):
             return False
         self.free, self.held, self.used_s = _less(self.free, wanted), self.held.plus(wanted), now_s
@@ -183,6 +187,10 @@ class Quotas:
             found.append(
                 LimitedAccount(b"u" + user, "user", limits, labels, partial(_read, self._users.get, user))
             )
+        if self._ledgers and not only_bucket:
+            # Writes pass the block of a lifted limit by, so it must not count when that limit returns.
+            accounts = {b"b" + bucket.id, b"t" + bucket.tenant, b"u" + user}
+            self._reserved([*accounts - {one.account for one in found}], tight=True)
         return Allowance(self, found) if found else None
 
     async def _of_bucket(self, bucket: Bucket) -> Limits:
