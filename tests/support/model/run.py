@@ -166,6 +166,8 @@ class Run:
                     assert is_as_locked, f"keeping: the lock of {key} became weaker"
                 else:
                     added.append((key, version))
+            if bucket.versioning == "suspended" and any(one.id == "null" for one in bucket.keys[key]):
+                known.pop(("null", None), None)  # a write replaces the null delete marker
             is_replaced = bucket.versioning == "off" and bucket.keys[key]
             assert not known or is_replaced, f"keeping: {bucket.name}/{key} lost {list(known)}"
         return added

@@ -76,7 +76,7 @@ def send_to_link(run: Run, which: Which):
         0 if which == "first" else -1
     ]
     bucket, content, key = ref.bucket_of(link), run.new_content("inline"), f"{link.name}xenon"
-    need(not (bucket and link.receives and bucket.current(key)))
+    need(not (bucket and link.receives and bucket.keys.get(key)))  # it would get a random name (DROP-2)
     answer = run.api(GUEST, "PUT", f"{link.path}/xenon", content.body)
     if judge(answer, bool(bucket) and run.may_store(ref.opens(link, "write", bucket, key), bucket)):
         bucket.add(key, Version(content, ref.day))
