@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import inspect
-from collections import namedtuple
 from collections.abc import Callable, Sequence
+from operator import itemgetter
 from typing import ClassVar, Self, dataclass_transform
 
 Array = Sequence[object]
@@ -39,7 +39,7 @@ class Record(tuple[object, ...]):
                 setattr(cls, name, _optional(at, defaults[name]))
             else:
                 array = _tuple_of(sent)
-                setattr(cls, name, vars(_Positions)[_Positions._fields[at]])
+                setattr(cls, name, property(itemgetter(at)))
         # Compiled, as that of a NamedTuple is: every put and get makes several records.
         new = eval(f"lambda cls, {', '.join(cls._fields)}: new(cls, {array})", {"new": tuple.__new__})
         new.__defaults__ = tuple(defaults.values())
@@ -57,10 +57,6 @@ class Record(tuple[object, ...]):
 
     def __reduce__(self) -> tuple[object, ...]:
         return self.of, (tuple(self),)
-
-
-_Positions = namedtuple("_Positions", "a b c d e f g h i j k l m n o p")
-"""Its attributes read an element of a tuple faster than a property does."""
 
 
 def _tuple_of(expressions: Sequence[str]) -> str:
