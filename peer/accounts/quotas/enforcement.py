@@ -96,6 +96,7 @@ class Ledger:
         if self._limits not in (None, limits):
             self.free, self.left = NOTHING, None
         self._limits = limits
+        self._release_idle(now_s)
         if not _within(wanted, self.free, limits):
             return False
         self.free, self.held, self.used_s = _less(self.free, wanted), self.held.plus(wanted), now_s
@@ -119,12 +120,15 @@ class Ledger:
         """All that is reserved now: asked for, free, taken by requests, or just stored. First releases what has settled
         (QUOTA-2), and the rest of a block that was not used for IDLE_S."""
         self._release_settled(now_s)
-        if now_s > self.used_s + IDLE_S:
-            self.free = NOTHING
+        self._release_idle(now_s)
         total = self.asked.plus(self.free).plus(self.held)
         for _, amount in self._settling:
             total = total.plus(amount)
         return total
+
+    def _release_idle(self, now_s: float) -> None:
+        if now_s > self.used_s + IDLE_S:
+            self.free = NOTHING
 
     def _release_settled(self, now_s: float) -> None:
         """Drop the reservations whose settling time has ended by `now_s`."""

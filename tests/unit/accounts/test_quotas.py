@@ -291,3 +291,20 @@ def test_far_from_the_limit_a_gateway_rarely_asks_the_others() -> None:
         assert a.accounts.quotas.refused == {"bucket": 0, "tenant": 0, "user": 0}
 
     simulate(scenario, Limits(bytes=1 << 40, objects=1_000_000))
+
+
+@pytest.mark.parametrize("change", ["lowered", "lifted", "lifted while this peer was idle"])
+def test_a_block_does_not_outlast_its_limit(change: str) -> None:
+    """Goal: room that a gateway has reserved earlier admits nothing into a bucket that is full by now."""
+
+    async def scenario(world: World, a: Limited, b: Limited, c: Limited) -> None:
+        await a.put(b"first", b"x" * 100)
+        if change != "lowered":
+            writer = a if change == "lifted" else b
+            await writer.limit(UNLIMITED)
+            await writer.put(b"rest", b"x" * 900)
+            await asyncio.sleep(0 if writer is a else IDLE_S + 1)
+        await a.limit(Limits(bytes=100 if change == "lowered" else 1000))
+        assert await outcomes(a.put(b"more", b"x")) == ["QuotaExceeded"]
+
+    simulate(scenario, Limits(bytes=1000))
