@@ -344,3 +344,16 @@ def test_a_sync_leaves_unchanged_objects_their_version_and_acl(
     assert [one.key for one in client.versions(bucket)] == ["open", "other"]
     (folder / "open").write_bytes(b"longer")
     assert "open loses its public ACL" in atoll("sync", str(folder), f"s3://{bucket}").err
+
+
+@pytest.mark.parametrize("sources", ["{0}/a/open", "{0}/a/o {0}/a/open", "-r {0}/a", "--rename -r {0}/a"])
+def test_a_move_names_the_objects_that_lose_a_public_acl(
+    atoll: Atoll, s3: Any, bucket: str, sources: str
+) -> None:
+    s3.put_object(Bucket=bucket, Key="a/open", Body=b"x", ACL="public-read")
+    s3.put_object(Bucket=bucket, Key="a/o", Body=b"x")
+    ran = atoll("mv", *sources.format(bucket).split(), f"{bucket}/b/")
+    assert ran.code == 0 and ran.err.count("ACL") == 1 and "b/open has lost its public ACL" in ran.err, (
+        ran.err
+    )
+    assert len(s3.get_object_acl(Bucket=bucket, Key="b/open")["Grants"]) == 1

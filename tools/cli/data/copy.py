@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from functools import partial
 from itertools import compress
 from typing import Any, TypeVar
 
@@ -12,7 +13,7 @@ import click
 
 from peer.client.model import Moved, Stored, name_of
 from peer.client.sync import Client
-from peer.errors import Conflict, NotFound, UnknownArgument
+from peer.errors import Conflict, Denied, NotFound, UnknownArgument
 from tools.cli.data.describing import of_version, pairs_in
 from tools.cli.data.measure import COUNT_S, measure
 from tools.cli.data.places import Below, below, local_names
@@ -34,6 +35,8 @@ class Pair:
 
     source: tuple[str, str]
     target: tuple[str, str]
+    public: bool = False
+    """Whether the source's own ACL is known to let others read it."""
 
 
 J = TypeVar("J")
@@ -206,11 +209,14 @@ def _run(
             named = [Pair((source.bucket, source.prefix), (target.bucket, target.prefix))]
         else:
             singles = list(_singles(names))
+            if verb == "moved":
+                singles = [replace(one, public=_is_public(client, *one.source)) for one in singles]
             total, pairs = len(singles), iter(singles)
             named = [one for one in singles if not one.source[1].endswith("/")]
         audience = Audience(client)
         if verb == "moved":
             stack.enter_context(_telling_remaining(client, named, recursive))
+            work = partial(_warning_of_acl, work, audience)
         if with_links:
             stack.enter_context(links_following(client, [(one.source, one.target) for one in named]))
         if total == 1 and not recursive:
@@ -228,6 +234,21 @@ def _run(
                 steps,
                 jobs,
             )
+
+
+def _is_public(client: Client, bucket: str, key: str) -> bool:
+    with suppress(Denied, NotFound):  # only a listing tells it, and a move needs no right to list
+        return any(
+            one.public and name_of(one) == key for one in client.list_page(bucket, key, limit=1).objects
+        )
+    return False
+
+
+def _warning_of_acl(move: Work, audience: Audience, client: Client, pair: Pair) -> Stored:
+    moved = move(client, pair)
+    if pair.public:
+        audience.say(clean(f"warning: {'/'.join(pair.target)} has lost its public ACL in the move"))
+    return moved
 
 
 def _announced(pairs: Iterable[Pair], audience: Audience) -> Iterator[Pair]:
@@ -320,4 +341,8 @@ def _in_tree(client: Client, source: Below, target: Below) -> Iterator[Pair]:
     """Each object below `source`, with the place below `target` to which it is copied."""
     for info in client.list(source.bucket, source.prefix):
         key = name_of(info)
-        yield Pair((source.bucket, key), (target.bucket, target.prefix + key[len(source.prefix) :]))
+        yield Pair(
+            (source.bucket, key),
+            (target.bucket, target.prefix + key[len(source.prefix) :]),
+            bool(info.public),
+        )
