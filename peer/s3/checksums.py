@@ -10,12 +10,16 @@ import base64
 import hashlib
 import re
 from collections.abc import Callable, Iterable
-from typing import NamedTuple, Protocol
-
-from awscrt import checksums as crc
+from functools import cache
+from importlib import import_module
+from types import ModuleType
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from peer.http.digests import from_base64
 from peer.s3.errors import S3Error
+
+if TYPE_CHECKING:
+    from awscrt import checksums as crc
 
 HEADER_PREFIX = "x-amz-checksum-"
 NO_CHECKSUMS = frozenset(HEADER_PREFIX + name for name in ("algorithm", "mode", "type"))
@@ -24,6 +28,12 @@ FULL_OBJECT = "FULL_OBJECT"
 COMPOSITE = "COMPOSITE"
 _COPIED_BYTES = 256 * 1024
 _WRITTEN = re.compile(r"[A-Za-z0-9+/]+={0,2}(-[0-9]+)?")
+
+
+@cache
+def _library() -> ModuleType:
+    """Loaded at the first use, as it takes 4 MiB."""
+    return import_module("awscrt.checksums")
 
 
 class Hasher(Protocol):
@@ -148,19 +158,29 @@ def encoded(hasher: Hasher) -> str:
     return base64.b64encode(hasher.digest()).decode()
 
 
+def _crc(name: str, size: int, *, composite: bool = True) -> Algorithm:
+    return Algorithm(
+        name,
+        size,
+        lambda: Crc(getattr(_library(), name), size),
+        lambda *values: getattr(_library(), f"combine_{name}")(*values),
+        composite,
+    )
+
+
 ALGORITHMS = {
     found.name: found
     for found in (
-        Algorithm("crc32", 4, lambda: Crc(crc.crc32, 4), crc.combine_crc32),
-        Algorithm("crc32c", 4, lambda: Crc(crc.crc32c, 4), crc.combine_crc32c),
-        Algorithm("crc64nvme", 8, lambda: Crc(crc.crc64nvme, 8), crc.combine_crc64nvme, composite=False),
+        _crc("crc32", 4),
+        _crc("crc32c", 4),
+        _crc("crc64nvme", 8, composite=False),
         Algorithm("sha1", 20, lambda: hashlib.sha1(usedforsecurity=False)),
         Algorithm("sha256", 32, hashlib.sha256),
         Algorithm("sha512", 64, hashlib.sha512),
         Algorithm("md5", 16, lambda: hashlib.md5(usedforsecurity=False)),
-        Algorithm("xxhash64", 8, lambda: XXHash(crc.XXHash.new_xxhash64)),
-        Algorithm("xxhash3", 8, lambda: XXHash(crc.XXHash.new_xxhash3_64)),
-        Algorithm("xxhash128", 16, lambda: XXHash(crc.XXHash.new_xxhash3_128)),
+        Algorithm("xxhash64", 8, lambda: XXHash(_library().XXHash.new_xxhash64)),
+        Algorithm("xxhash3", 8, lambda: XXHash(_library().XXHash.new_xxhash3_64)),
+        Algorithm("xxhash128", 16, lambda: XXHash(_library().XXHash.new_xxhash3_128)),
     )
 }
 USUAL = "crc64nvme"

@@ -5,6 +5,7 @@ A decorator adds them to a command. Their values are collected in one `Settings`
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -13,6 +14,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 from click.core import ParameterSource
 
+from peer.base.textfile import read_text, text_of
 from peer.errors import Invalid
 from tools.clikit.config_file import ConfigFile
 from tools.clikit.rules import excludes
@@ -198,3 +200,15 @@ def confirms(command: F) -> F:
         default=None,
         help="Answer yes to all yes/no questions.",
     )(command)
+
+
+def read_secret(name: str) -> str:
+    """Read the secret from the file `name`, or one line from stdin for `-`. White space around it is removed. Raises
+    Invalid if it is empty or cannot be read."""
+    try:
+        text = text_of(sys.stdin.buffer.readline(), "stdin") if name == "-" else read_text(Path(name))
+    except OSError as problem:
+        raise Invalid(f"{name} cannot be read: {problem.strerror}") from None
+    if not text.strip():
+        raise Invalid(f"{name} is empty; it should hold a secret key")
+    return text.strip()

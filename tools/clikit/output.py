@@ -9,6 +9,8 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any
 
+import click
+
 from peer.base.words import counted, is_one_line
 from tools.clikit.common_options import command_name, current
 
@@ -198,3 +200,8 @@ count_text = counted
 def time_text(moment: datetime) -> str:
     """A time as text, in UTC, to the second."""
     return moment.astimezone(UTC).strftime("%Y-%m-%d %H:%M:%SZ")
+
+
+def note(text: str) -> None:
+    """Print a message on stderr, with control characters other than line breaks made visible."""
+    click.echo(clean_lines(text), err=True)

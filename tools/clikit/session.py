@@ -15,7 +15,7 @@ from urllib.parse import urlsplit
 import click
 
 from peer.base.documents import BadDocument, parse_json
-from peer.base.textfile import read_text, text_of
+from peer.base.textfile import read_text
 from peer.base.uncoded import MISSING_BUCKET
 from peer.client.profile import Profile, config_path, load_profile, read_profiles
 from peer.client.protocol.attempts import PATIENCE_S
@@ -23,8 +23,9 @@ from peer.client.protocol.peers import normal_url
 from peer.client.sync import Client
 from peer.errors import AtollError, Denied, Invalid, NotFound
 from tools.clikit.common_options import Settings, current
+from tools.clikit.common_options import read_secret as read_secret
 from tools.clikit.exits import OfOtherTenant, UnsafeRefusal
-from tools.clikit.output import clean_lines
+from tools.clikit.output import note as note
 
 if TYPE_CHECKING:
     from peer.client.aio import AsyncClient
@@ -204,18 +205,6 @@ def given_keys(settings: Settings) -> tuple[str, str] | None:
     return settings.access_key, secret
 
 
-def read_secret(name: str) -> str:
-    """Read the secret from the file `name`, or one line from stdin for `-`. White space around it is removed. Raises
-    Invalid if it is empty or cannot be read."""
-    try:
-        text = text_of(sys.stdin.buffer.readline(), "stdin") if name == "-" else read_text(Path(name))
-    except OSError as problem:
-        raise Invalid(f"{name} cannot be read: {problem.strerror}") from None
-    if not text.strip():
-        raise Invalid(f"{name} is empty; it should hold a secret key")
-    return text.strip()
-
-
 def keys_in(path: Path) -> tuple[str, str]:
     """Read the access key and the secret key from a credentials file. Raises Invalid."""
     return _credentials_in(path)[:2]
@@ -265,11 +254,6 @@ def _warn_if_readable() -> None:
     with suppress(OSError):
         if config_path().stat().st_mode & 0o077:
             note(f"warning: others can read the keys in {config_path()}; run: chmod 600 {config_path()}")
-
-
-def note(text: str) -> None:
-    """Print a message on stderr, with control characters other than line breaks made visible."""
-    click.echo(clean_lines(text), err=True)
 
 
 def can_ask() -> bool:

@@ -7,6 +7,7 @@ are 300 MiB under a hundred streams at once and 100 MiB when idle. One long stre
 from __future__ import annotations
 
 import re
+import subprocess
 import sys
 import threading
 import time
@@ -165,3 +166,9 @@ def test_memory_stays_bounded_under_a_hundred_streams_and_one_of_4_gib(
     assert max(found["puts"], found["gets"]) < BUSY_MIB
     assert found["growth"] < 50
     assert max(found["idle"], found["after"]) < IDLE_MIB
+
+
+def test_a_peer_does_not_load_what_it_may_never_need() -> None:
+    script = "import sys, tools.cli.machine.peer_command, peer.runtime.run; print(*sys.modules)"
+    loaded = subprocess.check_output([sys.executable, "-c", script], text=True, timeout=120).split()
+    assert not {"peer.client", "awscrt", "pyeclib", "rich"}.intersection(loaded)

@@ -16,11 +16,10 @@ from click.core import ParameterSource
 from peer.base.system import exists, is_file
 from peer.runtime import settings
 from peer.runtime.option import Option
-from tools.clikit.common_options import Folder, current, lists
+from tools.clikit.common_options import Folder, current, lists, read_secret
 from tools.clikit.exits import USAGE
-from tools.clikit.output import Column, emit
+from tools.clikit.output import Column, emit, note
 from tools.clikit.rules import needs
-from tools.clikit.session import note, read_secret
 
 F = TypeVar("F", bound=Callable[..., Any])
 _BASE_PORT = Option(
