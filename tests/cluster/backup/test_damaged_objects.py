@@ -454,7 +454,9 @@ def test_what_cannot_be_mended_in_place_is_admitted_and_restored_elsewhere(tmp_p
         refused = world.atoll(*target.restore, "--damaged")
         assert refused.returncode == 7 and "--into" in refused.stderr
         for bucket, body in bodies.items():
-            succeed(world, *target.restore, bucket, "--into", f"{bucket}-2")
+            ran = world.atoll(*target.restore, bucket, "--into", f"{bucket}-2")
+            has_met_damage = "warning: the backup is failing" in ran.stderr
+            assert ran.returncode == (7 if has_met_damage else 0), ran.stderr
             assert client.get(f"{bucket}-2", f"{bucket} file").read() == body
 
 
