@@ -10,7 +10,8 @@ from peer.backup.target.names import ACCOUNTS, BUCKETS, folder_of
 from peer.backup.target.records import Described
 from peer.client.methods.restoring import Reader
 from peer.client.sync import Client
-from peer.errors import Conflict, Invalid, NotFound, UnknownArgument
+from peer.errors import Conflict, Invalid, NotFound
+from ring.levels import SERIALS_LEVEL
 from tools.clikit.output import clean
 from tools.clikit.session import note
 from tools.restoring.plan import Part, Plan, listed
@@ -53,14 +54,15 @@ def _readers(plan: Plan, part: Part, client: Client) -> Sequence[Reader]:
     asked["tenant"] = plan.tenant
     try:
         (outcome,) = client.restore_step("readers", [bucket], dry=True, note=asked)
+        if links := list(_saved_links(plan, outcome.readers)):
+            (outcome,) = client.restore_step("readers", [bucket, *links], dry=True, note=asked)
     except Invalid as error:
         if error.code in ("NoSuchBucket", "NoSuchPath"):  # the restore fails, too, and says what to do
             return ()
-        if error.code != "InvalidArgument" or not _is_older(client):
+        # Only the level tells whether the peer may be older: a further request can reach another one.
+        if error.code != "InvalidArgument" or client.ring().get("format_level", 0) >= SERIALS_LEVEL:
             raise
         return _at_older_peer(plan, part, client)
-    if links := list(_saved_links(plan, outcome.readers)):
-        (outcome,) = client.restore_step("readers", [bucket, *links], dry=True, note=asked)
     return outcome.readers
 
 
@@ -68,14 +70,6 @@ def _saved_links(plan: Plan, readers: Sequence[Reader]) -> Iterator[dict[str, An
     for key in sorted({reader.link for reader in readers if reader.link})[:MAX_LINKS]:
         records = plan.source.folder(folder_of(ACCOUNTS, key.encode())).at(plan.at_us)
         yield from (entry_of(read) for read in plan.source.describe(records) if isinstance(read, Described))
-
-
-def _is_older(client: Client) -> bool:
-    try:
-        client.restore_step("version", [], dry=True, note={"tenant": ""})
-    except UnknownArgument:
-        return True
-    return False
 
 
 def _at_older_peer(plan: Plan, part: Part, client: Client) -> Sequence[Reader]:

@@ -12,7 +12,7 @@ import pytest
 
 from peer.client import Client
 from peer.client.methods.people import Grant
-from peer.errors import UnknownArgument
+from peer.errors import Invalid, UnknownArgument
 from tests.support.backup.drills import Target, claimed_at_target, site, succeed
 from tests.support.cli.runner import Atoll, Ran
 from tests.support.cluster.world import ClusterWorld
@@ -240,3 +240,21 @@ def test_it_goes_on_through_a_peer_that_cannot_check_the_destination(
 
     monkeypatch.setattr(Client, "restore_step", older)
     assert restore("ann-files", "--into", "mixed").code == 0 and keys(made.ann, "mixed") == ["in/ann"]
+
+
+def test_it_asks_first_if_an_older_peer_among_new_ones_cannot_name_the_readers(
+    made: Made, restore: Restore, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    step = Client.restore_step
+
+    def older(client: Client, name: str, *args: Any, **more: Any) -> Any:
+        if name == "readers":
+            raise Invalid("no such step", code="InvalidArgument")
+        return step(client, name, *args, **more)
+
+    monkeypatch.setattr(Client, "restore_step", older)
+    monkeypatch.setattr(Client, "ring", lambda _: {"format_level": 10})
+    ran = restore("ann-files", "--into", "unnamed")
+    assert ran.code == 6 and "cannot name" in ran.err, ran.err
+    assert restore("ann-files", "--into", "unnamed", "--yes").code == 0
+    assert keys(made.ann, "unnamed") == ["in/ann"]
