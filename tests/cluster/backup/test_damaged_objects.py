@@ -472,7 +472,12 @@ def test_a_whole_disk_of_objects_is_listed_in_pages_and_mended(tmp_path: Path) -
         for path in files_of(world, 0):
             path.unlink()
         world.restart(0)
-        wait_until(lambda: world.json_of("/v1/cluster")["losses"]["objects"] == count, "all are listed", 180)
+
+        def listed() -> int:
+            return world.json_of("/v1/cluster")["losses"]["objects"]
+
+        while (before := listed()) != count:
+            wait_until(lambda: listed() > before, f"more than {before} are listed")
         names = world.atoll("repair", "damaged", "-o", "name").stdout.splitlines()
         assert names == [f"many/{number:04}" for number in range(count)]
         succeed(world, *target.restore, "--damaged")

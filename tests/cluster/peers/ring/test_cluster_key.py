@@ -26,7 +26,7 @@ from peer.accounts.machine import MACHINE, machine_secret
 from peer.accounts.records import AccessKey
 from peer.accounts.sealing import Sealer, fingerprint_of
 from peer.client import Client
-from peer.errors import AtollError, Corrupt, Refused, UnknownOutcome
+from peer.errors import AtollError, Corrupt, NoPeerAnswers, Refused, UnknownOutcome
 from peer.rpc.bulkserver import IDLE_S
 from peer.rpc.hello import WIRE_LEVEL, Hello
 from peer.rpc.sockets import connect
@@ -47,12 +47,14 @@ LARGE = 300_000
 
 
 class Insisting(Writer):
-    """Repeats a step whose outcome is unknown, as it is when all peers are killed."""
+    """Repeats a step that finds no peer or whose outcome is unknown, as when all peers are killed."""
 
     def _step(self, number: int) -> None:
-        while True:
-            with suppress(UnknownOutcome):
+        until_s = time.monotonic() + DEADLINE_S
+        while time.monotonic() < until_s:
+            with suppress(UnknownOutcome, NoPeerAnswers):
                 return super()._step(number)
+        return super()._step(number)
 
 
 class KeyMaker(Paced):
