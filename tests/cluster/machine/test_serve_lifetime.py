@@ -6,6 +6,7 @@ import sqlite3
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -92,7 +93,17 @@ def settle(world: MachineWorld, code: str) -> None:
             and (coding.get("code"), coding.get("done"), coding.get("survives_machines")) == (code, True, 1)
         )
 
+    def has_done(part: float) -> bool:
+        return is_settled(world.machines[0]) or (seen.get("coding", {}).get("part") or 0) >= part
+
     try:
+        for part in (
+            0.25,
+            0.5,
+            0.75,
+            0.9,
+        ):  # the coder yields to clients, so a busy machine needs many times as long
+            wait_until(partial(has_done, part), f"{part:.0%} of {code}", SETTLES_S)
         wait_until(lambda: all(map(is_settled, world.machines)), f"{code} on {disks} disks", SETTLES_S)
     except AssertionError as late:
         raise AssertionError(f"{late}: {seen.get('reasons')} {seen.get('coding')}") from None
