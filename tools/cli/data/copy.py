@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 
 import click
 
-from peer.client.model import Moved, Stored, name_of
+from peer.client.model import Moved, ObjectInfo, Stored, name_of
 from peer.client.sync import Client
 from peer.errors import Conflict, Denied, NotFound, UnknownArgument
 from tools.cli.data.describing import of_version, pairs_in
@@ -340,9 +340,9 @@ def _count(client: Client, source: Below, target: Below) -> int | None:
 def _in_tree(client: Client, source: Below, target: Below) -> Iterator[Pair]:
     """Each object below `source`, with the place below `target` to which it is copied."""
     for info in client.list(source.bucket, source.prefix):
-        key = name_of(info)
+        key, public = name_of(info), isinstance(info, ObjectInfo) and bool(info.public)
         yield Pair(
             (source.bucket, key),
             (target.bucket, target.prefix + key[len(source.prefix) :]),
-            bool(info.public),
+            public,
         )
