@@ -1,0 +1,152 @@
+"""Real file systems on modelled hard disks (`spindle.c`), which count their work and can lose their power."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from typing import NamedTuple
+
+import pytest
+
+from tests.support.cluster.machine_world import ACCESS, SECRET, MachineWorld
+from tests.support.s3.comparison import Account
+from tests.support.waiting import DEADLINE_S, wait_until
+
+DISK_BYTES = 8 << 30
+BUCKET = "data"
+MKFS_OPTIONS = {
+    "ext4": ["-b", "4096", "-E", "lazy_itable_init=0,lazy_journal_init=0"],
+    "xfs": [],
+    "btrfs": [],
+}
+
+
+class Work(NamedTuple):
+    seeks: float
+    flushes: float
+    read_bytes: float
+    written_bytes: float
+    busy_s: float
+
+
+class Spindle:
+    """A disk for the mount point `path`. Its own files lie in `home`."""
+
+    def __init__(self, program: Path, home: Path, path: Path, file_system: str) -> None:
+        self.path = path
+        self._program, self._file_system = program, file_system
+        self._image, self._fuse = home / "image", home / "fuse"
+        self._plugged = ExitStack()
+        self._fuse.mkdir(parents=True)
+        path.mkdir(parents=True, exist_ok=True)
+
+    def replace(self) -> None:
+        """Plug in an empty disk."""
+        self.discard()
+        with self._image.open("wb") as file:
+            file.truncate(DISK_BYTES)
+        _run(f"mkfs.{self._file_system}", "-q", *MKFS_OPTIONS[self._file_system], self._image)
+        self.replug()
+
+    def replug(self) -> None:
+        """Mount the disk anew: it has power, and nothing of it is cached."""
+        self._plugged.close()
+        model = self._plugged.enter_context(subprocess.Popen([self._program, self._image, self._fuse]))
+        self._plugged.callback(model.terminate)
+        wait_until(lambda: self._fuse.is_mount() or model.poll() is not None, "the model starts")
+        device = _run("losetup", "--find", "--show", "--direct-io=on", self._fuse / "disk")
+        self._plugged.callback(_unmount, self._fuse)
+        self._plugged.callback(_run, "losetup", "--detach", device)
+        _run("mount", "-o", "noatime", device, self.path)
+        self._plugged.callback(_unmount, self.path)
+
+    def discard(self) -> None:
+        self._plugged.close()
+        self._image.unlink(missing_ok=True)
+
+    def cut_power(self) -> None:
+        (self._fuse / "cut").open().close()
+
+    def sync(self) -> None:
+        _run("sync", "--file-system", self.path)
+
+    def drop_cache(self) -> None:
+        """Drop the contents of files from the kernel's cache. Their names and inodes stay."""
+        self.sync()
+        drop = ("dd", "if={}", "iflag=nocache", "count=0", "status=none")
+        _run("find", self.path, "-ignore_readdir_race", "-type", "f", "-size", "+64k", "-exec", *drop, ";")
+
+    @property
+    def work(self) -> Work:
+        """Since it was plugged in."""
+        return Work(*map(float, (self._fuse / "stats").read_text().split()))
+
+
+def work_of(disks: Sequence[Spindle], action: Callable[[], object]) -> Work:
+    """What the disks do together for an action, including the writes that it leaves to the kernel."""
+
+    def total() -> list[float]:
+        for disk in disks:
+            disk.sync()
+        return [sum(counts) for counts in zip(*(disk.work for disk in disks), strict=True)]
+
+    before = total()
+    action()
+    return Work(*(now - then for now, then in zip(total(), before, strict=True)))
+
+
+@contextmanager
+def spindles(home: Path, paths: Iterable[Path], file_system: str = "ext4") -> Iterator[list[Spindle]]:
+    """Mount an empty disk at each path."""
+    if os.geteuid() or not all(map(os.path.exists, ("/dev/fuse", "/dev/loop-control"))):
+        pytest.skip("a modelled disk needs root, FUSE and loop devices")
+    home.mkdir(parents=True)
+    _run("cc", "-O2", Path(__file__).with_name("spindle.c"), "-lfuse3", "-lm", "-o", home / "spindle")
+    disks = [Spindle(home / "spindle", home / str(at), path, file_system) for at, path in enumerate(paths)]
+    with ExitStack() as plugged:
+        for disk in disks:
+            plugged.callback(disk.discard)
+            disk.replace()
+        yield disks
+
+
+class Nas(NamedTuple):
+    """One `atoll serve` on four disks, with BUCKET."""
+
+    world: MachineWorld
+    disks: list[Spindle]
+    account: Account
+
+    def atoll(self, *words: str) -> None:
+        ran = self.world.atoll(*words)
+        assert ran.returncode == 0, ran.stderr
+
+    def replace_disk(self) -> Spindle:
+        (machine,) = self.world.machines
+        assert machine.stop() == 0
+        self.disks[-1].replace()
+        machine.start().wait_ready()
+        return self.disks[-1]
+
+
+@contextmanager
+def nas(home: Path, *options: str, file_system: str = "ext4") -> Iterator[Nas]:
+    world = MachineWorld(home, disks=4, options=options)
+    (machine,) = world.machines
+    with spindles(home / "spindles", machine.disks, file_system) as disks, world:
+        account = Account(machine.s3_url, ACCESS, SECRET)
+        account.do("PUT", BUCKET)
+        yield Nas(world, disks, account)
+
+
+def _unmount(path: Path) -> None:
+    wait_until(lambda: not subprocess.run(["umount", path], capture_output=True).returncode, f"umount {path}")
+
+
+def _run(*command: str | Path) -> str:
+    done = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_S)
+    assert done.returncode == 0, f"{command}: {done.stderr}"
+    return done.stdout.strip()
