@@ -70,10 +70,10 @@ def _minio_server(root: Account, *drives: str | Path) -> tuple[list[str | Path],
 
 
 @contextmanager
-def minio(home: Path) -> Iterator[Account]:
-    """Start MinIO with one drive, `home`/drive; yield its root user."""
+def minio(home: Path, *drives: Path) -> Iterator[Account]:
+    """Start MinIO with these drives, by default `home`/drive; yield its root user."""
     root = Account(f"http://127.0.0.1:{free_base(1)}", "root", secrets.token_hex(16))
-    command, environment = _minio_server(root, home / "drive")
+    command, environment = _minio_server(root, *(drives or [home / "drive"]))
     home.mkdir(parents=True, exist_ok=True)
     with _started(home, *command, **environment) as server:
         _wait(server, home, root)

@@ -1,0 +1,101 @@
+"""What requests and background work cost four modelled hard disks, with the code 2+2."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from datetime import UTC, datetime
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from tests.support.backup.drills import Target
+from tests.support.cluster.throughput import wait_for
+from tests.support.cluster.tools import MIB, content
+from tests.support.effort import few
+from tests.support.importing.other_stores import minio
+from tests.support.s3.comparison import Account
+from tests.support.storage.spindles import BUCKET, Spindle, Work, nas, spindles, work_of
+
+pytestmark = pytest.mark.figures
+Figure = Callable[[str, object], None]
+PHOTO = 3_000_000
+REQUESTS = (  # method, size, how many, how many at once
+    ("PUT", few(32, 256) * MIB, 1, 1),
+    ("PUT", 8 * MIB, few(10, 30), 10),
+    ("PUT", PHOTO, few(8, 40), 4),
+    ("PUT", 128 << 10, few(8, 100), 4),
+    ("PUT", 4096, few(8, 100), 1),
+    ("PUT", 4096, few(64, 640), 32),
+    ("GET", PHOTO, few(8, 40), 4),
+)
+
+
+def send(account: Account, method: str, size: int, number: int, clients: int) -> None:
+    def one(serial: int) -> None:
+        path, body = f"{BUCKET}/{size}-{clients}/{serial}", content(size * clients + serial, size)
+        if method == "PUT":
+            account.do(method, path, body=body)
+        else:
+            assert account.do(method, path).body == body
+
+    with ThreadPoolExecutor(clients) as threads:
+        list(threads.map(one, range(number)))
+
+
+def costs(account: Account, disks: Sequence[Spindle]) -> Iterator[str]:
+    for method, size, number, clients in REQUESTS:
+        for disk in disks if method == "GET" else ():
+            disk.drop_cache()
+        work = work_of(disks, partial(send, account, method, size, number, clients))
+        yield f"{1000 * work.busy_s / number:,.0f} ms, {work.flushes / number:,.1f} flushes"
+
+
+def test_requests_beside_minio(tmp_path: Path, record_property: Figure) -> None:
+    drives = [tmp_path / f"drive{number}" for number in range(4)]
+    with spindles(tmp_path / "drives", drives) as disks, minio(tmp_path / "minio", *drives) as root:
+        wait_for(lambda: root.send("PUT", BUCKET).status == 200, "MinIO makes a bucket")
+        theirs = list(costs(root, disks))
+    with nas(tmp_path, "--code", "2+2") as box:
+        ours = list(costs(box.account, box.disks))
+    for (method, size, _, clients), one, other in zip(REQUESTS, ours, theirs, strict=True):
+        record_property(f"{method} of {size:,} bytes, {clients} at once", f"Atoll {one}; MinIO {other}")
+
+
+def test_background_work(tmp_path: Path, record_property: Figure) -> None:
+    def record(what: str, size: float, work: Work) -> None:
+        counts = f"{work.busy_s:.1f} s, {work.flushes:,.0f} flushes, {work.seeks:,.0f} seeks"
+        record_property(what, f"{size / 1e6 / work.busy_s:.0f} MB per second of a disk's time; {counts}")
+
+    def passes() -> list[int]:
+        workers = machine.json_of("/v1/cluster/workers")["workers"]
+        return [one["detail"]["passes"] for one in workers if one["worker"] == "scrub"]
+
+    def scrub() -> None:
+        box.atoll("repair", "start", "scrub")
+        wait_for(lambda: passes() == [1] * len(box.disks), "scrub ends")
+
+    def back_up() -> None:
+        now = datetime.now(UTC)
+        box.atoll(*target.add)
+        with box.world.client() as client:
+            wait_for(lambda: (client.backups()[0].copied_up_to or now) > now, "the backup is complete")
+
+    target, photos, files = Target.folder(tmp_path / "target"), few(15, 300), few(50, 1000)
+    photo_bytes, file_bytes = photos * PHOTO, files * 100_000
+    raw_bytes = 2 * photo_bytes + 3 * file_bytes  # small chunks are stored as copies
+    with (
+        spindles(tmp_path / "usb", [Path(target.address)]) as usb,
+        nas(tmp_path, "--code", "2+2", "--scrub-rate", "1GiB") as box,
+    ):
+        (machine,) = box.world.machines
+        send(box.account, "PUT", PHOTO, photos, 4)
+        send(box.account, "PUT", 100_000, files, 16)
+        box.world.wait_healthy()
+        record("scrub", raw_bytes, work_of(box.disks, scrub))
+        new, share = box.replace_disk(), raw_bytes / len(box.disks)
+        wait_for(lambda: new.work.written_bytes > 0.9 * share, "the new disk fills")
+        box.world.wait_healthy()
+        record("a replaced disk is filled", share, new.work)
+        record("the first backup", photo_bytes + file_bytes, work_of(usb, back_up))
