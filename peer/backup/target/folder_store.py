@@ -435,6 +435,7 @@ class FolderStore:
                         f"refuses a name of {len(name)} characters like {name[:20]!a}"
                     ) from None
                 held.callback(_unlink, folder, name.encode())
+            _move(folder, b".")  # btrfs lists only the names that a folder had when it was opened
             if {os.fsencode(name) for name in os.listdir(folder)} != {name.encode() for name in PROBED}:
                 raise self._unfit("changes the names of files")
             # A backup that is there already must still take new settings.
