@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import os
 from functools import partial
+from pathlib import Path
 from unittest.mock import patch
 
 from peer.storage import segmentdir, sqlite
 from peer.storage.chunkfiles import ChunkFiles
 from peer.storage.sqlite_connections import SqliteOptions
+from tools.dev.layout import peer_environment
 
 
 def leave_out(sync: str) -> None:
@@ -18,3 +21,11 @@ def leave_out(sync: str) -> None:
         "directory": patch.object(segmentdir, "sync_directory", lambda _: None),
     }
     replaced[sync].start()
+
+
+def without_sync(sync: str, directory: Path) -> dict[str, str]:
+    """The environment of a peer that leaves out this kind of sync."""
+    (directory / "sitecustomize.py").write_text(
+        f"from tests.support.faults.missing_syncs import leave_out\nleave_out({sync!r})"
+    )
+    return {"PYTHONPATH": os.pathsep.join((peer_environment()["PYTHONPATH"], str(directory)))}

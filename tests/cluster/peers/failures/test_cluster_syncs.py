@@ -7,7 +7,6 @@ before it was written. As a control, the check must also find syncs that are lef
 
 from __future__ import annotations
 
-import os
 import re
 import shutil
 from collections.abc import Iterator, Mapping, Sequence
@@ -18,9 +17,9 @@ import pytest
 
 from tests.support.cluster.tools import content
 from tests.support.cluster.world import ClusterWorld
+from tests.support.faults.missing_syncs import without_sync
 from tests.support.storage.tools import CALL, PATH, RESUMED, UNFINISHED
 from tests.support.waiting import wait_until
-from tools.dev.layout import peer_environment
 
 pytestmark = pytest.mark.skipif(not shutil.which("strace"), reason="strace: install with: make test-deps")
 
@@ -153,14 +152,6 @@ def judge(traces: Mapping[int, Path], coordinator: int) -> tuple[int, list[str]]
         for line in early(trace, put, "/chunked-" in put.key)
     ]
     return len(stored), complaints
-
-
-def without_sync(sync: str, directory: Path) -> dict[str, str]:
-    """The environment of a peer that leaves out this kind of sync."""
-    (directory / "sitecustomize.py").write_text(
-        f"from tests.support.faults.missing_syncs import leave_out\nleave_out({sync!r})"
-    )
-    return {"PYTHONPATH": os.pathsep.join((peer_environment()["PYTHONPATH"], str(directory)))}
 
 
 def traced(directory: Path, peers: int, replicas: int, missing: str = "") -> tuple[int, list[str]]:

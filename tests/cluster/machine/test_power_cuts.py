@@ -1,0 +1,172 @@
+"""All disks of a machine lose their power while clients put, upload in parts and delete. What was acknowledged holds."""
+
+from __future__ import annotations
+
+import threading
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from datetime import UTC, datetime
+from functools import partial
+from itertools import count
+from pathlib import Path
+
+import pytest
+
+from tests.support.backup.drills import Target, site, succeed
+from tests.support.cluster.tools import MIB, content
+from tests.support.cluster.world import FEW
+from tests.support.faults.missing_syncs import without_sync
+from tests.support.s3.comparison import Account
+from tests.support.storage.spindles import BUCKET, MKFS_OPTIONS, Nas, Spindle, nas, spindles
+from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.outside
+on_each_file_system = pytest.mark.parametrize("file_system", MKFS_OPTIONS)
+CODED = (*FEW, "--code", "2+2")
+PHOTO, PHOTOS = 3_000_000, 40
+
+
+class Clients:
+    def __init__(self, box: Nas) -> None:
+        self.acknowledged: dict[int, int | None] = {}
+        """The size of each object; None if it was deleted."""
+        self._box = box
+        self._numbers = count()
+
+    def put(self, size: int) -> None:
+        number = next(self._numbers)
+        self._box.account.do("PUT", f"{BUCKET}/{number}", body=content(number, size))
+        self.acknowledged[number] = size
+
+    def put_photos(self) -> None:
+        with ThreadPoolExecutor(4) as threads:
+            list(threads.map(self.put, [PHOTO] * PHOTOS))
+
+    def _put_in_parts(self) -> None:
+        body = content(number := next(self._numbers), 6 * MIB)
+        self._box.account.put_in_parts(f"{BUCKET}/{number}", {1: body[: 5 * MIB], 2: body[5 * MIB :]})
+        self.acknowledged[number] = len(body)
+
+    def _put_and_delete(self) -> None:
+        number = next(self._numbers)
+        self._box.account.do("PUT", f"{BUCKET}/{number}", body=content(number, MIB))
+        self._box.account.do("DELETE", f"{BUCKET}/{number}")
+        self.acknowledged[number] = None
+
+    @contextmanager
+    def until_power_cut(self, *more: Spindle, pause_s: float = 0.0) -> Iterator[None]:
+        """The block begins when each kind of request has succeeded. Then cut the power, and mount the disks again."""
+        steps = [
+            self._put_in_parts,
+            self._put_and_delete,
+            *(partial(self.put, size) for size in (700, 100_000, 13 * MIB)),
+        ]
+        done, is_cut, disks = Counter[object](), threading.Event(), [*more, *self._box.disks]
+
+        def repeat(step: Callable[[], None]) -> None:
+            while not is_cut.wait(pause_s if done[step] else 0):
+                step()
+                done[step] += 1
+
+        with ThreadPoolExecutor(len(steps)) as threads:
+            clients = [threads.submit(repeat, step) for step in steps]
+            try:
+                wait_until(lambda: len(done) == len(steps) or any(one.done() for one in clients), "all work")
+                yield
+                assert not [one.exception() for one in clients if one.done()]
+            finally:
+                for disk in disks:
+                    disk.cut_power()
+                is_cut.set()
+                self._box.world.machines[0].kill()
+        for disk in disks:
+            disk.replug()
+
+    def wait_for(self, requests: int) -> None:
+        wait_until(lambda: len(self.acknowledged) >= requests, "the clients make progress")
+
+    def restart_and_check(self) -> None:
+        self._box.world.machines[0].start()
+        self._box.world.wait_healthy()
+        assert not lost(self._box.account, self.acknowledged)
+
+
+def lost(account: Account, acknowledged: Mapping[int, int | None]) -> list[int]:
+    def holds(number: int, size: int | None) -> bool:
+        reply = account.send("GET", f"{BUCKET}/{number}")
+        assert reply.status in (200, 404), reply
+        return reply.status == 404 if size is None else reply.body == content(number, size)
+
+    return [number for number, size in acknowledged.items() if not holds(number, size)]
+
+
+@on_each_file_system
+@pytest.mark.parametrize("code", ["off", "2+2"])
+def test_under_load(tmp_path: Path, file_system: str, code: str) -> None:
+    with nas(tmp_path, *FEW, "--code", code, file_system=file_system) as box:
+        clients = Clients(box)
+        with clients.until_power_cut():
+            clients.wait_for(60)
+        clients.restart_and_check()
+
+
+@on_each_file_system
+def test_in_a_rebuild(tmp_path: Path, file_system: str) -> None:
+    with nas(tmp_path, *CODED, file_system=file_system) as box:
+        clients = Clients(box)
+        clients.put_photos()
+        new = box.replace_disk()
+        wait_until(lambda: new.work.written_bytes > PHOTOS * PHOTO / 10, "the new disk is being filled")
+        with clients.until_power_cut():
+            assert box.world.machines[0].json_of("/v1/cluster")["verdict"] != "healthy"
+        clients.restart_and_check()
+
+
+@on_each_file_system
+def test_in_a_recoding(tmp_path: Path, file_system: str) -> None:
+    with nas(tmp_path, *CODED, file_system=file_system) as box:
+        clients = Clients(box)
+        clients.put_photos()
+        box.atoll("ring", "set-code", "3+1", "--yes")
+
+        def part() -> float:
+            return box.world.machines[0].json_of("/v1/cluster")["coding"]["part"] or 0
+
+        wait_until(lambda: 0.1 < part() < 0.9, "the coder is at work")
+        with clients.until_power_cut():
+            assert part() < 1
+        clients.restart_and_check()
+
+
+@on_each_file_system
+def test_in_a_backup(tmp_path: Path, file_system: str) -> None:
+    """The target alone has all that the cluster had claimed."""
+    target = Target.folder(tmp_path / "target")
+    with spindles(tmp_path / "usb", [Path(target.address)], file_system) as (usb,):
+        with nas(tmp_path, *CODED, file_system=file_system) as box, box.world.client() as client:
+            box.atoll(*target.add)
+            clients = Clients(box)
+            with clients.until_power_cut(usb, pause_s=1.0):
+                claimed, now = dict(clients.acknowledged), datetime.now(UTC)
+                wait_until(lambda: (client.backups()[0].copied_up_to or now) > now, "a claim")
+        with site(tmp_path / "new") as world:
+            succeed(world, *target.restore, "--yes")
+            assert not lost(Account(world.place(0).s3_url, *world.credentials), claimed)
+
+
+@on_each_file_system
+def test_peers_that_do_not_sync_lose_writes(tmp_path: Path, file_system: str) -> None:
+    with nas(tmp_path, *CODED, file_system=file_system) as box:
+        (machine,), clients = box.world.machines, Clients(box)
+        assert machine.stop() == 0
+        machine.environment |= without_sync("row", tmp_path)
+        machine.start()
+        box.world.wait_healthy()
+        for disk in box.disks:
+            disk.sync()
+        with clients.until_power_cut():
+            clients.wait_for(20)
+        machine.start().wait_ready()
+        assert lost(box.account, clients.acknowledged)
