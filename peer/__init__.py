@@ -34,7 +34,7 @@ Start reading at `peer.replication.registers.coordinator`, the one primitive tha
 
 from peer.base import moved
 
-__version__ = "0.19.0"
+__version__ = "0.20.0"
 """Atoll's version; pyproject.toml takes it from here."""
 
 moved.keep(
