@@ -23,6 +23,7 @@ from tests.support.released.earlier import (
     BEFORE_CONTENT,
     BEFORE_IDENTITY,
     BEFORE_INVENTORIES,
+    BEFORE_MOVES,
     BEFORE_ROTATION,
     BEFORE_SEEKS,
     BEFORE_SERIALS,
@@ -74,6 +75,7 @@ def refuses_new_content(world: ClusterWorld) -> None:
         pytest.param(BEFORE_CONTENT, 9, marks=pytest.mark.slow),
         pytest.param(BEFORE_SERIALS, 10, marks=pytest.mark.slow),
         pytest.param(BEFORE_TLS_VERSION, 11, marks=pytest.mark.slow),
+        pytest.param(BEFORE_MOVES, 12, marks=pytest.mark.slow),
     ],
     ids=[
         "0.2.0",
@@ -87,6 +89,7 @@ def refuses_new_content(world: ClusterWorld) -> None:
         "0.16.0",
         "0.17.0",
         "0.18.0",
+        "0.19.0",
     ],
 )
 def test_an_earlier_version_can_join_only_until_the_ring_is_upgraded(
