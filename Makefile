@@ -149,8 +149,10 @@ screens: $(DEV)
 COMPILE := uv pip compile --universal --python-version 3.11 --generate-hashes \
   --no-annotate --custom-compile-command "make lock" --upgrade --quiet
 lock: $(DEV)
-	$(BIN)/$(COMPILE) pyproject.toml --group build --extra dev --output-file requirements-dev.txt
+	$(BIN)/$(COMPILE) pyproject.toml --group build --extra dev --extra media --output-file requirements-dev.txt
 	$(BIN)/$(COMPILE) pyproject.toml --group build --constraint requirements-dev.txt --output-file requirements.txt
+	$(BIN)/$(COMPILE) pyproject.toml --extra media --constraint requirements-dev.txt --output-file requirements-media.txt \
+	  $$(sed -n 's/^\([a-z].*\)==[0-9].*/--no-emit-package \1/p' requirements.txt)
 	$(BIN)/$(COMPILE) --group clients --output-file requirements-clients.txt
 	$(BIN)/$(COMPILE) --group fuzz --output-file requirements-fuzz.txt
 
@@ -163,8 +165,10 @@ $(VENV)/bin/python:
 INSTALL := $(BIN)/python -m pip install --quiet
 # setuptools warns about folders called as packages are, which these are meant to be.
 PROJECT := PYTHONWARNINGS=ignore $(INSTALL) --no-deps --no-build-isolation --editable .
-$(STAMP): $(VENV)/bin/python pyproject.toml requirements.txt
+$(STAMP): $(VENV)/bin/python pyproject.toml requirements.txt requirements-media.txt
 	$(INSTALL) --require-hashes --requirement requirements.txt
+	$(INSTALL) --require-hashes --only-binary :all: --requirement requirements-media.txt \
+	  || echo "Atoll runs without previews of HEIC and videos: their decoders could not be installed."
 	$(PROJECT)
 	@touch $@
 
@@ -181,13 +185,13 @@ $(FUZZ): requirements-fuzz.txt | $(DEV)
 .PHONY: .venv-newest/.installed .venv-oldest/.installed
 .venv-newest/.installed: $(DEV)
 	$(BIN)/uv venv --quiet --clear --seed --python $(BIN)/python .venv-newest
-	$(BIN)/uv pip install --quiet --python .venv-newest --upgrade --editable '.[dev]'
+	$(BIN)/uv pip install --quiet --python .venv-newest --upgrade --editable '.[dev,media]'
 
 # Only what Atoll itself needs is old here, not the tools of the tests.
 .venv-oldest/.installed: $(DEV)
 	$(BIN)/uv venv --quiet --clear --seed --python $(BIN)/python .venv-oldest
 	$(BIN)/uv pip install --quiet --python .venv-oldest --resolution lowest-direct --editable .
-	$(BIN)/uv pip install --quiet --python .venv-oldest --editable '.[dev]'
+	$(BIN)/uv pip install --quiet --python .venv-oldest --editable '.[dev,media]'
 
 clean:
 	rm -rf $(VENV) .venv-clients .venv-containers .venv-guest .venv-newest .venv-oldest .venv-pythons .venv-s3-tests .pytest_cache .mypy_cache .ruff_cache .hypothesis *.egg-info

@@ -116,6 +116,8 @@ def test_locked_package_versions_satisfy_pyproject_and_have_hashes() -> None:
     for name, wanted in (
         ("requirements.txt", project["dependencies"]),
         ("requirements-dev.txt", project["dependencies"] + project["optional-dependencies"]["dev"]),
+        ("requirements-dev.txt", project["optional-dependencies"]["media"]),
+        ("requirements-media.txt", project["optional-dependencies"]["media"]),
     ):
         lines = (ROOT / name).read_text().split("\n")
         locked = {
