@@ -24,7 +24,7 @@ from peer.console.bidi import visible
 from peer.console.previews.kinds import kind_for, type_of
 
 STYLES: Final = ("tokens", "base", "link")
-SCRIPTS: Final = ("times", "send")
+SCRIPTS: Final = ("times", "send", "grid", "viewer")
 PICTURE, FILM, SOUND, PAGE, TEXT = "picture", "film", "sound", "page", "text"
 ICONS: Final = {PICTURE: "image", FILM: "film", SOUND: "music", TEXT: "text"}
 PICTURES: Final = frozenset(
@@ -44,6 +44,12 @@ WHOLE_BYTES: Final = 500_000
 LAST_S: Final = 253_402_300_799
 """The end of the year 9999."""
 _DIGITS: Final = re.compile(r"([0-9]{1,100})")
+_IMPORT: Final = re.compile(r'^import .* from "\.\./(.+)";$', re.MULTILINE)
+_SYSTEM_FILE: Final = re.compile(
+    r"\._.*|\.DS_Store|\.localized|Icon\r|(eh)?thumbs\.db|desktop\.ini|\.directory"
+    r"|(__MACOSX|\.AppleDouble|\.Spotlight-V100|\.Trashes|\.fseventsd|\.TemporaryItems|\$RECYCLE\.BIN|@eaDir)/",
+    re.IGNORECASE,
+)
 
 
 class Sender(NamedTuple):
@@ -87,6 +93,11 @@ class Entry(NamedTuple):
     @property
     def is_folder(self) -> bool:
         return self.name.endswith("/")
+
+    @property
+    def is_system_file(self) -> bool:
+        """Whether an operating system keeps it for itself, and hides it from people."""
+        return bool(_SYSTEM_FILE.fullmatch(self.name))
 
 
 class Folder(NamedTuple):
@@ -150,28 +161,31 @@ def file_page(file: File, sender: Sender) -> str:
         file.name,
         f'{_steps(file.place) if file.place else ""}<div class="look">{look}</div>'
         f'<section class="facts"><h1>{_named(file.name)}</h1><p class="soft">{facts}</p>{_terms(sender)}'
-        f'<form><button class="main" name="download" value="true">{icon("download")}Download</button></form></section>',
+        f'<form><button class="main" name="download" value="true">{icon("download")}Download</button></form></section>'
+        f"{_script('viewer')}",
         "file",
     )
 
 
 def folder_page(folder: Folder, sender: Sender) -> str:
-    """The HTML page of a shared folder. Its files are a grid if at least half of them have a thumbnail."""
+    """The HTML page of a shared folder. Its files are a grid if at least half are pictures or videos, and one has a
+    thumbnail."""
     files = [one for one in folder.entries if not one.is_folder]
-    pictures = 0 if sender.left is not None else sum(_has_thumbnail(one) for one in files)
-    tiled = files if 2 * pictures >= len(files) else []
+    pictures = sum(type_of(one.name, one.content_type).startswith(("image/", "video/")) for one in files)
+    has_thumbnails = sender.left is None and any(map(_has_thumbnail, files))
+    tiled = files if has_thumbnails and 2 * pictures >= len(files) else []
     rows = "".join(_row(folder, one) for one in folder.entries if one.is_folder or not tiled)
     tiles = "".join(_tile(folder, one) for one in tiled)
     parts = [
         "" if folder.is_top else f'<a class="up" href="../">{icon("back")}Up</a>',
         f'<section class="facts"><h1>{_named(folder.name)}</h1>{_terms(sender)}',
         f'<form><button class="main" name="zip" value="true">{icon("download")}Download all</button></form>'
-        if folder.entries
+        if folder.entries or folder.next
         else "",
         "</section>",
         rows and f'<ul class="rows">{rows}</ul>',
-        tiles and f'<ul class="tiles">{tiles}</ul>',
-        "" if folder.entries else '<p class="soft empty">Nothing is in this folder.</p>',
+        tiles and f'<ul class="tiles">{tiles}</ul>{_script("grid")}',
+        "" if folder.entries or folder.next else '<p class="soft empty">Nothing is in this folder.</p>',
         f'<a class="button more" href="{_after(folder.next)}">More files</a>' if folder.next else "",
     ]
     return _page(folder.name, "".join(parts), "folder")
@@ -250,7 +264,10 @@ def _hash(text: str) -> str:
 
 @cache
 def _source(name: str) -> str:
-    return resources.files("peer.console").joinpath(f"web/guest/{name}.js").read_text("utf-8")
+    """A script, with the modules that it imports in place of the imports."""
+    web = resources.files("peer.console").joinpath("web")
+    script = web.joinpath(f"guest/{name}.js").read_text("utf-8")
+    return _IMPORT.sub(lambda line: web.joinpath(line[1]).read_text("utf-8"), script)
 
 
 def _script(name: str) -> str:
@@ -291,7 +308,7 @@ def _preview(file: File, *, loads: bool) -> str:
     if file.text:
         return f'<pre tabindex="0">{escape(file.text)}</pre>'
     is_heavy = kind != PICTURE or (file.size > WHOLE_BYTES and shown != "image/gif")
-    if loads and is_heavy and _has_thumbnail(file):
+    if loads and is_heavy and kind != FILM and _has_thumbnail(file):
         return f'<img src="?preview=large{"&amp;show=true" if kind == PICTURE else ""}" alt="{name}">'
     if kind not in (TEXT, "") and loads and file.size:
         address = "?show=true"
@@ -300,7 +317,11 @@ def _preview(file: File, *, loads: bool) -> str:
         if kind == PAGE:
             return f'<iframe src="{address}" title="{name}"></iframe>'
         tag = "video" if kind == FILM else "audio"
-        return f'<{tag} src="{address}" controls preload="metadata" aria-label="{name}"></{tag}>'
+        poster = ' poster="?preview=small"' if _has_thumbnail(file) else ""
+        return (
+            f'<{tag} src="{address}"{poster} controls playsinline preload="metadata" aria-label="{name}"></{tag}>'
+            '<p id="unplayable" role="alert" hidden>This browser cannot play this file. Download it instead.</p>'
+        )
     return icon(ICONS.get(kind, "file"))
 
 
@@ -329,6 +350,8 @@ def _row(folder: Folder, one: Entry) -> str:
 def _tile(folder: Folder, one: Entry) -> str:
     address, name = escape(folder.here + address_of(one.name)), _named(one.name)
     look = f'<img loading="lazy" src="{address}?preview=small" alt="">' if _has_thumbnail(one) else _sign(one)
+    if _has_thumbnail(one) and kind_of(type_of(one.name, one.content_type)) == FILM:
+        look += icon("film")
     return f'<li><a href="{address}{_after(folder.after)}" title="{name}"><i>{look}</i><span>{name}</span></a></li>'
 
 

@@ -60,6 +60,7 @@ async def answer_preview(
         gzipped=split(head.metadata)[0].get("Content-Encoding", "").lower() == "gzip",
         read=lambda: permit.objects.read(found, 0, head.size),
         is_wanted=lambda: request.transport is not None and not request.transport.is_closing(),
+        for_guest=bool(call.link_id),
     )
     made = await call.context.previews.get(source, kind, size)
     if facts and made.facts:

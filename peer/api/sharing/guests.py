@@ -524,7 +524,7 @@ async def _listed(
 async def _entries(
     call: Call, link: Link, prefix: bytes, after: bytes, delimiter: bytes, most: int
 ) -> tuple[list[Entry], str | None]:
-    """Up to `most` files and folders in the order for people, and the name after which more follow."""
+    """Up to `most` files and folders in the order for people, without system files, and the name after which more follow."""
     entries: list[Entry] = []
     while True:
         limit = min(most - len(entries), MAX_LIMIT)
@@ -535,7 +535,8 @@ async def _entries(
         ]
         is_slow = len(page.prefixes) + len(page.objects) < limit - 1  # its time went into deleted keys
         if page.next is None or len(entries) >= most or is_slow:
-            return in_order(entries), None if page.next is None else text_of(page.next)
+            shown = in_order(entry for entry in entries if not entry.is_system_file)
+            return shown, None if page.next is None else text_of(page.next)
         after = page.next
 
 

@@ -63,6 +63,8 @@ class Source(NamedTuple):
     read: Callable[[], AsyncGenerator[Lease, None]]
     is_wanted: Callable[[], bool]
     """Whether the client still waits."""
+    for_guest: bool = False
+    """Guests of links wait apart from the tenant's users. All together get one tenant's turns, and half of the queue."""
 
 
 class Preview(NamedTuple):
@@ -136,6 +138,7 @@ class Previews:
         self._cached_bytes = 0
         self._lines: dict[Hashable, _Line] = {}
         self._turns = asyncio.Semaphore(CHILDREN)
+        self._guests = asyncio.Semaphore(CHILDREN)
         self._idle: list[_Child] = []
         self._ending: set[asyncio.Task[int]] = set()
         self._timers: list[asyncio.TimerHandle] = []
@@ -147,7 +150,7 @@ class Previews:
         key = source.id, kind.module, size
         try:
             if (found := self._cached(key)) is None:
-                async with self._turn(source.tenant):
+                async with self._turn(source):
                     if (found := self._cached(key)) is None:
                         found = await self._make(source, kind, size)
                         self._keep(key, found)
@@ -168,15 +171,19 @@ class Previews:
         await asyncio.gather(*self._ending)
 
     @contextlib.asynccontextmanager
-    async def _turn(self, tenant: Hashable) -> AsyncIterator[None]:
-        if sum(line.count for line in self._lines.values()) >= WAITING:
+    async def _turn(self, source: Source) -> AsyncIterator[None]:
+        tenant = source.tenant, source.for_guest
+        guests = self._guests if source.for_guest else contextlib.nullcontext()
+        if sum(line.count for line in self._lines.values()) >= (
+            WAITING // 2 if source.for_guest else WAITING
+        ):
             raise _busy()
         line = self._lines.setdefault(tenant, _Line())
         if line.count >= WAITING_OF_TENANT:
             raise _busy()
         line.count += 1
         try:
-            async with asyncio.timeout(WAIT_S) as waiting, line.front, self._turns:
+            async with asyncio.timeout(WAIT_S) as waiting, line.front, guests, self._turns:
                 waiting.reschedule(None)
                 yield
         except TimeoutError:

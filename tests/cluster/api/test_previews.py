@@ -35,14 +35,16 @@ class Asker:
         self.flows = asyncio.Event()
         self.flows.set()
 
-    def get(self, name: str, *, tenant: str = "", wanted: bool = True) -> asyncio.Task[Preview]:
+    def get(
+        self, name: str, *, tenant: str = "", wanted: bool = True, guest: bool = False
+    ) -> asyncio.Task[Preview]:
         async def read() -> AsyncGenerator[Lease, None]:
             self.read.append(name)
             await self.flows.wait()
             with Lease(memoryview(PHOTO)) as lease:
                 yield lease
 
-        source = Source(name, tenant, len(PHOTO), False, read, lambda: wanted)
+        source = Source(name, tenant, len(PHOTO), False, read, lambda: wanted, for_guest=guest)
         return asyncio.create_task(self.previews.get(source, KINDS[0], "small"))
 
 
@@ -91,6 +93,21 @@ def test_tenants_take_turns_and_queue_and_cache_are_bounded(monkeypatch: pytest.
             for name in ("a1", "a3", "b"):
                 await asker.get(name)
             assert asker.read == ["first", "a0", "b", "a1", "a3", "b"]
+
+    uvloop.run(scenario())
+
+
+def test_guests_leave_room_and_turns_to_users(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(service, "CHILDREN", 1)
+    monkeypatch.setattr(service, "WAITING_OF_TENANT", 2)
+    monkeypatch.setattr(service, "WAITING", 8)
+
+    async def scenario() -> None:
+        async with asking() as asker:
+            guests = [asker.get(str(at), tenant=tenant, guest=True) for at, tenant in enumerate("aabbccdd")]
+            await asker.get("user", tenant="a")
+            await asyncio.gather(*guests, return_exceptions=True)
+            assert asker.read == ["0", "user", "2", "1", "3"]
 
     uvloop.run(scenario())
 

@@ -7,6 +7,7 @@ import { icon } from "../../core/icons.js";
 import { isTyping } from "../../core/keys.js";
 import { back, inTurn, isAt, to } from "../../core/route.js";
 import { derived, effect, scope, signal } from "../../core/signal.js";
+import { swipes } from "../../core/swipes.js";
 import { menuButton } from "../../ui/menu.js";
 import { fail, messages } from "../../ui/toast.js";
 import { follow } from "../listing/changes.js";
@@ -24,7 +25,6 @@ import { share } from "../sharing/share.js";
 /** Up to these sizes the viewer shows a picture itself: sharper than its preview, and a GIF moves. */
 const SMALL_BYTES = 2 ** 19;
 const GIF_BYTES = 40 * 2 ** 20;
-const SWIPE_PX = 60;
 /** If a film waits for data for so long, its peer may have stopped. */
 const SILENT_MS = 3_000;
 const TRIES = 10;
@@ -194,20 +194,6 @@ function inHistory(first, folder, leave) {
       else history.replaceState(null, "", folder);
     });
   return { turn, close };
-}
-
-/** Calls `turn` after a swipe to the side. @param {(step: number) => void} turn */
-function swipes(turn) {
-  /** @type {Touch | undefined} */
-  let from;
-  return {
-    ontouchstart: (/** @type {TouchEvent} */ { touches }) => (from = touches.length === 1 ? touches[0] : undefined),
-    ontouchend(/** @type {TouchEvent} */ { changedTouches: [to] }) {
-      if (!from || !to || (visualViewport?.scale ?? 1) > 1.05) return; // a zoomed picture is being moved
-      const [x, y] = [to.clientX - from.clientX, to.clientY - from.clientY];
-      if (Math.abs(x) > Math.max(SWIPE_PX, Math.abs(y))) turn(x < 0 ? 1 : -1);
-    },
-  };
 }
 
 /** Opens the viewer: one file, large. Arrow keys and buttons go to the other files, and Back closes it.
