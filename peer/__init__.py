@@ -9,6 +9,7 @@ Layers, upper ones import lower ones only (tests/repo/test_layers.py keeps it so
     alerts                       tells the operator of faults
     status                       what a peer knows and reports of the cluster
     rewind                       objects at an earlier time
+    moves                        moves of files and folders, which the cluster finishes
     clusterkey                   which cluster keys a peer uses, and how the key is replaced
     http                         what every HTTP surface shares
     backup                       keeps a copy elsewhere, and takes in what a restore sends

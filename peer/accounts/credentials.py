@@ -12,7 +12,7 @@ from collections import OrderedDict
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from peer.accounts.keys import AccessKeys, is_temporary
+from peer.accounts.keys import AccessKeys, is_temporary, mark_of
 from peer.accounts.machine import MACHINE
 from peer.accounts.passes import PREFIX, VIEWS, Passes
 from peer.accounts.policies import Policies, Sources, are_current
@@ -55,6 +55,16 @@ class Holder(NamedTuple):
     secret: str
     until_us: int = 0
     """When the key or one of its makers expires, or its user's sign-in lapses; 0: never."""
+
+
+class Credential(NamedTuple):
+    """Names a session, an access key or the root key, for work that outlives its request. It proves nothing."""
+
+    user: bytes
+    session: bytes
+    access_key: str
+    mark: bytes
+    """Changes with a key's secret."""
 
 
 class _KeptHolder(NamedTuple):
@@ -250,6 +260,31 @@ class Credentials:
             return holder is not None and holder.principal == principal
         found = await self._signed_in(principal.caller.user + principal.session)
         return found is not None and await self._of_session(*found) == principal
+
+    async def reference_to(self, principal: Principal) -> Credential:
+        """The credential of a request's sender. That of a temporary key or a link has no holder."""
+        holder = None if principal.session else await self._of_key_or_root(principal.access_key)
+        mark = mark_of(holder.secret) if holder and (principal.access_key or principal is ROOT) else b""
+        return Credential(principal.caller.user, principal.session, principal.access_key, mark)
+
+    async def holder_of(self, credential: Credential) -> Principal:
+        """The present rights of a credential. Raises Denied if it has ended."""
+        if credential.session:
+            if (found := await self._signed_in(credential.user + credential.session)) is not None:
+                return await self._of_session(*found)
+        elif holder := await self._of_key_or_root(credential.access_key):
+            user = holder.principal.caller.user
+            if user == credential.user and mark_of(holder.secret) == credential.mark:
+                return holder.principal
+        what = "session" if credential.session else "key"
+        raise Denied(
+            f"the {what} that started this has ended, or its user is disabled", code="CredentialEnded"
+        )
+
+    async def _of_key_or_root(self, access_key: str) -> Holder | None:
+        return (
+            await self.of_key(access_key) if access_key else Holder(ROOT, self._replica.epoch.root_secret_key)
+        )
 
     async def _of_session(self, session: Session, user: User, tenant: Tenant) -> Principal:
         return _principal(user, tenant, await self._policies.limits(user), session=session)

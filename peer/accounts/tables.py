@@ -116,7 +116,7 @@ class Table(Generic[R]):
     async def get(self, key: bytes) -> R | None:
         """Return a record; None if there is none. Raises Unavailable, Corrupt."""
         current = await self._replica.registers.read(self.row(key))
-        return None if current.payload is None else decode(self.kind, current.payload)
+        return None if current.payload is None else self.decode(current.payload)
 
     async def change(self, key: bytes, change: Change[R]) -> R | None:
         """Replace a record by what `change` returns for its present value; None means that there is no record. Return
@@ -126,7 +126,7 @@ class Table(Generic[R]):
 
         def judge(current: Current) -> Assign | type[Keep] | AtollError:
             """Apply `change` to the register's decoded value; assign the result, unless it is an error or the same."""
-            known = None if current.payload is None else decode(self.kind, current.payload)
+            known = None if current.payload is None else self.decode(current.payload)
             wanted = change(known)
             if isinstance(wanted, AtollError):
                 return wanted
@@ -137,7 +137,7 @@ class Table(Generic[R]):
             return Keep if wanted == known else Assign(None if wanted is None else encode(wanted))
 
         stands = await self._replica.registers.change(self.row(key), judge)
-        return None if stands.payload is None else decode(self.kind, stands.payload)
+        return None if stands.payload is None else self.decode(stands.payload)
 
     async def delete(self, key: bytes) -> None:
         """Delete a record, if there is one. Raises as `change`."""
@@ -159,7 +159,7 @@ class Table(Generic[R]):
             space, max(start, prefix), prefix_end(prefix) if prefix else b"", limit, NO_GATE,
             shard=space.shard_of(prefix[: self._first]) if whole else None,
         )  # fmt: skip
-        found = [(key, decode(self.kind, payload)) for key, payload in page.entries]
+        found = [(key, self.decode(payload)) for key, payload in page.entries]
         return found, None if page.bound is None else page.bound + b"\0"
 
     async def all(self, prefix: bytes, most: int) -> list[R]:

@@ -17,6 +17,7 @@ from peer.errors import Unavailable
 from peer.http import context
 from peer.http.accounting import OTHER, STREAMS, Requests
 from peer.http.sharing import SharedPort
+from peer.moves.service import Mover
 from peer.notifications.targets import Targets
 from peer.replication.replica import Replica
 from peer.status.cluster import ClusterView
@@ -96,6 +97,7 @@ class ApiContext(context.Context):
     replica: Replica
     targets: Targets
     alerts: Alerts
+    mover: Mover
     backups: Backups
     backup_setup: Setup
     cluster: ClusterView

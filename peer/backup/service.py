@@ -30,6 +30,7 @@ from peer.backup.target.folder_store import FolderStore
 from peer.backup.target.store import Address, Credentials, Store
 from peer.backup.worker import BackupWorker
 from peer.errors import AtollError, Unavailable
+from peer.objects.heads import Bucket
 from peer.objects.store import Objects
 from peer.replication import messages
 from peer.replication.env import Reply, RowStore, answer_later
@@ -153,6 +154,11 @@ class Backups:
     def reports(self) -> list[BackupReport]:
         """What this peer knows of each backup, from memory."""
         return [self._report(backup, self._parts[name]) for name, backup in self.known.items()]
+
+    def cover(self, bucket: Bucket) -> bool:
+        """Whether any backup copies this bucket. A plain one leaves out encrypted buckets."""
+        wanting = [one for one in self.known.values() if not one.buckets or bucket.name in one.buckets]
+        return any(one.recipient or not bucket.key_number for one in wanting)
 
     def _report(self, backup: Backup, part: _Part) -> BackupReport:
         leader, target, scope = part.leader, part.target, part.scope

@@ -16,7 +16,7 @@ import msgspec
 from aiohttp import web
 
 from peer.access.actions import Action
-from peer.accounts.principal import STRANGER
+from peer.accounts.principal import STRANGER, Principal
 from peer.base.linewriter import MAX_LINE_BYTES, STDOUT, LineWriter
 from peer.base.logs import PEER
 from peer.errors import AtollError, Denied, StartupError
@@ -78,6 +78,22 @@ class AccessLog:
         """Log one of the many keys that a request changes."""
         if self.writer is not None:
             self._add(_fields(call, subject, status, error) | {"item": True})
+
+    def moved(
+        self, request_id: str, sender: Principal, source: Subject, target: Subject, error: AtollError | None
+    ) -> None:
+        """Log one file of a move, which outlives its request."""
+        if self.writer is not None:
+            fields = _stamp()
+            fields.update(request_id=request_id, api="api", user=sender.name, key_id=sender.access_key)
+            fields.update(
+                address=ADDRESS.get(), method="POST", operation="copy_object", action="POST /v1/moves"
+            )
+            fields.update(bucket=target[0], key=_text(target[1]), version=None, status=200, item=True)
+            fields.update(source_bucket=source[0], source_key=_text(source[1]), source_version=None)
+            if error is not None:
+                fields.update(status=error.status, error=error.code, cause=_cause(error, source[0]))
+            self._add(fields)
 
     def unparsed(self, request_id: str, api: str, status: int, code: str) -> None:
         """Log bytes that were refused before they became a request."""

@@ -55,6 +55,7 @@ SLOW_BODY_S = 1.0
 """After a JSON or XML body that took this long, the sender is authenticated again. Such a body can be dragged out for
 months, and the request would outlive a revoked key."""
 FROM_HEADERS = {"aws:referer": "Referer", "aws:useragent": "User-Agent"}
+OF_CONNECTION = {name.lower(): name for name in ("aws:SourceIp", "aws:SecureTransport", "s3:TlsVersion")}
 Subject = tuple[str, bytes, str | None]
 """Bucket, key and version."""
 ContextT_co = TypeVar("ContextT_co", bound=Context, covariant=True)
@@ -127,11 +128,20 @@ class Call(Generic[ContextT_co]):
 
     def fact(self, key: str) -> str | tuple[str, ...] | None:
         """What the request's connection or headers say for a policy's condition key (`peer.access.facts`)."""
+        if key in OF_CONNECTION:
+            self.context.proxies.warn_if_hidden(self.request, OF_CONNECTION[key], believed=self.forwarded)
+        return self._fact(key)
+
+    def facts(self) -> dict[str, str]:
+        """All facts of the request, for work that outlives it."""
+        return {key: fact for key in (*OF_CONNECTION, *FROM_HEADERS) if (fact := self._fact(key)) is not None}
+
+    def _fact(self, key: str) -> str | None:
         if key == "aws:sourceip":
-            return self._connection("aws:SourceIp").remote
+            return self.request.remote
         if key == "aws:securetransport":
-            return str(self._connection("aws:SecureTransport").secure).lower()
-        if key == "s3:tlsversion" and self._connection("s3:TlsVersion").secure:
+            return str(self.request.secure).lower()
+        if key == "s3:tlsversion" and self.request.secure:
             # That of a proxy's client, or of a closed connection, is unknown. It counts as the oldest that a peer accepts.
             tls = None if self.forwarded else self.request.get_extra_info("ssl_object")
             return str((tls and tls.version()) or "1.2").removeprefix("TLSv")
@@ -150,12 +160,6 @@ class Call(Generic[ContextT_co]):
     def origin(self) -> Origin:
         """The client's network, and the first 200 characters of its User-Agent."""
         return Origin(network_of(self.request.remote), self.request.headers.get("User-Agent", "")[:200])
-
-    def _connection(self, key: str) -> web.BaseRequest:
-        """Return the request for a policy's condition `key` about the client's connection. Warns operators if a proxy
-        hides that connection."""
-        self.context.proxies.warn_if_hidden(self.request, key, believed=self.forwarded)
-        return self.request
 
     def argument(self, name: str, default: str = "") -> str:
         """Return a query parameter; `default` if it is missing."""

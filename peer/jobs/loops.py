@@ -15,6 +15,8 @@ They end when their one task is done:
     census, count misplaced bytes, widened denies, first user, encryption, leave, damaged database, cluster key
 The worker `backup` shows the queue of this loop and of the leaders that it starts, and its pause holds back their copying:
     backups
+Users wait for it, as for a request:
+    moves
 Only `atoll dev` uses it:
     simulated faults
 

@@ -31,7 +31,7 @@ COPY_DIGESTS, COPY_LEAVES, COPY_LIST, COPY_FETCH = 50, 51, 52, 53
 HINTS, HINTED, HINT_KEEP, REPAIR = 60, 61, 62, 63
 PURGE_PROMISE, PURGE, FLOORS = 75, 76, 77
 NAMED, ATTEMPTS, DROP, REFERENCES, HELD, AUDIT = 70, 71, 72, 73, 74, 78
-USAGE = 80
+OPEN_ATTEMPTS, USAGE = 79, 80
 BACKUP_PULL, BACKUP_SYNC, BACKUP_WAKE, BACKUP_SET = 81, 82, 83, 93
 
 NAMES = {number: name for name, number in list(globals().items()) if name.isupper()}
@@ -534,6 +534,10 @@ class Attempts(Request[Items[int]], code=ATTEMPTS, grows=True):
     """Asks for the state of each attempt: OPEN, OVER or UNKNOWN (attempts.py)."""
 
     attempts: f.Keys
+
+
+class OpenAttempts(Request[Items[bytes]], code=OPEN_ATTEMPTS, grows=True):
+    """Asks for the replier's oldest open attempts, in order. All others below the last of them are over."""
 
 
 class Drop(Request[Ack], code=DROP, grows=True):

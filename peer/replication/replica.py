@@ -155,6 +155,7 @@ class Replica:
         self.serve_reading(messages.CopyList, self.copies.on_list)
         self.serve_reading(messages.CopyFetch, self.copies.on_fetch)
         self.serve(messages.Attempts, self.attempts.on_ask)
+        self.serve(messages.OpenAttempts, self.attempts.on_list, votes=False)
         if self.epochs.current is not None:
             self._use(self.epochs.current)
 

@@ -12,9 +12,10 @@ from peer.access.notice import Widened
 from peer.accounts.quotas.usage import lacks_of
 from peer.accounts.service import AccountOptions, Accounts
 from peer.accounts.signin.passwords import Argon2
-from peer.accounts.sweep import Sweep, rules
+from peer.accounts.sweep import Rule, Sweep, ended, rules
 from peer.alerts.service import Alerts
 from peer.api.context import OPERATIONS, ApiContext
+from peer.api.data.moves import log_file
 from peer.api.operators.encryption import encrypt_bucket
 from peer.api.operators.health import minio_status
 from peer.api.server import ApiServer
@@ -36,6 +37,7 @@ from peer.http.sharing import Seat, SharedPort
 from peer.jobs.workers import Worker
 from peer.machine.mounts import shares_disk
 from peer.metrics.page import Metrics
+from peer.moves.service import Mover
 from peer.notifications.sender import Sender
 from peer.notifications.targets import Targets
 from peer.objects.damage_search import DamageSearch
@@ -395,7 +397,8 @@ class Assembly:
             ):
                 kind.fresh.stamps = sources.board.stamps
         objects.obey(self.accounts.quotas)
-        over = rules(self.accounts, objects.buckets)
+        self.mover = Mover(self.replica, self.rows, objects, self.accounts, log_file)
+        over = [*rules(self.accounts, objects.buckets), Rule(table=self.mover.records.ended, over=ended())]
         sweep = Sweep(self.replica, self.rows, over, pass_every_s=config.upkeep_every_s)
         targets = Targets(self.replica, self.accounts.sealer, Webhooks())
         sender = Sender(self.replica, self.rows, objects, targets)
@@ -425,6 +428,7 @@ class Assembly:
             replica=self.replica,
             targets=targets,
             alerts=self.alerts,
+            mover=self.mover,
             backups=self.backups,
             backup_setup=Setup(self.replica, self.backups, objects, self.accounts.sealer, self.cluster),
             cluster=self.cluster,

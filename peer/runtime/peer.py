@@ -295,6 +295,7 @@ class Peer:
                 workers.add(worker)
         workers.add(parts.backups.worker)
         parts.backups.begin()
+        env.spawn_loop(parts.mover.watch, "moves")
         env.spawn_loop(parts.widened.look, "widened denies")
         env.spawn_loop(parts.rotation.watch, "old seals")
         workers.add(parts.accounts.counting)

@@ -125,6 +125,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     "peer.rewind": peer_rooms(
         "rewind", "http.accesslog", "http.context", "access", "objects", "replication.replica"
     ),
+    "peer.moves": peer_rooms("moves", "access", "accounts", "objects", "replication"),
     "peer.clusterkey": (
         *peer_rooms("clusterkey", "backup", "accounts", "objects", "replication", "storage"),
         "ring",
@@ -136,6 +137,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
             "alerts",
             "clusterkey",
             "rewind",
+            "moves",
             "http",
             "backup",
             "bucketsettings",

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from functools import partial
 from typing import Any, Final
 
 from msgspec import UNSET, Struct, UnsetType
@@ -19,12 +18,12 @@ from peer.api.headers import CONDITIONS, DEFAULT_TYPE, ETAG, METADATA_PREFIX
 from peer.errors import NotFound, invalid_argument
 from peer.http.conditions import parse_etags, write_conditions
 from peer.http.headers import content_type_of, metadata_of
+from peer.moves.files import FileMove
 from peer.objects.conditions import Conditions
 from peer.objects.copies import Changes
 from peer.objects.encryption.blocking import refuse_if_blocked
 from peer.objects.encryption.customer import STORED
-from peer.objects.heads import NEVER, Found, Head
-from peer.objects.lifecycle.rules import SETTING, Lifecycle
+from peer.objects.heads import Found, Head
 from peer.objects.metadata import HEADERS, RESERVED, split
 from peer.objects.names import check_key
 from peer.objects.tags import check_tags
@@ -129,27 +128,14 @@ async def move_object(call: Call, bucket: str, body: Move) -> Reply[Moved]:
     Into or out of what is shared with you, a file is copied and deleted, also with rename."""
     key, to_bucket, to_key = _names(body, bucket)
     call.source, call.subject = (bucket, key, None), (to_bucket, to_key, None)
-    does = Does(source=(bucket, key))
-    source = await call.need(Action.GetObject, bucket, key)
-    await call.need(Action.DeleteObject, bucket, key)
-    target = await call.need(Action.PutObject, to_bucket, to_key, does=does._replace(tags_later=True))
+    allowed = await FileMove.open(call, bucket, key, to_bucket, to_key)
+    source, target = allowed.source, allowed.target
     headers = call.request.headers
     operation = operation_of(headers)
     found = None
     try:
         found = await _found(source, bucket, key, None, body.if_match)
-        await source.need_tags(found.head)
-        renames = body.rename and await _may_rename(source, target)
-        if renames and (await source.objects.buckets.find(bucket)).versioning != NEVER:
-            await call.need(Action.DeleteObject, bucket, key, found.head.version, Does(renames=True))
-        does = does._replace(tags=found.head.tags or {}, copied=found.head)
-        target = await call.need(Action.PutObject, to_bucket, to_key, does=does)
-        if found.head.needs_key and to_bucket != bucket:
-            refuse_if_blocked(await target.objects.buckets.find(to_bucket, fresh=True))
-        plain = partial(target.objects.copies.move, deletes=not source.own)
-        move = target.objects.renames.rename if renames else plain
-        conditions = await target.guarded(write_conditions(headers))
-        head, removed = await move(found, to_bucket, to_key, conditions=conditions, operation=operation)
+        head, removed = await allowed.run(found, write_conditions(headers), operation, rename=body.rename)
     except NotFound:
         if found is not None and not body.rename:
             raise
@@ -161,18 +147,6 @@ async def move_object(call: Call, bucket: str, body: Move) -> Reply[Moved]:
     if found is not None and is_public_object(source.rights, bucket, found.head):
         moved.was_public = True
     return Reply(moved, headers={"ETag": f'"{head.etag}"'})
-
-
-async def _may_rename(source: Permit, target: Permit) -> bool:
-    """A rename takes the version away, and counts it for the same user. So the editor of a share renames only within the
-    bucket, and to no name at which further lifecycle rules would remove the version (PEOPLE-4)."""
-    if source.own and target.own:
-        return True
-    if source.bucket is None or source.ask.bucket != target.ask.bucket:
-        return False
-    content = await source.objects.settings.of(source.bucket, SETTING)
-    rules = () if content is None else Lifecycle.decode(content).rules
-    return all(rule.covers(source.ask.key) for rule in rules if rule.covers(target.ask.key))
 
 
 async def _made_before(target: Permit, asked: Move, bucket: str, operation: bytes) -> Head | None:

@@ -42,6 +42,7 @@ from ring.epoch import Epoch
 
 ATTEMPT_BYTES = 20
 ASKED_MOST = 1_000
+MAX_LISTED = 256
 OPEN, OVER, UNKNOWN = 1, 2, 0
 _ATTEMPT = struct.Struct(">8sIQ")
 
@@ -130,6 +131,11 @@ class Attempts:
         if member != self._me or boot > self._boot or (boot == self._boot and number > self._issued):
             return UNKNOWN
         return OPEN if boot == self._boot and number in self._open else OVER
+
+    def on_list(self, message: messages.OpenAttempts, reply: Reply[Items[bytes]]) -> None:
+        with self.one():  # so that the list reaches up to now
+            numbers = sorted(self._open)[:MAX_LISTED]
+        reply(Items([_ATTEMPT.pack(self._me, self._boot, number) for number in numbers]))
 
     def on_ask(self, message: messages.Attempts, reply: Reply[Items[int]]) -> None:
         reply(Items([self.state(attempt) for attempt in message.attempts[:ASKED_MOST]]))

@@ -98,5 +98,5 @@ def context_of(replica: Any, objects: Any, limits: HttpLimits) -> ApiContext:
         accounts=SimpleNamespace(credentials=credentials),  # type: ignore[arg-type]
         cluster=absent, workers=absent, ring=absent, rotation=absent, events=absent,
         lookup=absent, journal=absent, cluster_journal=absent, history=absent, metrics=absent,
-        backups=absent, backup_setup=absent, alerts=absent,
+        backups=absent, backup_setup=absent, alerts=absent, mover=absent,
     )  # fmt: skip

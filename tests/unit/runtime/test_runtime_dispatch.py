@@ -77,6 +77,7 @@ VALID: dict[int, list[Any]] = {
     m.REPAIR: [1, NAME, ID],
     m.NAMED: [1, [[KEY, ATTEMPT]]],
     m.ATTEMPTS: [1, [ATTEMPT]],
+    m.OPEN_ATTEMPTS: [0],
     m.DROP: [1, [CHUNK + ATTEMPT]],
     m.REFERENCES: [1, [CHUNK]],
     m.HELD: [1, [[CHUNK, [ATTEMPT]]]],

@@ -1,0 +1,55 @@
+"""Tells the versions from before a moment (MOVE-3), by the attempts that each member had ended then.
+
+Only the versions of members that did not answer, and restored ones, are judged by their dates.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final, NamedTuple
+
+from peer.errors import Conflict, Denied, NotFound
+from peer.objects import fields
+from peer.objects.conditions import Conditions
+from peer.objects.heads import Head
+from peer.replication import messages
+from peer.replication.garbage.attempts import coordinator_of
+from peer.replication.quorum import Poll
+from peer.replication.replica import Replica
+
+DEADLINE_S: Final = 2.0
+
+
+class Fence(NamedTuple):
+    time_us: int
+    attempts: dict[str, tuple[bytes, ...]]
+    """By member, its answer to OPEN_ATTEMPTS."""
+
+    def follows(self, head: Head) -> bool:
+        """Whether the version was stored before the fence."""
+        restored_us = fields.RESTORED.of(head.more)
+        attempts = self.attempts.get(coordinator_of(head.attempt))
+        if restored_us or not attempts:
+            return (restored_us or head.modified_us) <= self.time_us
+        return head.attempt < attempts[-1] and head.attempt not in attempts
+
+
+async def fence_now(replica: Replica) -> Fence:
+    time_us = await replica.env.clocks.stamp_us()
+    members = [member.id for member in replica.epoch.everybody if replica.may_be_alive(member.id)]
+    poll = Poll(replica.env, replica.send, messages.OpenAttempts(0), members, DEADLINE_S)
+    await poll.run()
+    return Fence(time_us, {member: tuple(reply.items) for member, reply in poll.oks})
+
+
+@dataclass(frozen=True, slots=True)
+class Vacant(Conditions):
+    """The name is free, or has a version from `before` that fence."""
+
+    before: Fence | None = None
+
+    def refusal(self, current: Head | None) -> Conflict | Denied | NotFound | None:
+        if current is None or (self.before is not None and self.before.follows(current)):
+            return Conditions.refusal(self, current)
+        since = "" if self.before is None else ", which was stored after the move began"
+        return Conflict(f"the new name belongs to another file{since}", code="NameTaken")

@@ -1,0 +1,68 @@
+"""Judges and moves one file, for a request of its own or as a part of a move."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable
+from functools import partial
+from typing import NamedTuple, Protocol
+
+from peer.access.actions import Action
+from peer.access.facts import PLAIN, Does
+from peer.access.gate import Permit
+from peer.objects.conditions import Conditions
+from peer.objects.copies import Moved
+from peer.objects.encryption.blocking import refuse_if_blocked
+from peer.objects.heads import NEVER, Found
+from peer.objects.lifecycle.rules import SETTING, Lifecycle
+
+
+class Asker(Protocol):
+    def need(
+        self, action: Action, bucket: str, key: bytes = b"", version: str | None = None, does: Does = PLAIN
+    ) -> Awaitable[Permit]: ...
+
+
+class FileMove(NamedTuple):
+    """A move that is allowed as far as the names tell."""
+
+    asker: Asker
+    source: Permit
+    target: Permit
+
+    @staticmethod
+    async def open(asker: Asker, bucket: str, key: bytes, to_bucket: str, to_key: bytes) -> FileMove:
+        source = await asker.need(Action.GetObject, bucket, key)
+        await asker.need(Action.DeleteObject, bucket, key)
+        does = Does(source=(bucket, key), tags_later=True)
+        return FileMove(asker, source, await asker.need(Action.PutObject, to_bucket, to_key, does=does))
+
+    async def run(
+        self, found: Found, conditions: Conditions | None, operation: bytes, *, rename: bool
+    ) -> Moved:
+        """Judge what depends on the version, and move it. `conditions` apply to the target."""
+        asker, source, target = self
+        bucket, key, to_bucket, to_key = source.ask.bucket, source.ask.key, target.ask.bucket, target.ask.key
+        await source.need_tags(found.head)
+        renames = rename and await _may_rename(source, target)
+        if renames and (await source.objects.buckets.find(bucket)).versioning != NEVER:
+            await asker.need(Action.DeleteObject, bucket, key, found.head.version, Does(renames=True))
+        does = Does(source=(bucket, key), tags=found.head.tags or {}, copied=found.head)
+        target = await asker.need(Action.PutObject, to_bucket, to_key, does=does)
+        if found.head.needs_key and to_bucket != bucket:
+            refuse_if_blocked(await target.objects.buckets.find(to_bucket, fresh=True))
+        plain = partial(target.objects.copies.move, deletes=not source.own)
+        move = target.objects.renames.rename if renames else plain
+        conditions = await target.guarded(conditions)
+        return await move(found, to_bucket, to_key, conditions=conditions, operation=operation)
+
+
+async def _may_rename(source: Permit, target: Permit) -> bool:
+    """A rename takes the version away, and counts it for the same user. So the editor of a share renames only within the
+    bucket, and to no name at which further lifecycle rules would remove the version (PEOPLE-4)."""
+    if source.own and target.own:
+        return True
+    if source.bucket is None or source.ask.bucket != target.ask.bucket:
+        return False
+    content = await source.objects.settings.of(source.bucket, SETTING)
+    rules = () if content is None else Lifecycle.decode(content).rules
+    return all(rule.covers(source.ask.key) for rule in rules if rule.covers(target.ask.key))

@@ -1,0 +1,165 @@
+"""The record of a move. It lies in the table `running`, which has one shard, and after its end in `ended`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from itertools import pairwise
+from typing import Final, NamedTuple
+
+import msgspec
+
+from peer.accounts.credentials import Credential
+from peer.accounts.tables import Table
+from peer.base.times import SECOND_US
+from peer.errors import AtollError, Corrupt, invalid_argument
+from peer.moves.fence import Fence
+from peer.objects.heads import fields_in
+from peer.objects.names import check_key
+from peer.replication.replica import Replica
+from ring.levels import MOVES_LEVEL
+
+RUNNING_SPACE, ENDED_SPACE = 40, 41
+MAX_NAMES_BYTES: Final = 32_000
+MAX_ENDED: Final = 20
+KEPT_S: Final = 7 * 86_400
+NEW, ADMITTED, ANNOUNCED, LISTED = range(4)
+"""The stages of a move: stored; known to overlap no other; noted in the links; at its last batch."""
+
+
+def is_folder(key: bytes) -> bool:
+    return not key or key.endswith(b"/")
+
+
+def shared_name(names: Iterable[tuple[bytes, bytes]]) -> bytes | None:
+    """Among pairs of bucket id and name, a name that equals another or lies in it."""
+    for (bucket, key), (next_bucket, next_key) in pairwise(sorted(names)):
+        if bucket == next_bucket and (next_key.startswith(key) if is_folder(key) else next_key == key):
+            return next_key
+    return None
+
+
+class Step(NamedTuple):
+    """A file or a folder, and its new name."""
+
+    key: bytes
+    to_key: bytes
+    replace: bool = False
+
+
+class Order(NamedTuple):
+    """What a request has asked for, and who has sent it."""
+
+    bucket: str
+    bucket_id: bytes
+    to_bucket: str
+    to_bucket_id: bytes
+    steps: tuple[Step, ...]
+    credential: Credential
+    facts: dict[str, bytes]
+    request_id: str
+
+    @property
+    def names(self) -> list[tuple[bytes, bytes]]:
+        sources = [(self.bucket_id, step.key) for step in self.steps]
+        return sources + [(self.to_bucket_id, step.to_key) for step in self.steps]
+
+    def check(self) -> None:
+        """Raise Invalid unless the steps are independent of each other, and fit into a record."""
+        if any(is_folder(step.key) != is_folder(step.to_key) for step in self.steps):
+            raise invalid_argument("a folder and its new name both end with a slash")
+        if sum(len(check_key(key)) for _, key in self.names if key) > MAX_NAMES_BYTES:
+            raise invalid_argument(f"the names have more than {MAX_NAMES_BYTES} bytes; move fewer at once")
+        if (name := shared_name(self.names)) is not None:
+            raise invalid_argument(
+                f"{name.decode()[:80]!r} equals or lies in another name of this move; choose another target"
+            )
+
+
+class File(NamedTuple):
+    step: int
+    key: bytes
+    attempt: bytes
+
+
+class Problem(NamedTuple):
+    key: bytes
+    code: str
+    message: str
+
+    @staticmethod
+    def of(error: AtollError, key: bytes = b"") -> Problem:
+        return Problem(key, error.code, str(error)[:400])
+
+
+class Progress(NamedTuple):
+    stage: int = NEW
+    total: int | None = None
+    last: File | None = None
+    """The listing continues after this file."""
+    batch: tuple[File, ...] = ()
+    """Files that may be under way, and are not counted yet."""
+    moved: int = 0
+    left: int = 0
+    was_public: int = 0
+    problems: tuple[Problem, ...] = ()
+
+    @property
+    def is_done(self) -> bool:
+        return self.stage == LISTED and not self.batch
+
+
+class Move(NamedTuple):
+    user: bytes
+    id: bytes
+    order: Order
+    fence: Fence
+    runner: int
+    """A random number of the run that may store progress."""
+    beat: int = 0
+    """Raised while that run is alive."""
+    takeovers: int = 0
+    """Since the last progress."""
+    progress: Progress = Progress()
+    reason: Problem | None = None
+    """Why it is to stop, or has stopped."""
+    until_us: int = 0
+    """When the record expires; 0 until the move has ended."""
+    more: dict[str, object] | None = None
+
+    @property
+    def row(self) -> bytes:
+        return self.user + self.id
+
+
+class MoveTable(Table[Move]):
+    def decode(self, payload: bytes) -> Move:
+        try:
+            return msgspec.convert(fields_in(payload, (len(Move._fields) + 1,), "the record of a move"), Move)
+        except msgspec.ValidationError as error:
+            raise Corrupt(f"the record of a move cannot be decoded ({error})") from error
+
+
+class Records:
+    """A move enters `ended` before it leaves `running`. So readers ask `running` first, and believe it."""
+
+    def __init__(self, replica: Replica) -> None:
+        self._env = replica.env
+        self.running = MoveTable(replica, RUNNING_SPACE, Move, 0, MOVES_LEVEL)
+        self.ended = MoveTable(replica, ENDED_SPACE, Move, level=MOVES_LEVEL)
+
+    async def get(self, row: bytes) -> Move | None:
+        return await self.running.get(row) or await self.ended.get(row)
+
+    async def of(self, user: bytes) -> list[Move]:
+        """A user's moves, the oldest first."""
+        running = await self.running.all(user, 2 * MAX_ENDED)
+        moves = {move.id: move for move in await self.ended.all(user, 2 * MAX_ENDED) + running}
+        return sorted(moves.values(), key=lambda move: move.fence.time_us)
+
+    async def end(self, move: Move) -> None:
+        others = [one for one in await self.ended.all(move.user, 2 * MAX_ENDED) if one.id != move.id]
+        for old in sorted(others, key=lambda one: -one.until_us)[MAX_ENDED - 1 :]:
+            await self.ended.delete(old.row)
+        ended = move._replace(until_us=self._env.wall_us() + KEPT_S * SECOND_US)
+        await self.ended.change(move.row, lambda now: now or ended)
+        await self.running.change(move.row, lambda now: now if now and now.fence != move.fence else None)

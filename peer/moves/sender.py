@@ -1,0 +1,114 @@
+"""Asks the gate in the name of the request that has started a move (MOVE-2, MOVE-4)."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from typing import ClassVar, Final
+
+from peer.access.actions import Action
+from peer.access.facts import PLAIN, Does
+from peer.access.following import Scene
+from peer.access.gate import Gate, Permit, apart
+from peer.accounts.principal import STRANGER, Principal
+from peer.accounts.service import Accounts
+from peer.errors import NotFound
+from peer.moves import links
+from peer.moves.records import File, Order, Step, is_folder
+from peer.objects import callers
+from peer.objects.heads import Bucket, Head
+from peer.objects.listing import Listing, list_objects
+from peer.replication.replica import Replica
+
+KEYS_A_PAGE: Final = 500
+
+
+class Sender:
+    """The `Facts` of that request, and its sender."""
+
+    is_s3: ClassVar[bool] = False
+
+    def __init__(self, gate: Gate, accounts: Accounts, replica: Replica, order: Order) -> None:
+        self.scene = Scene(gate, accounts, replica, self)
+        self.order = order
+        self.received: dict[bytes, object] = {}
+        self.principal: Principal = STRANGER
+        """As of the last permit."""
+
+    def fact(self, key: str) -> str | None:
+        value = self.order.facts.get(key)
+        return None if value is None else value.decode(errors="surrogateescape")
+
+    def audit(self, kind: str, about: str = "") -> None:
+        """The request itself was audited."""
+
+    async def need(
+        self, action: Action, bucket: str, key: bytes = b"", version: str | None = None, does: Does = PLAIN
+    ) -> Permit:
+        self.principal = await self.scene.accounts.credentials.holder_of(self.order.credential)
+        permit = await self.scene.gate.permit(self.principal, action, bucket, key, version, self, does)
+        callers.depend_on(bucket, self._confirm)
+        return permit
+
+    def _confirm(self, bucket: Bucket) -> None:
+        if bucket.id not in (self.order.bucket_id, self.order.to_bucket_id):
+            raise NotFound(f"bucket {bucket.name!r} was deleted during the move", code="NoSuchBucket")
+
+    async def buckets(self) -> tuple[Bucket, Bucket]:
+        """Source and target, read anew."""
+        self.principal = await self.scene.accounts.credentials.holder_of(self.order.credential)
+        source = await links.reached(self.scene, self.principal, self.order.bucket)
+        target = await links.reached(self.scene, self.principal, self.order.to_bucket)
+        self._confirm(source)
+        self._confirm(target)
+        return source, target
+
+    async def check(self, step: Step) -> None:
+        """Raise unless the step is allowed at its own names. For a whole bucket, a name in it is asked."""
+        bucket, key = self.order.bucket, step.key or b"*"
+        with apart():
+            if is_folder(step.key):
+                await self.need(Action.ListBucket, bucket, does=Does(prefix=step.key))
+            await self.need(Action.GetObject, bucket, key)
+            await self.need(Action.DeleteObject, bucket, key)
+            does = Does(source=(bucket, key), tags_later=True)
+            await self.need(Action.PutObject, self.order.to_bucket, step.to_key or b"*", does=does)
+
+    async def announce(self, stage: links.Stage) -> list[links.Planned]:
+        source, target = await self.buckets()
+        steps = {step.key: step.to_key for step in self.order.steps}
+        with apart():
+            await links.check(self.scene, self.principal, source, target, steps)
+            return await links.announce(self.scene, self.principal, source, target, steps, stage)
+
+    async def files(self, last: File | None = None) -> AsyncIterator[tuple[File, Head]]:
+        """The files at the old names that follow `last`."""
+        for step in range(last.step if last else 0, len(self.order.steps)):
+            after: bytes | None = last.key if last and last.step == step else b""
+            while after is not None:
+                with apart():
+                    page = await self._page(self.order.steps[step].key, after)
+                for key, head in page.objects:
+                    yield File(step, key, head.attempt), head
+                after = page.next
+
+    async def _page(self, name: bytes, after: bytes) -> Listing:
+        bucket = self.order.bucket
+        if is_folder(name):
+            objects = (await self.need(Action.ListBucket, bucket, does=Does(prefix=name))).objects
+            return await list_objects(
+                objects,
+                self.scene.replica,
+                bucket,
+                prefix=name,
+                delimiter=b"",
+                after=after,
+                limit=KEYS_A_PAGE,
+            )
+        objects = (await self.need(Action.GetObject, bucket, name)).objects
+        try:
+            head = (await objects.find(bucket, name, inline=False)).head
+        except NotFound as error:
+            if error.code != "NoSuchKey":
+                raise
+            return Listing([], [], None)
+        return Listing([] if after else [(name, head)], [], None)

@@ -1,0 +1,280 @@
+"""The moves of the cluster, as one peer takes part in them.
+
+The peer that gets the request runs the move. The owners of the table `running` look at their own copies of it, so no
+message is sent while it is empty, and take over a move whose beat stands still.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from contextvars import Context
+from dataclasses import dataclass
+from functools import partial
+from typing import Final
+
+from peer.access.actions import Action
+from peer.access.facts import Facts
+from peer.access.following import Scene
+from peer.access.gate import apart
+from peer.access.received import gate_with_shares
+from peer.accounts.principal import Principal
+from peer.accounts.records import ROOT_USER
+from peer.accounts.service import Accounts
+from peer.base import requestid
+from peer.errors import AtollError, Conflict, Denied, Unavailable
+from peer.jobs.loops import every
+from peer.moves import links
+from peer.moves.fence import fence_now
+from peer.moves.records import ADMITTED, NEW, Move, Order, Problem, Progress, Records, Step, shared_name
+from peer.moves.runner import LEASE_S, Host, OnFile, Run
+from peer.moves.sender import Sender
+from peer.objects.conditions import try_again
+from peer.objects.levels import need
+from peer.objects.store import Objects
+from peer.objects.versions.locks import Lock
+from peer.replication.env import RowStore
+from peer.replication.keys import PREFIX_BYTES
+from peer.replication.ownrows import OwnRows
+from peer.replication.replica import Replica
+from ring.levels import MOVES_LEVEL
+
+WATCH_S: Final = 2.0
+POLL_S: Final = 0.25
+WAIT_S: Final = 3.0
+"""How long a request waits for a rival's admission, for the links, or for a count."""
+MAX_RUNNING, MAX_RUNNING_OF_USER = 128, 8
+MAX_FILES_AT_ONCE: Final = 64
+MAX_TAKEOVERS: Final = 1000
+CANCELLED: Final = Problem(b"", "Cancelled", "the move was stopped on request")
+STUCK: Final = Problem(
+    b"", Unavailable.code, "peers were missing for too long; move the rest when they are back"
+)
+
+
+@dataclass(slots=True)
+class Survey:
+    files: int = 0
+    size: int = 0
+    complete: bool = False
+    locked: bytes | None = None
+
+
+class Mover:
+    """One for each peer. Run `watch` once its identity is confirmed."""
+
+    def __init__(
+        self,
+        replica: Replica,
+        rows: RowStore,
+        objects: Objects,
+        accounts: Accounts,
+        on_file: OnFile = lambda *_: None,
+    ) -> None:
+        self._replica, self._env = replica, replica.env
+        self._own = OwnRows(replica, rows)
+        self._credentials = accounts.credentials
+        self._parts = gate_with_shares(objects, replica, accounts), accounts, replica
+        self.records = Records(replica)
+        self._host = Host(self.records, objects.renames, asyncio.Semaphore(MAX_FILES_AT_ONCE), on_file)
+        self._runs: dict[bytes, Run] = {}
+        self._beats: dict[bytes, tuple[int, float]] = {}
+        """The last beat of each running move, and when this peer first saw it."""
+
+    # --- starting
+
+    async def order(
+        self,
+        principal: Principal,
+        request: Facts,
+        facts: Mapping[str, str],
+        buckets: tuple[str, str],
+        steps: Sequence[Step],
+    ) -> Order:
+        """Bind a request to its credential, and to the ids of source and target. `facts`: all that `request` knows."""
+        need(self._replica.epoch, MOVES_LEVEL)
+        source, target = [
+            await links.reached(Scene(*self._parts, request), principal, name) for name in buckets
+        ]
+        credential = await self._credentials.reference_to(principal)
+        stored = {key: value.encode(errors="surrogateescape") for key, value in facts.items()}
+        places = source.name, source.id, target.name, target.id
+        order = Order(*places, tuple(steps), credential, stored, requestid.CURRENT.get())
+        order.check()
+        return order
+
+    async def _judge(self, order: Order) -> list[links.Planned]:
+        sender = Sender(*self._parts, order)
+        for step in order.steps:
+            await sender.check(step)
+        return await sender.announce("plan")
+
+    async def survey(self, order: Order) -> Survey:
+        """Count what a move would find, for WAIT_S at most. Raises what would refuse its start."""
+        await self._judge(order)
+        await self.need_still(order.names)
+        sender, survey, now_us = Sender(*self._parts, order), Survey(), self._env.clocks.cautious_us()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(WAIT_S):
+                async for file, head in sender.files():
+                    survey.files += 1
+                    survey.size += head.size
+                    if survey.locked is None and Lock.of(head.more).refusal(now_us):
+                        with apart(), suppress(Denied):
+                            await sender.need(Action.GetObject, order.bucket, file.key)
+                            survey.locked = file.key
+                survey.complete = True
+        return survey
+
+    async def start(self, id: bytes, order: Order, request: Facts) -> Move:
+        """Start a move, or return the one that this credential has started with this id."""
+        user, runner = order.credential.user or ROOT_USER, self._env.rng.getrandbits(63)
+        if (move := await self.records.get(user + id)) is None:
+            if planned := await self._judge(order):
+                links.audit(Scene(*self._parts, request), planned[0][0].link)
+            new = Move(user, id, order, await fence_now(self._replica), runner)
+            move = await self.records.running.change(new.row, lambda now: now or new) or new
+        if move.order._replace(facts=order.facts, request_id=order.request_id) != order:
+            raise Conflict("another move has this id; choose a new one", code="MoveIdTaken", status=409)
+        move = await self._admit(move)
+        if move.runner == runner:
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._run(move).announced.wait(), WAIT_S)
+        return move
+
+    async def _admit(self, move: Move) -> Move:
+        """Admit a new move, or delete it and raise why (MOVE-5). Several peers may try at once."""
+        if move.progress.stage != NEW:
+            return move
+        ended = await self.records.ended.get(move.row)  # a repeated request may have overtaken this one
+        refusal = None if ended else await self._refusal(move)
+
+        def decide(now: Move | None) -> Move | None:
+            if now is None or now.fence != move.fence or now.progress.stage != NEW:
+                return now
+            return None if ended or refusal else now._replace(progress=Progress(ADMITTED))
+
+        stored = await self.records.running.change(move.row, decide) or ended
+        if stored is None or stored.progress.stage == NEW:
+            raise refusal or try_again("another request was starting this move; try again")
+        return stored
+
+    async def _refusal(self, move: Move) -> Conflict | None:
+        """Of two new moves that overlap, the one with the lower row waits for the other to give way."""
+        names, until_s = move.order.names, self._env.now() + WAIT_S
+        while True:
+            others = [
+                one for one in await self.records.running.all(b"", MAX_RUNNING + 1) if one.row != move.row
+            ]
+            if (
+                len(others) >= MAX_RUNNING
+                or sum(one.user == move.user for one in others) >= MAX_RUNNING_OF_USER
+            ):
+                return Conflict(
+                    "too many moves are running; wait until one has ended", code="TooManyMoves", status=409
+                )
+            rivals = [one for one in others if shared_name(names + one.order.names) is not None]
+            if not rivals:
+                return None
+            if self._env.now() > until_s or any(
+                one.progress.stage != NEW or one.row < move.row for one in rivals
+            ):
+                return _in_progress()
+            await self._env.sleep(POLL_S)
+
+    async def need_still(self, names: Sequence[tuple[bytes, bytes]]) -> None:
+        """Raise Conflict if a running move has one of these names, each a bucket's id and a key."""
+        tops: list[tuple[bytes, bytes]] = []
+        for name in sorted(names):
+            if shared_name([*tops[-1:], name]) is None:
+                tops.append(name)
+        if tops and self._replica.epoch.format_level >= MOVES_LEVEL:
+            for move in await self.records.running.all(b"", 2 * MAX_RUNNING):
+                if shared_name(tops + move.order.names) is not None:
+                    raise _in_progress()
+
+    def _run(self, move: Move) -> Run:
+        run = self._runs[move.row] = Run(self._host, Sender(*self._parts, move.order), move)
+        task = Context().run(self._env.spawn, run.run(), "a move")  # without the request's permits (GATE-1)
+        task.add_done_callback(lambda _: self._runs.pop(move.row, None))
+        return run
+
+    # --- following and stopping
+
+    async def all(self, principal: Principal) -> list[Move]:
+        if self._replica.epoch.format_level < MOVES_LEVEL:
+            return []
+        return [
+            move
+            for move in await self.records.of(principal.caller.user or ROOT_USER)
+            if _sees(principal, move)
+        ]
+
+    async def find(self, principal: Principal, id: bytes, wait_s: float = 0.0) -> Move | None:
+        """One of the sender's moves, as soon as it has ended, or after `wait_s`."""
+        row, until_s = (principal.caller.user or ROOT_USER) + id, self._env.now() + wait_s
+        while (move := await self.records.get(row)) is not None and _sees(principal, move):
+            if move.until_us or (left_s := until_s - self._env.now()) <= 0:
+                return move
+            if (run := self._runs.get(row)) is None:
+                await self._env.sleep(POLL_S)
+            else:
+                with suppress(TimeoutError):
+                    await asyncio.wait_for(run.over.wait(), max(left_s, POLL_S))
+        return None
+
+    async def stop(self, move: Move) -> None:
+        """The move ends when the files under way have arrived."""
+        await self.records.running.change(
+            move.row, lambda now: now and now._replace(reason=now.reason or CANCELLED)
+        )
+
+    # --- taking over
+
+    async def watch(self) -> None:
+        await every(self._env, WATCH_S, self._look, "a look at the moves", at_once=False)
+
+    async def _look(self) -> None:
+        prefix = self.records.running.row(b"")
+        is_owner = self._replica.me in self._replica.owners_of_row(prefix).everyone
+        rows = [row[PREFIX_BYTES:] for row, _ in self._own.live(prefix)] if is_owner else []
+        self._beats = {row: self._beats[row] for row in rows if row in self._beats}
+        for row in rows:
+            with suppress(AtollError):
+                if row not in self._runs and (move := await self.records.running.get(row)) is not None:
+                    await self._take_if_orphaned(move)
+
+    async def _take_if_orphaned(self, move: Move) -> None:
+        beat, since_s = self._beats.get(move.row, (-1, 0.0))
+        if beat != move.beat:
+            self._beats[move.row] = move.beat, self._env.now()
+        elif self._env.now() >= since_s + LEASE_S:
+            runner = self._env.rng.getrandbits(63)
+            taken = await self.records.running.change(
+                move.row, partial(_taken, await self._admit(move), runner)
+            )
+            if taken is not None and taken.runner == runner:
+                self._run(taken)
+
+
+def _taken(orphan: Move, runner: int, now: Move | None) -> Move | None:
+    if now is None or now != orphan:
+        return now
+    reason = now.reason or (STUCK if now.takeovers >= MAX_TAKEOVERS else None)
+    return now._replace(runner=runner, beat=now.beat + 1, takeovers=now.takeovers + 1, reason=reason)
+
+
+def _sees(principal: Principal, move: Move) -> bool:
+    """A key that may do less than its user must not learn the names in the user's other moves."""
+    is_whole = principal.grants is None and not principal.narrowed
+    return is_whole or principal.access_key == move.order.credential.access_key
+
+
+def _in_progress() -> Conflict:
+    """It does not name the other move, which may be outside of what the sender may list."""
+    return Conflict(
+        "files are being moved into or out of this place; wait until that move has ended",
+        code="MoveInProgress",
+        status=409,
+    )

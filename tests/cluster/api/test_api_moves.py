@@ -1,0 +1,79 @@
+"""Moves at live peers. tests/unit/moves has their schedules."""
+
+from __future__ import annotations
+
+import json
+import secrets
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.support.api.steps import Api, put
+from tests.support.backup.drills import s3_of
+from tests.support.cluster.world import ClusterWorld
+from tests.support.s3.customer_keys import SSE_C
+from tests.support.waiting import wait_until
+
+
+def order(bucket: str, key: str = "a/", to_key: str = "b/") -> dict[str, Any]:
+    return {"id": secrets.token_hex(8), "bucket": bucket, "steps": [{"key": key, "to_key": to_key}]}
+
+
+def ended(cluster: ClusterWorld, id: str, peer: int = 1) -> Any:
+    def status() -> Any:
+        return cluster.json_of(f"/v1/moves?id={id}", peer=peer)["moves"][0]
+
+    wait_until(lambda: status()["state"] != "running", "the move has ended", 120.0)
+    return status()
+
+
+def test_a_move_is_previewed_started_repeated_listed_and_forgotten(
+    cluster: ClusterWorld, bucket: str
+) -> None:
+    api, asked, s3 = Api(cluster), order(bucket), s3_of(cluster)
+    for key in ("a/taken", "b/taken"):
+        put(cluster, bucket, key, b"12")
+    s3.put_object(Bucket=bucket, Key="a/secret", Body=b"345", **SSE_C)
+    preview = api.call("POST", "/v1/moves/preview", asked).json
+    assert preview == {"files": 2, "bytes": 5, "complete": True, "backup_bytes": 0, "locked": None}
+    for bad in (
+        order(bucket, "a/", "a/b/"),
+        order(bucket, "a/", "b"),
+        asked | {"id": ""},
+        asked | {"steps": []},
+    ):
+        assert api.call("POST", "/v1/moves", bad).status == 400
+    assert api.call("POST", "/v1/moves", asked).status == 200
+    move = ended(cluster, asked["id"])
+    assert (move["state"], move["total"], move["moved"], move["left"]) == ("done", 2, 1, 1)
+    assert [(one["key"], one["code"]) for one in move["problems"]] == [("a/taken", "NameTaken")]
+    assert s3.get_object(Bucket=bucket, Key="b/secret", **SSE_C)["Body"].read() == b"345"
+    assert api.call("POST", "/v1/moves", asked).json == move
+    assert api.call("POST", "/v1/moves", order(bucket, "c/") | {"id": asked["id"]}).code == "MoveIdTaken"
+    for query, is_listed in (("", True), ("?forget=true", False)):
+        assert api.call("DELETE", "/v1/moves/{move}", one=asked["id"], query=query).status == 204
+        assert (move in api.call("GET", "/v1/moves").json["moves"]) == is_listed
+
+
+@pytest.mark.slow
+def test_the_others_finish_the_move_of_a_killed_peer(tmp_path: Path) -> None:
+    """Goal: MOVE-1. Meanwhile the folder's deletion is refused, and the access log names each file."""
+    log = tmp_path / "access.log"
+    with ClusterWorld(tmp_path / "peers", options=["--access-log", str(log)]) as world:
+        s3, asked, names = s3_of(world), order("box"), [f"{number:03}" for number in range(200)]
+        s3.create_bucket(Bucket="box")
+        s3.put_bucket_versioning(Bucket="box", VersioningConfiguration={"Status": "Enabled"})
+        with ThreadPoolExecutor(8) as pool:
+            list(pool.map(lambda name: s3.put_object(Bucket="box", Key=f"a/{name}", Body=name), names))
+        assert world.call("POST", "/v1/moves", json.dumps(asked).encode()).status == 200
+        wait_until(lambda: world.call("HEAD", "/v1/buckets/box/objects/b/000").status == 200, "it has begun")
+        world.kill(0)
+        deletion = json.dumps({"bucket": "box", "stage": "plan", "steps": [{"key": "b/"}]}).encode()
+        assert world.call("POST", "/v1/shares/moves", deletion, peer=1).code == "MoveInProgress"
+        move = ended(world, asked["id"])
+        assert (move["state"], move["moved"], move["left"]) == ("done", len(names), 0)
+        versions = world.json_of("/v1/buckets/box/versions?limit=1000", peer=2)["versions"]
+        assert [one["key"] for one in versions if not one["marker"]] == [f"b/{name}" for name in names]
+        wait_until(lambda: '"source_key":"a/199"' in log.read_text(), "the last file is logged")
