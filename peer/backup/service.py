@@ -179,7 +179,7 @@ class Backups:
             leads=leader is not None or part.failure is not None,
             complete_us=leader.claims.complete_us if leader else part.complete_us,
             was_complete_us=leader.claims.was_complete_us if leader else was_complete_us,
-            claimed_us=min(leader.claims.pace.written_us, leader.claims.complete_us) if leader else 0,
+            claimed_us=leader.claims.at_target_us(self._env.wall_us()) if leader else 0,
             left_out=leader.changes.left_out if leader else list(stored.left_out),
             problem=failure.message if failure else "", cause=failure.cause if failure else "",
             failing_since_us=failure.since_us if failure else 0,

@@ -11,6 +11,7 @@ CLAIM-3  the target has not been found to lack anything since the round was coun
 
 CLAIM-4  A claim goes to the target (LINEAGE-1), then into the register, and only then to users. `pace` may leave out the
     first two steps, but not for the first claim, nor for the first after a withdrawal.
+CLAIM-5  Once the clock has gone back, the claims of earlier rounds end nobody's wait: their times seem to cover newer changes.
 
     IDLE --KeysCopied--> WRITING --Written--> STORING --Stored--> IDLE, with the new claim
     any state --TargetGone, TargetWentBack, FileLost--> IDLE, without any claim
@@ -66,6 +67,18 @@ class Claims:
         self._silent_since_s: float | None = None
         self._filling = False
         self._counted: deque[Round] = deque()
+        self._last_round_us = self._set_back_in = 0
+
+    def at_target_us(self, now_us: int) -> int:
+        """The claim for whoever waits for the backup; 0: none."""
+        self._note_clock(now_us)
+        if self.pace.written_in <= self._set_back_in:  # CLAIM-5
+            return 0
+        return min(self.pace.written_us, self.complete_us)
+
+    def _note_clock(self, now_us: int) -> None:
+        if now_us < self._last_round_us:
+            self._set_back_in = self.round
 
     def on(self, event: Event) -> list[Action]:
         match event:
@@ -76,6 +89,8 @@ class Claims:
             case events.JournalBroke(member, cursor, now_s):
                 self.journals.broke(member, cursor, now_s)
             case events.RoundEnded():
+                self._note_clock(event.time_us)
+                self._last_round_us = event.time_us
                 return self._end_round(event)
             case events.Missed(areas):
                 return self._miss(areas)

@@ -30,28 +30,28 @@ class Pace:
         """This leader's last claim at the target."""
         self._idle_s = options.compare_s
         self._stored_in, self._stored = 0, _trust(stored._asdict())
-        self._written_in = self._wanted_in = -1
+        self.written_in = self._wanted_in = -1
         self._written_s = -math.inf
         self._early_s = 0.0
         """By how much the latest claims together came sooner than one in CLAIM_S."""
 
     def want(self, round: int) -> None:
         """Have this round written even if nothing changes, unless an earlier one is still wanted."""
-        if self._wanted_in <= self._written_in:
+        if self._wanted_in <= self.written_in:
             self._wanted_in = round
 
     def wants_written(self, round: Round, now_s: float) -> bool:
-        if self._written_in < self._wanted_in <= round.number:
+        if self.written_in < self._wanted_in <= round.number:
             return True
         age_s = now_s - self._written_s
         is_quiet = round.number > self.changed_in and self._early_s < (QUIET_CLAIMS - 1) * CLAIM_S
-        is_owed = self._written_in < self.copied_in and age_s >= (QUIET_CLAIM_S if is_quiet else CLAIM_S)
+        is_owed = self.written_in < self.copied_in and age_s >= (QUIET_CLAIM_S if is_quiet else CLAIM_S)
         return is_owed or age_s >= self._idle_s
 
     def written(self, round: Round, now_s: float) -> None:
         early_s = self._early_s + CLAIM_S - (now_s - self._written_s)
         self._early_s = min(QUIET_CLAIMS * CLAIM_S, max(0.0, early_s))
-        self._written_in, self._written_s, self.written_us = round.number, now_s, round.time_us
+        self.written_in, self._written_s, self.written_us = round.number, now_s, round.time_us
 
     def wants_stored(self, round: Round) -> bool:
         return self._stored_in < self.changed_in or self._stored != _trust(round.journals)

@@ -1,4 +1,4 @@
-"""When a backup is complete (CLAIM-1 to CLAIM-4): `Claims` beside a model of journals, target and register."""
+"""When a backup is complete (CLAIM-1 to CLAIM-5): `Claims` beside a model of journals, target and register."""
 
 from __future__ import annotations
 
@@ -205,3 +205,16 @@ def test_a_key_that_never_arrives_holds_the_claim_in_bounded_memory() -> None:
         world.act("round")
         world.act("claim")
     assert world.claims.complete_us == before and len(world.claims._counted) == ROUNDS_KEPT
+
+
+def test_a_claim_from_before_the_clock_went_back_ends_no_wait() -> None:
+    """Goal: CLAIM-5, also after the clock has passed that claim again."""
+    world = World()
+    world.calm()
+    claims = world.claims
+    claimed = claims.at_target_us(world.now)
+    assert claimed == world.written > 0
+    assert claims.at_target_us(claimed - 1) == claims.at_target_us(world.now) == 0
+    claims.pace.want(claims.round + 1)
+    world.calm()
+    assert claims.at_target_us(world.now) == world.written > claimed

@@ -216,6 +216,7 @@ def status(name: str | None, wait: bool) -> int:
             goals = {one.name: one.as_of for one in found}
 
             def is_there(one: BackupInfo) -> bool:
+                goals[one.name] = min(goals[one.name], one.as_of)  # the clock may go back
                 return one.copied_up_to is not None and one.copied_up_to >= goals[one.name]
 
             found = [_follow(client, each, is_there, backup_text.copying, at_target=True) for each in goals]
