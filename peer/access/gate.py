@@ -620,14 +620,15 @@ class Permit(Judged):
             one.bucket, one.rights, one.rights_id, one._verdict = bucket, rights, rights_id(bucket), verdict
             one.share = share
             if share is not None:
-                self._depend_on(share, one.ask, bucket)
+                self._depend_on(one.ask, bucket)
+                if one.ask.action in LISTING and not share.is_prefix:
+                    # With `share` in any case: it may be revoked by now, and without a key nothing would be hidden.
+                    self.lone_keys += (share.key, *await judge.lone_keys(one.ask))
         return True
 
-    def _depend_on(self, share: Share, ask: Ask, bucket: Bucket) -> None:
+    def _depend_on(self, ask: Ask, bucket: Bucket) -> None:
         if self.confirm is None or ask.action in WRITING:
             self.confirm = partial(_confirm_shared, bucket.id, ask.action in WRITING)
-        if ask.action in LISTING and not share.is_prefix:
-            self.lone_keys += (share.key,)
 
     async def judge_again(self) -> None:
         """Judge a request to the API by the bucket's new rights. An S3 request begins anew instead, because its handler has

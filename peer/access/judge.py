@@ -174,6 +174,16 @@ class Judge:
                 return True
         return False
 
+    async def lone_keys(self, ask: Ask) -> tuple[bytes, ...]:
+        """The shared files that a listing shows, if no shared folder allows it."""
+        keys = [
+            share.key
+            for share in await self._fitting(ask, self._bucket)
+            if not share.is_prefix
+            and await self.verdict(ask._replace(principal=share.maker)) is Verdict.ALLOWED
+        ]
+        return tuple(keys)
+
     async def _is_beyond_shares(self, ask: Ask) -> bool:
         """Whether the request reads an older version, or is about an upload of somebody else (PEOPLE-4)."""
         if ask.version is not None and ask.action in READING:

@@ -34,7 +34,8 @@ IN_PARTS: Final = (
     Action.ListBucketMultipartUploads,
 )
 LISTING: Final = (Action.ListBucket, Action.ListBucketMultipartUploads)
-"""The prefix of a listing may also be a shared file. It then ends with that key (`Judged.lone_keys`)."""
+"""The prefix of a listing may also be a shared file. It then ends with that key (`Judged.lone_keys`).
+Over S3 it may be the file's folder, too, which rclone lists before it reads. That shows only the shared files."""
 
 
 class Share(NamedTuple):
@@ -52,6 +53,9 @@ class Share(NamedTuple):
         if action in OF_BUCKET:
             return True
         name = (does.prefix or b"") if action in LISTING else ask.key
+        lists_folder = action is Action.ListBucket and ask.facts.is_s3 and does.delimiter == b"/"
+        if lists_folder and not self.is_prefix and name == self.key[: self.key.rfind(b"/") + 1]:
+            return True
         if not (name.startswith(self.key) if self.is_prefix else name == self.key):
             return False
         if action in READING or action is Action.ListBucket:

@@ -53,7 +53,7 @@ class Judged:
     confirm: Callable[[Bucket], None] | None = None
     """Raises if the request depends on anything else that a record no longer says."""
     lone_keys: tuple[bytes, ...] = ()
-    """A listing with one of these as its prefix shows no longer key."""
+    """A listing with one of these as its prefix shows no longer key. One of their folder shows only them."""
 
     @property
     def lists_below(self) -> bool:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from peer.objects.callers import JUDGED
 from peer.objects.heads import DELETE_MARKER, Bucket, Head
 from peer.objects.pages import PageBuilder, settle_heads
 from peer.objects.store import Objects
@@ -46,6 +47,12 @@ async def list_objects(
         filling: PageBuilder[tuple[bytes, Head]] = PageBuilder(replica.env, prefix, delimiter, limit)
         space = known.objects(replica.epoch.partition_power)
         start = filling.begin(after)
+        if start is not None and delimiter and (lone := _lone_keys_below(prefix)):
+            for key in lone:
+                head = await objects.current(known, key) if key >= start else None
+                if head and not head.is_marker and not filling.add(key, (key, head)):
+                    break
+            start = None
         while start is not None:
             want = filling.left + 1
             found = await replica.scans.page(
@@ -76,3 +83,8 @@ async def list_objects(
         return Listing(filling.entries, filling.prefixes, None if filling.next is None else filling.next[0])
 
     return await objects.in_bucket(bucket, page)
+
+
+def _lone_keys_below(prefix: bytes) -> list[bytes]:
+    keys = {key for judged in (JUDGED.get() or {}).values() for key in judged.lone_keys}
+    return sorted(key for key in keys if key != prefix and key.startswith(prefix))

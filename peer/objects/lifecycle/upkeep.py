@@ -17,6 +17,8 @@ UPKEEP-4  A bucket's rows are not read again while its settings and this peer's 
 UPKEEP-5  A peer reports encrypted buckets as checked only after a pass that met no plain version and no failure. With a
     master key, a further pass follows within RECHECK_S after a plain version, a row that the peer had missed, or a changed
     gate, which may mean that its bucket was encrypted.
+UPKEEP-6  An upload that a share has allowed is aborted once no part has arrived for ABANDONED_S. It takes the quota of the
+    share's maker, and its sender may have lost the right to abort it.
 
 If two peers both consider themselves the first living owner, they do the same work twice, which changes nothing.
 """
@@ -33,6 +35,7 @@ from typing import Any, Final, NamedTuple, assert_never
 import msgpack
 from blake3 import blake3
 
+from peer.base.times import SECOND_US
 from peer.errors import AtollError, Corrupt, Unavailable
 from peer.jobs.workers import Job, PassWorker
 from peer.objects.buckets import is_changing
@@ -92,6 +95,7 @@ from peer.replication.registers.gates import gate_passed
 from peer.replication.replica import Replica
 
 PASS_EVERY_S: Final = 3600.0
+ABANDONED_S: Final = 86_400
 RECHECK_S: Final = 60.0
 KEEP_EVERY_S: Final = 5.0
 """How often the position is made durable."""
@@ -483,6 +487,8 @@ class Upkeep(PassWorker):
                     return prefix_end(found.prefix), partial(self._expire_and_encrypt, visit, found)
             case UploadRow() if rules.aborts(key, counter_of(found.upload), now_us):
                 return prefix_end(found.prefix), partial(self._abort, bucket, key, found.upload)
+            case UploadRow() if _abandoned_us(rules, found) <= now_us:
+                return prefix_end(found.prefix), partial(self._abort_if_idle, visit, found)
             case UploadRow() | PartRow():
                 end = partial(self._end_upload, bucket, key, found.upload)
                 return prefix_end(found.prefix), end if self._is_left(found) else None
@@ -506,7 +512,7 @@ class Upkeep(PassWorker):
                 return 0.0
             case UploadRow():
                 abortion = rules.abortion(found.key, counter_of(found.upload))
-                return abortion[0] if abortion else inf
+                return min(abortion[0] if abortion else inf, _abandoned_us(rules, found))
         return inf
 
     def _is_left(self, found: UploadRow | PartRow) -> bool:
@@ -562,6 +568,20 @@ class Upkeep(PassWorker):
         """Abort a multipart upload, and count it as expired."""
         await self._objects.multipart.abort(bucket.name, key, version_at(upload))
         self._did("expired")
+
+    async def _abort_if_idle(self, visit: ExaminedBucket, found: UploadRow) -> None:
+        """UPKEEP-6. A completion that is under way refuses the abort."""
+        bucket, rules = visit
+        since_us = self.env.clocks.cautious_us() - ABANDONED_S * SECOND_US
+        after: int | None = 0
+        while after is not None:
+            page = await self._objects.multipart.parts(
+                bucket.name, found.key, version_at(found.upload), after=after, limit=ROWS_A_PAGE
+            )
+            if any(rules.corrected_us(part.modified_us) > since_us for part in page.parts):
+                return
+            after = page.next
+        await self._abort(bucket, found.key, found.upload)
 
     async def _resume_rename(self, attempt: bytes) -> None:
         await self._objects.renames.resume(attempt)
@@ -703,3 +723,11 @@ def _bucket_of(row: bytes) -> bytes:
     """Return the id of the bucket that a row belongs to."""
     at = PREFIX_BYTES if row[:1] < bytes((GATE,)) else 3
     return row[at : at + BUCKET_ID_BYTES]
+
+
+def _abandoned_us(rules: Lifecycle, upload: UploadRow) -> float:
+    """The earliest time at which UPKEEP-6 can end an upload."""
+    record = upload.record()
+    if record.payer == record.user:
+        return inf
+    return rules.corrected_us(counter_of(upload.upload)) + ABANDONED_S * SECOND_US

@@ -155,6 +155,7 @@ class Upload(NamedTuple):
     bucket: Bucket
     key: str
     content: Content
+    by_share: bool
 
 
 def is_folder(name: str) -> bool:
@@ -201,6 +202,17 @@ class Reference:
             return True
         given = [one for one in self.shares if user and one.to and one.to in (user.id, user.group)]
         return any(self.opens(share, action, bucket, key) for share in given)
+
+    def lists_shared_files(self, sender: Sender, bucket: Bucket, folder: str) -> bool:
+        """Over S3, the folder of a shared file can be listed."""
+        user = sender.user
+        if not user or not self._may_try(sender, "list", bucket, folder):
+            return False
+        return any(
+            self.allows(Sender(one.maker), "list", bucket, folder)
+            for one in self.open_shares(bucket)
+            if one.to and one.to in (user.id, user.group) and one.name[: one.name.rfind("/") + 1] == folder
+        )
 
     def works(self, sender: Sender) -> bool:
         user = sender.user

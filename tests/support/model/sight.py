@@ -45,7 +45,10 @@ def api_listings(run: Run, who: Sender, bucket: Bucket) -> Attempts:
 def s3_listings(run: Run, who: Sender, bucket: Bucket) -> Attempts:
     for prefix in ("apple", "berry/"):
         answer = run.s3(who, "GET", f"/{bucket.name}", prefix=prefix, delimiter="/")
-        yield Attempt(prefix, answer, run.ref.allows(who, "list", bucket, prefix))
+        allowed = run.ref.allows(who, "list", bucket, prefix) or run.ref.lists_shared_files(
+            who, bucket, prefix
+        )
+        yield Attempt(prefix, answer, allowed)
 
 
 def api_history(run: Run, who: Sender, bucket: Bucket) -> Attempts:

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from peer.errors import NotFound, Unavailable
+from peer.objects.callers import PAYER
 from peer.objects.heads import ENABLED, KEPT, NEVER, SUSPENDED, Bucket, Unsettled
 from peer.objects.lifecycle import upkeep
 from peer.objects.lifecycle.rules import SETTING
@@ -21,6 +22,7 @@ from peer.replication.messages import ACCEPT
 from peer.replication.registers.coordinator import Assign
 from peer.replication.registers.gates import CLOSED, GateRefused
 from tests.support.objects.tended import DAY_S, Cluster, complete
+from tests.support.objects.world import Body
 from tests.support.replication.chunks import LARGE, Store, simulate_stores
 from tests.support.replication.world import POWER, World, error_of
 
@@ -255,6 +257,26 @@ def test_unfinished_uploads_are_aborted() -> None:
         assert cluster.count("expired") == 1 and await cluster.keys(PART) == await cluster.keys(UPLOAD) == []
 
     simulate(scenario)
+
+
+def test_an_editors_upload_is_aborted_once_it_is_idle(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Goal: UPKEEP-6, without a lifecycle rule. The owner's own upload stays."""
+    monkeypatch.setattr(upkeep, "ABANDONED_S", 100)
+
+    async def scenario(cluster: Cluster) -> None:
+        await cluster.begin(b"own")
+        token = PAYER.set(b"maker-id")
+        await cluster.begin(b"idle")
+        busy = await cluster.begin(b"busy")
+        PAYER.reset(token)
+        await asyncio.sleep(0.6 * upkeep.ABANDONED_S)
+        await cluster.b.multipart.put_part("bucket", b"busy", busy, 2, Body(b"x"), size=1)
+        for uploads, parts in ((3, 4), (2, 3), (1, 1)):
+            await cluster.run()
+            await asyncio.sleep(0.6 * upkeep.ABANDONED_S)
+            assert (len(await cluster.keys(UPLOAD)), len(await cluster.keys(PART))) == (uploads, parts)
+
+    simulate(scenario, ENABLED)
 
 
 # --- what crashed gateways left

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from dataclasses import asdict, dataclass
+from itertools import chain, islice
 
 import click
 
 from peer.client.model import BucketInfo, ObjectInfo, Prefix, VersionInfo
 from peer.client.sync import Client
-from peer.errors import AtollError, NotFound
+from peer.errors import AtollError, Denied, NotFound
 from tools.cli.data.places import Below, below
 from tools.clikit.candidates import objects
 from tools.clikit.common_options import connects, lists
@@ -60,7 +62,7 @@ def du(target: str | None, depth: int) -> None:
     """Count objects and bytes: in each bucket, or below BUCKET/PREFIX for each folder and in total.
 
     Sizes are those of the objects. On the disks, each object takes that size once for each replica. Old versions are
-    counted separately. The total of a bucket is instant; sizes of folders take longer, because every key is read.
+    counted separately, if you may see them. The total of a bucket is instant; for folders every key is read.
     """
     with terminable(), connect() as client, Steps("counted") as steps:
         client.on_trouble(steps.say)
@@ -114,12 +116,22 @@ def _below(
 ) -> Iterator[Sum]:
     """List a place, including old versions, and yield its `sums`. `bucket`: its bucket's record; None: fetch it. Raises
     NotFound if there is nothing below a prefix."""
-    keeps = (bucket or client.bucket(place.bucket)).versioning != "off"
-    listing = (client.versions if keeps else client.list)(place.bucket, place.prefix)
+    listing = _listing(client, place, bucket)
     for found in sums(_counted(listing, steps), place, depth):
         if place.prefix and not found.objects and not found.old_versions:
             raise NotFound(f"there is nothing below {place}")
         yield found
+
+
+def _listing(
+    client: Client, place: Below, bucket: BucketInfo | None
+) -> Iterable[ObjectInfo | VersionInfo | Prefix]:
+    """Without old versions for a sender who may not see them, such as the recipient of a share."""
+    with suppress(Denied, NotFound):
+        if (bucket or client.bucket(place.bucket)).versioning != "off":
+            versions = iter(client.versions(place.bucket, place.prefix))
+            return chain(list(islice(versions, 1)), versions)
+    return client.list(place.bucket, place.prefix)
 
 
 def sums(objects: Iterable[ObjectInfo | VersionInfo], place: Below, depth: int) -> Iterator[Sum]:

@@ -8,6 +8,7 @@ from tests.support.model.cluster import MASTER_KEY
 from tests.support.model.reference import Bucket, Version
 from tests.support.model.run import Run, judge, need
 from tests.support.model.steps import step
+from tests.support.model.steps.objects import end_upload
 from tests.support.waiting import wait_until
 
 
@@ -34,6 +35,8 @@ def put_without_answer(run: Run, bucket: Bucket, to_key: str, size: Literal["inl
 
 @step(lifecycle=3, locks=1, crashes=1)
 def three_days_pass(run: Run):
+    if run.ref.upload and run.ref.upload.by_share:
+        end_upload(run, "abort")  # upkeep would, at a moment that the model cannot know
     run.ref.day = run.cluster.day = run.ref.day + 3
     run.is_backup_disturbed = True
     restart(run)

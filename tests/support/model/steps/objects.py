@@ -95,7 +95,8 @@ def begin_upload(run: Run, bucket: Bucket, to_key: str, who: Sender, way: Litera
             return
         id = re.search("<UploadId>(.*?)<", answer.body.decode())[1]
         etag = run.s3(who, "PUT", path, content.body, uploadId=id, partNumber=1).headers["etag"]
-    run.ref.upload = Upload(id, etag, way, who, bucket, to_key, content)
+    by_share = bool(who.user and who.user.tenant != bucket.tenant)
+    run.ref.upload = Upload(id, etag, way, who, bucket, to_key, content, by_share)
 
 
 @step(uploads=3)
@@ -121,7 +122,7 @@ def copy_part(run: Run, bucket: Bucket, key: str):
 @step(uploads=3)
 def end_upload(run: Run, how: Literal["complete", "abort"]):
     """It is judged by the rights and settings of now. The bucket's owners abort what cannot be completed."""
-    id, etag, way, who, bucket, key, content = need(run.ref.upload)
+    id, etag, way, who, bucket, key, content, _ = need(run.ref.upload)
     run.ref.upload, exists = None, run.ref.buckets.get(bucket.name) is bucket
     api_path, s3_path = f"/v1/buckets/{bucket.name}/uploads/{key}", f"/{bucket.name}/{key}"
     if how == "complete":
