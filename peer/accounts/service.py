@@ -11,6 +11,7 @@ from peer.accounts.credentials import Credentials
 from peer.accounts.groups import Groups
 from peer.accounts.keys import AccessKeys
 from peer.accounts.links import Links
+from peer.accounts.mail.notices import Notices
 from peer.accounts.mail.outbox import Carrier, Hook, Outbox
 from peer.accounts.mail.texts import Mails
 from peer.accounts.passes import Passes
@@ -82,6 +83,7 @@ class Accounts:
         self.throttles = Throttles(env, self.tables, options.sign_in_tries)
         self.outbox = Outbox(env, carrier, hook)
         mails = Mails(options.public_url)
+        self.notices = Notices(env, self.users, self.groups, self.throttles, carrier, mails)
         proofs = Proofs(env, self.tables, sealer)
         self.factors = Factors(env, self.users, proofs, sealer, self.throttles, self.outbox, mails)
         self.signin = SignIn(

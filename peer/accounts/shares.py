@@ -122,7 +122,7 @@ class Shares:
 
     async def group_called(self, named: str, own_tenant: bytes) -> Recipient:
         """`named`: TENANT/NAME, or the NAME of a group of `own_tenant`. The error does not say which part is wrong."""
-        of, slash, name = named.rpartition("/")
+        of, slash, name = (part.strip() for part in named.rpartition("/"))
         try:
             tenant = (await self._tenants.find(of)).id if slash else own_tenant
             return Recipient.of_group(await self._groups.get(tenant, name))

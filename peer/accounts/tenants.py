@@ -55,6 +55,7 @@ class Tenants:
 
     async def find(self, name: str) -> Tenant:
         """Return the tenant with this name, regardless of capitals. Raises NotFound."""
+        name = name.strip()
         if folded(name) == folded(FOUNDERS.name):
             return await self.get(OPERATORS) or FOUNDERS
         owner = await self._names.owner(name)

@@ -32,6 +32,7 @@ from peer.accounts.records import (
     NO_USER,
     OPERATOR,
     ROLES,
+    UNCONFIRMED,
     UNMAPPED,
     USER,
     User,
@@ -323,7 +324,7 @@ class Users:
         def begin(now: User) -> User:
             """Note the address as wanted. Set it at once if it needs no claim: it is "", or the user has it already."""
             if not email or folded(email) == folded(now.email):
-                return updated(now, {"email": email, WANTED: None})
+                return updated(now, {"email": email, WANTED: None, UNCONFIRMED: None})
             return updated(now, {WANTED: wanted})
 
         def end(now: User) -> User | Conflict:
@@ -332,7 +333,7 @@ class Users:
                 return Conflict(
                     "the e-mail address was changed meanwhile; check it, and try again", status=409
                 )
-            return updated(now, {"email": email, WANTED: None})
+            return updated(now, {"email": email, WANTED: None, UNCONFIRMED: None})
 
         stands = await self.change(user.id, begin)
         if email and folded(email) != folded(stands.email):

@@ -328,7 +328,7 @@ def test_a_group_sees_pictures_on_a_phone_while_a_peer_dies(browser: Browser, tm
         assert not violations(hers)
         press(hers, "Done")
 
-        his.get_by_role("link", name="Shared", exact=True).click()
+        his.locator(".tabs").get_by_role("link", name="Shared").click()
         until(his, "From ann")
         assert not violations(his)
         his.get_by_role("link", name="Trip").click()

@@ -58,6 +58,12 @@ class Outbox:
         if self._carrier is not None and to:
             self._keep(f"a mail to {to}", partial(self._carrier.send, to, mail))
 
+    async def deliver(self, to: str, mail: Mail) -> None:
+        """As `mail`, but return after the last try. So a task of `begin` with many mails holds one connection."""
+        if self._carrier is not None:
+            self._waiting += 1
+            await self._send(f"a mail to {to}", partial(self._carrier.send, to, mail))
+
     def code(self, user: User, code: str) -> None:
         """Give a code to the hook in the background. Do nothing without a hook. The code is dropped, with an error in
         the log, if WAITING_MOST messages are under way or all tries fail."""

@@ -68,6 +68,23 @@ class Mails:
             "If this was not you, ask for a new password at once.",
         )
 
+    def shared(self, sender: str) -> Mail:
+        """The user name is all that a sender can put into it."""
+        return self._mail(
+            f"Files were shared with you at {self._host}",
+            f'The user "{sender}" has shared files with you. You find them at',
+            f"{self._url}/#/~shared",
+            "You get no further mail about this user's shares for a week. If you remove one there, for a year.",
+        )
+
+    def arrived(self) -> Mail:
+        return self._mail(
+            f"You have received files at {self._host}",
+            "A guest has sent files through one of your links. You find them at",
+            f"{self._url}/#/~links",
+            "You get no further mail about this link for a week.",
+        )
+
     def _how_to_use(self, what: str, code: str) -> str:
         """The end of a sentence that offers a code as a link, and for typing. `what` names the page that the link
         opens: "confirm" or "reset". The code follows the link's `#`, so browsers do not send it to a server."""

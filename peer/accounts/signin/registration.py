@@ -21,7 +21,7 @@ from peer.accounts.mail.outbox import Outbox
 from peer.accounts.mail.texts import Mails
 from peer.accounts.names import ascii_domain, check_email, deliverable
 from peer.accounts.networks import Origin
-from peer.accounts.records import ACTIVE, DISABLED, NEW, User
+from peer.accounts.records import ACTIVE, DISABLED, NEW, UNCONFIRMED, User, updated
 from peer.accounts.signin.passwords import check_password
 from peer.accounts.signin.proofs import CONFIRM as CONFIRMATION
 from peer.accounts.signin.proofs import Proofs, expired
@@ -67,7 +67,9 @@ class Registration:
         if self.mode == OFF:
             why = ", because no mail server can confirm your address" if self._lacks_mails else ""
             raise Denied(f"only operators can make accounts here{why}; ask one", code="RegistrationClosed")
-        new = NewUser(name, self._allowed(email), password=check_password(password), operation=operation)
+        new = NewUser(
+            name.strip(), self._allowed(email), password=check_password(password), operation=operation
+        )
         proves = self.mode == CONFIRM or bool(self.domains)
         user = await (self._begin(new, origin) if proves else self._open(new, origin))
         await self._audit.note("user.register", user.name, user=user.id, network=origin.network)
@@ -76,8 +78,9 @@ class Registration:
     async def _open(self, new: NewUser, origin: Origin) -> User:
         """Make an account that can be used at once, without its e-mail address. If this peer can send mails, ask in the
         background to confirm the address (`_mail_from`). Otherwise the address is dropped."""
-        user = await self._users.create(new._replace(email=""))
-        if new.email and self._outbox.mails:
+        email = new.email if self._outbox.mails else ""
+        user = await self._users.create(new._replace(email="", fields={UNCONFIRMED: email}))
+        if email:
             self._outbox.begin("a mail for a registration", partial(self._mail_from, origin, user, new.email))
         return user
 
@@ -93,6 +96,7 @@ class Registration:
                 if self._outbox.mails
                 else "this cluster has no mail server; ask an operator"
             )
+        await self._users.change(user.id, lambda now: updated(now, {UNCONFIRMED: email}))
         self._outbox.begin("a mail for an address", partial(self._mail_from, origin, user, email))
 
     async def _mail_from(self, origin: Origin, user: User, email: str) -> None:

@@ -61,14 +61,14 @@ class Throttles:
         self._tries = tries
         self._waiting = 0
 
-    async def take(self, kind: str, subject: bytes, most: int) -> None:
-        """Count a try. Each pair of `kind` and `subject` has its own count, for an hour from its first try. Raises
-        Denied (TooManyTries, 429) if there were `most` within the hour already; Unavailable."""
+    async def take(self, kind: str, subject: bytes, most: int, window_s: int = WINDOW_S) -> None:
+        """Count a try. Each pair of `kind` and `subject` has its own count, for `window_s` from its first try. Raises
+        Denied (TooManyTries, 429) if there were `most` within that time already; Unavailable."""
         now_us = self._env.wall_us()
 
         def judge(known: Tries | None) -> Tries | Denied:
             """The count with one more try; Denied, with the minutes to wait, if it has reached `most`."""
-            count, until_us = _current(known, now_us)
+            count, until_us = _current(known, now_us, window_s)
             if count >= most:
                 minutes = math.ceil((until_us - now_us) / (60 * SECOND_US))
                 return Denied(
@@ -77,6 +77,11 @@ class Throttles:
             return Tries(count + 1, until_us)
 
         await self._table.change(_key(kind, subject), judge)
+
+    async def block(self, kind: str, subject: bytes, for_s: int) -> None:
+        """Let `take` refuse every try for this long."""
+        blocked = Tries(ENDLESS, self._env.wall_us() + for_s * SECOND_US)
+        await self._table.change(_key(kind, subject), lambda _: blocked)
 
     async def count(self, kind: str, subject: bytes) -> int:
         """How many tries `take` has counted in the running hour; 0 once that hour is over."""
@@ -173,11 +178,11 @@ class Throttles:
         return max(await asyncio.gather(*counts)) >= self._tries * PRESSURE
 
 
-def _current(known: Tries | None, now_us: int) -> tuple[int, int]:
+def _current(known: Tries | None, now_us: int, window_s: int = WINDOW_S) -> tuple[int, int]:
     """The count of the current hour, and when that hour ends, in µs since 1970. If there is no count or it has expired,
     a new hour begins at `now_us`."""
     if known is None or now_us >= known.until_us:
-        return 0, now_us + WINDOW_S * SECOND_US
+        return 0, now_us + window_s * SECOND_US
     return known.number, known.until_us
 
 

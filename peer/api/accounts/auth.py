@@ -170,6 +170,8 @@ class Me(Struct):
     factors: Factors
     limited: bool | UnsetType = UNSET
     """Policies limit the sender. Missing if none do."""
+    unconfirmed_email: str | UnsetType = UNSET
+    """An address that the user has given, and has yet to confirm."""
 
 
 class Session(Struct):
@@ -356,6 +358,7 @@ async def me(call: Call) -> Me:
     user = None
     if principal.caller.user and principal.grants is None and not principal.narrowed:
         user = await accounts.users.get(principal.caller.user)
+    unconfirmed = records.value_of(user, records.UNCONFIRMED) if user else None
     return Me(
         name=principal.name,
         operator=principal.operator,
@@ -368,6 +371,7 @@ async def me(call: Call) -> Me:
         sso=user is not None and user.sso,
         factors=list(user.factors) if user else [],
         limited=bool(principal.limits) or UNSET,
+        unconfirmed_email=unconfirmed if user and unconfirmed and unconfirmed != user.email else UNSET,
     )
 
 

@@ -144,6 +144,8 @@ class Share(Struct, kw_only=True):
     """For a link that receives files: the most bytes."""
     received: Count | UnsetType = UNSET
     """With `receive`: the bytes that have arrived, also if they were deleted since."""
+    new: str | UnsetType = UNSET
+    """A mark for seeShares, while you have not looked at a share that you received, or at your link's latest files."""
 
 
 class Shares(Struct):

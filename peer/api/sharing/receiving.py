@@ -114,6 +114,7 @@ class Arrival:
             raise _for_guest(error) from None
         else:
             await self._room.end(stored=True)
+            self._scene.accounts.notices.arrived(self._link)
 
     async def _put(self) -> None:
         request = self._call.request

@@ -31,6 +31,7 @@ from peer.api.sharing.moves import Concerned as Concerned
 from peer.api.sharing.moves import Moves as Moves
 from peer.api.sharing.moves import Step as Step
 from peer.api.sharing.moves import announce_moves as announce_moves
+from peer.api.sharing.news import with_news
 from peer.api.sharing.parties import maker_of, recipient_of, scene_of, sender_id
 from peer.api.sharing.receiving import keep_folder
 from peer.base.shapes import about
@@ -136,6 +137,7 @@ async def _share_with(call: Call, asked: NewShare, target: LinkTarget, until_us:
                 break
         else:
             share = await accounts.shares.create(user, target, to, asked.edit, until_us, narrowed)
+            accounts.notices.shared(user, call.principal.name, to)
     return _share(call, share, to=await recipient_of(call, share))
 
 
@@ -194,7 +196,8 @@ async def list_shares(
             return None
         return _share(call, one.link, maker_of(call, one), to)
 
-    return Shares(await each(described, found))
+    own = [one.link for one in found if one.link.user == user]
+    return Shares(await with_news(call, await each(described, found), own))
 
 
 async def _received(call: Call) -> list[Share]:
@@ -216,7 +219,7 @@ async def _received(call: Call) -> list[Share]:
             share.edit = link.edit and bucket.versioning == ENABLED
             share.title = UNSET if link.key else (bucket.more or {}).get(TITLE.name, UNSET)
             shares.append(share)
-    return shares
+    return await with_news(call, shares, [one.link for one in found])
 
 
 @route(
@@ -270,6 +273,8 @@ async def revoke_share(call: Call, share: Named) -> None:
         return await accounts.links.revoke(user, share)
     await _audit_known(call, "share.revoke", known, edit=known.edit)
     await accounts.shares.revoke(known)
+    if declines:
+        await accounts.notices.mute(known.user, user)
 
 
 def _is_given(call: Call, share: Link) -> bool:

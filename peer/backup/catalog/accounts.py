@@ -265,7 +265,7 @@ async def rebound(
 def _lasting(record: Any) -> Any:
     """The record without what changes with every use; None if it is not finished."""
     if isinstance(record, User):
-        more = without(record.more, NETWORKS, SIGNED_IN, WANTED) or None
+        more = without(record.more, NETWORKS, SIGNED_IN, WANTED, records.UNCONFIRMED) or None
         return None if record.state == NEW else record._replace(more=more)
     if isinstance(record, Tenant):
         state = ACTIVE if record.state == DELETING else record.state  # a deletion can still be refused

@@ -144,6 +144,7 @@ TABLE: dict[str, tuple[Try, ...]] = {
     "POST /v1/applied": (Try(OPERATORS, body={"file": "", "entries": {}}),),
     "GET /v1/shares": (Try(OWN), contents("?bucket=<bucket>")),
     "PATCH /v1/shares/{share}": (Try(OWN, body={"expires": None}, path="/v1/shares/<link>"),),
+    "POST /v1/shares/seen": (Try(OWN, body={"marks": ["<link>"]}),),
     "POST /v1/shares/moves": (
         contents(body={"bucket": "<bucket>", "stage": "begin", "steps": [{"key": "known"}]}),
     ),

@@ -6,12 +6,12 @@ import json
 import secrets
 from dataclasses import dataclass
 from typing import Any
-from urllib.parse import quote
+from urllib.parse import quote, urlsplit
 
 import pytest
 
 from peer.accounts.shares import NAMES_TRIED
-from tests.support.api.steps import Api
+from tests.support.api.steps import Api, mailed
 from tests.support.cluster.world import Answer, ClusterWorld
 
 ALL, ONE = "/v1/shares", "/v1/shares/{share}"
@@ -193,3 +193,36 @@ def test_wrong_names_are_throttled_and_a_right_one_does_not_reset_the_count(fami
         assert family.ask("trip/", "eve", user=f"nobody-{number}").status == 404
     for name in ("nobody", family.names["bob"]):
         assert refusal(family.ask("trip/", "eve", user=name)) == (429, "TooManyTries")
+
+
+def test_news_stay_until_their_user_has_seen_them_through_any_peer(family: Family) -> None:
+    def news(who: str, query: str = "?received=true") -> list[str]:
+        return [one["new"] for one in family.listed(who, query) if "new" in one]
+
+    def see(who: str, marks: list[str]) -> None:
+        assert family.api.call("POST", f"{ALL}/seen", {"marks": marks}, by=family.keys[who]).status == 204
+
+    tenant, address = family.names["bob"], f"{family.bucket}@example.org"
+    family.api.call(
+        "PUT", "/v1/groups/{group}", {"policies": ["readwrite"]}, one="news", query=f"?tenant={tenant}"
+    )
+    family.add("kid", tenant=tenant, groups=["news"], email=address)
+    assert family.ask("trip/", group=f" {tenant.upper()} / news ").status == 201
+    mail = mailed(family.cluster, address, ".+")
+    assert family.names["ann"] in mail and "/#/~shared" in mail and "trip" not in mail
+    family.share("trip/")
+    first, before = news("bob"), family.listed("ann", "?people=true")
+    family.share("trip/a")
+    see("bob", [*first, *news("kid"), "unknown"])
+    assert len(news("bob")) == len(news("kid")) == 1 and news("bob") != first
+    assert family.listed("ann", "?people=true")[1:] == before
+
+    family.add("host", tenant=family.names["ann"], email=f"host-{address}")
+    link = urlsplit(family.ask("party/", "host", receive=100).json["url"]).path
+    for name in ("advert-1", "advert-2"):
+        assert not news("host", "")
+        family.cluster.call("PUT", f"{link}/{name}", b"x", {"Host": "advert.example"}, authorised=False)
+        (mark,) = news("host", "")
+        assert not news("ann", f"?bucket={family.bucket}")
+        see("host", [mark])
+    assert "advert" not in mailed(family.cluster, f"host-{address}", ".+")

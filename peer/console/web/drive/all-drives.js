@@ -8,6 +8,7 @@ import { seesCluster, signOut } from "../link/api.js";
 import { fail } from "../ui/toast.js";
 import { drives } from "./drives/drives.js";
 import { marks } from "./sharing/marks.js";
+import { dot } from "./sharing/news.js";
 import { usage, usageBar } from "./drives/usage.js";
 
 /** @param {() => void} make Asks for a new drive. */
@@ -35,7 +36,7 @@ export function allDrives(make) {
     h(
       "ul",
       {},
-      row(to("~links"), "link", "Shared by me"),
+      row(to("~links"), "link", "Shared by me", undefined, dot("~links")),
       row(to("~deleted"), "bin", "Deleted"),
       row(to("~storage"), "pie", "Storage"),
       row(to("~buckets"), "settings", "Buckets"),

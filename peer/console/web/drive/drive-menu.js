@@ -23,7 +23,12 @@ export async function askAndRemove({ name, title }) {
     `Delete the drive “${title}”?`,
     [
       h("p", {}, "Everything in it goes, with all old versions and links. Nothing can bring it back."),
-      field(`Type ${title}`, typed, { autofocus: true, autocomplete: "off", spellcheck: "false" }),
+      field(`Type ${title}`, typed, {
+        autofocus: true,
+        autocomplete: "off",
+        autocapitalize: "none",
+        spellcheck: "false",
+      }),
     ],
     () => true,
     { does: "Delete forever", danger: true, ready: () => typed.value.trim() === title },

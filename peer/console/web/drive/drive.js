@@ -27,6 +27,7 @@ import {
   allDrives,
   buckets,
   deleted,
+  dot,
   driveItems,
   links,
   marks,
@@ -182,6 +183,7 @@ export function room() {
     href: to(name),
     icon: PAGES[name].icon,
     here: here(name),
+    beside: dot(name),
   });
   const bucket = () => addressed().bucket;
   const shared = () => ({ ...page("~shared"), here: here("~shared") || Boolean(rights.value) });

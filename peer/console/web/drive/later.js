@@ -45,6 +45,7 @@ const uploads = part(() => import("../upload/tray.js"));
 const sharing = part(() => import("./sharing/share.js"));
 const lent = part(() => import("./shared-with-me/with-me.js"));
 const marking = part(() => import("./sharing/marks.js"));
+const news = part(() => import("./sharing/news.js"));
 const facts = part(() => import("./details/details.js"));
 const saving = part(() => import("./download/download.js"));
 const all = part(() => import("./all-drives.js"));
@@ -95,6 +96,8 @@ export const aboutFolder = (...given) => facts.beside((its) => its.aboutFolder(.
 export const marks = (...given) => marking.beside((its) => its.marks(...given));
 /** @param {Parameters<typeof import("./sharing/marks.js").seenBy>} given */
 export const seenBy = (...given) => marking.beside((its) => its.seenBy(...given));
+/** @param {string} page */
+export const dot = (page) => news.beside((its) => its.dot(page));
 export const tray = () => uploads.beside((its) => its.tray());
 
 /** @param {() => void} make */

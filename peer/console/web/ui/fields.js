@@ -8,7 +8,7 @@ import { untracked } from "../core/signal.js";
 /** @typedef {import("../core/dom.js").Child} Child */
 
 /** For fields that take names and patterns. */
-export const PLAIN = { autocomplete: "off", autocapitalize: "none", spellcheck: "false" };
+export const PLAIN = { autocomplete: "off", autocapitalize: "none", autocorrect: "off", spellcheck: "false" };
 
 const input = (/** @type {Event} */ event) => /** @type {HTMLInputElement} */ (event.target);
 

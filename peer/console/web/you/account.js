@@ -12,6 +12,8 @@ import { keys } from "./keys.js";
 import { newPasswordField, passwordField } from "./secret.js";
 import { sessions } from "./sessions.js";
 
+const unconfirmed = () => /** @type {{unconfirmed_email?: string} | null} */ (user.value)?.unconfirmed_email;
+
 async function changePassword() {
   const [old, next] = [signal(""), signal("")];
   const done = await dialog(
@@ -50,7 +52,7 @@ async function confirmEmail(address) {
 }
 
 async function changeEmail() {
-  const [email, password] = [signal(user.value?.email ?? ""), signal("")];
+  const [email, password] = [signal(unconfirmed() ?? user.value?.email ?? ""), signal("")];
   const json = () => ({ email: email.value.trim(), password: password.value });
   const done = await dialog(
     user.value?.email ? "Change the e-mail address" : "Add an e-mail address",
@@ -61,11 +63,12 @@ async function changeEmail() {
     () => ask("/v1/auth/email", { method: "POST", json: json() }).then(() => true),
     { does: "Mail me a code" },
   );
-  if (done) await confirmEmail(email.value.trim());
+  if (done) await Promise.all([renewPass(), confirmEmail(email.value.trim())]);
 }
 
 function who() {
   const me = user.value;
+  const address = [me?.email, unconfirmed() && `${unconfirmed()} is not confirmed yet`].filter(Boolean).join("; ");
   const row = (
     /** @type {string} */ name,
     /** @type {string} */ value,
@@ -89,9 +92,9 @@ function who() {
         {},
         me?.sso ? row("Sign-in", "Through your provider, which has your password and second factor") : row(
           "E-mail",
-          me?.email ?? "None. Without one only an operator can help if you forget your password.",
-          ...(mails.value && !me?.email ? [act("I have a code", () => confirmEmail())] : []),
-          mails.value ? act(me?.email ? "Change" : "Add", changeEmail) : "",
+          address || "None. Without one only an operator can help if you forget your password.",
+          ...(mails.value && (unconfirmed() || !me?.email) ? [act("I have a code", () => confirmEmail())] : []),
+          mails.value ? act(address ? "Change" : "Add", changeEmail) : "",
         ),
         me?.sso ? "" : row("Password", "At least 8 characters", act("Change", changePassword)),
         row("Light or dark", "For this browser", h("button", { onclick: changeTheme }, "Switch")),

@@ -9,7 +9,13 @@ import { field } from "../ui/dialog.js";
  * @param {string} label @param {import("../core/signal.js").Signal<string>} value @param {Record<string, unknown>} [props] @param {string} [hint] */
 export function passwordField(label, value, props = {}, hint = "") {
   const shown = signal(false);
-  const box = field(label, value, { type: () => (shown.value ? "text" : "password"), required: true, ...props }, hint);
+  const type = () => (shown.value ? "text" : "password");
+  const box = field(
+    label,
+    value,
+    { type, autocapitalize: "none", spellcheck: "false", required: true, ...props },
+    hint,
+  );
   const change = () => {
     shown.value = !shown.value;
   };

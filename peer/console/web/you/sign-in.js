@@ -78,7 +78,7 @@ export function signIn({ wrong: first = "", refused: reason = "", challenge = ""
     }
   };
   const register = () => {
-    const json = { user: name.value, email: email.value || undefined, password: password.value };
+    const json = { user: name.value.trim(), email: email.value || undefined, password: password.value };
     return ask("/v1/auth/register", { method: "POST", json });
   };
   const WORK = {
@@ -166,6 +166,7 @@ export function signIn({ wrong: first = "", refused: reason = "", challenge = ""
       required: true,
       autofocus: true,
       autocapitalize: "none",
+      autocorrect: "off",
       spellcheck: "false",
     });
   /** @param {"digits" | "letters"} kind */

@@ -19,7 +19,7 @@ async function newTenant() {
     "New tenant",
     [
       h("p", {}, "Its users share its drives."),
-      field("Name", name, { required: true, autofocus: true, autocomplete: "off" }),
+      field("Name", name, { required: true, autofocus: true, autocomplete: "off", autocapitalize: "none" }),
       field("Space", space, { placeholder: "no limit", autocomplete: "off" }, "Like 500 GB."),
     ],
     () =>

@@ -119,7 +119,15 @@ export function setZone(peer) {
     says: "Peers that can fail together are one zone, such as a rack. Copies are spread over zones.",
     path: `${path(peer)}/set`,
     json: () => (zone.value.trim() && zone.value.trim() !== peer.zone ? { zone: zone.value.trim() } : null),
-    content: [field("Zone", zone, { onfocus: choose, autofocus: true, autocomplete: "off", spellcheck: "false" })],
+    content: [
+      field("Zone", zone, {
+        onfocus: choose,
+        autofocus: true,
+        autocomplete: "off",
+        autocapitalize: "none",
+        spellcheck: "false",
+      }),
+    ],
     command: () => `atoll node set ${quoted(peer.name)} --zone ${quoted(zone.value.trim() || "ZONE")}`,
     does: "Apply",
     done: `${peer.name} is in another zone`,
@@ -193,7 +201,14 @@ async function change(one) {
       h("p", {}, one.says),
       ...(one.content ?? []),
       show(h("div", { class: "impact", "aria-live": "polite" }), () => impact(one, plan.value)),
-      one.typed ? field(`Type ${one.typed}`, typed, { autofocus: true, autocomplete: "off", spellcheck: "false" }) : "",
+      one.typed
+        ? field(`Type ${one.typed}`, typed, {
+          autofocus: true,
+          autocomplete: "off",
+          autocapitalize: "none",
+          spellcheck: "false",
+        })
+        : "",
       show(h("div", {}), () => copyable("The same in a shell", one.command())),
     ];
   });
@@ -203,7 +218,8 @@ async function change(one) {
       does: one.does,
       danger: one.danger ?? false,
       ready: () =>
-        Boolean(plan.value?.told && !plan.value.told.outlook?.overfull) && (!one.typed || typed.value === one.typed),
+        Boolean(plan.value?.told && !plan.value.told.outlook?.overfull) &&
+        (!one.typed || typed.value.trim() === one.typed),
     });
     if (!done) return;
     const moves = moving(done) ? `; about ${size(done.bytes)} move` : "";

@@ -15,6 +15,7 @@ import { kindOf } from "../listing/kinds.js";
 import { entryOf, folderAround } from "../listing/names.js";
 import { viewer } from "../preview/preview.js";
 import { loadReceived, nameOfShare, received, unread } from "../drives/received.js";
+import { looking } from "../sharing/news.js";
 
 /** @typedef {import("../drives/received.js").Received} Received */
 
@@ -47,8 +48,8 @@ async function remove(share) {
   await dialog(`Remove “${nameOfShare(share)}”?`, [text], end, { does: "Remove" });
 }
 
-/** @param {Received} share */
-function row(share) {
+/** @param {Received} share @param {import("../../core/dom.js").Child} label */
+function row(share, label) {
   const { bucket, key, prefix, user, edit } = share;
   const [name, created] = [nameOfShare(share), Date.parse(share.created)];
   /** @param {import("../../core/icons.js").IconName} sign @param {string} does @param {() => Promise<unknown>} run */
@@ -68,7 +69,7 @@ function row(share) {
       ? h("button", { class: "bare name", onclick: () => void openShared(share).catch(fail) }, name)
       : h("a", { class: "name", href: to(bucket, ...item.key.split("/")) }, name),
     h("span", { class: "soft where", title: exactly(created) }, when(created)),
-    h("span", { class: "limits" }, `From ${user}, you can ${edit ? "edit" : "view"}`),
+    h("span", { class: "limits" }, label, `From ${user}, you can ${edit ? "edit" : "view"}`),
     h(
       "span",
       { class: "acts" },
@@ -81,6 +82,7 @@ function row(share) {
 
 export function withMe() {
   loadReceived();
+  const label = looking("~shared");
   return show(h("section", { class: "table-page" }), () => {
     // What is shared with a user and with their group is listed once, with the greater right.
     const byRight = received.value.toSorted((a, b) => +a.edit - +b.edit);
@@ -89,7 +91,7 @@ export function withMe() {
     const none = !shares.length && "Nothing is shared with you yet. What others share with you appears here.";
     return [
       (unread.value || none) && h("p", { class: "none soft", role: "status" }, unread.value || none),
-      h("ul", { class: "listing" }, ...shares.map(row)),
+      h("ul", { class: "listing" }, ...shares.map((one) => row(one, label(one)))),
     ];
   });
 }

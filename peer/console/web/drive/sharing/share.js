@@ -10,10 +10,12 @@ import { joined } from "../../core/visible.js";
 import { ask } from "../../link/api.js";
 import { cannot, isOlder } from "../../link/older.js";
 import { copyable, dialog, field } from "../../ui/dialog.js";
+import { PLAIN } from "../../ui/fields.js";
 import { fail, toast } from "../../ui/toast.js";
 import { driveNamed } from "../drives/drives.js";
 import { arrived, refused, room } from "./intake.js";
 import { kindOf } from "../listing/kinds.js";
+import { looking } from "./news.js";
 import { shareControls, shareWithPeople, whoOf } from "./people.js";
 import { opens, reachOf, recipient, targetOf, whyEnded } from "./reach.js";
 import { editShareAt, shareAt } from "../drives/received.js";
@@ -146,7 +148,7 @@ const secret = (label, password, required) =>
   field(
     label,
     password,
-    { autocomplete: "off", minlength: 8, required },
+    { ...PLAIN, minlength: 8, required },
     `${required ? "" : "Optional. "}At least 8 characters. Send it separately from the link.`,
   );
 
@@ -264,7 +266,7 @@ function told(link) {
     "The link",
     [
       copyable("", url),
-      h("p", { class: "soft" }, `It works ${limits(link)}.`),
+      h("p", { class: "soft" }, () => `It works ${limits(own.value?.find((one) => one.id === link.id) ?? link)}.`),
       where
         ? h(
           "details",
@@ -329,6 +331,7 @@ export function sharedNote(bucket, entry) {
 /** The page of all that the user shares. */
 export function links() {
   loadOwn().catch(fail);
+  const label = looking("~links");
   const withWhom = (/** @type {Link} */ one) =>
     `${whoOf(one)}${whyEnded(one) || one.expires ? `: ${limits(one)}` : ""}`;
   const row = (/** @type {Link} */ one) => {
@@ -341,9 +344,13 @@ export function links() {
       "li",
       { class: whyEnded(one) ? "over" : "" },
       icon(is_folder ? "folder" : kindOf(name, "").kind),
-      h("a", { class: "name", href: to(one.bucket, ...folders, "") }, name),
+      h(
+        "a",
+        { class: "name", href: one.receive ? to(one.bucket, ...path.split("/")) : to(one.bucket, ...folders, "") },
+        name,
+      ),
       h("span", { class: "soft where" }, path ? joined([drive, ...folders]) : ""),
-      h("span", { class: "limits" }, one.to ? withWhom(one) : `Link: ${limits(one)}`),
+      h("span", { class: "limits" }, label(one), one.to ? withWhom(one) : `Link: ${limits(one)}`),
       h("span", { class: "acts" }, ...(one.to ? shareControls(one, fail) : acts(one))),
     );
   };

@@ -40,9 +40,20 @@ function list(bucket) {
 
 /** The user's links and shares, including those that ended lately; null if not read yet. */
 export const own = signal(/** @type {Link[] | null} */ (null));
-export const loadOwn = async () => {
-  own.value = (await list()).shares;
-};
+let own_turn = 0;
+
+/** Reads `own`. Drives in which guests' files have arrived meanwhile are shown anew. */
+export async function loadOwn() {
+  const turn = own_turn += 1;
+  const { shares } = await list();
+  const before = own.value;
+  if (before && (turn !== own_turn || JSON.stringify(shares) === JSON.stringify(before))) return;
+  own.value = shares;
+  const grown = shares.filter((one) =>
+    one.received && before && one.received !== before.find(({ id }) => id === one.id)?.received
+  );
+  for (const bucket of new Set(grown.map((one) => one.bucket))) changed(bucket, {}, reload(bucket).catch(() => {}));
+}
 
 /** Ends a link or share, unless it has ended already. @param {Link} link */
 export const revoke = (link) =>
@@ -52,6 +63,7 @@ export const revoke = (link) =>
 
 /** Shows everywhere that a link or share was made or changed, or with null as `now` revoked. @param {Link} link @param {Link | null} now */
 export function noted(link, now) {
+  own_turn += 1; // an answer that is on its way may lack this
   const all = own.value;
   const is_new = !all?.some((one) => one.id === link.id);
   if (all) own.value = is_new && now ? [now, ...all] : all.flatMap((one) => (one.id === link.id ? now ?? [] : one));

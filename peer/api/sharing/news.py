@@ -1,0 +1,64 @@
+"""/v1/shares/seen: which shares, and which files from guests, a user has not looked at yet.
+
+A *mark* is a hash of a share, or of a link with the number of its files. The user's record lists the marks that it has seen.
+So no clock matters, sharing writes nothing for the members of a group, and what arrives while the user looks stays new.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Sequence
+from typing import Annotated, Final
+
+from msgspec import UNSET, Meta, Struct
+
+from peer.access.actions import Action
+from peer.accounts.intake import Intake
+from peer.accounts.links import id_text
+from peer.accounts.records import SEEN, Link, User, updated, value_of
+from peer.api.context import Call
+from peer.api.declare import route
+from peer.api.sharing.bodies import Share
+
+MAX_NEW: Final = 250
+"""Of a list, only so many entries can be new: the latest."""
+MAX_SEEN: Final = 4 * MAX_NEW
+
+
+class Seen(Struct):
+    marks: Annotated[list[str], Meta(max_length=MAX_SEEN)]
+    """The values of `new` in your lists of shares. Outdated ones are ignored."""
+
+
+@route("POST /v1/shares/seen", "change_account", Action.Authenticated, errors=[404])
+async def see_shares(call: Call, body: Seen) -> None:
+    """Note that you have looked at new shares, or at files that your links have received. Nobody else is told."""
+    call.principal.need_account()
+    accounts, caller = call.context.accounts, call.principal.caller
+    links = [*await accounts.shares.to(caller), *await accounts.links.of(caller.user)]
+    current = set(_marks(links, caller.user).values())
+
+    def see(user: User) -> User:
+        marks = dict.fromkeys([*body.marks, *(value_of(user, SEEN) or ())])
+        return updated(user, {SEEN: [mark for mark in marks if mark in current][:MAX_SEEN]})
+
+    await accounts.users.change(caller.user, see)
+
+
+async def with_news(call: Call, shares: list[Share], links: Sequence[Link]) -> list[Share]:
+    """Set `new` in the descriptions of these links, the latest of which comes first."""
+    caller = call.principal.caller
+    if caller.user and caller.has_record and (marks := _marks(links, caller.user)):
+        seen = set(value_of(await call.context.accounts.users.get(caller.user), SEEN) or ())
+        for share in [share for share in shares if share.id in marks][:MAX_NEW]:
+            share.new = UNSET if marks[share.id] in seen else marks[share.id]
+    return shares
+
+
+def _marks(links: Sequence[Link], user: bytes) -> dict[str, str]:
+    marks = {}
+    for link in links:
+        files = Intake.of(link).files if link.receives else 0
+        if files or link.user != user:
+            marks[id_text(link)] = hashlib.sha256(b"%b%d" % (link.id, files)).hexdigest()[:10]
+    return marks
