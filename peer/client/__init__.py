@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     from peer.client.aio import AsyncClient
     from peer.client.events.following import Event
     from peer.client.methods.backups import BackupInfo
+    from peer.client.methods.moves import MoveInfo, MovePreview
     from peer.client.methods.past import Change, RewindPage
     from peer.client.methods.people import Grant, KeyInfo, SignInLink, TargetInfo, TenantInfo, UserInfo
     from peer.client.methods.policies import GroupInfo, PolicyInfo
@@ -82,7 +83,7 @@ moved.keep(__name__, "content", "bodies parts pieces files")
 _HOMES = (
     "peer.errors",
     *(f"peer.client.{name}" for name in ("profile", "model", "sync")),
-    *(f"peer.client.methods.{name}" for name in ("past", "backups", "people", "policies")),
+    *(f"peer.client.methods.{name}" for name in ("past", "moves", "backups", "people", "policies")),
     *(f"peer.client.{name}" for name in ("events.following", "aio")),
 )
 """The modules that have the public names, those that are quick to import first."""
@@ -108,6 +109,8 @@ __all__ = [
     "Invalid",
     "KeyInfo",
     "KeyNeeded",
+    "MoveInfo",
+    "MovePreview",
     "Moved",
     "NodeInfo",
     "NotFound",

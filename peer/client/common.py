@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from peer.client.methods import cluster, objects
 from peer.client.methods.backups import BackupOperations
 from peer.client.methods.buckets import BucketOperations
+from peer.client.methods.moves import MoveOperations
 from peer.client.methods.operations import Operation
 from peer.client.methods.people import AccountOperations
 from peer.client.methods.policies import PolicyOperations
@@ -18,6 +19,7 @@ from peer.client.transfers.assembly import Assembly
 class AllOperations(
     BucketOperations,
     objects.ObjectOperations,
+    MoveOperations,
     AccountOperations,
     PolicyOperations,
     ProviderOperations,

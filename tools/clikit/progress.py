@@ -257,6 +257,12 @@ class Steps(_Screen):
         self._total = total
         self.done = 0
 
+    def expect(self, total: int | None) -> None:
+        """Set the number of objects, once it is known."""
+        self._total = total
+        if self._bars is not None:
+            self._bars.update(self._task, total=total)
+
     def advance(self, count: int) -> None:
         """Count `count` more objects as done. Update the bar, or without one print a line if that is due."""
         with self._lock:

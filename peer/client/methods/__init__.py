@@ -4,6 +4,7 @@ operations  how an operation becomes a method of both clients: start here
 buckets     buckets and their settings
 objects     objects, versions, tags and share links
 deletions   deleting many objects with few requests
+moves       moves of folders that the cluster carries out
 past        rewinding a bucket
 people      users, tenants, access keys, targets of notifications
 policies    policies and groups

@@ -290,7 +290,9 @@ _CODES: dict[str, type[AtollError]] = {
 _OF_ONE: dict[str, type[AtollError]] = {
     "AccessDenied": Denied,
     "ChangedMeanwhile": Conflict,
+    "CredentialEnded": Denied,
     "InsufficientStorage": Full,
+    "NameTaken": Conflict,
     "NoSuchKey": NotFound,
     "NoSuchVersion": NotFound,
     "PreconditionFailed": Conflict,

@@ -16,12 +16,13 @@ from peer.client.sync import Client
 from peer.errors import Conflict, NotFound, UnknownArgument
 from tools.cli.data.describing import of_version, pairs_in
 from tools.cli.data.measure import COUNT_S, measure
+from tools.cli.data.move_folder import move_folder
 from tools.cli.data.places import Below, below, local_names
 from tools.cli.data.share import cannot_rename, links_following
 from tools.cli.root import tell
 from tools.clikit.audience import Audience
 from tools.clikit.candidates import objects
-from tools.clikit.common_options import connects, lists
+from tools.clikit.common_options import connects, current, lists
 from tools.clikit.output import Records, clean, size_text
 from tools.clikit.parallel import Tally, run_parallel, terminable
 from tools.clikit.progress import Steps, has_terminal
@@ -144,11 +145,22 @@ def mv(names: tuple[str, ...], recursive: bool, if_none_match: str | None, jobs:
     In a bucket with versions the source stays as an old version, and counts twice. With --rename no old version stays,
     and locked objects are refused. Share links then follow the object; the command lists those that cannot follow and
     stop working.
+
+    With -r --rename the cluster moves the folder by itself, at its own pace, even if you interrupt the command. If -o
+    asks for a record of each object, the command moves them one by one.
     """
     if any(_local(names, recursive)):
         raise click.UsageError(
             "mv moves only within the cluster; upload or download with `atoll cp`, then remove the source"
         )
+
+    if rename and recursive and if_none_match in (None, "*") and current().output == "table":
+        source, target = _folders(names)
+        named = [Pair((source.bucket, source.prefix), (target.bucket, target.prefix))]
+        with connect() as client:
+            if (code := move_folder(client, source, target, replace=not if_none_match)) is not None:
+                _tell_remaining(client, named, recursive)
+                return code
 
     def move(client: Client, pair: Pair) -> Moved:
         """Move one object. Raises Conflict if the source has changed meanwhile; the copy stays then."""
@@ -203,8 +215,8 @@ def _run(
     with terminable(), connect() as client, ExitStack() as stack:
         pairs: Iterator[Pair]
         if recursive:
-            source, target = below(names[0]), below(names[1])
-            total = _count(client, source, target)
+            source, target = _folders(names)
+            total = _count(client, source)
             pairs = _in_tree(client, source, target)
             named = [Pair((source.bucket, source.prefix), (target.bucket, target.prefix))]
         else:
@@ -249,8 +261,12 @@ def _announced(pairs: Iterable[Pair], audience: Audience) -> Iterator[Pair]:
 
 @contextmanager
 def _telling_remaining(client: Client, moves: list[Pair], recursive: bool) -> Iterator[None]:
-    """After the block, name the shares that have stayed at the old names."""
     yield
+    _tell_remaining(client, moves, recursive)
+
+
+def _tell_remaining(client: Client, moves: list[Pair], recursive: bool) -> None:
+    """Name the shares that have stayed at the old names."""
     audience = Audience(client)
     with suppress(RuntimeError):  # a command that gives up has closed its client
         for move in moves:
@@ -315,12 +331,16 @@ def _singles(names: tuple[str, ...]) -> Iterator[Pair]:
         yield Pair(source, (bucket, wanted))
 
 
-def _count(client: Client, source: Below, target: Below) -> int | None:
-    """Count the objects below the source. Returns None if there are too many to count in COUNT_S, or without a terminal
-    if there are 1,000 or more. Raises UsageError if the two places overlap, NotFound if there are no objects below a
-    prefix. An empty bucket counts as 0."""
+def _folders(names: tuple[str, ...]) -> tuple[Below, Below]:
+    source, target = below(names[0]), below(names[1])
     if source.overlaps(target):
         raise click.UsageError(f"{source} and {target} overlap: neither may contain the other")
+    return source, target
+
+
+def _count(client: Client, source: Below) -> int | None:
+    """Count the objects below the source. Returns None if there are too many to count in COUNT_S, or without a terminal
+    if there are 1,000 or more. Raises NotFound if there are no objects below a prefix. An empty bucket counts as 0."""
     extent = measure(client.list(source.bucket, source.prefix), COUNT_S if has_terminal() else 0.0)
     if source.prefix and not extent.objects:
         raise NotFound(f"there is nothing below {source}")

@@ -277,23 +277,24 @@ def links_following(client: Client, renames: Sequence[tuple[Name, Name]]) -> Ite
                 )
                 links = _begin(announce)
                 begun += [announce] if links else []
-                for link in links:
-                    kind = "share" if "to" in link else "link"
-                    whose = f"the {kind} of {link['user']}" if link["user"] else f"your {kind}"
-                    if why := OBSTACLES.get(link["obstacle"], link["obstacle"]):
-                        note(clean(f"{whose} to {bucket}/{link['key']} cannot follow, and ends: {why}"))
-                    else:
-                        who = next(iter(link["to"].values())) if "to" in link else "whoever has it"
-                        note(
-                            clean(
-                                f"note: {whose} to {bucket}/{link['key']} follows, so {who} will still see the files"
-                            )
-                        )
+                name_links(bucket, links)
         yield
     except AtollError:
         _end(begun)
         raise
     _end(begun)
+
+
+def name_links(bucket: str, links: Sequence[Mapping[str, Any]]) -> None:
+    """Say of each link that `announce_moves` has returned whether it follows."""
+    for link in links:
+        kind = "share" if "to" in link else "link"
+        whose = f"the {kind} of {link['user']}" if link["user"] else f"your {kind}"
+        if why := OBSTACLES.get(link["obstacle"], link["obstacle"]):
+            note(clean(f"{whose} to {bucket}/{link['key']} cannot follow, and ends: {why}"))
+        else:
+            who = next(iter(link["to"].values())) if "to" in link else "whoever has it"
+            note(clean(f"note: {whose} to {bucket}/{link['key']} follows, so {who} will still see the files"))
 
 
 def _begin(announce: Callable[[str], Sequence[Mapping[str, Any]]]) -> Sequence[Mapping[str, Any]]:

@@ -12,8 +12,9 @@ let running = 0;
 
 /** Runs `work`, which reports how many items are done, and of how many (0 if unknown). Shows nothing for work that takes
  * less than 0.5 s. Rejects with an AbortError if the user stops it.
- * @template T @param {string} title @param {(tell: (done: number, total: number) => void, ended: AbortSignal) => Promise<T>} work @param {string} [stopped] Said then. @returns {Promise<T>} */
-export async function progress(title, work, stopped = STOPPED) {
+ * @template T @param {string} title @param {(tell: (done: number, total: number) => void, ended: AbortSignal) => Promise<T>} work @param {string} [stopped] Said then.
+ * @param {string} [lasting] For work that continues without the page: the line that says so. @returns {Promise<T>} */
+export async function progress(title, work, stopped = STOPPED, lasting = "") {
   const [done, total] = [signal(0), signal(0)];
   const stop = new AbortController();
   const tell = (/** @type {number} */ now, /** @type {number} */ of) => {
@@ -48,19 +49,20 @@ export async function progress(title, work, stopped = STOPPED) {
       },
       h("i", { style: () => ({ width: `${part()}%` }) }),
     ),
+    lasting && h("small", { class: "soft", style: { "grid-column": "1 / 4", "margin-top": "8px" } }, lasting),
   );
   const timer = setTimeout(() => {
     messages();
     tasks.append(card);
   }, QUIET_MS);
-  running += 1;
+  if (!lasting) running += 1;
   try {
     return await work(tell, stop.signal);
   } catch (error) {
     if (stop.signal.aborted) toast(stopped);
     throw error;
   } finally {
-    running -= 1;
+    if (!lasting) running -= 1;
     clearTimeout(timer);
     card.remove();
   }

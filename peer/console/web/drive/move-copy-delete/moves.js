@@ -1,24 +1,37 @@
-/** Moves of files and folders, from their check to their end. A move is many requests, so the browser keeps its plan, and
- * the page finishes it after a closed tab or an outage. Two tabs may do so at once: every request can be repeated. */
+/** Moves of files and folders, from their check to their end. The cluster carries them out if it can (`cluster-moves.js`).
+ * Otherwise a move is many requests, so the browser keeps its plan, and the page finishes it after a closed tab or an
+ * outage. Two tabs may do so at once: every request can be repeated. */
 
 import { h } from "../../core/dom.js";
-import { counted, exactly } from "../../core/format.js";
+import { count, counted, exactly, size } from "../../core/format.js";
 import { random } from "../../core/random.js";
 import { ask, at, peersNow, Problem, user } from "../../link/api.js";
 import { cannot, isOlder } from "../../link/older.js";
+import { sentence } from "../../link/words.js";
+import { dialog } from "../../ui/dialog.js";
 import { progress } from "../../ui/progress.js";
 import { fail, toast } from "../../ui/toast.js";
 import { carry, each, sources } from "./carry.js";
 import { changed } from "../listing/changes.js";
 import { choose } from "./clash.js";
+import { dismiss, preview, REVERSIBLE, start, succeeded, watch } from "./cluster-moves.js";
 import { described } from "../listing/described.js";
 import { drives } from "../drives/drives.js";
-import { follow } from "../sharing/following.js";
+import { beforeMove, consequences, follow } from "../sharing/following.js";
+import { reload } from "../sharing/shared.js";
 import { isForeign } from "../drives/received.js";
 
-/** `what` names the files for people.
- * @typedef {{what: string, bucket: string, to_bucket: string, steps: import("./carry.js").Step[]}} Move */
+/** @typedef {import("./cluster-moves.js").Move} Move */
+/** @typedef {import("./cluster-moves.js").Job} Job */
 
+const MUCH_BYTES = 100_000_000;
+/** The peers' reasons in the page's words, by code. @type {Record<string, string>} */
+const REASONS = {
+  Cancelled: "You stopped it.",
+  CredentialEnded: "It stopped because the session or key that started it has ended.",
+  NameTaken: "A file of this name exists in the new place.",
+  ChangedMeanwhile: "It was stored after the move began.",
+};
 /** Prefixes of the browser's entries: a move with its user, and when a tab last worked on it. */
 const [PLAN, ALIVE] = ["atoll-move-", "atoll-moving-"];
 const BEAT_MS = 1_000;
@@ -37,7 +50,7 @@ export const reversed = ({ what, bucket, to_bucket, steps }) =>
     : { what, bucket: to_bucket, to_bucket: bucket, steps: steps.map((one) => ({ ...one, key: one.to, to: one.key })) };
 
 /** Throws if a file of the move is locked, so that no folder is left half moved. @param {Move} move */
-export async function checkLocks({ bucket, steps }) {
+async function checkLocks({ bucket, steps }) {
   if (isForeign(bucket) || !(await ask(at(bucket))).lock) return;
   await progress("Looking for locked files", async (tell, ended) => {
     let done = 0;
@@ -52,6 +65,22 @@ export async function checkLocks({ bucket, steps }) {
       });
     }
   });
+}
+
+/** Checks a move, and asks the user if it burdens the backup or changes who sees the files. @param {Move} move */
+export async function confirmed(move) {
+  const extent = await preview(move);
+  if (!extent?.complete || extent.locked) await checkLocks(move);
+  if (extent && extent.backup_bytes >= (extent.complete ? MUCH_BYTES : 1)) {
+    const title = `The backup will send ${extent.complete ? "" : "more than "}${size(extent.backup_bytes)} again`;
+    const why = h(
+      "p",
+      {},
+      `It stores files by their names. After the move it copies ${move.what} once more, which takes time and space there.`,
+    );
+    if (!(await dialog(title, [why], () => true, { does: "Continue" }))) return false;
+  }
+  return await beforeMove(move.bucket, move.to_bucket, move.steps);
 }
 
 /** Whether the same request may work later: peers are missing or busy, the session has ended, or the page has gone on at
@@ -76,8 +105,28 @@ function forget(id) {
 }
 
 /** Carries a move out. Resolves to whether everything has moved; if not, the user has been told.
- * @param {Move} move @param {string} [title] Of its progress. */
-export function run(move, title = `Moving ${move.what}`) {
+ * @param {Move} move @param {string} [title] Of its progress. @param {Job} [earlier] The move that it finishes or undoes. */
+export async function run(move, title = `Moving ${move.what}`, earlier = undefined) {
+  const reversible = Boolean(reversed(move)) && (earlier?.id.startsWith(REVERSIBLE) ?? true);
+  const started = (move.steps.length > 1 || move.steps[0]?.folder) && await start(move, reversible);
+  if (earlier) dismiss(earlier).catch(fail);
+  if (!started) return await runHere(move, title);
+  const job = await watch(started, title);
+  refresh(move);
+  if (job && !succeeded(job) && !document.querySelector("dialog[open]")) review(move, job).catch(fail);
+  return Boolean(job && succeeded(job));
+}
+
+/** Reads the lists and links of both places again. @param {Move} move */
+export function refresh({ bucket, to_bucket }) {
+  for (const name of new Set([bucket, to_bucket])) {
+    changed(name, {});
+    reload(name).catch(() => {});
+  }
+}
+
+/** @param {Move} move @param {string} title */
+function runHere(move, title) {
   const id = random(8);
   if (!keep(PLAN + id, { user: user.value?.name, move })) toast("Keep this page open until the move is finished.");
   return attempt(id, move, title, Infinity);
@@ -132,22 +181,51 @@ function shown({ bucket, to_bucket }, work) {
   return work;
 }
 
-/** Asks what to do with a move that was stopped or refused half way. @param {Move} move @param {number} done @param {string} why */
-async function halfway(move, done, why) {
-  const back = reversed(move);
-  /** @type {Record<string, string>} */
-  const ways = { rest: "Move the rest", ...(back ? { back: "Move everything back" } : {}), leave: "Leave it as it is" };
-  const told = h(
+/** @param {Move} move @param {number | boolean} moved */
+export const headline = ({ what }, moved) => moved ? `Only a part of ${what} has moved` : `${what} did not move`;
+
+/** Says what the cluster could not move and why, and asks what to do. @param {Move} move @param {Job} job */
+export function review(move, job) {
+  const why = (/** @type {import("./cluster-moves.js").Reason} */ { code, message }) =>
+    REASONS[code] ?? sentence(message, code);
+  const moved = job.total ? `${count(job.moved)} of ${counted(job.total, "file")}` : counted(job.moved, "file");
+  const unnamed = job.left - job.problems.length;
+  const text = h(
+    "div",
+    { class: "consequences" },
+    h("p", {}, `${moved} moved. The rest is in the old place. `, job.reason ? why(job.reason) : ""),
+    job.left > 0 &&
+      consequences(job.problems.map((problem) => ["warn", `“${problem.key}”: ${why(problem)}`]), Infinity),
+    unnamed > 0 && h("p", { class: "soft" }, `And ${counted(unnamed, "more file")}.`),
+  );
+  return decide(move, text, job.left > 0, job);
+}
+
+/** Asks what to do with a move of the page that was stopped or refused half way. @param {Move} move @param {number} done @param {string} why */
+function halfway(move, done, why) {
+  const text = h(
     "p",
     {},
     done ? `It stopped after ${counted(done, "file")}. ` : "",
     "Some files are in the new place, and the others in the old one. ",
-    back ? "" : "They cannot be moved back, because they may have replaced or joined files there. ",
+    reversed(move) ? "" : "They cannot be moved back, because they may have replaced or joined files there. ",
     why,
   );
-  const way = await choose(`Only a part of ${move.what} has moved`, told, ways, why && back ? "back" : "rest");
+  return decide(move, text, Boolean(why));
+}
+
+/** @param {Move} move @param {Element} text @param {boolean} refused @param {Job} [job] */
+async function decide(move, text, refused, job) {
+  const back = !job || (job.moved && job.id.startsWith(REVERSIBLE)) ? reversed(move) : null;
+  const rest = reversed(move) ? "Move the rest" : "Move the rest, and replace files of the same name";
+  /** @type {Record<string, string>} */
+  const ways = { rest, ...(back ? { back: "Move everything back" } : {}), leave: "Leave it as it is" };
+  const proposed = refused && back ? "back" : refused && job ? "leave" : "rest";
+  const way = await choose(headline(move, job?.moved ?? true), text, ways, proposed);
+  if (job && way === "leave") await dismiss(job);
   const next = way === "rest" ? move : way === "back" && back;
-  if (next && await shown(next, run(next))) toast(`${move.what} moved${next === back ? " back" : ""}`);
+  if (!next || (job && !(await beforeMove(next.bucket, next.to_bucket, next.steps)))) return;
+  if (await shown(next, run(next, undefined, job))) toast(`${move.what} moved${next === back ? " back" : ""}`);
 }
 
 /** Finishes the user's moves on which no tab works. */

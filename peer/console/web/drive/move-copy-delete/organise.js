@@ -15,9 +15,10 @@ import { folderTree } from "./choose-folder.js";
 import { clash } from "./clash.js";
 import { described } from "../listing/described.js";
 import { drives } from "../drives/drives.js";
-import { beforeDelete, beforeMove, beforeStoring, follow } from "../sharing/following.js";
+import { beforeDelete, beforeStoring, follow } from "../sharing/following.js";
 import { freshDrive } from "../drives/fresh.js";
-import { checkLocks, reversed, run } from "./moves.js";
+import { confirmed, reversed, run } from "./moves.js";
+import { checkSettled } from "./unfinished-moves.js";
 import { checked, folderAround, folderOf } from "../listing/names.js";
 import { editShareAt, isForeign, mayEdit, nameOfShare, received, rootOf, shareAt } from "../drives/received.js";
 import { stays } from "../drives/retention.js";
@@ -84,6 +85,7 @@ export async function newFolder(here) {
 
 /** Asks for a new name, and moves the file or folder to it. Can be undone. @param {Here} here @param {Entry} entry */
 export async function rename(here, entry) {
+  checkSettled(here.bucket, [entry]);
   const name = signal(withoutTurns(entry.name));
   const around = entry.key.slice(0, entry.key.length - entry.name.length - (entry.folder ? 1 : 0));
   const to = await dialog(
@@ -117,13 +119,13 @@ const stepsOf = (pairs) =>
     replace,
   }));
 
-/** Moves entries, unless one is locked or the user does not want what that does to links.
+/** Moves entries, unless one is locked or the user does not want the consequences.
  * @param {string} bucket @param {string} to_bucket @param {Pair[]} pairs @param {string} done Said at the end. */
 async function move(bucket, to_bucket, pairs, done) {
   const [left, made] = [pairs.map((one) => one.from), pairs.map((one) => one.next)];
   const there = { what: told(left), bucket, to_bucket, steps: stepsOf(pairs) };
-  await checkLocks(there);
-  if (!(await beforeMove(bucket, to_bucket, there.steps))) return;
+  checkSettled(bucket, left);
+  if (!(await confirmed(there))) return;
   /** @param {import("./moves.js").Move} one @param {Entry[]} gone @param {Entry[]} come @param {string} [title] */
   const go = (one, gone, come, title) => {
     const work = run(one, title);
@@ -273,6 +275,7 @@ async function whileSuspended(bucket, [first, second]) {
 /** Deletes entries. Asks first only if the user cannot undo it: the drive keeps no old versions, or is another's.
  * @param {Here} here @param {Entry[]} entries */
 export async function remove(here, entries) {
+  checkSettled(here.bucket, entries);
   const what = told(entries);
   const drive = await freshDrive(here.bucket);
   if (!drive.versions) {

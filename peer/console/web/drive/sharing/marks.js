@@ -1,4 +1,4 @@
-/** The marks "Shared" and "Public" beside the name of a file, a folder or a drive. */
+/** The marks "Shared", "Public" and "Moving" beside the name of a file, a folder or a drive. */
 
 import { publicPart } from "../../buckets/public.js";
 import { h, show } from "../../core/dom.js";
@@ -6,6 +6,7 @@ import { listed } from "../../core/format.js";
 import { icon } from "../../core/icons.js";
 import { driveNamed, drives } from "../drives/drives.js";
 import { folderAround } from "../listing/names.js";
+import { jobs, namesIn } from "../move-copy-delete/cluster-moves.js";
 import { opens, recipient, targetOf } from "./reach.js";
 import { linksInto } from "./shared.js";
 import { viewers, visibleTo } from "./viewers.js";
@@ -43,7 +44,10 @@ export function marks(bucket, key, by_acl) {
     const is_top = !key || publicPart(rules, folderAround(key)) !== "all";
     const granted = Object.entries(driveNamed(bucket)?.granted ?? {}).filter(([, rule]) => publicPart(rule, key));
     const by_policy = `The drive's policy admits ${listed(granted.map(([who]) => who))}`;
+    const job = jobs.value.findLast((job) => namesIn(job, bucket).includes(key));
+    const moving = job?.state === "running" ? "Moving" : job?.moved && "Partly moved";
     return [
+      moving ? mark("public", true, moving, "Some files are in the old place, and some in the new one", "move") : "",
       granted.length && !links.length ? mark("shared", !key, "Shared", by_policy, "people") : "",
       links.length ? mark("shared", own.length > 0, "Shared", title, sign) : "",
       open === "all" && mark("public", is_top, "Public", "Anyone can read this"),
