@@ -3,19 +3,38 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
-from playwright.sync_api import Browser, Page, Route
+from playwright.sync_api import Browser, Page, Route, expect
 
+from tests.support.cluster.held_moves import held, world_with_held_moves
 from tests.support.cluster.world import ClusterWorld
 from tests.support.console.browser import CHROMIUM, MISSING, load_rest, page_of, until, violations
-from tests.support.console.steps import Owner, choose
+from tests.support.console.steps import PASSWORD, Owner, choose
+from tests.support.released.earlier import BEFORE_MOVES, earlier_code, replace_code
 from tests.support.s3.world import boto
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
 OBJECTS = "/v1/buckets/<drive>/objects"
 PHOTOS = [f"IMG_{number:02}.txt" for number in range(20)]
+
+
+@pytest.fixture(scope="module")
+def level_12(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterWorld]:
+    """A cluster in which the page moves the files itself. Only the first peer runs this version."""
+    home = tmp_path_factory.mktemp("moves")
+    with ClusterWorld(home / "peers", code=earlier_code(home / "earlier", BEFORE_MOVES)) as world:
+        replace_code(world, 0, None)
+        yield world
+
+
+def sign_in(page: Page, name: str) -> None:
+    page.get_by_label("Name or e-mail").fill(name)
+    page.get_by_label("Password").fill(PASSWORD)
+    page.keyboard.press("Enter")
 
 
 def store(owner: Owner, page: Page, *keys: str, body: bytes = b"x") -> None:
@@ -93,12 +112,12 @@ def test_a_renamed_folder_keeps_times_versions_and_its_link_in_a_full_drive(
 @pytest.mark.slow
 @pytest.mark.parametrize("hours", [0, -2, 2])
 def test_an_interrupted_move_is_finished_at_the_next_visit_and_leaves_newer_files(
-    cluster: ClusterWorld, browser: Browser, hours: int
+    level_12: ClusterWorld, browser: Browser, hours: int
 ) -> None:
     """Goal: also if the browser's clock is wrong by so many hours."""
-    with page_of(browser, cluster.api_url()) as page:
+    with page_of(browser, level_12.api_url()) as page:
         page.add_init_script(f"{{ const now = Date.now; Date.now = () => now() + {hours} * 3600e3; }}")
-        owner = Owner(cluster, page, f"moves-bob{hours}")
+        owner = Owner(level_12, page, f"moves-bob{hours}")
         store(owner, page, *(f"Photos/{name}" for name in PHOTOS))
         cut_off(page, after=7)
         rename(page, "Photos", "Albums")
@@ -107,7 +126,7 @@ def test_an_interrupted_move_is_finished_at_the_next_visit_and_leaves_newer_file
         page.unroute("**/move")
         assert {key.partition("/")[0] for key in listed(owner)} == {"Photos", "Albums"}
         assert owner.call("PUT", f"{OBJECTS}/Photos/new.txt", b"x").status == 200
-        page.goto(cluster.api_url())
+        page.goto(level_12.api_url())
         until(page, "“Photos/new.txt” was stored", ".toasts")
         assert list(listed(owner)) == [*(f"Albums/{name}" for name in PHOTOS), "Photos/new.txt"]
         assert not [name for name in page.evaluate("Object.keys(localStorage)") if "mov" in name]
@@ -115,10 +134,10 @@ def test_an_interrupted_move_is_finished_at_the_next_visit_and_leaves_newer_file
 
 @pytest.mark.slow
 def test_a_move_goes_on_by_itself_after_an_outage_and_can_be_taken_back_if_it_is_refused_half_way(
-    cluster: ClusterWorld, browser: Browser
+    level_12: ClusterWorld, browser: Browser
 ) -> None:
-    with page_of(browser, cluster.api_url()) as page:
-        owner = Owner(cluster, page, "moves-cid")
+    with page_of(browser, level_12.api_url()) as page:
+        owner = Owner(level_12, page, "moves-cid")
         store(owner, page, *(f"Photos/{name}" for name in PHOTOS))
         cut_off(page, after=7)
         rename(page, "Photos", "Albums")
@@ -222,3 +241,99 @@ def test_a_rename_asks_before_it_ends_what_an_acl_made_public(
         page.get_by_role("button", name="Continue").click()
         until(page, "is now called", ".toasts")
         assert "public" not in listed(owner)["new.txt"]
+
+
+@pytest.mark.slow
+def test_the_cluster_finishes_a_move_without_its_tab_and_its_peer(browser: Browser, tmp_path: Path) -> None:
+    with world_with_held_moves(tmp_path) as world, page_of(browser, world.api_url(1), 390) as phone:
+        with held(tmp_path):
+            with page_of(browser, world.api_url()) as page:
+                owner = Owner(world, page, "ann")
+                store(owner, page, *(f"Photos/{name}" for name in PHOTOS))
+                rename(page, "Photos", "Albums")
+                until(page, "4 of 20", ".task")
+                # SHOT page a
+            sign_in(phone, "ann")
+            until(phone, "4 of 20", ".task")
+            expect(phone.locator("virtual-list").get_by_text("Moving")).to_have_count(2)
+            phone.locator("virtual-list").get_by_text("Photos").click(modifiers=["Control"])
+            phone.keyboard.press("Delete")
+            until(phone, "is still running", ".toasts")
+            assert not violations(phone)
+            # SHOT phone b
+            world.kill(0)
+        until(phone, "“Photos” moved", ".toasts")
+        phone.locator("virtual-list").get_by_text("Photos").wait_for(state="detached")
+        assert list(listed(owner)) == [f"Albums/{name}" for name in PHOTOS]
+
+
+@pytest.mark.slow
+def test_a_move_that_is_stopped_or_loses_its_session_says_so_and_can_be_finished(
+    browser: Browser, tmp_path: Path
+) -> None:
+    with world_with_held_moves(tmp_path) as world, page_of(browser, world.api_url()) as page:
+        owner = Owner(world, page, "ann")
+        store(owner, page, *(f"Photos/{name}" for name in PHOTOS))
+        with held(tmp_path):
+            rename(page, "Photos", "Albums")
+            until(page, "4 of 20", ".task")
+            page.get_by_role("button", name="Stop").click()
+            until(page, "You stopped it", "dialog")
+            page.get_by_role("button", name="Continue").click()
+            until(page, "4 of 16", ".task")
+            page.get_by_role("button", name="Sign out").click()
+            until(page, "stops the move", "dialog")
+            page.locator("dialog").get_by_role("button", name="Sign out").click()
+            until(page, "Sign in")
+        sign_in(page, "ann")
+        until(page, "Partly moved", "virtual-list")
+        choose(page, "Albums")
+        page.keyboard.press("Delete")
+        until(page, "is not finished", ".toasts")
+        # SHOT page c
+        page.get_by_role("button", name="Review").click()
+        until(page, "the session or key that started it has ended", "dialog")
+        page.get_by_role("button", name="Continue").click()
+        until(page, "“Photos” moved", ".toasts")
+        expect(page.get_by_role("button", name="Review")).to_have_count(0)
+        assert list(listed(owner)) == [f"Albums/{name}" for name in PHOTOS]
+
+
+@pytest.mark.slow
+def test_a_move_warns_of_the_backup_is_one_request_and_can_be_undone(
+    cluster: ClusterWorld, browser: Browser
+) -> None:
+    with page_of(browser, cluster.api_url()) as page:
+        owner = Owner(cluster, page, "moves-hal")
+        store(owner, page, "Photos/a", "Photos/b")
+        much = {"complete": True, "backup_bytes": 3 * 10**9, "locked": None}
+        page.route("**/moves/preview", lambda route: route.fulfill(json=much))
+        cut_off(page, after=0)
+        for button in ("Cancel", "Continue"):
+            rename(page, "Photos", "Albums")
+            until(page, "The backup will send 3.0 GB again")
+            # SHOT page d
+            page.get_by_role("button", name=button).click()
+        page.get_by_role("button", name="Undo").click()
+        wait_until(lambda: list(listed(owner)) == ["Photos/a", "Photos/b"], "the move is undone")
+        assert len(owner.call("GET", "/v1/moves").json["moves"]) == 2
+
+
+@pytest.mark.slow
+def test_a_move_names_what_it_could_not_move_and_can_be_taken_back(
+    cluster: ClusterWorld, browser: Browser
+) -> None:
+    with page_of(browser, cluster.api_url()) as page:
+        owner = Owner(cluster, page, "moves-ida")
+        store(owner, page, "Photos/a", "Photos/b")
+        deny = {"Effect": "Deny", "Principal": "*", "Action": "s3:DeleteObject"}
+        policy = {"Statement": [deny | {"Resource": f"arn:aws:s3:::{owner.drive}/Photos/b"}]}
+        setting = json.dumps({"policy": json.dumps(policy)}).encode()
+        assert owner.call("PUT", "/v1/buckets/<drive>/policy", setting).status == 200
+        rename(page, "Photos", "Albums")
+        assert "“Photos/b”: " in until(page, "1 of 2 files moved")
+        assert not violations(page)
+        # SHOT page e
+        page.get_by_role("button", name="Continue").click()
+        until(page, "moved back", ".toasts")
+        assert list(listed(owner)) == ["Photos/a", "Photos/b"]

@@ -29,7 +29,7 @@ from tests.support.waiting import wait_until
 
 READS = """access_keys audit backups bucket bucket_setting buckets cluster epochs events faults get health history lifecycle
 list list_page log lookup members node nodes notifications ready ring same_bytes shares stat tags targets
-check_access_key damaged groups policies providers sign_in_providers
+check_access_key damaged groups moves policies preview_move providers sign_in_providers
 tenant tenants uploads usage user users versions views workers"""
 NO_REQUESTS = "close from_profile on_trouble send"
 UNKNOWN = object()
@@ -196,6 +196,20 @@ def test_a_rewind_leaves_what_was_stored_since_and_adds_nothing_twice(s: Stage) 
     s.lose("rewind_page", box, to, as_of=s.other.rewind_page(box, to).as_of, then=s.puts("b", b"theirs"))
     assert s.content() == {"a": b"then", "b": b"theirs"}
     assert len(list(s.other.versions(box))) == 7
+
+
+@writes("start_move", "stop_move")
+def test_a_folder_is_moved_once(s: Stage) -> None:
+    box = s.bucket()
+    s.other.put(box, "a/k", b"1")
+
+    def refill() -> None:
+        wait_until(lambda: s.other.moves()[-1].state == "done", "the move ends")
+        s.other.put(box, "a/k", b"2")
+
+    move = s.lose("start_move", box, {"a/": "b/"}, replace=True, then=refill)
+    assert s.lose("stop_move", move.id) is None
+    assert move.state == "done" and s.content() == {"a/k": b"2", "b/k": b"1"}
 
 
 @writes("copy", "move")

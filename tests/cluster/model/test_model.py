@@ -47,6 +47,20 @@ def test_three_peers_of_which_one_dies(tmp_path):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("when", ["first", "racing"])
+def test_both_folders_change_while_the_peer_of_their_move_dies(tmp_path, when):
+    story = ["versioning one ann"]
+    for change in ("put_old", "put_new", "delete_old", "delete_new"):
+        story += [
+            "put one apple/xenon ann api chunked",
+            f"move_meanwhile one apple/ ann one {change} {when} dies",
+        ]
+    with model_in(tmp_path, peers=3) as model:
+        model.replay(story)
+        assert model.story == story
+
+
+@pytest.mark.slow
 def test_a_broken_law_is_found_and_its_story_shrunk(model, monkeypatch):
     """Goal: the negative control. Here `atoll rm` keeps silent about the links that remain."""
     monkeypatch.setattr(Audience, "tell_remaining", lambda *_, **__: None)

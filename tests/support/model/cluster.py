@@ -16,6 +16,7 @@ import pyrage
 
 from peer.base import sigv4
 from tests.support.cli.runner import Atoll, Ran
+from tests.support.cluster import held_moves
 from tests.support.cluster.world import Answer, ClusterWorld
 from tests.support.model.reference import Sender
 from tests.support.waiting import DEADLINE_S, pause, wait_until
@@ -46,7 +47,11 @@ class Cluster(ClusterWorld):
             peers,
             replicas=peers,
             options=["--chunk-size", f"{self.chunk_bytes >> 10}KiB"],
-            environment={"ATOLL_ENCRYPTION_KEY": MASTER_KEY, "ATOLL_GARBAGE_AFTER": "500ms"},
+            environment={
+                "ATOLL_ENCRYPTION_KEY": MASTER_KEY,
+                "ATOLL_GARBAGE_AFTER": "500ms",
+                held_moves.VARIABLE: str(atoll.home),
+            },
         )
         self.home, self._atoll, self.peers = atoll.home, atoll, range(peers)
         self.day = self.gateway = 0

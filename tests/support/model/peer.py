@@ -1,4 +1,5 @@
-"""`python -m tests.support.model.peer SECONDS ...` is `atoll ...` with the wall clock shifted, and a quick backup."""
+"""`python -m tests.support.model.peer SECONDS ...` is `atoll ...` with the wall clock shifted, a quick backup, and moves
+that can be held."""
 
 import runpy
 import sys
@@ -9,6 +10,7 @@ from functools import partial
 from peer.backup.options import DEFAULT
 from peer.backup.service import Backups
 from peer.runtime import assembly
+from tests.support.cluster import held_moves
 
 if __name__ == "__main__":
     # In Python, because a process with a preloaded library (`wrong_clock`) takes a second longer to start.
@@ -16,4 +18,5 @@ if __name__ == "__main__":
     time.time_ns = lambda: real_ns() + shift_ns
     time.time = lambda: time.time_ns() / 1e9
     assembly.Backups = partial(Backups, options=replace(DEFAULT, round_s=0.1, absent_s=2.0, retry_most_s=2.0))
+    held_moves.install()
     runpy.run_module("tools.cli", run_name="__main__", alter_sys=True)

@@ -1,9 +1,11 @@
 """The step in which the cluster moves a folder while others change it."""
 
 import secrets
+from contextlib import ExitStack
 from copy import deepcopy
 from typing import Literal
 
+from tests.support.cluster.held_moves import held
 from tests.support.model.reference import Bucket, Sender, Version, covers
 from tests.support.model.run import Run, judge, need
 from tests.support.model.steps import step
@@ -14,7 +16,7 @@ ORDERS = {
     "put_old": ("rename change", "change", "copy change"),
     "delete_old": ("rename change", "change", "copy change"),
     "put_new": ("rename change", "change"),
-    "delete_new": ("rename change", "change", "change rename"),
+    "delete_new": ("rename change", "change rename"),
 }
 """What may happen to a file and the change that races with its move. A new file is never moved or replaced."""
 
@@ -31,6 +33,7 @@ def move_meanwhile(
     who: Sender,
     target: Bucket,
     change: Literal["put_old", "put_new", "delete_old", "delete_new"],
+    when: Literal["first", "racing"],
     peer: Literal["lives", "dies"],
 ):
     """Rights, locks, quotas and shares are left to the step `move`."""
@@ -45,10 +48,15 @@ def move_meanwhile(
 
     id, steps = secrets.token_hex(8), [{"key": folder, "to_key": to_folder, "replace": True}]
     body = {"id": id, "bucket": bucket.name, "to_bucket": target.name, "steps": steps}
-    judge(run.api(who, "POST", "/v1/moves", body))
-    run.as_clerk(place, "PUT" if content else "DELETE", f"/objects/{key}", content and content.body)
-    if peer == "dies":
-        (gateway_dies if len(run.cluster.peers) > 1 else restart)(run)
+    with ExitStack() as hold:
+        hold.enter_context(held(run.cluster.home, after=0))
+        judge(run.api(who, "POST", "/v1/moves", body))
+        if when == "racing":
+            hold.close()
+        run.as_clerk(place, "PUT" if content else "DELETE", f"/objects/{key}", content and content.body)
+        if peer == "dies":
+            (gateway_dies if len(run.cluster.peers) > 1 else restart)(run)
+    orders = [order for order in ORDERS[change] if when == "racing" or order.startswith("change")]
 
     def state() -> dict:
         return run.api(who, "GET", "/v1/moves", id=id).json["moves"][0]
@@ -66,7 +74,7 @@ def move_meanwhile(
 
     wait_until(lambda: state()["state"] != "running", "the move has ended")
     move, real = state(), (_kept(run.listed(bucket).get(old, [])), _kept(run.listed(target).get(new, [])))
-    assert real in map(after, ORDERS[change]), f"keeping: {change} during a move left {real}: {move}"
+    assert real in map(after, orders), f"keeping: {change} during a move left {real}: {move}"
     named = [problem["key"] for problem in move["problems"]]
     current = real[0][1]
     allowed = [[old]] if current == files[old].content else [[], [old]] if place is bucket else [[]]

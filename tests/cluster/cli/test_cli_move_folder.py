@@ -1,0 +1,108 @@
+"""`atoll mv -r --rename`, which the cluster carries out."""
+
+from __future__ import annotations
+
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from peer.client import Client, MovePreview
+from tests.support.cli.runner import Atoll
+from tests.support.cluster.held_moves import BATCH, held, world_with_held_moves
+from tests.support.cluster.world import ClusterWorld
+from tests.support.released.earlier import BEFORE_MOVES, earlier_code, replace_code
+from tools.cli.data import move_folder
+from tools.clikit.exits import INTERRUPTED, NOT_FOUND, PARTLY, REFUSED, USAGE
+from tools.clikit.progress import Steps
+
+MV = ("mv", "-r", "--rename")
+
+
+@pytest.fixture
+def atoll(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Atoll:
+    return Atoll(tmp_path, monkeypatch)
+
+
+def keys(client: Client, bucket: str) -> list[str]:
+    return [info.key for info in client.list(bucket)]
+
+
+def test_options_and_exit_codes(cluster: ClusterWorld, bucket: str, atoll: Atoll) -> None:
+    atoll.use_real(cluster, 0)
+    old, new = f"{bucket}/old", f"{bucket}/new"
+    with cluster.client() as client:
+        for key in ("old/a", "old/b", "new/b"):
+            client.put(bucket, key, key.encode())
+        for code in (PARTLY, REFUSED):
+            ran = atoll(*MV, "--if-none-match", "*", old, new)
+            assert ran.code == code and f"{old}/b: the new name belongs to another file" in ran.err
+        assert atoll(*MV, "--jobs", "2", old, new).code == 0
+        assert client.get(bucket, "new/b").read() == b"old/b"
+        assert [move.moved for move in client.moves() if move.bucket == bucket] == [1, 0, 1]
+        assert atoll(*MV, old, new).code == NOT_FOUND
+        assert atoll(*MV, new, f"{new}/inner").code == USAGE
+        assert sorted(atoll(*MV, "-o", "name", new, old).lines) == keys(client, bucket) == ["old/a", "old/b"]
+
+
+@pytest.mark.parametrize("size", [1000, 5 << 30])
+def test_it_warns_if_the_backup_will_send_much_again(
+    cluster: ClusterWorld, bucket: str, atoll: Atoll, monkeypatch: pytest.MonkeyPatch, size: int
+) -> None:
+    atoll.use_real(cluster, 0)
+    cluster.call("PUT", f"/v1/buckets/{bucket}/objects/old/a", b"x")
+    monkeypatch.setattr(Client, "preview_move", lambda *_, **__: MovePreview(1, size, True, size, None))
+    ran = atoll(*MV, f"{bucket}/old", f"{bucket}/new")
+    assert ran.code == 0 and ("the backup will send 5" in ran.err) == (size > 1000)
+
+
+@pytest.mark.slow
+def test_an_interrupted_command_is_joined_again_outlives_its_peer_and_can_stop_the_move(
+    tmp_path: Path, atoll: Atoll, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    actions, advance = [], Steps.advance
+
+    def act_half_way(steps: Steps, count: int) -> None:
+        advance(steps, count)
+        if steps.done == BATCH and actions:
+            actions.pop()()
+
+    def interrupt() -> None:
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(Steps, "advance", act_half_way)
+    with world_with_held_moves(tmp_path) as world, world.client() as client, ExitStack() as hold:
+        atoll.use_real(world, 0)
+        client.create_bucket("box")
+        for number in range(10):
+            client.put("box", f"old/{number}", b"x")
+        hold.enter_context(held(tmp_path))
+        actions.append(interrupt)
+        ran = atoll(*MV, "box/old", "box/new")
+        assert ran.code == INTERRUPTED and "the cluster continues the move" in ran.err
+        assert atoll(*MV, "box/old", "box/other").code == REFUSED
+
+        actions.append(lambda: (world.kill(0), hold.close()))
+        ran = atoll(*MV, "box/old", "box/new")
+        assert ran.code == 0 and "already running" in ran.err and "moved 10 objects" in ran.err
+        assert keys(client, "box") == [f"new/{number}" for number in range(10)] and len(client.moves()) == 1
+
+        atoll.use_real(world, 1)
+        hold.enter_context(held(tmp_path))
+        actions.append(interrupt)
+        monkeypatch.setattr(move_folder, "can_ask", lambda: True)
+        ran = atoll(*MV, "box/new", "box/old", stdin=b"y\n")
+        assert ran.code == PARTLY and "moved 4 objects" in ran.err and "has stopped" in ran.err
+
+
+@pytest.mark.slow
+def test_at_an_earlier_peer_and_below_the_level_objects_move_one_by_one(tmp_path: Path, atoll: Atoll) -> None:
+    code = earlier_code(tmp_path / "earlier", BEFORE_MOVES)
+    with ClusterWorld(tmp_path / "peers", 1, replicas=1, code=code) as world, world.client() as client:
+        atoll.use_real(world, 0)
+        client.create_bucket("box")
+        client.put("box", "a/file", b"x")
+        assert atoll(*MV, "box/a", "box/b").code == 0
+        replace_code(world, 0, None)
+        assert atoll(*MV, "box/b", "box/c").code == 0
+        assert keys(client, "box") == ["c/file"] and not client.moves()
