@@ -252,7 +252,6 @@ def test_the_cluster_finishes_a_move_without_its_tab_and_its_peer(browser: Brows
                 store(owner, page, *(f"Photos/{name}" for name in PHOTOS))
                 rename(page, "Photos", "Albums")
                 until(page, "4 of 20", ".task")
-                # SHOT page a
             sign_in(phone, "ann")
             until(phone, "4 of 20", ".task")
             expect(phone.locator("virtual-list").get_by_text("Moving")).to_have_count(2)
@@ -260,7 +259,6 @@ def test_the_cluster_finishes_a_move_without_its_tab_and_its_peer(browser: Brows
             phone.keyboard.press("Delete")
             until(phone, "is still running", ".toasts")
             assert not violations(phone)
-            # SHOT phone b
             world.kill(0)
         until(phone, "“Photos” moved", ".toasts")
         phone.locator("virtual-list").get_by_text("Photos").wait_for(state="detached")
@@ -290,7 +288,6 @@ def test_a_move_that_is_stopped_or_loses_its_session_says_so_and_can_be_finished
         choose(page, "Albums")
         page.keyboard.press("Delete")
         until(page, "is not finished", ".toasts")
-        # SHOT page c
         page.get_by_role("button", name="Review").click()
         until(page, "the session or key that started it has ended", "dialog")
         page.get_by_role("button", name="Continue").click()
@@ -312,7 +309,6 @@ def test_a_move_warns_of_the_backup_is_one_request_and_can_be_undone(
         for button in ("Cancel", "Continue"):
             rename(page, "Photos", "Albums")
             until(page, "The backup will send 3.0 GB again")
-            # SHOT page d
             page.get_by_role("button", name=button).click()
         page.get_by_role("button", name="Undo").click()
         wait_until(lambda: list(listed(owner)) == ["Photos/a", "Photos/b"], "the move is undone")
@@ -333,7 +329,6 @@ def test_a_move_names_what_it_could_not_move_and_can_be_taken_back(
         rename(page, "Photos", "Albums")
         assert "“Photos/b”: " in until(page, "1 of 2 files moved")
         assert not violations(page)
-        # SHOT page e
         page.get_by_role("button", name="Continue").click()
         until(page, "moved back", ".toasts")
         assert list(listed(owner)) == ["Photos/a", "Photos/b"]

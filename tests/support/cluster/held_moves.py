@@ -41,7 +41,7 @@ def install() -> None:
 
     async def wait_and_carry(run, progress):
         file = Path(os.environ[VARIABLE], str(progress.moved))
-        while progress.batch and file.exists() and not run._is_stopping():
+        while progress.batch and file.exists() and not run._is_stopping():  # noqa: ASYNC110
             await asyncio.sleep(0.002)
         return await carry(run, progress)
 

@@ -19,7 +19,7 @@ from tools.clikit.common_options import current
 from tools.clikit.exits import DONE, PARTLY, code_of
 from tools.clikit.output import clean, count_text, size_text
 from tools.clikit.progress import Steps
-from tools.clikit.session import can_ask, note
+from tools.clikit.session import can_ask, confirm_or_warn, note
 
 MUCH_BYTES = 100_000_000
 MAX_LISTED = 1000
@@ -63,7 +63,7 @@ def _warn_of_backup(client: Client, source: Below, target: Below) -> None:
     preview = client.preview_move(source.bucket, {source.prefix: target.prefix}, to_bucket=target.bucket)
     if preview.backup_bytes >= (MUCH_BYTES if preview.complete else 1):
         amount = ("" if preview.complete else "more than ") + size_text(preview.backup_bytes)
-        note(f"warning: the backup will send {amount} again, because it stores objects by their names")
+        confirm_or_warn(f"the backup will send {amount} again, because it stores objects by their names")
 
 
 def _follow(client: Client, move: MoveInfo) -> MoveInfo:

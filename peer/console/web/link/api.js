@@ -209,9 +209,13 @@ export async function renewPass(token) {
   if (JSON.stringify(user.value) !== JSON.stringify(told.user)) user.value = told.user;
 }
 
+/** `agreed` may ask the user before the session ends. */
+export const leaving = { agreed: () => Promise.resolve(true) };
+
 /** Ends the session and loads the page again, so that no data of the user stays. Throws Problem if no peer could end the
  * session. */
 export async function signOut() {
+  if (!(await leaving.agreed())) return;
   await ask("/v1/auth/logout", { method: "POST" }).catch((error) => {
     if (error.status !== 401) throw error; // 401: it has ended already
   });

@@ -5,7 +5,8 @@ import { each } from "../../core/each.js";
 import { counted } from "../../core/format.js";
 import { icon } from "../../core/icons.js";
 import { effect, untracked } from "../../core/signal.js";
-import { ask, user } from "../../link/api.js";
+import { ask, leaving, user } from "../../link/api.js";
+import { dialog } from "../../ui/dialog.js";
 import { fail, messages, tasks, toast } from "../../ui/toast.js";
 import { nameAt } from "../sharing/shared.js";
 import { followed, jobs, namesIn, succeeded, watch } from "./cluster-moves.js";
@@ -70,6 +71,12 @@ function card({ value: job }) {
     h("button", { onclick: () => review(move, job).catch(fail) }, "Review"),
   );
 }
+
+leaving.agreed = async () => {
+  if (!jobs.value.some((job) => job.state === "running")) return true;
+  const text = h("p", {}, "Signing out stops the move, if you started it in this browser. You can finish it later.");
+  return Boolean(await dialog("Files are still moving", [text], () => true, { does: "Sign out" }));
+};
 
 const ended = () => jobs.value.filter((job) => job.state !== "running").slice(-MAX_CARDS);
 tasks.append(
