@@ -166,7 +166,8 @@ class Renames:
         intent = claimed[1]
         assert done.head is not None
         if done.accepted and intent.made(done.head):
-            return await self._finish(intent, done.head)
+            moved = await self._finish_unchanged(intent, head, done.head)
+            return moved or await self._finish(intent, done.head)
         if (moved := await self._resume(intent)) is not None:
             return moved
         # The operation was done before, but its copy is gone, or is that of an earlier version of the source.
@@ -214,7 +215,7 @@ class Renames:
         """The former names of the copy. Beyond the bounds, those without older versions are dropped first, then the
         oldest. The latest always stays."""
         head, left = source.head, version_at(source.head.place)
-        older = [] if known.versioning == NEVER else await self._versions(known, source.key, left, 1)
+        older = [] if known.versioning == NEVER else await self._versions(known, source.key, left, 1, head)
         names = [Former(source.bucket, source.key, left, bool(older) and not older[0].has_moved)]
         names += head.origin.former if head.origin else ()
         while len(names) > FORMER_MOST or sum(len(one.key) for one in names) > FORMER_BYTES_MOST:
@@ -242,6 +243,19 @@ class Renames:
                 await self._end(intent)  # the user saw both, and has chosen the old name
                 return None
             return await self._finish(intent, copy)
+
+    async def _finish_unchanged(self, intent: Intent, head: Head, copy: Head) -> Moved | None:
+        """Do steps 3 and 4 without reading first: their conditions refuse any other version than `head`, which is not
+        locked. None if another request came between."""
+        if head.tags != intent.tags:
+            return None
+        same = Conditions(judged=head)
+        with callers.acting_for(intent.tenant), contextlib.suppress(Conflict, NotFound):  # RENAME-5
+            marker = await self._hide(intent, head, copy, same)
+            if marker is None or await self._remove(intent, head, replace(same, old=True)):
+                await self._end(intent)
+                return Moved(copy, True)
+        return None
 
     async def _finish(self, intent: Intent, copy: Head) -> Moved:
         """Do steps 3 and 4. `copy` was accepted (RENAME-1)."""
@@ -282,25 +296,29 @@ class Renames:
         except NotFound:  # the bucket
             return None, False, True
 
-    async def _hide(self, intent: Intent, head: Head, copy: Head, same: Conditions) -> None:
+    async def _hide(self, intent: Intent, head: Head, copy: Head, same: Conditions) -> Head | None:
+        """Return the delete marker; None in a bucket that never kept versions, where the version is gone now."""
         went = Destination(
             intent.to_bucket, intent.to_key, copy.version, version_at(head.place), head.modified_us
         )
         change = HeadChange(None, None, same, moves=True, went=went, with_id=True)
         with contextlib.ExitStack() as attempts:
-            await self._writes.commit(intent.bucket, intent.key, change, attempts)
+            return (await self._writes.commit(intent.bucket, intent.key, change, attempts)).head
 
-    async def _remove(self, intent: Intent, head: Head, same: Conditions) -> None:
-        async def remove(known: Bucket) -> None:
+    async def _remove(self, intent: Intent, head: Head, same: Conditions) -> bool:
+        """Return whether this call has removed the version."""
+
+        async def remove(known: Bucket) -> Head | None:
             history = self._writes.history(known, intent.key)
             removal = partial(history.remove, head.version, same)
-            await self._writes.events.removing(known, intent.key, head.version, removal)
+            return await self._writes.events.removing(known, intent.key, head.version, removal)
 
         try:
-            await self._writes.in_bucket(intent.bucket, remove)
+            return await self._writes.in_bucket(intent.bucket, remove) is not None
         except Denied as error:
             if error.code != LOCKED:
                 raise
+            return False
 
     async def _carry_tags(
         self, intent: Intent, copy: Head, copied: dict[str, str] | None, tags: dict[str, str] | None
@@ -377,13 +395,17 @@ class Renames:
         return None if version is None else version.head
 
     async def _versions(
-        self, known: Bucket, key: bytes, after: str = "", most: int = SEARCHED_MOST
+        self, known: Bucket, key: bytes, after: str = "", most: int = SEARCHED_MOST, head: Head | None = None
     ) -> list[Head]:
-        """The newest versions of a key that are older than `after`."""
+        """The newest versions of a key that are older than `after`. `head`: its current one, if that was read already."""
+
+        async def current(known: Bucket, key: bytes) -> Head | None:
+            return head or await self._current(known, key)
+
         found: list[Head] = []
         while len(found) < most:
             lister = VersionLister(
-                self._replica, known, self._current, prefix=key, delimiter=b"", limit=most - len(found)
+                self._replica, known, current, prefix=key, delimiter=b"", limit=most - len(found)
             )
             page = await lister.of_key(key, after)
             found += [one.head for one in page.entries]

@@ -357,9 +357,9 @@ def test_tags_that_keep_changing_do_not_hold_the_source_back() -> None:
         await it.store(b"a", "file")
         hide, numbers = it.c.renames._hide, itertools.count()
 
-        async def late(*arguments: Any) -> None:
+        async def late(*arguments: Any) -> Head | None:
             await it.b.retag("bucket", b"a", {"number": str(next(numbers))})
-            await hide(*arguments)
+            return await hide(*arguments)
 
         it.c.renames._hide = late  # type: ignore[method-assign,assignment]
         assert (await it.rename()).removed and await it.held() == ["b=file"]
@@ -578,3 +578,22 @@ def test_the_stored_forms_stay_readable() -> None:
         )
     )
     assert marker.has_moved and marker.destination == Destination("to", b"b", "w", "v", 4)
+
+
+# --- cost
+
+
+@pytest.mark.parametrize(("versioning", "reads", "changes"), [(ENABLED, 5, 9), (NEVER, 3, 4)])
+def test_an_undisturbed_rename_takes_few_rounds(versioning: int, reads: int, changes: int) -> None:
+    async def scenario(it: Renaming) -> None:
+        await it.store(b"a", "file")
+        await it.c.find("bucket", b"a")
+        counts = it.c._replica.registers.counts
+        before = dict(counts)
+        assert (await it.rename()).removed
+        await asyncio.sleep(0.5)  # the marker moves into history
+        assert counts["reads"] - before["reads"] <= reads
+        assert counts["changes"] - before["changes"] <= changes + counts["identities"] - before["identities"]
+        assert await it.held() == ["b=file"] and await it.intents() == 0
+
+    simulate(scenario, versioning)
