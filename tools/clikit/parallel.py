@@ -113,7 +113,8 @@ class Tally:
             self._first = error
             advice = remedy(error)
             if advice is not None:
-                self._say(f"  {advice}")
+                for line in advice.split("\n"):  # `say` may escape line breaks
+                    self._say(f"  {line.strip()}")
 
     def exit_code(self, *, partly: bool = False) -> int:
         """0 if nothing failed, 7 if only a part failed, otherwise the code of the first failure. `partly`: something

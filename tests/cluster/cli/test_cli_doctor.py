@@ -137,7 +137,10 @@ def test_dead_peers_and_wrong_credentials_are_reported_with_a_remedy(atoll: Atol
         assert "peer-3" in ill.out
         for peer in cluster.peers[:2]:
             peer.kill()
-        assert atoll("doctor").code == 11
+        down = atoll("doctor")
+        assert down.code == 11
+        for text in (down.out, atoll("put", __file__, "box/a").err):
+            assert "  if none runs" in text and "\\n" not in text
     with fake_cluster() as cluster:
         wrong = atoll("doctor", "--endpoint", cluster.urls[0], "--access-key", ACCESS_KEY, "-o", "json")
         assert wrong.code == 11 and SECRET_KEY not in wrong.out

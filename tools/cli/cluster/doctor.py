@@ -73,7 +73,8 @@ def _print(one: Finding) -> None:
     state = click.style(f"{one.state:<8}", fg=_COLOURS[one.state]) if _is_coloured() else f"{one.state:<8}"
     write(f"{state} {one.check:<13} {clean(one.message)}")
     if one.remedy:
-        write(f"{'':<23}{clean(one.remedy)}")
+        for line in one.remedy.split("\n"):
+            write(f"{'':<23}{clean(line.strip())}")
     sys.stdout.flush()
 
 
