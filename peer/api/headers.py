@@ -54,6 +54,9 @@ CUT: Final = Header(
     " clients can compute the ETag from the bytes.",
     "^[0-9a-z]{1,16}$",
 )
+STORAGE_CLASS: Final = Header(
+    "x-atoll-storage-class", "The label that an S3 client gave the object, unless that is STANDARD."
+)
 NEEDS_KEY: Final = Header(
     "x-atoll-needs-key",
     "The object is encrypted with a key of its client (SSE-C). Only S3 clients with that key can read it; GET is refused"

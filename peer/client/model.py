@@ -20,6 +20,7 @@ from peer.errors import AtollError
 META_PREFIX = "x-atoll-meta-"
 VERSION, MARKER, TAGS = "x-atoll-version", "x-atoll-delete-marker", "x-atoll-tags"
 CUT = "x-atoll-cut"
+STORAGE_CLASS = "x-atoll-storage-class"
 NEEDS_KEY = "x-atoll-needs-key"
 RESERVED = "atoll-http-"
 """Metadata whose name begins with this is an HTTP header. Peers of the first release return it like other metadata."""
@@ -143,6 +144,8 @@ class ObjectInfo:
     """Whether it is encrypted with a key of its client (SSE-C), so that `get` raises KeyNeeded. Listings tell it, too."""
     public: bool = field(default=False, compare=False)
     """Whether its own ACL lets others read it. Only listings tell it, to those who may read the ACL."""
+    storage_class: str | None = field(default=None, compare=False)
+    """The label that an S3 client gave it. None for STANDARD, in listings, and from peers before 0.20.0."""
 
     @classmethod
     def from_json(cls, bucket: str, entry: Mapping[str, Any]) -> ObjectInfo:
@@ -192,6 +195,7 @@ class ObjectInfo:
             now=None,
             needs_key=NEEDS_KEY in headers,
             public=False,
+            storage_class=headers.get(STORAGE_CLASS),
             **described,
         )
 
@@ -221,6 +225,8 @@ class ObjectInfo:
             entry["now"] = {"bucket": self.now[0], "key": self.now[1]}
         if self.needs_key:
             entry["needs_key"] = True
+        if self.storage_class:
+            entry["storage_class"] = self.storage_class
         return entry
 
 

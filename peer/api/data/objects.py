@@ -30,6 +30,7 @@ from peer.api.headers import (
     OF_HEAD,
     RANGE,
     RANGES,
+    STORAGE_CLASS,
     STORED,
     TAGS,
     VALIDATORS,
@@ -49,6 +50,7 @@ from peer.http.dispositions import disposition_of
 from peer.http.headers import UNTRUSTED, content_type_of, metadata_of, object_headers
 from peer.http.sending import answer_object
 from peer.objects import fields, listing
+from peer.objects.classes import STANDARD, class_of
 from peer.objects.heads import Attributes
 from peer.objects.metadata import split
 from peer.objects.pages import MAX_LIMIT
@@ -58,7 +60,7 @@ from peer.rewind.past import Past
 OBJECT: Final = "/v1/buckets/{bucket}/objects/{key}"
 DURABLE: Final = "Stored, durable on a majority of its owners."
 BYTES: Final = {"*/*": {"description": "The bytes, under the Content-Type they were stored with."}}
-_SENT: Final = (*VALIDATORS, RANGES, *STORED, VERSION, CUT)
+_SENT: Final = (*VALIDATORS, RANGES, *STORED, VERSION, CUT, STORAGE_CLASS)
 _UNCHANGED: Final = Answer(304, "The client has it already.", (*VALIDATORS, *CACHING))
 _DELETED: Final = Header(
     VERSION.name, "The delete marker that hides the object now, or the version that was removed."
@@ -205,6 +207,8 @@ async def get_object(
         headers |= tags_header(head.tags)
     if head.more and fields.CUT.name in head.more:
         headers[CUT.name] = str(fields.CUT.of(head.more))
+    if head.more and (storage_class := class_of(head.more)) != STANDARD:
+        headers[STORAGE_CLASS.name] = storage_class
     if head.needs_key:
         headers[NEEDS_KEY.name] = "true"
     if (

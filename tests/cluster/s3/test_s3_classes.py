@@ -243,3 +243,12 @@ def test_the_aws_cli_syncs_and_copies_with_a_class(
     assert classes == {("a", "REDUCED_REDUNDANCY"), ("b", "INTELLIGENT_TIERING")}
     client.run("s3", "sync", f"s3://{box}/b", tmp_path / "back")
     assert same(tree, tmp_path / "back")
+
+
+def test_atoll_stat_shows_the_class(cluster: ClusterWorld, s3: Any, box: str) -> None:
+    s3.put_object(Bucket=box, Key="rare", Body=b"x", StorageClass=IA)
+    s3.put_object(Bucket=box, Key="plain", Body=b"x")
+    assert f"storage class  {IA}" in cluster.atoll("stat", f"{box}/rare").stdout
+    with cluster.client() as client:
+        assert client.stat(box, "rare").to_json()["storage_class"] == IA
+        assert client.stat(box, "plain").storage_class is None

@@ -88,6 +88,7 @@ def _lines(info: ObjectInfo) -> list[tuple[str, str]]:
         ("etag", info.etag),
         ("modified", time_text(info.modified)),
         ("type", info.content_type),
+        *([("storage class", info.storage_class)] if info.storage_class else []),
         *([("encrypted", "SSE-C: only S3 clients with its key can read it")] if info.needs_key else []),
         *([("version", info.version)] if info.version else []),
         *((name.replace("_", "-"), value) for name, value in info.described.items()),
