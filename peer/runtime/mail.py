@@ -27,8 +27,7 @@ class LoggedMails:
         self._journal = journal
 
     async def send(self, to: str, mail: Mail) -> None:
-        """Write the recipient and the mail's whole text to the log, and to the journal, which cuts long texts. Nothing
-        is sent."""
+        """Write the recipient and the mail's whole text to the log and the journal. Nothing is sent."""
         text = f"mail to {to}: {' '.join(mail.text.split())}"
         log.info("%s", text)
         self._journal.note(INFO, ADMIN, MAIL, text)

@@ -194,3 +194,13 @@ def test_only_the_newest_events_are_kept_and_the_page_says_so() -> None:
         assert "Nov 21" in screen(app)
 
     play(story_of(KEPT + 50), story, clock=clock, size=(120, 30))
+
+
+def test_a_long_entry_is_shown_to_its_end() -> None:
+    async def story(app: TopApp, pilot: Pilot[None]) -> None:
+        await pilot.press("6")
+        await tell(app, pilot, Event("log", entry(50, message="a long mail " * 45 + "THE-END")))
+        await pilot.pause()
+        assert "THE-END" in screen(app) and "following" in screen(app)
+
+    play(story_of(40), story, size=(80, 24))

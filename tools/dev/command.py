@@ -6,6 +6,7 @@ from __future__ import annotations
 import random
 import signal
 from collections.abc import Callable
+from contextlib import suppress
 from functools import wraps
 from pathlib import Path
 from typing import Any
@@ -174,6 +175,7 @@ def freeze(layout: Layout, place: Place) -> None:
         raise DevError(f"{place.name} is frozen already, pid {pid}")
     pid = _signal(layout, place, signal.SIGSTOP)
     click.echo(f"{place.name} frozen, pid {pid}; resume it: {start_command(atoll_command(), layout, place)}")
+    _warn_of_lost_majority(layout, place)
 
 
 @dev.command()
@@ -205,6 +207,7 @@ def kill(layout: Layout, place: Place) -> None:
     click.echo(
         f"{place.name} killed, pid {pid}; bring it back: {start_command(atoll_command(), layout, place)}"
     )
+    _warn_of_lost_majority(layout, place)
 
 
 @dev.command()
@@ -235,6 +238,15 @@ def _ask(layout: Layout, verb: str, peer: str = "") -> None:
 
     _must_run(layout)
     click.echo(ask(layout, verb, peer))
+
+
+def _warn_of_lost_majority(layout: Layout, place: Place) -> None:
+    """Only a running `atoll dev` knows which other peers are cut off or full."""
+    from tools.dev.server import ask
+
+    with suppress(DevError):
+        if warning := ask(layout, "warning", place.name):
+            click.echo(warning, err=True)
 
 
 def _layout(context: click.Context, data: Path | None) -> Layout:

@@ -33,7 +33,7 @@ from tools.dev.layout import (
 from tools.dev.profile import Keys, dev_profile, for_founder, root_keys
 from tools.dev.server import ask, serving
 from tools.dev.settings import notices, peer_settings
-from tools.dev.view import PlainView, panel_lines
+from tools.dev.view import STARTING, MailView, PlainView, panel_lines
 
 if TYPE_CHECKING:
     from peer.client import SignInLink
@@ -44,6 +44,7 @@ FORMED_S = 30.0
 """A new cluster is shown when it is healthy, or this long after its peers are ready."""
 LINK_AGAIN_S = 60.0
 """Pause before the next attempt if no link could be created."""
+MAIL_SHOWN_S = 60.0
 END_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 
@@ -84,7 +85,7 @@ async def _plain(layout: Layout) -> None:
         """Start the peers, print how to reach them, and watch them until cancelled."""
         async with _started(cluster, keys, view.say):
             view.ready(cluster.peers, await _link(layout))
-            await _watch(cluster, _say_mails(layout, view))
+            await _watch(cluster, _follow_mails(layout, view, view.say))
 
     with signals(ended.set):
         await _until(ended, serve(), cluster)
@@ -100,10 +101,23 @@ async def _live(layout: Layout) -> None:
 
     link: SignInLink | None = None
     forming = not layout.places[0].initialised
+    ready, mail = False, ""
 
     def show_panel() -> None:
         """Redraw the panel with the dead peers, the addresses and the latest sign-in link."""
-        app.show_panel(panel_lines(cluster.layout, cluster.peers, link))
+        app.show_panel(panel_lines(cluster.layout, cluster.peers, link, mail) if ready else STARTING)
+
+    def show_mail(text: str) -> None:
+        nonlocal mail
+        mail = text
+        show_panel()
+        asyncio.get_running_loop().call_later(MAIL_SHOWN_S, hide_mail, text)
+
+    def hide_mail(text: str) -> None:
+        nonlocal mail
+        if mail == text and app.is_running:
+            mail = ""
+            show_panel()
 
     def changed(peer: Peer) -> None:
         """Show a peer's new state in the journal and redraw the panel, unless the live view has ended."""
@@ -132,14 +146,16 @@ async def _live(layout: Layout) -> None:
         return layout.operator() if there and not forming else None
 
     source = Live([place.api_url for place in layout.places], credentials, tls=layout.trust)
-    app = TopApp(source, title="atoll dev", unicode=can_unicode(), panel=panel_lines(layout, []))
+    app = TopApp(source, title="atoll dev", unicode=can_unicode(), panel=STARTING)
 
     async def serve() -> None:
         """Start the peers. Then watch them and renew the link until cancelled."""
-        nonlocal forming
+        nonlocal forming, ready
+        mails = MailView(show_mail)
         async with _started(cluster, keys, app.say):
-            forming = False
-            await _watch(cluster, keep_link())
+            forming, ready = False, True
+            show_panel()
+            await _watch(cluster, keep_link(), _follow_mails(layout, mails, app.say))
 
     with signals(ended.set):
         screen = asyncio.create_task(_show(app, ended), name="screen")
@@ -167,18 +183,19 @@ async def _started(cluster: DevCluster, keys: Keys | None, say: Callable[[str], 
             yield
 
 
-async def _watch(cluster: DevCluster, beside: Coroutine[None, None, None]) -> None:
+async def _watch(cluster: DevCluster, *beside: Coroutine[None, None, None]) -> None:
     """Watch the peers, and run `beside`, until cancelled."""
-    task = asyncio.create_task(beside, name="beside the watch")
+    tasks = [asyncio.create_task(work, name="beside the watch") for work in beside]
     try:
         await cluster.watch()
     finally:
-        task.cancel()
-        await asyncio.wait([task])
+        for task in tasks:
+            task.cancel()
+        await asyncio.wait(tasks)
 
 
-async def _say_mails(layout: Layout, view: PlainView) -> None:
-    """Print each mail that a peer writes to its journal instead of sending it, until cancelled."""
+async def _follow_mails(layout: Layout, view: MailView, say: Callable[[str], None]) -> None:
+    """Show each mail that a peer writes to its journal instead of sending it, until cancelled."""
     from peer.client import AsyncClient
 
     try:
@@ -192,7 +209,7 @@ async def _say_mails(layout: Layout, view: PlainView) -> None:
                 if event.kind == "log" and event.data["code"] == "mail":
                     view.mail(event.data)
     except (AtollError, DevError) as error:
-        view.say(f"mails are only in the peers' logs: {error}")
+        say(f"mails are only in the peers' logs: {error}")
 
 
 async def _link(layout: Layout) -> SignInLink | None:

@@ -101,8 +101,8 @@ class DevServer:
     async def _answer(
         self, asked: dict[str, Any], reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
-        """Answer one request: "show" (states and ticket), "check" (of a ticket), or a verb of `do`. A DevError is sent
-        as `error`.
+        """Answer one request: "show" (states and ticket), "check" (of a ticket), "warning" (of `_warning`), or a verb
+        of `do`. A DevError is sent as `error`.
 
         Kill, freeze and cut may hit the peer that forwards the answer. So they wait until the other side has closed the
         connection, at most PASSED_ON_S.
@@ -116,6 +116,8 @@ class DevServer:
                 if not secrets.compare_digest(str(asked.get("ticket")).encode(), self._ticket.encode()):
                     raise DevError("this ticket belongs to an earlier run of `atoll dev`: reload the page")
                 reply = {}
+            elif asked.get("verb") == "warning":
+                reply = {"said": self._warning(str(asked.get("peer")))}
             else:
                 said, deferred = await self._once(
                     str(asked.get("verb")), str(asked.get("peer") or ""), asked.get("operation")
@@ -186,7 +188,23 @@ class DevServer:
         }  # fmt: skip
         if verb not in breaks:
             raise DevError(f"`atoll dev` cannot {verb!r}")
-        return await breaks[verb](peer)
+        said, deferred = await breaks[verb](peer)
+        if verb in ("kill", "freeze", "cut", "fill") and (warning := self._warning(place.name)):
+            said += f"; {warning}"
+        return said, deferred
+
+    def _warning(self, name: str) -> str:
+        """What to say if data may lack a majority of its replicas once the peer `name` is broken, too; otherwise ""."""
+        members = self._members()
+        broken = sum(peer.place.name == name or self._word(peer) != "runs" for peer in members)
+        replicas = min(self._cluster.layout.replicas, len(members))
+        if 2 * broken < replicas:
+            return ""
+        loss = "the cluster has" if replicas == len(members) else "some objects may have"
+        return (
+            f"warning: with {broken} of {len(members)} peers down or full, {loss} no majority, and requests fail;"
+            " `atoll dev reset` brings all peers back"
+        )
 
     async def _kill(self, peer: Peer) -> tuple[str, Deferred | None]:
         """Return the message, and the action that sends SIGKILL. Raises DevError if the peer is not running."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import shutil
 import sys
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
@@ -21,6 +21,8 @@ from tools.dev.layout import DevError, Layout, Place
 
 if TYPE_CHECKING:
     from peer.client import SignInLink
+
+STARTING = (("starting", "addresses and commands appear here when the cluster is ready"),)
 
 
 def atoll_command() -> str:
@@ -103,29 +105,56 @@ def heading_lines(layout: Layout, link: SignInLink | None = None) -> list[tuple[
     ]
 
 
-def panel_lines(layout: Layout, peers: list[Peer], link: SignInLink | None = None) -> list[tuple[str, str]]:
+def panel_lines(
+    layout: Layout, peers: list[Peer], link: SignInLink | None = None, mail: str = ""
+) -> list[tuple[str, str]]:
     """The lines of `heading_lines` for the live view, which has less room. Dead peers come first, with the command that
-    brings each back."""
+    brings each back. A `mail` takes the place of the other lines."""
     places = layout.places
     api = " ".join([places[0].api_url, *(f":{place.api_port}" for place in places[1:])])
-    dead = [peer for peer in peers if peer.failed]
+    dead = [
+        (peer.place.name, f"{peer.detail}: {start_command('atoll', layout, peer.place)}")
+        for peer in peers
+        if peer.failed
+    ]
+    if mail:
+        return [
+            *dead,
+            ("new", mail),
+            ("", "page 6 keeps all mails; addresses and commands return here in a minute"),
+        ]
     return [
-        *((peer.place.name, f"{peer.detail}: {start_command('atoll', layout, peer.place)}") for peer in dead),
+        *dead,
         *browser_lines(layout, link),
         ("API", f"{api}   S3 {' '.join(f':{place.port}' for place in places)}"),
         *_key_lines(layout, " (profile dev)"),
     ]
 
 
-class PlainView:
+class MailView:
+    """Shows the mails that peers write to their journals from now on."""
+
+    def __init__(self, show: Callable[[str], None]) -> None:
+        self._show = show
+        self._began = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
+        self._mailed: dict[str, str] = {}  # peer -> the time of its last mail that was shown
+
+    def mail(self, entry: Mapping[str, Any]) -> None:
+        """Show the mail in a journal's entry, once: each new stream of events repeats old entries."""
+        peer = entry["node"]["id"]
+        if entry["time"] > self._mailed.get(peer, self._began):
+            self._mailed[peer] = entry["time"]
+            self._show(clean(entry["message"]))
+
+
+class PlainView(MailView):
     """Prints a line when the cluster is ready, and one for every change, on stdout."""
 
     def __init__(self, layout: Layout) -> None:
         """Note the present time, from which `ready` measures how long the start took."""
+        super().__init__(self.say)
         self.layout = layout
         self.started = time.monotonic()
-        self._began = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
-        self._mailed: dict[str, str] = {}  # peer -> the time of its last mail that was printed
 
     def say(self, words: str) -> None:
         """Print a line that begins with the local time of day."""
@@ -137,13 +166,6 @@ class PlainView:
         if peer.failed:
             words += f" (log {peer.place.log}; bring it back: {start_command(atoll_command(), self.layout, peer.place)})"
         self.say(words)
-
-    def mail(self, entry: Mapping[str, Any]) -> None:
-        """Print the mail in a journal's entry, once: each new stream of events repeats old entries."""
-        peer = entry["node"]["id"]
-        if entry["time"] > self._mailed.get(peer, self._began):
-            self._mailed[peer] = entry["time"]
-            self.say(clean(entry["message"]))
 
     def ready(self, peers: list[Peer], link: SignInLink | None) -> None:
         """Print how many peers are ready and after what time, then the `heading_lines`."""

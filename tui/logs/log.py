@@ -133,7 +133,7 @@ class Log(Page):
         """Show the entry under the cursor in full, below the table."""
         current = self.query_one(LogRows).current
         text = Text.assemble(*detail_words(current.entry if current is not None else None))
-        self.query_one("#entry", Static).update(text, layout=False)
+        self.query_one("#entry", Static).update(text)
 
     # --- following
 

@@ -28,6 +28,8 @@ KEPT = 1000
 """Entries that a peer keeps."""
 MESSAGE_MOST = 500
 """Longest message, in characters."""
+MAX_MAIL = 4000
+"""The same for an entry that holds a mail."""
 ABOUT_MOST = 8
 
 INFO: Final = "info"
@@ -96,11 +98,12 @@ class Journal:
         return self._boot, self._number
 
     def note(self, level: Level, kind: LogKind, code: str, message: str, about: Sequence[str] = ()) -> None:
-        """Write an entry; beyond KEPT, the oldest is dropped. A message longer than MESSAGE_MOST is cut. `about`: the
+        """Write an entry; beyond KEPT, the oldest is dropped. A message that is too long is cut. `about`: the
         name of the member that the entry is about, or the changes of the ring, such as "peer-4 joins"; the first
         ABOUT_MOST are kept."""
         self._number += 1
-        short = message if len(message) <= MESSAGE_MOST else message[: MESSAGE_MOST - 1] + "…"
+        limit = MAX_MAIL if code == MAIL else MESSAGE_MOST
+        short = message if len(message) <= limit else message[: limit - 1] + "…"
         self._entries.append(
             Entry(
                 self._boot, self._number, self._wall_us(), level, kind, code, short, tuple(about[:ABOUT_MOST])

@@ -187,3 +187,20 @@ def test_dev_start_ends_the_faults_that_a_peer_had_when_it_was_killed(
         assert await state_of(lab, "peer-1") == "runs"
 
     play(tmp_path, story)
+
+
+@pytest.mark.parametrize(("peers", "loss"), [(3, "the cluster has"), (4, "some objects may have")])
+def test_the_fault_that_takes_the_majority_warns(tmp_path: Path, peers: int, loss: str) -> None:
+    async def run(*words: str) -> str:
+        done = await asyncio.to_thread(CliRunner().invoke, dev, [*words, "--data", str(tmp_path)])
+        assert done.exit_code == 0
+        return done.stderr
+
+    async def story(lab: Lab, cluster: DevCluster) -> None:
+        assert await run("kill", "1") == ""
+        await until_is(lab, "peer-1", "dead")
+        for verb in ("freeze", "kill"):
+            assert f"2 of {peers} peers down or full, {loss} no majority" in await run(verb, "2")
+        assert "no majority" in (await lab.ask({"verb": "kill", "peer": "peer-3"}))["said"]
+
+    play(tmp_path, story, cluster_of(layout_in(tmp_path, peers), []))

@@ -18,10 +18,11 @@ from peer.runtime import masterkeys
 from tests.support.cli.dev_world import cluster_of, layout_in
 from tests.support.cluster import forked
 from tests.support.ports import free_base
+from tests.support.terminal.tmux_screen import Terminal, needs_tmux
 from tests.support.waiting import DEADLINE_S, until, wait_until
 from tools.dev import cluster as devcluster
 from tools.dev import settings as devsettings
-from tools.dev.layout import load, peer_environment
+from tools.dev.layout import is_running, load, peer_environment
 from tools.dev.run import add_one
 
 
@@ -59,6 +60,28 @@ def test_a_new_cluster_is_healthy_when_shown_has_the_users_settings_and_prints_m
     finally:
         process.send_signal(signal.SIGINT)
         assert process.wait(DEADLINE_S) == 0, log.read_text()
+
+
+@pytest.mark.slow
+@needs_tmux
+def test_the_live_view_shows_commands_when_they_work_and_mails_to_their_end(tmp_path: Path) -> None:
+    data = tmp_path / "data"
+    given = {
+        "ATOLL_CONFIG_HOME": str(tmp_path),
+        "ATOLL_PARTITION_POWER": "8",
+        "ATOLL_REGISTRATION": "confirm",
+    }
+    command = [sys.executable, "-m", "tools.cli", "dev", "--data", str(data), "--port", str(free_base(3))]
+    with Terminal(tmp_path, command, peer_environment() | given, columns=80, rows=24) as terminal:
+        terminal.wait_for("paste this")
+        layout = load(data)
+        assert layout is not None
+        for place in layout.places:
+            urllib.request.urlopen(f"{place.api_url}/ready").close()
+        wanted = {"user": "ann", "email": "ann@example.org", "password": "a long enough password"}
+        urllib.request.urlopen(f"{place.api_url}/v1/auth/register", json.dumps(wanted).encode()).close()
+        print(terminal.wait_for("mail to ann@example.org", "/#/~confirm/", "nothing.", "3 peer-3"))
+    wait_until(lambda: not is_running(data))
 
 
 def test_variables_of_clients_and_of_dev_itself_are_neither_passed_on_nor_reported(

@@ -17,6 +17,8 @@ from peer.status.timeline.journal import (
     FIRST,
     INFO,
     KEPT,
+    MAIL,
+    MAX_MAIL,
     MESSAGE_MOST,
     WARNING,
     ClusterJournal,
@@ -43,6 +45,13 @@ def codes(journal: Journal) -> list[str]:
 
 
 # --- one journal
+
+
+def test_a_mail_may_be_longer_than_other_messages() -> None:
+    journal = Journal(Clock(), 3)
+    for length in (1500, 100_000):
+        journal.note(INFO, ADMIN, MAIL, "x" * length)
+    assert [len(entry.message) for entry in journal.since((0, 0), 2)] == [1500, MAX_MAIL]
 
 
 def test_a_journal_is_bounded() -> None:
