@@ -8,6 +8,7 @@ from typing import ClassVar, cast
 from textual.app import SystemCommand
 from textual.containers import Container
 
+from peer.base.words import plain
 from tui.state import State
 from tui.top import Top
 from tui.troubles import TellsTroubles
@@ -70,7 +71,7 @@ class Page(Container, TellsTroubles):
 
 
 def matches(words: str, *texts: str) -> bool:
-    """Whether each of the blank-separated `words` is a substring of at least one of the texts, ignoring case. True if
-    there are no words."""
-    lower = [text.lower() for text in texts]
-    return all(any(word in text for text in lower) for word in words.lower().split())
+    """Whether each of the blank-separated `words` is a substring of at least one of the texts, ignoring case and accents.
+    True if there are no words."""
+    lower = [plain(text) for text in texts]
+    return all(any(word in text for text in lower) for word in plain(words).split())

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from peer.accounts.names import Index, folded
+from peer.base.words import plain
 
 ROWS_A_READ: Final = 500
 READ_MOST: Final = 10_000
@@ -30,11 +31,16 @@ class Hits(NamedTuple):
     next: bytes | None
 
 
+def searched(name: bytes) -> bytes:
+    """A `folded` name without its accents."""
+    return name if name.isascii() else plain(name.decode()).encode()
+
+
 async def find(indexes: Sequence[Index], text: str, start: bytes, limit: int) -> Hits:
-    """Return up to `limit` hits for names that contain `text`, regardless of capitals, one index after the other. There
-    may be fewer although more follow, because one call stops after about READ_MOST names. The caller must check that
+    """Return up to `limit` hits for names that contain `text`, regardless of capitals and accents, index by index.
+    There may be fewer although more follow, because one call stops after about READ_MOST names. The caller must check that
     each owner still has the name. `start`: b"" at the beginning, else `next` of the page before. Raises Unavailable."""
-    wanted = folded(text.strip())
+    wanted = searched(folded(text.strip()))
     found: list[Hit] = []
     number, at = (start[0], start[1:]) if start else (0, b"")
     read = 0
@@ -43,7 +49,7 @@ async def find(indexes: Sequence[Index], text: str, start: bytes, limit: int) ->
         entries, following = await table.entries(prefix, at, ROWS_A_READ if wanted else limit - len(found))
         read += len(entries)
         for key, reference in entries:
-            if wanted in key[len(prefix) :]:
+            if wanted in searched(key[len(prefix) :]):
                 found.append(Hit(reference.id, key[len(prefix) :]))
                 if len(found) == limit:
                     return Hits(found, bytes([number]) + key + b"\0")

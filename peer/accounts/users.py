@@ -20,7 +20,7 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, Final, NamedTuple
 
-from peer.accounts.finding import Hit, find
+from peer.accounts.finding import Hit, find, searched
 from peer.accounts.fresh import Fresh
 from peer.accounts.names import Index, check_email, check_name, check_phone, folded
 from peer.accounts.principal import ROOT
@@ -149,8 +149,8 @@ class Users:
         name matches as well, so that a user is listed once. False for a user that `is_stale`."""
         if self.is_stale(user):
             return False
-        name = folded(user.name)
-        return name == hit.name or (folded(user.email) == hit.name and folded(text.strip()) not in name)
+        name, wanted = folded(user.name), searched(folded(text.strip()))
+        return name == hit.name or (folded(user.email) == hit.name and wanted not in searched(name))
 
     # --- creating
 

@@ -3,12 +3,24 @@
 from __future__ import annotations
 
 import re
+import unicodedata
 from collections.abc import Collection, Sequence
 from typing import Final
 
 NAMED_MOST: Final = 3
 _NOT_IN_A_LINE: Final = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff\ufffe\uffff]")
 _UNITS: Final = ("B", "KB", "MB", "GB", "TB", "PB")
+_SPELLED: Final = {
+    **dict.fromkeys(range(0x300, 0x370), ""),
+    **dict(zip(map(ord, "øłđðħ\u0131æœþ"), [*"olddhi", "ae", "oe", "th"], strict=True)),
+}
+
+
+def plain(name: str) -> str:
+    """A name as searches compare it, without capitals and accents: as `core/plain.js` of the page."""
+    if name.isascii():
+        return name.lower()
+    return unicodedata.normalize("NFC", unicodedata.normalize("NFD", name.casefold()).translate(_SPELLED))
 
 
 def is_one_line(text: str) -> bool:

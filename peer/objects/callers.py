@@ -92,6 +92,11 @@ def payer() -> bytes:
     return user() if maker is None or CALLER.get() is SYSTEM else maker
 
 
+def author() -> bytes:
+    """Return the sender of this request if another user pays for what it stores; else b""."""
+    return b"" if payer() == user() else user()
+
+
 class _Acting:
     """Sets another caller within a `with` block. It is a class because a generator takes three times as long."""
 

@@ -202,7 +202,10 @@ class Copies:
         """Return the head of the copy: the source's `head` with `changes`, as a new version, not yet dated."""
         attributes = changes.applied_to(head)
         user = fields.USER.of(head.more) if changes.by in fields.USER.carried else callers.payer()
-        more = stored_by(user or b"", fields.ending_with(attributes.more, fields.ACL, fields.LOCK))
+        more = attributes.more
+        if changes.by not in fields.AUTHOR.carried:
+            more = fields.AUTHOR.into(more, callers.author())
+        more = stored_by(user or b"", fields.ending_with(more, fields.ACL, fields.LOCK))
         return head._replace(
             attempt=attempt, flags=NULL_VERSION, upload=b"", content_type=attributes.content_type,
             metadata=attributes.metadata or None, tags=attributes.tags or None, more=more,

@@ -79,6 +79,9 @@ LOCK = TupleField[tuple[str, int, bool]]("lock", By.COMPLETION | By.RESTORE)
 """A `locks.Lock`."""
 USER = Field[bytes]("user", By.COMPLETION | By.RESTORE | By.RENAME)
 """The user for whom the bytes count. The root key belongs to no user."""
+AUTHOR = Field[bytes]("author", USER.carried)
+"""Who stored the bytes, if that is not USER: the recipient of a share, or GUEST."""
+GUEST: Final = b"guest"
 SUMS = Field[dict[str, str]]("sums", By.SAME_BYTES)
 """Checksums: name of the algorithm -> base64."""
 CUSTOMER = Field[bytes]("customer", By.SAME_BYTES)

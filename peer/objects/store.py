@@ -246,6 +246,8 @@ class Objects:
         """Add checksums and user to the writer's optional fields. Checksums are left out at format level 1."""
         if self._replica.epoch.format_level >= VERSIONS_LEVEL:
             more = sealed.into(more)
+        if user != callers.user():
+            more = fields.AUTHOR.into(more, callers.author())
         more = fields.USER.into(more, user) if user else more
         return fields.ending_with(more, fields.LOCK) if more else None
 

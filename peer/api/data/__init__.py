@@ -3,6 +3,7 @@
 buckets   /v1/buckets
 settings  /v1/buckets/{bucket}/NAME for each setting of a bucket
 objects   /v1/buckets/{bucket}/objects
+authors   who added the objects of a listing
 versions  /v1/buckets/{bucket}/versions
 tags      /v1/buckets/{bucket}/tags
 details   /v1/buckets/{bucket}/details: all that is stored about an object

@@ -14,6 +14,7 @@ from peer.access.gate import Permit
 from peer.access.public import is_public_object
 from peer.api.arguments import time_us
 from peer.api.context import Call
+from peer.api.data.authors import author_of, other_authors
 from peer.api.data.previews import NO_PREVIEW, PreviewSize, answer_preview
 from peer.api.declare import JSON, OPERATION, Answer, Header, Raw, Reply, route
 from peer.api.errors import KeyProblem, error_fields
@@ -128,6 +129,8 @@ class Object(Struct, gc=False):
     """Only with at: the id of the version."""
     now: PresentName | UnsetType = UNSET
     """Only with at: the name under which that version is read, if it was renamed since."""
+    added_by: str | UnsetType | None = UNSET
+    """Only for a session, if somebody else stored this version: that user's name, or null for the guest of a link."""
 
 
 class Listing(Struct):
@@ -252,7 +255,10 @@ async def list_objects(
         return Reply(await _listing_at(past, bucket, prefix, delimiter, after, limit, metadata))
     permit, page = await permitted_page(call, bucket, prefix, delimiter, after, limit)
     told = listing_of(page)
+    authors = await other_authors(call, (head for _, head in page.objects)) if call.principal.session else {}
     for entry, (key, head) in zip(told.objects, page.objects, strict=True):
+        if authors:
+            entry.added_by = authors.get(author_of(head), UNSET)
         if head.more and fields.CUT.name in head.more:
             entry.cut = str(fields.CUT.of(head.more))
         if head.more and fields.ACL.name in head.more and is_public_object(permit.rights, bucket, head):

@@ -30,6 +30,7 @@ from peer.console.previews.kinds import type_of
 from peer.errors import AtollError, Conflict, Denied, Full, Invalid, NotFound, Unavailable, invalid_argument
 from peer.http.bodies import Body
 from peer.http.digests import md5_in, sha256_in
+from peer.objects import fields
 from peer.objects.conditions import Conditions
 from peer.objects.heads import Attributes
 from peer.objects.listing import list_objects
@@ -121,7 +122,8 @@ class Arrival:
         permit = await self._enter(await self._room.hold())
         with Body(request, self._call.context.transfers) as self._body:
             self._body.expect(md5_in(request.headers), sha256_in(request.headers))
-            put = ObjectPut(Attributes(_type_for(self._names[0])), self.size, _NEW, keys=self._counted)
+            attributes = Attributes(_type_for(self._names[0]), more=fields.AUTHOR.into(None, fields.GUEST))
+            put = ObjectPut(attributes, self.size, _NEW, keys=self._counted)
             await permit.objects.write(self._link.bucket, self._keys[0], self, put)
 
     async def read(self, *, few: bool = False) -> bytes:

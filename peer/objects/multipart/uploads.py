@@ -175,6 +175,7 @@ class Multipart:
         upload = self._replica.registers.clock.next()
         if callers.payer() != callers.user():
             more = fields.merged(more, {fields.USER.name: callers.payer()})  # also the root key's, b""
+            more = fields.AUTHOR.into(more, callers.author())
         record = UploadRecord(
             OPEN, upload, b"", b"", attributes.content_type, metadata, tags, callers.user(), more=more
         )

@@ -41,6 +41,7 @@ DECIDED: dict[Field[Any], tuple[object, tuple[bool, bool], bool]] = {
     fields.PAIRED: ((7, "b", b"k"), SAME_NAME, False),
     fields.FOREIGN: ((65536, "a1"), NOT_AS_IT_IS, False),
     fields.RESTORED: (8, NOT_AS_IT_IS, False),
+    fields.AUTHOR: (b"bob", ANYWHERE, False),
 }
 RELEASED_FIELDS = list(DECIDED)[:20]
 RELEASED_HEAD = bytes.fromhex(
@@ -62,6 +63,11 @@ def test_a_head_with_all_fields_has_the_released_bytes() -> None:
         more = field.into(more, DECIDED[field][0])
     assert HEAD._replace(more=more).encode() == RELEASED_HEAD
     assert Head.decode(RELEASED_HEAD) == HEAD._replace(more=more)
+
+
+def test_the_author_has_its_stored_bytes() -> None:
+    head = HEAD._replace(more=fields.AUTHOR.into(None, fields.GUEST))
+    assert head.encode().endswith(b"\x81\xa6author\xc4\x05guest")
 
 
 def test_each_kind_of_copy_carries_its_fields() -> None:

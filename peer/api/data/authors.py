@@ -1,0 +1,37 @@
+"""Who added the objects of a listing."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable
+from contextlib import suppress
+from typing import Final
+
+from peer.accounts.tables import in_batches
+from peer.api.context import Call
+from peer.errors import Unavailable
+from peer.objects import fields
+from peer.objects.heads import Head
+
+NAMES_S: Final = 2.0
+
+
+def author_of(head: Head) -> bytes:
+    return fields.AUTHOR.of(head.more) or fields.USER.of(head.more) or b""
+
+
+async def other_authors(call: Call, heads: Iterable[Head]) -> dict[bytes, str | None]:
+    """The names of the authors besides the sender, by id; None for guests. A listing does not fail for want of a name,
+    so those that cannot be read in time are missing."""
+    names: dict[bytes, str | None] = {}
+
+    async def read(author: bytes) -> None:
+        if author == fields.GUEST:
+            names[author] = None
+        elif user := await call.context.accounts.users.fresh.get(author):
+            names[author] = user.name
+
+    with suppress(Unavailable, TimeoutError):
+        async with asyncio.timeout(NAMES_S):
+            await in_batches(read, list(set(map(author_of, heads)) - {b"", call.principal.caller.user}))
+    return names
