@@ -229,6 +229,7 @@ SCENES: Final = (
     Scene("drive-keys", USER, LOFOTEN, SUNRISE, keys("?", seen="Go to a name"), costly=True),
     Scene("drives", USER, "~drives", "New drive", costly=True),
     Scene("drive-search", USER, "~find/{photos}/sunrise", SUNRISE),
+    Scene("search", OTHER, "~search/img", "IMG_2.jpg", costly=True),
     Scene("recent", USER, "~recent", SUNRISE),
     Scene("links", USER, "~links", "Prints for Grandma"),
     Scene("with-me", OTHER, "~shared", "you can edit", costly=True),

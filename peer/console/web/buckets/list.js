@@ -3,6 +3,7 @@
 import { h, show } from "../core/dom.js";
 import { count, counted, size } from "../core/format.js";
 import { icon } from "../core/icons.js";
+import { plain } from "../core/plain.js";
 import { go } from "../core/route.js";
 import { signal } from "../core/signal.js";
 import { ask, at } from "../link/api.js";
@@ -87,9 +88,9 @@ export function bucketList(all, href) {
       h("td", { class: "number" }, used(one.held, one.limits.bytes)),
     );
   const found = () => {
-    const wanted = words.value.toLowerCase().split(/\s+/);
+    const wanted = plain(words.value).split(/\s+/);
     const fits = (/** @type {Bucket} */ one) => {
-      const about = [one.name, one.title, all ? one.tenant : "", ...markWords(one)].join(" ").toLowerCase();
+      const about = plain([one.name, one.title, all ? one.tenant : "", ...markWords(one)].join(" "));
       return wanted.every((word) => about.includes(word));
     };
     return (state.value?.buckets ?? []).filter(fits).sort(ORDERS[order.value]);

@@ -1,8 +1,10 @@
 /** The commands of the palette (`ui/palette.js`). Each module offers its own: at its top level, or while its page is
  * shown. */
 
+import { plain } from "./plain.js";
+
 /** `words`: further words that find it. `key`: the shortcut that does the same. `told`: a note beside its name.
- * @typedef {{name: string, group: "Do" | "Go to" | "Find", icon?: import("./icons.js").IconName, key?: string, words?: string, told?: string, run: () => void}} Command */
+ * @typedef {{name: string, group: "Do" | "Go to" | "Find", icon?: import("./icons.js").IconName, key?: string, words?: string, told?: string, danger?: boolean, run: () => void}} Command */
 /** Returns the commands for the typed text, which is "" at first. @typedef {(text: string) => Command[]} Source */
 
 /** @type {Set<Source>} */
@@ -25,13 +27,14 @@ function fit(word, text) {
 }
 
 /** The commands that match all typed words, the best match first; of equal matches, those of the newest source.
- * Commands of the group "Find" follow, whether they match or not.
+ * Commands of the group "Find" follow, whether they match or not. Those with `danger` come last, so that the name
+ * of a file and Enter never runs one.
  * @param {string} text @returns {Command[]} */
 export function matching(text) {
-  const words = text.toLocaleLowerCase().split(/\s+/).filter(Boolean);
+  const words = plain(text).split(/\s+/).filter(Boolean);
   const all = [...sources].reverse().flatMap((source) => source(text.trim()));
   const rank = (/** @type {Command} */ one) => {
-    const told = `${one.name} ${one.words ?? ""}`.toLocaleLowerCase();
+    const told = plain(`${one.name} ${one.words ?? ""}`);
     const fits = words.map((word) => fit(word, told));
     return fits.includes(0) ? 0 : 1 + fits.reduce((sum, one) => sum + one, 0);
   };
@@ -43,5 +46,5 @@ export function matching(text) {
       .sort((a, b) => b.rank - a.rank)
       .map(({ one }) => one),
     ...all.filter((one) => one.group === "Find"),
-  ];
+  ].sort((a, b) => Number(a.danger ?? false) - Number(b.danger ?? false));
 }

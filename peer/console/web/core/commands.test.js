@@ -22,3 +22,10 @@ Deno.test("the best matching commands come first, and the search for the text la
   ];
   if (JSON.stringify(seen) !== JSON.stringify(wanted)) throw new Error(JSON.stringify(seen));
 });
+
+Deno.test("a dangerous command comes after the search, however well it matches", () => {
+  const run = () => {};
+  addCommands(() => [{ name: "Sign out", group: "Do", danger: true, run }, { name: "Find", group: "Find", run }]);
+  const names = matching("sign out").map((one) => one.name).join();
+  if (names !== "Find,Sign out") throw new Error(names);
+});

@@ -20,7 +20,6 @@ import { drives, KEPT_DAYS, make } from "./drives/drives.js";
 import { loadDrives } from "./drives/load.js";
 import { outside } from "./shared-with-me/ended.js";
 import { narrow } from "./file-list/files.js";
-import { foundPage } from "./search/find.js";
 import { folderPage } from "./folder.js";
 import {
   account,
@@ -31,9 +30,11 @@ import {
   driveItems,
   links,
   marks,
+  part,
   place as put,
   recent,
   rest as others,
+  searchPage,
   storage,
   tray,
   withMe,
@@ -41,9 +42,13 @@ import {
 import { isForeign, mayEdit, received, shareAt } from "./drives/received.js";
 import { learnUsage, usageBar } from "./drives/usage.js";
 
+/** Not in `later.js`, which the list of files imports. */
+const finding = part(() => import("./search/find.js"));
+
 /** Pages other than folders. Their names in the address begin with `~`, which no bucket name contains. */
 const PAGES = /** @type {const} */ ({
   "~drives": { name: "Drives", icon: "drive", make: () => allDrives(newDrive) },
+  "~search": { name: "Search", icon: "search", make: () => searchPage(place.value[1] ?? "") },
   "~recent": { name: "Recent", icon: "clock", make: () => recent() },
   "~shared": { name: "Shared with me", icon: "people", make: () => withMe() },
   "~links": { name: "Shared by me", icon: "link", make: () => links() },
@@ -88,7 +93,7 @@ addCommands(() => {
       run: () => go(at),
     })),
     { name: "New drive", group: "Do", icon: "plus", run: () => void newDrive().catch(fail) },
-    { name: "Sign out", group: "Do", icon: "out", run: () => void signOut().catch(fail) },
+    { name: "Sign out", group: "Do", icon: "out", danger: true, run: () => void signOut().catch(fail) },
   ];
 });
 
@@ -125,7 +130,9 @@ function sheet() {
   if (!known) return untracked(() => waiting());
   const { bucket, prefix } = addressed();
   if (rights.value && !untracked(() => shareAt(bucket, prefix))) return untracked(() => outside(bucket, prefix));
-  if (first === "~find") return untracked(() => foundPage(bucket, rest[1] ?? "", rest[2] ?? "", prefix));
+  if (first === "~find") {
+    return untracked(() => finding.view((its) => its.foundPage(bucket, rest[1] ?? "", rest[2] ?? "", prefix)));
+  }
   if (first in PAGES) {
     const page = PAGES[/** @type {keyof typeof PAGES} */ (first)];
     const bar = () => h("header", { class: "bar" }, h("div", { class: "crumbs" }, h("h1", {}, page.name)));
@@ -196,7 +203,17 @@ export function room() {
     },
   });
   const groups = () => [
-    { places: [page("~recent"), shared(), page("~links"), page("~deleted"), page("~storage"), page("~buckets")] },
+    {
+      places: [
+        page("~search"),
+        page("~recent"),
+        shared(),
+        page("~links"),
+        page("~deleted"),
+        page("~storage"),
+        page("~buckets"),
+      ],
+    },
     {
       title: "Drives",
       places: (drives.value ?? []).map((one) => ({
@@ -226,7 +243,8 @@ export function room() {
   ];
   const tabs = () => [
     { ...page("~drives"), here: here("~drives") || !(bucket().startsWith("~") || rights.value) },
-    { ...page("~recent") },
+    page("~search"),
+    page("~recent"),
     { ...shared(), name: "Shared" },
     page("~you"),
   ];

@@ -8,7 +8,6 @@ import { isTyping, shortcut } from "../core/keys.js";
 import { go, to } from "../core/route.js";
 import { derived, ended, untracked } from "../core/signal.js";
 import { menu } from "../ui/menu.js";
-import { palette } from "../ui/palette.js";
 import { toStorage } from "../ui/to-storage.js";
 import { fail } from "../ui/toast.js";
 import { chosen, droppedFiles } from "../upload/pick.js";
@@ -19,7 +18,7 @@ import { follow } from "./listing/changes.js";
 import { order, sortItems } from "./file-list/columns.js";
 import { drives } from "./drives/drives.js";
 import { narrow } from "./file-list/files.js";
-import { searchField } from "./search/find.js";
+import { searchField } from "./search/field.js";
 import { typeOf } from "./listing/kinds.js";
 import { aboutFolder, driveItems, marks, newFolder, place, seenBy, upload } from "./later.js";
 import { layoutButton } from "./file-list/layout.js";
@@ -259,7 +258,6 @@ export function folderPage(bucket, prefix) {
   const bar = () => [
     ...path(place),
     searchField(bucket, title, "", root),
-    h("button", { class: "bare only-icon narrow", "aria-label": "Find", onclick: palette }, icon("search")),
     edits && h(
       "button",
       { class: "bare only-icon wide", "aria-label": "New folder", title: "New folder", onclick: make },

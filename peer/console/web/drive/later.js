@@ -15,7 +15,7 @@ const idle = new Promise((go) => (wake = () => go(null)));
 
 /** A module that is loaded later.
  * @template M @param {() => Promise<M>} load */
-function part(load) {
+export function part(load) {
   /** @type {M | null} */
   let its = null;
   const ready = async () => (its ??= await load());
@@ -36,6 +36,7 @@ const organise = part(() => import("./move-copy-delete/organise.js"));
 const looks = part(() => import("./preview/preview.js"));
 const grid = part(() => import("./preview/grid.js"));
 const places = part(() => import("./recent.js"));
+const search = part(() => import("./search/everywhere.js"));
 const bin = part(() => import("./deleted/deleted.js"));
 const space = part(() => import("./storage/storage.js"));
 const settings = part(() => import("../buckets/own.js"));
@@ -102,6 +103,8 @@ export const tray = () => uploads.beside((its) => its.tray());
 
 /** @param {() => void} make */
 export const allDrives = (make) => all.view((its) => its.allDrives(make));
+/** @param {string} text */
+export const searchPage = (text) => search.view((its) => its.searchPage(text));
 export const recent = () => places.view((its) => its.recent());
 export const deleted = () => bin.view((its) => its.deleted());
 export const storage = () => space.view((its) => its.storage());

@@ -36,7 +36,7 @@ function mayOpen(address) {
 }
 
 /** Opens the palette. */
-export function palette() {
+function palette() {
   const text = signal("");
   const at = signal(0);
   const found = signal(matching("").slice(0, SHOWN));
@@ -68,7 +68,7 @@ export function palette() {
         role: "option",
         "aria-selected": () => String(at.value === index),
         onclick: () => choose(one),
-        onpointermove: () => (at.value = index),
+        onpointermove: () => one.danger || (at.value = index),
       },
       icon(one.icon ?? "bolt"),
       h("span", { class: "name" }, one.name),
@@ -129,3 +129,7 @@ addCommands((text) =>
     run: () => go(...address.split("/")),
   }))
 );
+addCommands((text) => {
+  const run = () => go("~search", text);
+  return text && user.value ? [{ name: `Find “${text}” in all files`, icon: "search", group: "Find", run }] : [];
+});

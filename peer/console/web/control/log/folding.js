@@ -1,5 +1,7 @@
 /** Each peer writes its own journal. This folds what several peers say of the same event into one entry. Pure. */
 
+import { plain } from "../../core/plain.js";
+
 /** An entry as the API lists it. Peers of earlier versions send no `about`.
  * @typedef {{id: string, time: string, node: {id: string, name: string}, level: string, kind: string, code: string, message: string, about?: string[]}} Entry */
 /** `names`: the peers that report the event, the first one first. `id` stays the same when more peers report it.
@@ -94,8 +96,8 @@ export function byMachine(events, machine_of) {
 export function isWanted(one, { peer, level, words }) {
   if (peer && !one.names.includes(peer)) return false;
   if (level && LEVELS.indexOf(one.level) < LEVELS.indexOf(level)) return false;
-  const text = `${one.message} ${one.kind} ${one.names.join(" ")}`.toLocaleLowerCase();
-  return words.toLocaleLowerCase().split(/\s+/).every((word) => text.includes(word));
+  const text = plain(`${one.message} ${one.kind} ${one.names.join(" ")}`);
+  return plain(words).split(/\s+/).every((word) => text.includes(word));
 }
 
 /** "peer-1", "peer-1 and peer-2", "peer-1 and 3 others". @param {string[]} names */

@@ -6,6 +6,7 @@ import { each } from "../../core/each.js";
 import { count, counted, size } from "../../core/format.js";
 import { icon } from "../../core/icons.js";
 import { shortcut } from "../../core/keys.js";
+import { plain } from "../../core/plain.js";
 import { go, place, to } from "../../core/route.js";
 import { derived, ended, signal, untracked } from "../../core/signal.js";
 import { states } from "../../link/events.js";
@@ -173,9 +174,9 @@ addCommands((text) =>
         run: () => go("~control", "peers", ...(peer.peers ? ["machine"] : []), peer.name),
       },
       peer.ring === "active"
-        ? { name: `Drain ${peer.name}…`, group: "Do", run: () => void drain(peer).catch(fail) }
-        : { name: `Take ${peer.name} back…`, group: "Do", run: () => void undrain(peer).catch(fail) },
-      { name: `Remove ${peer.name}…`, group: "Do", run: () => void remove(peer).catch(fail) },
+        ? { name: `Drain ${peer.name}…`, group: "Do", danger: true, run: () => void drain(peer).catch(fail) }
+        : { name: `Take ${peer.name} back…`, group: "Do", danger: true, run: () => void undrain(peer).catch(fail) },
+      { name: `Remove ${peer.name}…`, group: "Do", danger: true, run: () => void remove(peer).catch(fail) },
     ])
     : []
 );
@@ -207,11 +208,10 @@ function allPeers() {
   const by_machine = derived(() => machines().length > 0 && !words.value.trim() && !sorted.value);
   const shown = () => {
     if (by_machine.value) return grouped(machines(), everybody());
-    const wanted = words.value.toLocaleLowerCase().split(/\s+/).filter(Boolean);
+    const wanted = plain(words.value).split(/\s+/).filter(Boolean);
     const found = everybody().filter((peer) => {
       const { word, look } = standingOf(peer);
-      const text = [peer.name, peer.zone, peer.disk?.path, peer.version, peer.api_url, word, look].join(" ")
-        .toLocaleLowerCase();
+      const text = plain([peer.name, peer.zone, peer.disk?.path, peer.version, peer.api_url, word, look].join(" "));
       return wanted.every((word) => text.includes(word));
     });
     const column = FULL.find((one) => one.name === sorted.value);

@@ -99,6 +99,7 @@ export function details(here, entry, { open, share, more }) {
     fact("Size", entry.size < 1000 ? size(entry.size) : `${size(entry.size)} (${counted(entry.size, "byte")})`),
     fact("Changed", exactly(entry.modified)),
     Math.abs(stored - entry.modified) < MINUTE_MS ? "" : fact("Added", exactly(stored)),
+    entry.by ? fact("Added by", entry.by) : "",
     fact("Type", entry.type.split(";")[0] || "unknown"),
     entry.needs_key ? fact("Content", "Encrypted with its owner's key (SSE-C), so it cannot be opened here") : "",
     known()?.encrypted ? fact("On disk", "Encrypted") : "",

@@ -35,7 +35,7 @@ import { Selection } from "./selection.js";
  * @property {(entry: Entry) => string} [where] The path of a file, in lists with files of many folders.
  * @property {Record<string, unknown>} [area] More properties of the element around the list.
  * @property {string} [from] The key of the folder that was left: it is selected, as in a file manager.
- * @property {Child} [button] Floats above the list on phones.
+ * @property {Child} [button] Follows the list: the button that floats on phones, or further hits.
  */
 
 /** The actions for entries of a page, and the details of one entry.

@@ -1,7 +1,7 @@
 /** The selected entries of a list, and the current one, as in a desktop's file manager. */
 
 import { signal } from "../../core/signal.js";
-import { plain } from "../listing/names.js";
+import { plain } from "../../core/plain.js";
 
 /** @typedef {import("../listing/names.js").Entry} Entry */
 /** `shift` selects the range from the entry that was chosen last. `control` keeps the selection; with `shift`, the

@@ -4,7 +4,8 @@
 import { kindOf } from "./kinds.js";
 
 /** `modified`: the file's own time, shown as "Changed". `stored`: when it came into the drive; a rename keeps both.
- * @typedef {{name: string, key: string, folder: boolean, kind: import("../../core/icons.js").IconName, shown: string, size: number, modified: number, stored?: number, public?: boolean, needs_key?: boolean, type: string, etag: string}} Entry */
+ * `by`: who added it, if somebody else did.
+ * @typedef {{name: string, key: string, folder: boolean, kind: import("../../core/icons.js").IconName, shown: string, size: number, modified: number, stored?: number, by?: string, public?: boolean, needs_key?: boolean, type: string, etag: string}} Entry */
 /** @typedef {{by: "name" | "size" | "modified", down: boolean}} Order */
 
 const language = new Intl.Collator(undefined, { numeric: true, sensitivity: "base" });
@@ -119,6 +120,7 @@ export function entryOf(object, prefix) {
     size: object.size,
     modified: object.changed ? Date.parse(object.changed) : stored,
     stored,
+    by: object.added_by === null ? "a guest" : object.added_by,
     type: object.content_type,
     etag: object.etag,
     public: object.public,
@@ -138,12 +140,6 @@ export const folderOf = (key, prefix) => ({
   type: "",
   etag: "",
 });
-
-/** A name as it is compared in searches: without capitals and accents, however these are encoded. @param {string} name */
-export const plain = (name) =>
-  /[^ -~]/.test(name)
-    ? name.toLowerCase().normalize("NFD").replace(/[\u0300-\u036f]/g, "").normalize()
-    : name.toLowerCase();
 
 /** The folder that contains a key: "", or a path with a slash at its end. @param {string} key */
 export const folderAround = (key) => key.slice(0, -1).replace(/[^/]*$/, "");

@@ -1,6 +1,9 @@
 /** Which paths a search finds. Pure. */
 
-import { folderAround, plain } from "../listing/names.js";
+import { plain, unaccented } from "../../core/plain.js";
+import { entryOf, folderAround, folderOf } from "../listing/names.js";
+
+/** @typedef {import("../listing/names.js").Entry} Entry */
 
 /** The source of a pattern for a whole name, in which `*` stands for any text and `?` for one character. Only the last
  * star backtracks, so that many stars cannot freeze the page. @param {string} word */
@@ -23,9 +26,38 @@ function testsOf(word) {
 /** Whether a path has every word of the text. `by_name`: one of them must be in its last name.
  * @param {string} text @param {boolean} by_name @returns {(path: string) => boolean} */
 export function matcher(text, by_name) {
-  const words = plain(text).split(/\s+/).filter(Boolean).map(testsOf);
+  const matches = matcherBy(plain, text, by_name);
+  if (!text.includes("?")) return matches;
+  const byLetter = matcherBy(unaccented, text, by_name); // ? stands for ß, which `plain` makes two letters
+  return (path) => matches(path) || (/[^ -~]/.test(path) && byLetter(path));
+}
+
+/** @param {typeof plain} fold @param {string} text @param {boolean} by_name @returns {(path: string) => boolean} */
+function matcherBy(fold, text, by_name) {
+  const words = fold(text).split(/\s+/).filter(Boolean).map(testsOf);
   return (path) => {
-    const low = plain(path);
+    const low = fold(path);
     return words.every((one) => one.inPath(low)) && (!by_name || !words.length || words.some((one) => one.inName(low)));
   };
+}
+
+/** The hits in one page of objects: files, and folders that no earlier page had. Every word must be in the path, and
+ * one of them in the name itself.
+ * @param {any[]} objects @param {string} root Its own path does not count. @param {string} text @param {Set<string>} known The folders of earlier pages; those of this page are added. @returns {Entry[]} */
+export function hitsIn(objects, root, text, known) {
+  /** @type {Entry[]} */
+  const found = [];
+  const matches = matcher(text, true);
+  const fits = (/** @type {string} */ key) => key.length > root.length && matches(key.slice(root.length));
+  for (const object of objects) {
+    const parts = text.trim() ? object.key.split("/").slice(0, -1) : [];
+    for (let depth = 1; depth <= parts.length; depth += 1) {
+      const folder = `${parts.slice(0, depth).join("/")}/`;
+      if (known.has(folder)) continue;
+      known.add(folder);
+      if (fits(folder)) found.push(folderOf(folder, folderAround(folder)));
+    }
+    if (!object.key.endsWith("/") && fits(object.key)) found.push(entryOf(object, folderAround(object.key)));
+  }
+  return found;
 }

@@ -25,3 +25,15 @@ Deno.test("stars and question marks stand for parts of a name, and for themselve
   if (!matcher("tr*", false)("Trip/old/b.jpg")) throw new Error("the name of a folder does not count");
   if (matcher(`${"*a".repeat(30)}*b`, true)("a".repeat(900))) throw new Error("many stars match too much");
 });
+
+Deno.test("accents, their encoding and capitals do not count, and ? stands for any letter", () => {
+  const alike = [["Zoe", "Zoë", "ZOE\u0308"], ["Straße", "STRASSE", "STRAẞE"], ["Søren", "soren"], ["Łódź", "lodz"]];
+  for (const names of alike) {
+    for (const text of names.flatMap((name) => [name, `*${name}`])) {
+      if (alike.flat().filter(matcher(text, true)).join() !== names.join()) throw new Error(text);
+    }
+  }
+  for (const [text, name] of Object.entries({ "zo?": "Zoe\u0308", "stra?e": "Straße", "s?rasse": "Straße" })) {
+    if (!matcher(text, true)(name) || matcher(`${text}??`, true)(name)) throw new Error(text);
+  }
+});
