@@ -3,9 +3,13 @@
 
 FROM python:3.14-slim-bookworm AS build
 WORKDIR /src
-COPY requirements.txt ./
+COPY requirements.txt requirements-media.txt ./
 RUN python -m venv /opt/atoll \
     && /opt/atoll/bin/pip install --no-cache-dir --disable-pip-version-check --require-hashes --requirement requirements.txt
+# The decoders for previews of HEIC and videos contain code under the GPL.
+ARG MEDIA=false
+RUN [ "$MEDIA" != true ] \
+    || /opt/atoll/bin/pip install --no-cache-dir --disable-pip-version-check --require-hashes --requirement requirements-media.txt
 COPY pyproject.toml README.md LICENSE ./
 COPY atoll/ atoll/
 COPY ring/ ring/

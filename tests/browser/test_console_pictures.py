@@ -12,6 +12,7 @@ from playwright.sync_api import Browser, Page, Route, expect
 
 from tests.support.cluster.world import ClusterWorld
 from tests.support.console.browser import CHROMIUM, MISSING, PATIENCE_S, page_of, until, violations
+from tests.support.console.media import heic, video
 from tests.support.console.photos import CAMERA, photo
 from tests.support.console.steps import Owner, choose
 from tests.support.effort import few
@@ -47,6 +48,34 @@ def is_whole(page: Page, selector: str) -> bool:
     inner, outer = picture.bounding_box(), picture.locator("..").bounding_box()
     assert inner and outer
     return inner["width"] < inner["height"] <= outer["height"] + 1 and outer["height"] <= outer["width"] + 9
+
+
+@pytest.mark.slow
+def test_a_phones_album_has_thumbnails_and_says_what_cannot_play(
+    cluster: ClusterWorld, browser: Browser
+) -> None:
+    with page_of(browser, cluster.api_url()) as page:
+        owner = Owner(cluster, page, "pictures-phone")
+        store(owner, "p/1.HEIC", heic(384, 512, orientation=6))
+        store(owner, "p/2.MOV", video(codec="libx265", seed=1))
+        store(owner, "p/3.MOV", video(256, 384, codec="libx265", sound=True, seed=2, rotation=-90))
+        store(owner, "p/4.webm", video(codec="libvpx", container="webm", seed=3))
+        store(owner, "p/5.heic", b"no picture")
+        visit(page, owner, "p/")
+        expect(page.locator(".tile img")).to_have_count(4)
+        expect(page.locator(".tile img + .icon")).to_have_count(3)
+        choose(page, "1.HEIC")
+        until(page, "2024", "aside")
+        page.keyboard.press("Enter")
+        expect(page.locator(".large:not([aria-busy]) img")).to_have_js_property("naturalHeight", 512)
+        for words in ("cannot play this video", "only the sound"):
+            page.get_by_role("button", name="Next file").click()
+            until(page, words, ".viewer")
+            expect(page.locator(".no-preview button")).to_have_text(["Download"])
+        page.get_by_role("button", name="Next file").click()
+        expect(page.locator(".viewer video")).to_have_js_property("videoWidth", 384)
+        page.get_by_role("button", name="Next file").click()
+        until(page, "it is damaged", ".viewer")
 
 
 def test_pictures_are_shown_in_a_grid_and_a_viewer_that_has_an_address(

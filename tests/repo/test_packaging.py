@@ -155,7 +155,7 @@ def test_the_dockerfile_copies_everything_that_the_project_installs() -> None:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())
     packages = {name.rstrip("*") for name in project["tool"]["setuptools"]["packages"]["find"]["include"]}
     about = {project["project"]["readme"], *project["project"]["license-files"]}
-    assert sources == packages | {"pyproject.toml", "requirements.txt"} | about
+    assert sources == packages | {"pyproject.toml", "requirements.txt", "requirements-media.txt"} | about
     ignore = [line for line in (ROOT / ".dockerignore").read_text().splitlines() if line[:1] not in ("#", "")]
     assert ignore[0] == "*" and {line[1:] for line in ignore if line.startswith("!")} == sources
     for package in packages:  # data files too

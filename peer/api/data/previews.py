@@ -22,13 +22,16 @@ from peer.objects.metadata import split
 PreviewSize: TypeAlias = Annotated[
     Size | None,
     about(
-        "In place of a picture, a JPEG or WebP of it of at most 320 (small) or 2,048 (large) pixels: upright, and"
+        "In place of a picture or video, a JPEG or WebP of it of at most 320 (small) or 2,048 (large) pixels: upright, and"
         " without its metadata. In place of Markdown (only large), its tree in JSON: a list of texts and of"
         " [tag, attributes, children]. Range is ignored. At an object's own route, the header x-atoll-picture has the"
         " picture's pixels and, if known, the camera's time: 4000x3000 2024-06-01T12:30:00."
     ),
 ]
-NO_PREVIEW: Final = (415, "NoPreview: the object is of another kind, too large, or damaged.")
+NO_PREVIEW: Final = (
+    415,
+    "NoPreview: the object is of another kind, too large or damaged, or its decoder is not installed.",
+)
 
 
 async def answer_preview(
@@ -60,6 +63,7 @@ async def answer_preview(
         gzipped=split(head.metadata)[0].get("Content-Encoding", "").lower() == "gzip",
         read=lambda: permit.objects.read(found, 0, head.size),
         is_wanted=lambda: request.transport is not None and not request.transport.is_closing(),
+        read_range=lambda start, stop: permit.objects.read(found, start, stop),
         for_guest=bool(call.link_id),
     )
     made = await call.context.previews.get(source, kind, size)

@@ -22,6 +22,7 @@ from peer.base.system import die_with_parent, file_in_memory
 from peer.console.previews.confinement import confine
 from peer.console.previews.kinds import (
     ANSWER,
+    IS_HEIF,
     KINDS,
     MADE,
     REQUEST,
@@ -29,8 +30,11 @@ from peer.console.previews.kinds import (
     STOPPED,
     TOO_LARGE,
     UNREADABLE,
+    UNSUPPORTED,
+    IsHeif,
     Size,
     TooLarge,
+    Unsupported,
 )
 
 Make = Callable[[bytes, Size], bytes]
@@ -54,7 +58,7 @@ def main() -> None:
                     unpacked = KINDS[kind].most_bytes if gzipped else 0
                     _work(partial(_read, peer, length), make, SIZES[size], unpacked, made.fileno())
                 code = os.waitstatus_to_exitcode(os.waitpid(worker, 0)[1])
-                outcome = code if code in (MADE, UNREADABLE, TOO_LARGE) else STOPPED
+                outcome = code if code in (MADE, UNREADABLE, TOO_LARGE, UNSUPPORTED, IS_HEIF) else STOPPED
                 _answer(outcome, made.fileno())
             if outcome == STOPPED:
                 return
@@ -89,6 +93,10 @@ def _work(read: Callable[[], bytes], make: Make, size: Size, unpacked_bytes: int
             outcome = MADE if os.write(made, preview) == len(preview) else TOO_LARGE
         except (TooLarge, MemoryError):
             outcome = TOO_LARGE
+        except Unsupported:
+            outcome = UNSUPPORTED
+        except IsHeif:
+            outcome = IS_HEIF
     finally:
         os._exit(outcome)
 

@@ -5,22 +5,33 @@ from __future__ import annotations
 import re
 import struct
 from collections.abc import Mapping
+from importlib.util import find_spec
 from typing import Final, Literal, NamedTuple, TypeAlias
 
 Size: TypeAlias = Literal["small", "large"]
 SIZES: Final[tuple[Size, ...]] = ("small", "large")
 REQUEST: Final = struct.Struct("!BB?I")
 """To the child: index in KINDS, index in SIZES, whether the object is gzipped, and its length. The object follows."""
+PART: Final = struct.Struct("!QI")
+"""The offset and length of a part of a video (`excerpts`)."""
 ANSWER: Final = struct.Struct("!BI")
 """From the child: the outcome, and the length of what follows: a line of facts, which may be empty, and the preview."""
 FACTS: Final = re.compile(rb"\d{1,9}x\d{1,9}( \d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)?")
-MADE, UNREADABLE, TOO_LARGE, STOPPED = range(4)
+MADE, UNREADABLE, TOO_LARGE, STOPPED, UNSUPPORTED, IS_HEIF = range(6)
 """After STOPPED the child ends, because its worker may have left a part of the object unread."""
 PREVIEW_BYTES: Final = 8 << 20
 
 
 class TooLarge(Exception):
     """Raised by a kind's `make` for content beyond its limits."""
+
+
+class Unsupported(Exception):
+    """Raised by a kind's `make` for a codec that it does not decode."""
+
+
+class IsHeif(Exception):
+    """Raised by `pictures.make` for a HEIC file under another type."""
 
 
 class Kind(NamedTuple):
@@ -33,15 +44,40 @@ class Kind(NamedTuple):
     most_bytes: int
     made: Mapping[bytes, str]
     """How a preview begins -> its Content-Type."""
+    needs_media: bool = False
+    """Whether its decoder comes with the optional extra `media`."""
+
+    def is_installed(self) -> bool:
+        """Not cached, so that an installation needs no restart."""
+        return not self.needs_media or find_spec("av") is not None
 
 
+_PICTURE: Final = {b"\xff\xd8": "image/jpeg", b"RIFF": "image/webp"}
+HEIF: Final = Kind(
+    "peer.console.previews.heif",
+    frozenset(("image/heic", "image/heif")),
+    SIZES,
+    64 << 20,
+    _PICTURE,
+    needs_media=True,
+)
+VIDEO: Final = Kind(
+    "peer.console.previews.videos",
+    frozenset(
+        f"video/{one}" for one in ("mp4", "quicktime", "x-m4v", "3gpp", "webm", "matroska", "x-matroska")
+    ),
+    SIZES,
+    1 << 63,  # only an excerpt is read
+    _PICTURE,
+    needs_media=True,
+)
 KINDS: Final = (
     Kind(
         "peer.console.previews.pictures",
         frozenset(f"image/{one}" for one in ("jpeg", "jpg", "png", "gif", "webp", "avif", "bmp", "tiff")),
         SIZES,
         64 << 20,
-        {b"\xff\xd8": "image/jpeg", b"RIFF": "image/webp"},
+        _PICTURE,
     ),
     Kind(
         "peer.console.previews.markdown",
@@ -50,6 +86,8 @@ KINDS: Final = (
         1 << 20,
         {b"[": "application/json"},
     ),
+    HEIF,
+    VIDEO,
 )
 
 UNKNOWN: Final = frozenset(
@@ -57,11 +95,11 @@ UNKNOWN: Final = frozenset(
 )
 """What clients send if they are not told a type."""
 BY_ENDING: Final = {
-    **{one: f"image/{one}" for one in ("jpeg", "png", "gif", "webp", "avif", "bmp", "tiff")},
+    **{one: f"image/{one}" for one in ("jpeg", "png", "gif", "webp", "avif", "bmp", "tiff", "heic", "heif")},
     **{one: f"audio/{one}" for one in ("ogg", "flac", "wav", "aac")},
     "jpg": "image/jpeg", "tif": "image/tiff", "svg": "image/svg+xml", "pdf": "application/pdf",
     "mp4": "video/mp4", "m4v": "video/mp4", "webm": "video/webm", "mov": "video/quicktime", "ogv": "video/ogg",
-    "mp3": "audio/mpeg", "m4a": "audio/mp4", "oga": "audio/ogg", "opus": "audio/ogg",
+    "mp3": "audio/mpeg", "m4a": "audio/mp4", "oga": "audio/ogg", "opus": "audio/ogg", "mkv": "video/x-matroska",
 }  # fmt: skip
 
 
@@ -69,7 +107,9 @@ def type_of(name: str, content_type: str) -> str:
     """The type as which a file is shown, without parameters: the stored one, or by the name if that says nothing."""
     stored = content_type.partition(";")[0].strip().lower()
     _, dot, ending = name.rpartition(".")
-    return BY_ENDING.get(ending.lower(), stored) if dot and stored in UNKNOWN else stored
+    # Clients that do not know HEIC give it all kinds of types.
+    is_mistyped = ending.lower() in ("heic", "heif") and not any(stored in kind.types for kind in KINDS)
+    return BY_ENDING.get(ending.lower(), stored) if dot and (stored in UNKNOWN or is_mistyped) else stored
 
 
 def kind_for(name: str, content_type: str, size: Size) -> Kind | None:

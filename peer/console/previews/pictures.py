@@ -10,7 +10,7 @@ from typing import Final
 
 from PIL import AvifImagePlugin, ExifTags, Image, ImageOps
 
-from peer.console.previews.kinds import Size, TooLarge
+from peer.console.previews.kinds import IsHeif, Size, TooLarge
 
 EDGES: Final = {"small": 320, "large": 2048}
 FORMATS: Final = ("JPEG", "PNG", "GIF", "WEBP", "AVIF", "BMP", "TIFF")
@@ -29,7 +29,23 @@ Image.MAX_IMAGE_PIXELS = MOST_PIXELS // 2  # Pillow refuses twice as many
 
 def make(data: bytes, size: Size) -> bytes:
     """A JPEG, or a WebP if the picture is transparent. Of an animation, the first frame."""
-    picture = _decoded(data, EDGES[size])
+    if is_heif(data):
+        raise IsHeif
+    return encoded(_decoded(data, EDGES[size]), size)
+
+
+def is_heif(data: bytes) -> bool:
+    """AVIF has the same container, but Pillow decodes it."""
+    brands = data[8 : min(int.from_bytes(data[:4]), 256)]
+    return data[4:8] == b"ftyp" and b"avi" not in brands and (b"hei" in brands or b"mif1" in brands)
+
+
+def fitted(width: float, height: float, edge: float) -> tuple[int, int]:
+    scale = min(1, edge / max(width, height))
+    return max(1, round(width * scale)), max(1, round(height * scale))
+
+
+def encoded(picture: Image.Image, size: Size) -> bytes:
     profile = picture.info.get("icc_profile") if picture.mode in ("RGB", "RGBA", "P") else None
     if picture.mode.startswith("I;16"):  # `convert` would clip at 255
         picture = picture.convert("I").point(lambda value: value / 256)
@@ -55,9 +71,14 @@ def facts(data: bytes) -> bytes:
             exif.get(ExifTags.Base.Orientation) in (5, 6, 7, 8) and picture.format != "TIFF"
         ):  # Pillow turns TIFF
             width, height = height, width
-        told = exif.get_ifd(ExifTags.IFD.Exif)[ExifTags.Base.DateTimeOriginal]
-        taken = datetime.fromisoformat(told[:19].replace(":", "-", 2)).isoformat()
+        taken = time_taken(exif)
     return f"{width}x{height} {taken}".strip().encode()
+
+
+def time_taken(exif: Image.Exif) -> str:
+    """Raises errors of many kinds if there is none."""
+    written = exif.get_ifd(ExifTags.IFD.Exif)[ExifTags.Base.DateTimeOriginal]
+    return datetime.fromisoformat(written[:19].replace(":", "-", 2)).isoformat()
 
 
 def _decoded(data: bytes, edge: int) -> Image.Image:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import logging
 import os
 import socket
 import sys
@@ -18,20 +19,29 @@ from typing import Final, NamedTuple
 
 from peer.base.buffers import Lease
 from peer.base.memory import PLENTY, Budget
+from peer.console.previews.excerpts import ReadRange, choose_parts, read_parts
 from peer.console.previews.kinds import (
     ANSWER,
     FACTS,
+    HEIF,
+    IS_HEIF,
     KINDS,
     MADE,
+    PART,
     REQUEST,
     SIZES,
     STOPPED,
     TOO_LARGE,
     UNREADABLE,
+    UNSUPPORTED,
+    VIDEO,
     Kind,
     Size,
+    TooLarge,
 )
 from peer.errors import Invalid, Unavailable
+
+log = logging.getLogger(__name__)
 
 CHILDREN: Final = 2
 WAITING: Final = 256
@@ -47,6 +57,7 @@ ENTRY_BYTES: Final = 512
 WHY: Final = {
     UNREADABLE: "it is damaged, or not what its type says",
     TOO_LARGE: "it is too large",
+    UNSUPPORTED: "Atoll cannot decode its format",
     STOPPED: "decoding it failed, or took too much time or memory",
 }
 _START: Final = "import sys; sys.path[:] = sys.argv[1:]; from peer.console.previews.child import main; main()"
@@ -65,6 +76,8 @@ class Source(NamedTuple):
     """Whether the client still waits."""
     for_guest: bool = False
     """Guests of links wait apart from the tenant's users. All together get one tenant's turns, and half of the queue."""
+    read_range: ReadRange | None = None
+    """Needed for videos."""
 
 
 class Preview(NamedTuple):
@@ -80,6 +93,14 @@ def no_preview(why: str) -> Invalid:
 
 def _busy() -> Unavailable:
     return Unavailable("this peer is making too many previews; try again later", code="SlowDown")
+
+
+async def _excerpt_of(source: Source) -> Source:
+    if (read := source.read_range) is None or source.gzipped:
+        raise no_preview("it was uploaded with gzip, so it cannot be read in parts")
+    parts = await choose_parts(read, source.length)
+    length = sum(PART.size + len(part) for part in parts)
+    return source._replace(length=length, read=lambda: read_parts(read, parts))
 
 
 @dataclass(slots=True)
@@ -139,7 +160,9 @@ class Previews:
         self._lines: dict[Hashable, _Line] = {}
         self._turns = asyncio.Semaphore(CHILDREN)
         self._guests = asyncio.Semaphore(CHILDREN)
-        self._idle: list[_Child] = []
+        # By `needs_media`. A child that has loaded FFmpeg forks more slowly, and leaves its workers less memory.
+        self._idle: dict[bool, list[_Child]] = {False: [], True: []}
+        self._has_warned = False
         self._ending: set[asyncio.Task[int]] = set()
         self._timers: list[asyncio.TimerHandle] = []
 
@@ -147,6 +170,7 @@ class Previews:
         """Raises Invalid (415) if the object has none, Unavailable, and ConnectionError if the client has left."""
         if source.length > kind.most_bytes:
             raise no_preview(f"it is larger than {kind.most_bytes >> 20} MiB")
+        self._require_decoder(kind)
         key = source.id, kind.module, size
         try:
             if (found := self._cached(key)) is None:
@@ -157,6 +181,8 @@ class Previews:
         finally:
             self._postpone_rest()
         outcome, made = found
+        if outcome == IS_HEIF and kind is not HEIF:
+            return await self.get(source, HEIF, size)
         facts, _, content = made.partition(b"\n")
         content_type = next((told for start, told in kind.made.items() if content.startswith(start)), None)
         if outcome != MADE or content_type is None:
@@ -169,6 +195,18 @@ class Previews:
             timer.cancel()
         self._end_children()
         await asyncio.gather(*self._ending)
+
+    def _require_decoder(self, kind: Kind) -> None:
+        if kind.is_installed():
+            return
+        if not self._has_warned:
+            self._has_warned = True
+            log.warning(
+                "HEIC pictures and videos have no previews. To add their decoders, run in Atoll's checkout:"
+                " %s -m pip install -r requirements-media.txt (for an image, see docs/containers.md)",
+                sys.executable,
+            )
+        raise no_preview("the operator has not installed the decoders for HEIC and videos")
 
     @contextlib.asynccontextmanager
     async def _turn(self, source: Source) -> AsyncIterator[None]:
@@ -196,15 +234,19 @@ class Previews:
     async def _make(self, source: Source, kind: Kind, size: Size) -> tuple[int, bytes]:
         if not source.is_wanted():
             raise ConnectionResetError("the client has left")
-        child = None
+        child, idle = None, self._idle[kind.needs_media]
         try:
             async with asyncio.timeout(WORK_S):
-                child = await self._child()
+                if kind is VIDEO:
+                    source = await _excerpt_of(source)
+                child = await self._child(idle)
                 made = await child.ask(source, kind, size)
             if made[0] != STOPPED:
-                self._idle.append(child)
+                idle.append(child)
                 child = None
             return made
+        except TooLarge:
+            return TOO_LARGE, b""
         except (OSError, EOFError) as error:  # also the timeout
             raise Unavailable(
                 f"the process that makes previews gave no answer ({type(error).__name__}); try again"
@@ -213,9 +255,9 @@ class Previews:
             if child is not None:
                 self._end(child)
 
-    async def _child(self) -> _Child:
-        while self._idle:
-            if (child := self._idle.pop()).process.returncode is None:
+    async def _child(self, idle: list[_Child]) -> _Child:
+        while idle:
+            if (child := idle.pop()).process.returncode is None:
                 return child
             self._end(child)
         return await _Child.start()
@@ -248,8 +290,9 @@ class Previews:
         self._timers = [later(CHILD_IDLE_S, self._end_children), later(CACHE_IDLE_S, self._empty_cache)]
 
     def _end_children(self) -> None:
-        while self._idle:
-            self._end(self._idle.pop())
+        for idle in self._idle.values():
+            while idle:
+                self._end(idle.pop())
 
     def _empty_cache(self) -> None:
         self._cache.clear()

@@ -19,6 +19,7 @@ import boto3
 import pytest
 from PIL import Image
 
+from tests.support.console.media import heic, video
 from tests.support.console.photos import saved
 from tests.support.ports import free_base
 from tests.support.system_names import used
@@ -84,6 +85,7 @@ def test_a_local_cluster_stores_every_size_and_outlives_a_peer(tmp_path: Path) -
             for _ in range(READS if size == 128 * KIB else 1):
                 assert s3.get_object(Bucket="tour", Key=f"s3/{size}")["Body"].read() == sent
         shown = {f"a.{kind}": saved(Image.new("RGB", (640, 480)), kind) for kind in PICTURES}
+        shown |= {"a.heic": heic(), "a.mov": video()}
         link = atoll("share", "tour").split()[0].decode()
         trust = ssl.create_default_context(cafile=data / "peer-1" / "ca.pem")
         for name, content in (shown | {"a.md": "# A\n[ä](http://bücher.example) &amp; <b>".encode()}).items():

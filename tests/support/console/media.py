@@ -60,19 +60,21 @@ def video(
     mirrored: bool = False,
     hdr: bool = False,
     sound: bool = False,
+    padding: int = 0,
     **options: str,
 ) -> bytes:
     """One second. Chromium plays "libvpx" in "webm", and not "libx265". `options` are the muxer's: the index is at the end
-    unless `movflags="faststart"`. `hdr`: 10 bits, labelled as HLG."""
+    unless `movflags="faststart"`. `hdr`: 10 bits, labelled as HLG. `padding`: unused bytes before an index at the end."""
     picture = opened(photo(width, height, seed=seed))
     picture = (picture.transpose(STORED_AS[2]) if mirrored else picture).rotate(-rotation, expand=True)
     with tempfile.NamedTemporaryFile() as file:
         with av.open(file.name, "w", format=container, options=options) as output:
             stream = output.add_stream(codec, rate=3, options=FAST.get(codec, {}))
-            stream.width, stream.height = picture.size
-            stream.pix_fmt = "yuv420p10le" if hdr else "yuv420p"
+            encoder = stream.codec_context
+            encoder.width, encoder.height = picture.size
+            encoder.pix_fmt = "yuv420p10le" if hdr else "yuv420p"
             if hdr:
-                stream.codec_context.color_trc, stream.codec_context.color_primaries = 18, 9
+                encoder.color_trc, encoder.color_primaries = 18, 9
             if rotation or mirrored:
                 stream.set_display_rotation(rotation, hflip=mirrored)
             if sound:
@@ -84,4 +86,8 @@ def video(
             for _ in range(3):
                 output.mux(stream.encode(av.VideoFrame.from_image(picture)))
             output.mux(stream.encode(None))
-        return file.read()
+        data = file.read()
+    if not padding:
+        return data
+    index = data.rindex(b"moov") - 4
+    return data[:index] + (padding.to_bytes(4) + b"free").ljust(padding, b"\0") + data[index:]

@@ -12,6 +12,7 @@ from pyrage import x25519
 
 from tests.support.accounts.provider import Provider
 from tests.support.cluster.world import Answer, ClusterWorld
+from tests.support.console.media import video
 from tests.support.console.photos import photo
 from tests.support.screens import papers
 
@@ -132,8 +133,8 @@ def fill(world: ClusterWorld, mark: str = "", *, small: bool = False) -> Content
         )
         made = photo(*((40, 30) if small else (2400, 1800)), seed=number, turned=number % 3 == 1, grain=True)
         content.put("family", ALBUM + name, made)
-    for name in ("Best/notes.txt", "IMG_3.mp4"):
-        content.put("family", ALBUM + name, b"x")
+    content.put("family", ALBUM + "Best/notes.txt", b"x")
+    content.put("family", ALBUM + "IMG_3.mp4", video(codec="libx265", container="mp4", sound=True))
     content.put("photos", FOLDER + "blurred.jpg", b"blurred")
     content.call("DELETE", _path(content, "blurred.jpg"), None, USER)
     _leave_untidy(content, 100 if small else 6 * MB)

@@ -9,6 +9,7 @@ import "../../ui/virtual-list.js";
 import { cut, drag, dropTarget } from "./carried.js";
 import { marks, thumbnail } from "../later.js";
 import { tiled } from "./layout.js";
+import { isPictured } from "../listing/kinds.js";
 import { weights } from "../listing/weights.js";
 
 /** @typedef {import("../listing/names.js").Entry} Entry */
@@ -133,7 +134,7 @@ export function fileList(selection, { bucket, open, press, menu, ground, place, 
 
   /** A row with a thumbnail, which the styles arrange as a tile. @param {Entry} entry */
   function tile(entry) {
-    const pictured = entry.shown === "picture" && entry.size > 0;
+    const pictured = isPictured(entry) && entry.size > 0;
     const box = h("span", { class: `thumbnail ${entry.kind}`, "aria-hidden": "true" }, icon(entry.kind));
     if (pictured) {
       const gone = new AbortController();

@@ -4,6 +4,7 @@
 import { h, show } from "../../core/dom.js";
 import { icon } from "../../core/icons.js";
 import { signal } from "../../core/signal.js";
+import { isPictured } from "../listing/kinds.js";
 
 const LEAST_PICTURES = 4;
 const LOOKED_AT = 200;
@@ -15,7 +16,7 @@ let kind = "files";
 /** Chooses the layout for a list by its first entries. @param {import("../listing/names.js").Entry[]} entries */
 export function layOut(entries) {
   const first = entries.slice(0, LOOKED_AT);
-  const pictures = first.filter((one) => one.shown === "picture").length;
+  const pictures = first.filter(isPictured).length;
   kind = pictures >= LEAST_PICTURES && pictures > first.length / 2 ? "pictures" : "files";
   const chosen = localStorage.getItem(`atoll-tiles-${kind}`);
   tiled.value = chosen ? chosen === "yes" : kind === "pictures";

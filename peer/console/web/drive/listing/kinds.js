@@ -8,19 +8,19 @@ const TEXT =
 const PACKED = /\.(zip|gz|tgz|bz2|xz|zst|7z|rar|tar|iso|jar)$/i;
 const BY_NAME = /** @type {const} */ ([
   [/\.(png|jpe?g|gif|webp|avif|bmp|svg|tiff?)$/i, "image"],
-  [/\.(mp4|webm|mov|m4v|ogv)$/i, "video"],
+  [/\.(mp4|webm|mov|m4v|mkv|ogv)$/i, "video"],
   [/\.(mp3|ogg|oga|opus|flac|wav|m4a|aac)$/i, "audio"],
   [/\.pdf$/i, "pdf"],
 ]);
 /** What clients send if they are not told a type. */
 export const UNKNOWN = /^((application|binary)\/octet-stream|application\/x-www-form-urlencoded|)$/;
-const SHOWN_IMAGES = /^image\/(png|jpe?g|gif|webp|avif|bmp|tiff|svg\+xml)$/;
+const SHOWN_IMAGES = /^image\/(png|jpe?g|gif|webp|avif|bmp|tiff|hei[cf]|svg\+xml)$/;
 
-/** The icon of a file, and how it can be shown. A known type counts more than the name.
+/** The icon of a file, and how it can be shown. A known type counts more than the name, except for HEIC.
  * @param {string} name @param {string} type @returns {Kind} */
 export function kindOf(name, type) {
   const plain = type.split(";")[0]?.trim().toLowerCase() ?? "";
-  const told = UNKNOWN.test(plain) ? "" : plain;
+  const told = /\.hei[cf]$/i.test(name) ? "image/heic" : UNKNOWN.test(plain) ? "" : plain;
   const guess = told ? "" : (BY_NAME.find(([pattern]) => pattern.test(name))?.[1] ?? "");
   if (told.startsWith("image/") || guess === "image") {
     return { kind: "image", shown: guess || SHOWN_IMAGES.test(told) ? "picture" : "" };
@@ -34,6 +34,9 @@ export function kindOf(name, type) {
   }
   return { kind: "file", shown: "" };
 }
+
+/** Whether peers make thumbnails of such files. @param {{shown: string}} entry */
+export const isPictured = ({ shown }) => shown === "picture" || shown === "film";
 
 /** The type with which a file is stored: the one that the browser gives, or one by its name, so that text can be shown
  * later.

@@ -1,6 +1,7 @@
 /** The thumbnails in the tiles of a grid. A few are fetched at a time, those on the screen first, and none for a tile that
  * only passes by. */
 
+import { icon } from "../../core/icons.js";
 import { isKept, picture } from "./pictures.js";
 
 /** @typedef {{box: HTMLElement, bucket: string, entry: import("../listing/names.js").Entry, gone: AbortSignal, at: number, tries: number}} Wanted */
@@ -75,6 +76,7 @@ async function fill(wanted) {
     const shown = await picture(bucket, entry, "small", gone);
     shown.alt = "";
     box.replaceChildren(shown);
+    if (entry.shown === "film") box.append(icon("play"));
   } catch (error) {
     const { status = 400 } = /** @type {{status?: number}} */ (error);
     if (!gone.aborted && (status === 0 || status >= 500)) {

@@ -28,15 +28,20 @@ const GIF_BYTES = 40 * 2 ** 20;
 /** If a film waits for data for so long, its peer may have stopped. */
 const SILENT_MS = 3_000;
 const TRIES = 10;
+const UNPLAYABLE = "This browser cannot play this video. Download it to watch it.";
 
 /** Whether the browser can show a file at all. @param {Entry} entry */
 const can = (entry) => Boolean(entry.shown && entry.size);
 
 /** Whether the viewer does without a picture's preview. @param {Entry} entry */
 function asItIs({ name, type, size }) {
+  if (/\.hei[cf]$/i.test(name) || /^image\/hei/i.test(type)) return false;
   const format = UNKNOWN.test(type) ? name : type;
   return !/tiff?$/i.test(format) && size <= (/gif$/i.test(format) ? GIF_BYTES : SMALL_BYTES);
 }
+
+/** Browsers play the sound of a video whose codec they lack, and report no error. @param {HTMLElement} made */
+const lacksPicture = (made) => made instanceof HTMLVideoElement && !made.videoWidth;
 
 /** A small preview for the details of a file; its icon if there is no preview.
  * @param {string} bucket @param {Entry} entry @param {(made: HTMLElement) => void} [shown] */
@@ -49,6 +54,8 @@ export function preview(bucket, entry, shown) {
     ? glimpse(bucket, entry)
     : entry.shown === "picture"
     ? small()
+    : entry.shown === "film"
+    ? media(bucket, entry).then((made) => lacksPicture(made) ? small() : made, small)
     : media(bucket, entry);
   fill.then(
     (made) => {
@@ -64,7 +71,12 @@ export function preview(bucket, entry, shown) {
 /** A picture for the viewer. Its thumbnail, if that is in memory, goes into `box` meanwhile.
  * @param {string} bucket @param {Entry} entry @param {HTMLElement} box @param {AbortSignal} left */
 function photo(bucket, entry, box, left) {
-  if (asItIs(entry)) return original(bucket, entry);
+  if (asItIs(entry)) {
+    // It may be a HEIC under another name.
+    return original(bucket, entry).catch((error) =>
+      picture(bucket, entry, "large", left).catch(() => Promise.reject(error))
+    );
+  }
   if (isKept(bucket, entry, "small") && !isKept(bucket, entry, "large")) {
     picture(bucket, entry, "small").then((small) => {
       small.className = "meanwhile";
@@ -93,7 +105,16 @@ async function media(bucket, entry) {
     playsinline: true,
     "aria-label": entry.name,
   });
-  await ready(made);
+  await ready(made).catch(async (error) => {
+    if (kind !== "film") throw error;
+    // Browsers report a failed request in the same way as an unknown format.
+    const answer = await fetch(url ?? "", { method: "HEAD", signal: AbortSignal.timeout(TRIES * SILENT_MS) }).catch(
+      () => null,
+    );
+    throw answer?.ok
+      ? Object.assign(new Error(UNPLAYABLE), { status: 415 })
+      : new Error("The video could not be loaded.");
+  });
   if (made instanceof HTMLMediaElement) outlive(made, () => signed(bucket, [{ key: entry.key }]));
   return made;
 }
@@ -104,7 +125,7 @@ function outlive(film, sign) {
   let tries = 0;
   const go_on = async () => {
     tries += 1;
-    if (tries > TRIES) return;
+    if (tries > TRIES || !film.isConnected) return;
     const [url = ""] = await sign(); // the address is that of a peer that answers
     if (!film.error && new URL(url).origin === new URL(film.src).origin) return; // the peer still answers: the network is slow
     const [second, paused] = [film.currentTime, film.paused];
@@ -167,11 +188,20 @@ function stage(bucket, entry, { again, shown, left }) {
     : media(bucket, entry);
   fill.then(
     (made) => {
+      if (made instanceof HTMLVideoElement) {
+        if (lacksPicture(made)) {
+          const notice = told("This browser can play only the sound of this video. Download it to watch it.", false);
+          notice.append(h("audio", { src: made.src, controls: true, preload: "metadata", "aria-label": entry.name }));
+          return box.replaceWith(notice);
+        }
+        made.onerror = () =>
+          made.error?.code === MediaError.MEDIA_ERR_DECODE && box.replaceWith(told(UNPLAYABLE, true));
+      }
       box.removeAttribute("aria-busy");
       box.replaceChildren(made);
       if (!left.aborted) shown();
     },
-    (error) => box.replaceWith(told(String(error.message), error.status !== 415)),
+    (error) => box.replaceWith(told(String(error.message).replace(/^this /, "This "), error.status !== 415)),
   );
   return box;
 }
