@@ -78,11 +78,12 @@ def test_an_interrupted_command_is_joined_again_outlives_its_peer_and_can_stop_t
             client.put("box", f"old/{number}", b"x")
         hold.enter_context(held(tmp_path))
         actions.append(interrupt)
-        ran = atoll(*MV, "box/old", "box/new")
+        ran = atoll(*MV, "box/old", "box/new", "--endpoint", world.api_url(0))
         assert ran.code == INTERRUPTED and "the cluster continues the move" in ran.err
         assert atoll(*MV, "box/old", "box/other").code == REFUSED
 
         actions.append(lambda: (world.kill(0), hold.close()))
+        actions.append(lambda: None)  # a client learns the other peers with its second request
         ran = atoll(*MV, "box/old", "box/new")
         assert ran.code == 0 and "already running" in ran.err and "moved 10 objects" in ran.err
         assert keys(client, "box") == [f"new/{number}" for number in range(10)] and len(client.moves()) == 1

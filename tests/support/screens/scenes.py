@@ -74,6 +74,31 @@ def keys(*pressed: str, seen: str = "") -> Steps:
     return steps
 
 
+def moving(state: str, *more: Steps) -> Steps:
+    """Show a move of the album that the peers do not know."""
+
+    def steps(page: Page) -> None:
+        bucket = page.url.partition("#/")[2].partition("/")[0]
+        move = {
+            "id": "0" * 16,
+            "bucket": bucket,
+            "to_bucket": bucket,
+            "steps": [{"key": ALBUM, "to_key": "Holidays/", "replace": False}],
+            "state": state,
+            "total": 200,
+            "moved": 120 if state == "running" else 199,
+            "left": 1,
+            "problems": [{"key": f"{ALBUM}beach.jpg", "code": "NameTaken"}],
+        }
+        page.route("**/v1/moves*", lambda route: route.fulfill(json={"moves": [move]}))
+        page.reload()
+        until(page, "120 of 200" if state == "running" else "Partly moved")
+        for step in more:
+            step(page)
+
+    return steps
+
+
 def inform(page: Page) -> None:
     """Show the details of the selected file. Narrow pages have them in a dialog."""
     if not page.get_by_role("button", name="Panel with details").is_visible():
@@ -202,6 +227,15 @@ SCENES: Final = (
     Scene("reader-table", USER, "{papers}/", "costs.csv", choose("costs.csv", keys("Enter", seen="60 rows"))),
     Scene(
         "reader-markdown", USER, "{papers}/", "plan.md", choose("plan.md", keys("Enter", seen="Formatted"))
+    ),
+    Scene("drive-moving", USER, "{photos}/", "Summer", moving("running"), costly=True),
+    Scene(
+        "drive-moved-partly",
+        USER,
+        "{photos}/",
+        "Summer",
+        moving("done", click("Review", "199 of")),
+        costly=True,
     ),
     Scene("drive-rename", USER, LOFOTEN, SUNRISE, choose(SUNRISE, keys("F2", seen="Name")), costly=True),
     Scene("drive-share", USER, LOFOTEN, SUNRISE, choose(SUNRISE, click("Share", "Share by link"))),

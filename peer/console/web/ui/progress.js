@@ -2,7 +2,6 @@
 
 import { h } from "../core/dom.js";
 import { count } from "../core/format.js";
-import { icon } from "../core/icons.js";
 import { signal } from "../core/signal.js";
 import { messages, tasks, toast } from "./toast.js";
 
@@ -32,11 +31,7 @@ export async function progress(title, work, stopped = STOPPED, lasting = "") {
       () =>
         total.value ? `${count(done.value)} of ${count(total.value)}` : done.value ? `${count(done.value)} done` : "",
     ),
-    h(
-      "button",
-      { class: "bare only-icon", "aria-label": "Stop", title: "Stop", onclick: () => stop.abort() },
-      icon("close"),
-    ),
+    h("button", { class: "bare", onclick: () => stop.abort() }, "Stop"),
     h(
       "div",
       {
