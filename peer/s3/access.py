@@ -59,6 +59,7 @@ def _does(call: S3Call, action: Action) -> Does:
         tags_later=action is Action.PutObjectTagging,
         upload=query.get("uploadId", ""),
         prefix=query["prefix"].encode("utf-8", "surrogateescape") if "prefix" in query else None,
+        delimiter=b"/" if query.get("delimiter") == "/" else b"",  # policies find any other in the query
         also=(Action.GetObject,) if action is Action.GetObjectAttributes else (),
     )
 

@@ -6,15 +6,19 @@ import io
 import json
 import secrets
 import zipfile
+from pathlib import Path
 from typing import Any
 
 import pytest
 from botocore.exceptions import ClientError
 from botocore.session import Session
+from click.testing import CliRunner
 
 from tests.support.api.steps import PASSWORD, Api
 from tests.support.cluster.world import Answer, ClusterWorld
+from tests.support.s3.programs import rclone
 from tests.support.waiting import wait_until
+from tools.cli.root import cli
 
 
 class Pair:
@@ -217,3 +221,41 @@ def test_a_share_ends_with_its_makers_rights_and_revives_no_link(pair: Pair) -> 
     pair.done(pair.eve, "POST", "/v1/shares", {"bucket": pair.name, "prefix": "", "user": pair.owner})
     assert [pair.reads(one, peer=1) for one in (pair.ann, viewer)] == [200, 404]
     assert pair.cluster.call("GET", link, authorised=False).status == 404
+
+
+def test_du_counts_the_current_versions_of_a_shared_folder(pair: Pair, tmp_path: Path) -> None:
+    pair.done(pair.ann, "PUT", f"{pair.box}/objects/d/a", b"new")
+    access, secret = pair.eve.split(":")
+    environment = {"ATOLL_ACCESS_KEY": access, "ATOLL_SECRET_KEY": secret}
+    environment |= {"ATOLL_ENDPOINT": pair.cluster.api_url(), "ATOLL_CONFIG_HOME": str(tmp_path)}
+    folder, whole = (
+        CliRunner().invoke(cli, ["du", pair.name + path], env=environment) for path in ("/d", "")
+    )
+    assert folder.stdout.split() == ["3", "B", "1", "object", f"{pair.name}/d/"], folder
+    assert whole.exit_code and not whole.stdout
+
+
+def test_rclone_reads_a_shared_file_and_sees_nothing_beside_it(pair: Pair, tmp_path: Path) -> None:
+    """Goal: PEOPLE-5, in the listing of the file's folder."""
+    shared = ["e/b", "e/gone", "e/x", "top"]
+    for key in (*shared, "e/", "e/a", "e/b/c", "e/bb", "e/z"):
+        pair.done(pair.ann, "PUT", f"{pair.box}/objects/{key}", key.encode())
+    for key in shared:
+        pair.share(key=key, user=pair.editor)
+    pair.done(pair.ann, "DELETE", f"{pair.box}/objects/e/gone")
+    s3 = pair.s3()
+    for operation in ("list_objects", "list_objects_v2"):
+        pages = list(
+            s3.get_paginator(operation).paginate(Bucket=pair.name, Prefix="e/", Delimiter="/", MaxKeys=1)
+        )
+        assert [[one["Key"] for one in page["Contents"]] for page in pages] == [["e/b"], ["e/x"]]
+    top = s3.list_objects_v2(Bucket=pair.name, Delimiter="/")
+    assert [one["Key"] for one in top["Contents"]] == ["top"] and "CommonPrefixes" not in top
+    for prefix, delimiter in (("e/", ""), ("e/", "b"), ("e", "/"), ("e/b/", "/")):
+        with pytest.raises(ClientError, match="AccessDenied"):
+            s3.list_objects_v2(Bucket=pair.name, Prefix=prefix, Delimiter=delimiter)
+    program = rclone(pair.cluster, tmp_path)
+    program.environment |= {name.upper(): value for name, value in pair.keys.items()}
+    assert program.run("cat", f"atoll:{pair.name}/e/b") == "e/b"
+    program.run("copy", f"atoll:{pair.name}/top", tmp_path)
+    assert (tmp_path / "top").read_text() == "top"

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from peer.errors import NotFound, Unavailable
-from peer.objects.callers import PAYER
+from peer.objects import callers
 from peer.objects.heads import ENABLED, KEPT, NEVER, SUSPENDED, Bucket, Unsettled
 from peer.objects.lifecycle import upkeep
 from peer.objects.lifecycle.rules import SETTING
@@ -265,10 +265,9 @@ def test_an_editors_upload_is_aborted_once_it_is_idle(monkeypatch: pytest.Monkey
 
     async def scenario(cluster: Cluster) -> None:
         await cluster.begin(b"own")
-        token = PAYER.set(b"maker-id")
+        monkeypatch.setattr(callers, "payer", lambda: b"maker-id")
         await cluster.begin(b"idle")
         busy = await cluster.begin(b"busy")
-        PAYER.reset(token)
         await asyncio.sleep(0.6 * upkeep.ABANDONED_S)
         await cluster.b.multipart.put_part("bucket", b"busy", busy, 2, Body(b"x"), size=1)
         for uploads, parts in ((3, 4), (2, 3), (1, 1)):
