@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import gzip
 import io
+import random
 import struct
 from collections.abc import AsyncGenerator, Iterator
 from pathlib import Path
@@ -90,6 +92,7 @@ def test_videos_have_an_upright_still(make: Maker) -> None:
         {"codec": "libx265", "sound": True, "rotation": -90},
         {"container": "mp4", "movflags": "faststart"},
         {"container": "mp4", "movflags": "frag_keyframe+empty_moov"},
+        {"fades_in": True},
         {"container": "matroska"},
         {"container": "webm", "codec": "libvpx"},
     ):
@@ -160,3 +163,24 @@ def test_a_peer_serves_them_whatever_their_type(cluster: ClusterWorld, bucket: s
     assert picture.headers["x-atoll-picture"] == "512x384 2024-06-01T12:30:00"
     assert opened(long.body).size == (320, 213)
     assert packed.status == 415 and "gzip" in packed.message
+
+
+@pytest.mark.slow
+def test_a_video_in_an_encrypted_compressed_and_coded_bucket_with_a_dead_peer(tmp_path: Path) -> None:
+    (key := tmp_path / "master").write_text(random.randbytes(32).hex())
+    world = ClusterWorld(tmp_path / "peers", environment={"ATOLL_ENCRYPTION_KEY_FILE": str(key)})
+    with contextlib.closing(world):
+        for index in range(3):
+            world.start(index)
+            world.wait_ready(index)
+        world.wait_all_alive()
+        world.set_code("2+1")
+        with world.client(0) as client:
+            client.create_bucket("films")
+            client.set_bucket_setting("films", "compression", {"compressed": True})
+            assert client.bucket("films").encrypted
+            half_compressible = random.randbytes(1 << 19).hex().encode()
+            client.put("films", "a.mov", video(padding=9 << 20).replace(bytes(1 << 20), half_compressible))
+        world.kill(2)
+        answer = world.call("GET", "/v1/buckets/films/objects/a.mov?preview=small")
+        assert shows(Preview(answer.body, ""), 384, 256)

@@ -59,6 +59,7 @@ def video(
     rotation: int = 0,
     mirrored: bool = False,
     hdr: bool = False,
+    fades_in: bool = False,
     sound: bool = False,
     padding: int = 0,
     **options: str,
@@ -73,6 +74,7 @@ def video(
             encoder = stream.codec_context
             encoder.width, encoder.height = picture.size
             encoder.pix_fmt = "yuv420p10le" if hdr else "yuv420p"
+            encoder.gop_size = 2
             if hdr:
                 encoder.color_trc, encoder.color_primaries = 18, 9
             if rotation or mirrored:
@@ -83,8 +85,8 @@ def video(
                 silence.planes[0].update(bytes(silence.planes[0].buffer_size))
                 silence.sample_rate, silence.pts = 48000, 0
                 output.mux(track.encode(silence) + track.encode(None))
-            for _ in range(3):
-                output.mux(stream.encode(av.VideoFrame.from_image(picture)))
+            for shown in (Image.new("RGB", picture.size) if fades_in else picture, picture, picture):
+                output.mux(stream.encode(av.VideoFrame.from_image(shown)))
             output.mux(stream.encode(None))
         data = file.read()
     if not padding:

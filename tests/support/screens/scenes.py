@@ -212,6 +212,7 @@ SCENES: Final = (
     Scene("drive-grid", USER, "{family}/" + ALBUM, "IMG_2.jpg", choose("IMG_2.jpg"), costly=True),
     Scene("drive-album", USER, "{family}/" + ALBUM, "IMG_2.jpg", costly=True),
     Scene("drive-portrait", USER, "{family}/" + ALBUM + "IMG_2.jpg", "2 of ", costly=True),
+    Scene("drive-unplayable", USER, "{family}/" + ALBUM + "IMG_3.mp4", "Download it", costly=True),
     Scene("drive-preview", USER, LOFOTEN, SUNRISE, choose(SUNRISE, keys("Enter", seen="of "))),
     Scene(
         "drive-text",
