@@ -229,11 +229,11 @@ SCENES: Final = (
     Scene(
         "reader-markdown", USER, "{papers}/", "plan.md", choose("plan.md", keys("Enter", seen="Formatted"))
     ),
-    Scene("drive-moving", USER, "{photos}/", "Summer", moving("running"), costly=True),
+    Scene("drive-moving", USER, "{family}/", "Summer", moving("running"), costly=True),
     Scene(
         "drive-moved-partly",
         USER,
-        "{photos}/",
+        "{family}/",
         "Summer",
         moving("done", click("Review", "199 of")),
         costly=True,

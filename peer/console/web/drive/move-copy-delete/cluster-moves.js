@@ -1,24 +1,20 @@
-/** Moves that the cluster carries out by itself: their requests, and what the page knows of them. */
+/** Starts and follows moves that the cluster carries out by itself. */
 
 import { random } from "../../core/random.js";
-import { signal } from "../../core/signal.js";
 import { ask, Problem, query, user } from "../../link/api.js";
 import { isOlder } from "../../link/older.js";
 import { progress } from "../../ui/progress.js";
+import { jobs } from "../drives/moving.js";
 
 /** `what` names the files for people.
  * @typedef {{what: string, bucket: string, to_bucket: string, steps: import("./carry.js").Step[]}} Move */
-/** @typedef {{code: string, message: string}} Reason */
-/** A move as `GET /v1/moves` describes it.
- * @typedef {{id: string, bucket: string, to_bucket: string, steps: {key: string, to_key: string, replace: boolean}[], state: "running" | "done" | "stopped", total: number | null, moved: number, left: number, problems: (Reason & {key: string})[], reason: Reason | null}} Job */
+/** @typedef {import("../drives/moving.js").Job} Job */
 
 const POLL_MS = 250;
 const RETRY_MS = 2_000;
 /** Begins the id of a move whose new names were free. Moving any other back could take along files that were there. */
 export const REVERSIBLE = "0000";
 
-/** The user's moves that run, or have left files behind. */
-export const jobs = signal(/** @type {Job[]} */ ([]));
 /** The ids of the moves that this tab has started or follows. @type {Set<string>} */
 export const followed = new Set();
 
@@ -30,12 +26,6 @@ function learn(id, job) {
   const others = jobs.value.filter((other) => other.id !== id);
   jobs.value = job && !succeeded(job) ? [...others, job] : others;
 }
-
-/** The names that a move empties or fills in a drive. @param {Job} job @param {string} bucket */
-export const namesIn = (job, bucket) => [
-  ...(job.bucket === bucket ? job.steps.map((step) => step.key) : []),
-  ...(job.to_bucket === bucket ? job.steps.map((step) => step.to_key) : []),
-];
 
 /** Null if the page must move the files itself: the cluster is too old, the steps are too many or lie in each other, or
  * a policy may allow only some files. @param {string} path @param {Move} move @param {string} [id] @param {AbortSignal} [signal] */

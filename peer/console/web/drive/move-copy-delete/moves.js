@@ -22,7 +22,7 @@ import { reload } from "../sharing/shared.js";
 import { isForeign } from "../drives/received.js";
 
 /** @typedef {import("./cluster-moves.js").Move} Move */
-/** @typedef {import("./cluster-moves.js").Job} Job */
+/** @typedef {import("../drives/moving.js").Job} Job */
 
 const MUCH_BYTES = 100_000_000;
 /** The peers' reasons in the page's words, by code. @type {Record<string, string>} */
@@ -186,7 +186,7 @@ export const headline = ({ what }, moved) => moved ? `Only a part of ${what} has
 
 /** Says what the cluster could not move and why, and asks what to do. @param {Move} move @param {Job} job */
 export function review(move, job) {
-  const why = (/** @type {import("./cluster-moves.js").Reason} */ { code, message }) =>
+  const why = (/** @type {import("../drives/moving.js").Reason} */ { code, message }) =>
     REASONS[code] ?? sentence(message, code);
   const moved = job.total ? `${count(job.moved)} of ${counted(job.total, "file")}` : counted(job.moved, "file");
   const unnamed = job.left - job.problems.length;

@@ -8,11 +8,12 @@ import { effect, untracked } from "../../core/signal.js";
 import { ask, leaving, user } from "../../link/api.js";
 import { dialog } from "../../ui/dialog.js";
 import { fail, messages, tasks, toast } from "../../ui/toast.js";
+import { jobs, namesIn } from "../drives/moving.js";
 import { nameAt } from "../sharing/shared.js";
-import { followed, jobs, namesIn, succeeded, watch } from "./cluster-moves.js";
+import { followed, succeeded, watch } from "./cluster-moves.js";
 import { headline, refresh, review } from "./moves.js";
 
-/** @typedef {import("./cluster-moves.js").Job} Job */
+/** @typedef {import("../drives/moving.js").Job} Job */
 
 const LOOK_MS = 30_000;
 const MAX_CARDS = 3;

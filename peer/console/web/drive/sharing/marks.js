@@ -6,7 +6,7 @@ import { listed } from "../../core/format.js";
 import { icon } from "../../core/icons.js";
 import { driveNamed, drives } from "../drives/drives.js";
 import { folderAround } from "../listing/names.js";
-import { jobs, namesIn } from "../move-copy-delete/cluster-moves.js";
+import { jobs, namesIn } from "../drives/moving.js";
 import { opens, recipient, targetOf } from "./reach.js";
 import { linksInto } from "./shared.js";
 import { viewers, visibleTo } from "./viewers.js";
