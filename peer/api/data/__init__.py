@@ -10,6 +10,7 @@ details   /v1/buckets/{bucket}/details: all that is stored about an object
 uploads   /v1/buckets/{bucket}/uploads: objects that arrive in parts
 forms     /v1/buckets/{bucket}/upload, for HTML forms
 copies    /v1/buckets/{bucket}/copy and /move
+moves     /v1/moves: moves of folders, which the cluster finishes
 bulk      /v1/buckets/{bucket}/delete: many objects in one request
 rewind    /v1/buckets/{bucket}/rewind
 archives  /v1/archives: many objects as one zip file

@@ -56,6 +56,13 @@ def contents(query: str = "", body: Any = None, path: str = "", narrowed: int = 
 
 FORM = '--B\r\nContent-Disposition: form-data; name="file"; filename="known"\r\n\r\nstolen\r\n--B--\r\n'
 UPLOAD = "/v1/buckets/<bucket>/uploads/partly"
+MOVES = ("POST /v1/moves", "POST /v1/moves/preview")
+
+
+def moving(key: str, to_key: str, digit: str = "0") -> Try:
+    return contents(body={"id": digit * 16, "bucket": "<bucket>", "steps": [{"key": key, "to_key": to_key}]})
+
+
 TABLE: dict[str, tuple[Try, ...]] = {
     **dict.fromkeys(
         (
@@ -145,6 +152,9 @@ TABLE: dict[str, tuple[Try, ...]] = {
     "GET /v1/shares": (Try(OWN), contents("?bucket=<bucket>")),
     "PATCH /v1/shares/{share}": (Try(OWN, body={"expires": None}, path="/v1/shares/<link>"),),
     "POST /v1/shares/seen": (Try(OWN, body={"marks": ["<link>"]}),),
+    **dict.fromkeys(MOVES, (moving("known", "stolen"), moving("a/", "in/"))),
+    "GET /v1/moves": (Try(OWN, narrowed=200),),
+    "DELETE /v1/moves/{move}": (Try(OWN, path="/v1/moves/0000000000000000", narrowed=204),),
     "POST /v1/shares/moves": (
         contents(body={"bucket": "<bucket>", "stage": "begin", "steps": [{"key": "known"}]}),
     ),
@@ -615,6 +625,15 @@ WITHIN: dict[str, tuple[tuple[int, int, Try], ...]] = {
     **{
         f"{method} /v1/archives/{{archive}}": ((200, 200, contents(path="/v1/archives/a.zip?bucket=<bucket>&prefix=open/")),)
         for method in ("GET", "HEAD")
+    },
+    **{
+        route: (
+            (403, 200, moving(f"open/{at}/", f"open/to-{at}/", "1")),
+            (403, 403, moving("open/known", "known")),
+            (403, 403, moving("known", "open/stolen")),
+            (403, 403, moving(FOLDER, "other/")),
+        )
+        for at, route in enumerate(MOVES)
     },
     "POST /v1/shares/moves": (
         (403, 200, contents(body={"bucket": "<bucket>", "stage": "plan", "steps": [{"key": "open/known"}]})),

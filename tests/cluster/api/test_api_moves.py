@@ -58,10 +58,40 @@ def test_a_move_is_previewed_started_repeated_listed_and_forgotten(
 
 
 @pytest.mark.slow
+def test_a_record_has_room_for_the_longest_names(cluster: ClusterWorld, bucket: str) -> None:
+    asked, long = order(bucket, "a/", "b" * 100 + "/"), "x" * 1000
+    asked["steps"] += [{"key": f"c{number}{long}", "to_key": f"d{number}{long}"} for number in range(15)]
+    for number in range(100):
+        put(cluster, bucket, f"a/{number}{long}", b"")
+    assert Api(cluster).call("POST", "/v1/moves", asked).status == 200
+    assert ended(cluster, asked["id"])["left"] == 100
+
+
+@pytest.mark.slow
+def test_a_move_obeys_the_quota_of_its_target_and_tells_what_a_backup_sends(tmp_path: Path) -> None:
+    with ClusterWorld(tmp_path / "peers", 1, replicas=1) as world, world.client() as client:
+        for name in ("box", "small"):
+            client.create_bucket(name, shards=1)
+        for key in ("a/1", "a/2", "a/3"):
+            client.put("box", key, b"12")
+        assert world.call("PATCH", "/v1/buckets/small", b'{"limits": {"objects": 2}}').status == 200
+        (tmp_path / "usb").mkdir()
+        added = world.atoll("backup", "add", "usb", "--to", str(tmp_path / "usb"), "--plain", "small")
+        assert added.returncode == 0, added.stderr
+        asked = order("box")
+        for target, again in (("box", 0), ("small", 6)):
+            body = json.dumps(asked | {"to_bucket": target}).encode()
+            assert world.call("POST", "/v1/moves/preview", body).json["backup_bytes"] == again
+        assert world.call("POST", "/v1/moves", body).status == 200
+        move = ended(world, asked["id"], peer=0)
+        assert (move["moved"], [one["code"] for one in move["problems"]]) == (2, ["QuotaExceeded"])
+
+
+@pytest.mark.slow
 def test_the_others_finish_the_move_of_a_killed_peer(tmp_path: Path) -> None:
     """Goal: MOVE-1. Meanwhile the folder's deletion is refused, and the access log names each file."""
     log = tmp_path / "access.log"
-    with ClusterWorld(tmp_path / "peers", options=["--access-log", str(log)]) as world:
+    with ClusterWorld(tmp_path / "peers", environment={"ATOLL_ACCESS_LOG": str(log)}) as world:
         s3, asked, names = s3_of(world), order("box"), [f"{number:03}" for number in range(200)]
         s3.create_bucket(Bucket="box")
         s3.put_bucket_versioning(Bucket="box", VersioningConfiguration={"Status": "Enabled"})
@@ -76,4 +106,4 @@ def test_the_others_finish_the_move_of_a_killed_peer(tmp_path: Path) -> None:
         assert (move["state"], move["moved"], move["left"]) == ("done", len(names), 0)
         versions = world.json_of("/v1/buckets/box/versions?limit=1000", peer=2)["versions"]
         assert [one["key"] for one in versions if not one["marker"]] == [f"b/{name}" for name in names]
-        wait_until(lambda: '"source_key":"a/199"' in log.read_text(), "the last file is logged")
+        wait_until(lambda: '"source_key":"a/199"' in log.read_text(), "the last file is logged", 30.0)

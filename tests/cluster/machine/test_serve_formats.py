@@ -13,6 +13,8 @@ was replaced by "second" with the secret GIVEN.
 `tests.support.released.content_fixture` level-10.tar.xz, and `tests.support.released.serial_fixture` level-11.tar.xz.
 
 tests/data/level-12.tar.xz is one disk with "kept/a" and "kept/tls". A policy denies the latter without s3:TlsVersion.
+
+`tests.support.released.move_fixture` makes level-13.tar.xz.
 """
 
 from __future__ import annotations
@@ -36,8 +38,16 @@ from tests import FIXTURES
 from tests.support.cluster.machine_world import MachineWorld
 from tests.support.cluster.tools import listing
 from tests.support.cluster.world import PATIENCE_S
-from tests.support.released import content_fixture, key_fixture, level_fixture, serial_fixture, share_fixture
+from tests.support.released import (
+    content_fixture,
+    key_fixture,
+    level_fixture,
+    move_fixture,
+    serial_fixture,
+    share_fixture,
+)
 from tests.support.s3.customer_keys import SSE_C, seen
+from tests.support.waiting import wait_until
 
 FILE = '[users.app]\n[buckets.kept]\ntenant = "app"\n[buckets.deleted]\n[keys.given]\nuser = "app"\nsecret-env = "GIVEN"\n'
 LIMITED = """
@@ -228,3 +238,15 @@ def test_a_disk_of_format_level_12_keeps_a_deny_by_the_version_of_tls(tmp_path: 
             assert client.get("kept", "a").read() == b"a"
             with pytest.raises(Denied):
                 client.get("kept", "tls")
+
+
+@pytest.mark.slow
+def test_a_disk_of_format_level_13_finishes_its_move(tmp_path: Path) -> None:
+    with MachineWorld(tmp_path, disks=1, start=False) as world:
+        machine = world.machines[0]
+        with tarfile.open(move_fixture.FIXTURE) as archive:
+            archive.extractall(machine.disks[0], filter="data")
+        machine.start().wait_ready()
+        wait_until(lambda: machine.json_of("/v1/moves")["moves"][0]["state"] == "done", "it is done", 120.0)
+        (move,) = machine.json_of("/v1/moves")["moves"]
+        assert (move["moved"], move["problems"][0]["key"]) == (move_fixture.FILES - 1, "a/0")
