@@ -68,6 +68,7 @@ def test_a_phones_album_has_thumbnails_and_says_what_cannot_play(
         until(page, "2024", "aside")
         page.keyboard.press("Enter")
         expect(page.locator(".large:not([aria-busy]) img")).to_have_js_property("naturalHeight", 512)
+        until(page, "2024", ".viewer time")
         for words in ("cannot play this video", "only the sound"):
             page.get_by_role("button", name="Next file").click()
             until(page, words, ".viewer")

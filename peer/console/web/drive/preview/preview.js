@@ -198,7 +198,8 @@ function stage(bucket, entry, { again, shown, left }) {
           made.error?.code === MediaError.MEDIA_ERR_DECODE && box.replaceWith(told(UNPLAYABLE, true));
       }
       box.removeAttribute("aria-busy");
-      box.replaceChildren(made);
+      const taken = made.dataset.facts?.split(" ")[1];
+      box.replaceChildren(made, taken ? h("time", {}, exactly(Date.parse(taken))) : "");
       if (!left.aborted) shown();
     },
     (error) => box.replaceWith(told(String(error.message).replace(/^this /, "This "), error.status !== 415)),
