@@ -21,7 +21,7 @@ from urllib.parse import quote
 
 from peer.base.words import size_text
 from peer.console.bidi import visible
-from peer.console.previews.kinds import kind_for, type_of
+from peer.console.previews.kinds import KINDS, Kind, kind_for, type_of
 
 STYLES: Final = ("tokens", "base", "link")
 SCRIPTS: Final = ("times", "send", "grid", "viewer")
@@ -172,10 +172,11 @@ def folder_page(folder: Folder, sender: Sender) -> str:
     thumbnail."""
     files = [one for one in folder.entries if not one.is_folder]
     pictures = sum(type_of(one.name, one.content_type).startswith(("image/", "video/")) for one in files)
-    has_thumbnails = sender.left is None and any(map(_has_thumbnail, files))
+    installed = _installed()
+    has_thumbnails = sender.left is None and any(_has_thumbnail(one, installed) for one in files)
     tiled = files if has_thumbnails and 2 * pictures >= len(files) else []
     rows = "".join(_row(folder, one) for one in folder.entries if one.is_folder or not tiled)
-    tiles = "".join(_tile(folder, one) for one in tiled)
+    tiles = "".join(_tile(folder, one, _has_thumbnail(one, installed)) for one in tiled)
     parts = [
         "" if folder.is_top else f'<a class="up" href="../">{icon("back")}Up</a>',
         f'<section class="facts"><h1>{_named(folder.name)}</h1>{_terms(sender)}',
@@ -307,8 +308,9 @@ def _preview(file: File, *, loads: bool) -> str:
     kind = kind_of(shown)
     if file.text:
         return f'<pre tabindex="0">{escape(file.text)}</pre>'
+    has_thumbnail = _has_thumbnail(file, _installed())
     is_heavy = kind != PICTURE or (file.size > WHOLE_BYTES and shown != "image/gif")
-    if loads and is_heavy and kind != FILM and _has_thumbnail(file):
+    if loads and is_heavy and kind != FILM and has_thumbnail:
         return f'<img src="?preview=large{"&amp;show=true" if kind == PICTURE else ""}" alt="{name}">'
     if kind not in (TEXT, "") and loads and file.size:
         address = "?show=true"
@@ -317,7 +319,7 @@ def _preview(file: File, *, loads: bool) -> str:
         if kind == PAGE:
             return f'<iframe src="{address}" title="{name}"></iframe>'
         tag = "video" if kind == FILM else "audio"
-        poster = ' poster="?preview=small"' if _has_thumbnail(file) else ""
+        poster = ' poster="?preview=small"' if has_thumbnail else ""
         return (
             f'<{tag} src="{address}"{poster} controls playsinline preload="metadata" aria-label="{name}"></{tag}>'
             '<p id="unplayable" role="alert" hidden>This browser cannot play this file. Download it instead.</p>'
@@ -325,11 +327,16 @@ def _preview(file: File, *, loads: bool) -> str:
     return icon(ICONS.get(kind, "file"))
 
 
-def _has_thumbnail(one: Entry | File) -> bool:
+def _installed() -> list[Kind]:
+    """Looks at the disk, so call it once for a page."""
+    return [kind for kind in KINDS if kind.is_installed()]
+
+
+def _has_thumbnail(one: Entry | File, installed: list[Kind]) -> bool:
     if isinstance(one, Entry) and one.needs_key:
         return False
     kind = kind_for(one.name, one.content_type, "small")
-    return kind is not None and 0 < one.size <= kind.most_bytes
+    return kind is not None and 0 < one.size <= kind.most_bytes and kind in installed
 
 
 def _sign(one: Entry) -> str:
@@ -347,10 +354,10 @@ def _row(folder: Folder, one: Entry) -> str:
     return f'<li><a href="{address}">{_sign(one)}<span>{name}</span>{told}</a></li>'
 
 
-def _tile(folder: Folder, one: Entry) -> str:
+def _tile(folder: Folder, one: Entry, has_thumbnail: bool) -> str:
     address, name = escape(folder.here + address_of(one.name)), _named(one.name)
-    look = f'<img loading="lazy" src="{address}?preview=small" alt="">' if _has_thumbnail(one) else _sign(one)
-    if _has_thumbnail(one) and kind_of(type_of(one.name, one.content_type)) == FILM:
+    look = f'<img loading="lazy" src="{address}?preview=small" alt="">' if has_thumbnail else _sign(one)
+    if has_thumbnail and kind_of(type_of(one.name, one.content_type)) == FILM:
         look += icon("film")
     return f'<li><a href="{address}{_after(folder.after)}" title="{name}"><i>{look}</i><span>{name}</span></a></li>'
 

@@ -7,10 +7,12 @@ import json
 import pytest
 from playwright.sync_api import Browser, expect
 
+from tests.support.api.steps import Api
 from tests.support.cluster.world import ClusterWorld
 from tests.support.console.browser import CHROMIUM, MISSING, page_of, until, violations
+from tests.support.console.media import heic, video
 from tests.support.console.photos import photo
-from tests.support.console.steps import Owner, choose
+from tests.support.console.steps import PASSWORD, Owner, choose
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.skipif(not CHROMIUM, reason=MISSING), pytest.mark.slow]
@@ -61,6 +63,9 @@ def test_search_and_recent_have_each_shared_file_once_and_say_what_is_missing(
         his.reload()
         until(his, "“zoe.md” cannot be read")
         expect(names).to_have_count(3)
+        his.unroute("**/objects?prefix=*zoe.md*")
+        his.get_by_role("button", name="Try again").click()
+        expect(names).to_have_count(4)
         many = [
             {"key": f"Zoe's/Trip/{number}", "size": 1, "modified": "2026-01-01T00:00:00Z", "content_type": ""}
             for number in range(25_000)
@@ -77,24 +82,45 @@ def test_search_and_recent_have_each_shared_file_once_and_say_what_is_missing(
         until(his, "the first 200 hits")
 
 
+def test_a_user_without_a_drive_finds_what_a_group_has(cluster: ClusterWorld, browser: Browser) -> None:
+    with page_of(browser, cluster.api_url()) as hers, page_of(browser, cluster.api_url()) as his:
+        ann, api = Owner(cluster, hers, "search-amy"), Api(cluster)
+        tenant, _ = api.user()
+        api.call(
+            "PUT", "/v1/groups/{group}", {"policies": ["readwrite"]}, one="kids", query=f"?tenant={tenant}"
+        )
+        kid, _ = api.user(tenant=tenant, groups=["kids"], password=PASSWORD)
+        ann.store("Łódź/Straße.txt")
+        share(ann, prefix="", group=f"{tenant}/kids")
+        his.get_by_label("Name or e-mail").fill(kid)
+        his.get_by_label("Password").fill(PASSWORD)
+        his.keyboard.press("Enter")
+        until(his, "No drive yet")
+        his.keyboard.press("Control+k")
+        his.keyboard.type("lodz strasse\n")
+        until(his, "Straße.txt", ".hits")
+
+
 def test_a_guest_leafs_through_an_album(cluster: ClusterWorld, browser: Browser) -> None:
     with page_of(browser, cluster.api_url()) as page:
         ann = Owner(cluster, page, "search-eve")
-        ann.store("Trip/1.jpg", "Trip/2.jpg", body=photo(400, 300))
-        ann.store(
-            "Trip/3.mov", "Trip/4.mov", "Trip/5.mov", "Trip/.DS_Store", "Trip/._1.jpg", "Trip/__MACOSX/a"
-        )
+        ann.store("Trip/1.jpg", body=photo(400, 300))
+        ann.store("Trip/2.heic", body=heic())
+        ann.store("Trip/4.mov", body=video())
+        ann.store("Trip/3.mov", "Trip/5.mov", "Trip/.DS_Store", "Trip/._1.jpg", "Trip/__MACOSX/a")
         page.set_viewport_size({"width": 390, "height": 800})
         page.route("**/1.jpg?preview=small", lambda route: route.fulfill(status=503), times=1)
         page.goto(share(ann, prefix="Trip/"))
-        expect(page.locator("li span")).to_have_text(["1.jpg", "2.jpg", "3.mov", "4.mov", "5.mov"])
+        expect(page.locator("li span")).to_have_text(["1.jpg", "2.heic", "3.mov", "4.mov", "5.mov"])
         wait_until(
             lambda: page.locator(".tiles img").first.evaluate("one => one.naturalWidth"), "a second try"
         )
+        wait_until(lambda: page.locator(".tiles img").nth(3).evaluate("one => one.naturalWidth"), "a still")
         page.get_by_role("link", name="1.jpg").click()
         page.wait_for_url("**/1.jpg")
         page.keyboard.press("ArrowRight")
-        page.wait_for_url("**/2.jpg")
+        page.wait_for_url("**/2.heic")
+        assert page.locator(".look img").evaluate("one => one.naturalWidth")
         page.dispatch_event("img", "touchstart", {"touches": [{"identifier": 0, "clientX": 300}]})
         page.dispatch_event("img", "touchend", {"changedTouches": [{"identifier": 0, "clientX": 100}]})
         page.wait_for_url("**/3.mov")

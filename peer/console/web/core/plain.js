@@ -1,6 +1,6 @@
 /** Names as searches compare them. `plain` of `peer/base/words.py` does the same. */
 
-const NOT_ASCII = /[^ -~]/;
+export const NOT_ASCII = /[^ -~]/;
 /** Letters that Unicode does not decompose. @type {Record<string, string>} */
 const SPELLED = { ø: "o", ł: "l", đ: "d", ð: "d", ħ: "h", ı: "i", ς: "σ", ß: "ss", æ: "ae", œ: "oe", þ: "th" };
 

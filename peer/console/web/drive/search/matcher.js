@@ -1,6 +1,6 @@
 /** Which paths a search finds. Pure. */
 
-import { plain, unaccented } from "../../core/plain.js";
+import { NOT_ASCII, plain, unaccented } from "../../core/plain.js";
 import { entryOf, folderAround, folderOf } from "../listing/names.js";
 
 /** @typedef {import("../listing/names.js").Entry} Entry */
@@ -26,19 +26,19 @@ function testsOf(word) {
 /** Whether a path has every word of the text. `by_name`: one of them must be in its last name.
  * @param {string} text @param {boolean} by_name @returns {(path: string) => boolean} */
 export function matcher(text, by_name) {
-  const matches = matcherBy(plain, text, by_name);
-  if (!text.includes("?")) return matches;
-  const byLetter = matcherBy(unaccented, text, by_name); // ? stands for ß, which `plain` makes two letters
-  return (path) => matches(path) || (/[^ -~]/.test(path) && byLetter(path));
+  const matches = foldedMatcher(plain(text), by_name);
+  const byLetter = text.includes("?") && foldedMatcher(unaccented(text), by_name); // `plain` makes two letters of ß
+  return (path) => {
+    if (!NOT_ASCII.test(path)) return matches(path.toLowerCase());
+    return matches(plain(path)) || (byLetter && byLetter(unaccented(path)));
+  };
 }
 
-/** @param {typeof plain} fold @param {string} text @param {boolean} by_name @returns {(path: string) => boolean} */
-function matcherBy(fold, text, by_name) {
-  const words = fold(text).split(/\s+/).filter(Boolean).map(testsOf);
-  return (path) => {
-    const low = fold(path);
-    return words.every((one) => one.inPath(low)) && (!by_name || !words.length || words.some((one) => one.inName(low)));
-  };
+/** @param {string} text @param {boolean} by_name @returns {(path: string) => boolean} */
+function foldedMatcher(text, by_name) {
+  const words = text.split(/\s+/).filter(Boolean).map(testsOf);
+  return (path) =>
+    words.every((one) => one.inPath(path)) && (!by_name || !words.length || words.some((one) => one.inName(path)));
 }
 
 /** The hits in one page of objects: files, and folders that no earlier page had. Every word must be in the path, and
