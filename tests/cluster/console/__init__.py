@@ -1,0 +1,1 @@
+"""Previews, made by real child processes."""
