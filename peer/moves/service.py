@@ -113,7 +113,7 @@ class Mover:
     async def survey(self, order: Order) -> Survey:
         """Count what a move would find, for WAIT_S at most. Raises what would refuse its start."""
         await self._judge(order)
-        await self.need_still(order.names)
+        await self.refuse_if_moving(order.names)
         sender, survey, now_us = Sender(*self._parts, order), Survey(), self._env.clocks.cautious_us()
         with suppress(TimeoutError):
             async with asyncio.timeout(WAIT_S):
@@ -183,7 +183,7 @@ class Mover:
                 return _in_progress()
             await self._env.sleep(POLL_S)
 
-    async def need_still(self, names: Sequence[tuple[bytes, bytes]]) -> None:
+    async def refuse_if_moving(self, names: Sequence[tuple[bytes, bytes]]) -> None:
         """Raise Conflict if a running move has one of these names, each a bucket's id and a key."""
         tops: list[tuple[bytes, bytes]] = []
         for name in sorted(names):
@@ -205,15 +205,11 @@ class Mover:
     async def all(self, principal: Principal) -> list[Move]:
         if self._replica.epoch.format_level < MOVES_LEVEL:
             return []
-        return [
-            move
-            for move in await self.records.of(principal.caller.user or ROOT_USER)
-            if _sees(principal, move)
-        ]
+        return [move for move in await self.records.of(_user(principal)) if _sees(principal, move)]
 
     async def find(self, principal: Principal, id: bytes, wait_s: float = 0.0) -> Move | None:
         """One of the sender's moves, as soon as it has ended, or after `wait_s`."""
-        row, until_s = (principal.caller.user or ROOT_USER) + id, self._env.now() + wait_s
+        row, until_s = _user(principal) + id, self._env.now() + wait_s
         while (move := await self.records.get(row)) is not None and _sees(principal, move):
             if move.until_us or (left_s := until_s - self._env.now()) <= 0:
                 return move
@@ -263,6 +259,10 @@ def _taken(orphan: Move, runner: int, now: Move | None) -> Move | None:
         return now
     reason = now.reason or (STUCK if now.takeovers >= MAX_TAKEOVERS else None)
     return now._replace(runner=runner, beat=now.beat + 1, takeovers=now.takeovers + 1, reason=reason)
+
+
+def _user(principal: Principal) -> bytes:
+    return principal.caller.user or ROOT_USER
 
 
 def _sees(principal: Principal, move: Move) -> bool:

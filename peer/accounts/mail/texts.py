@@ -74,7 +74,8 @@ class Mails:
             f"Files were shared with you at {self._host}",
             f'The user "{sender}" has shared files with you. You find them at',
             f"{self._url}/#/~shared",
-            "You get no further mail about this user's shares for a week. If you remove one there, for a year.",
+            "You get no further mail about this user's shares for a week.",
+            "To stop these mails for a year, remove a share that this user gave to you personally.",
         )
 
     def arrived(self) -> Mail:

@@ -179,8 +179,8 @@ class Throttles:
 
 
 def _current(known: Tries | None, now_us: int, window_s: int = WINDOW_S) -> tuple[int, int]:
-    """The count of the current hour, and when that hour ends, in µs since 1970. If there is no count or it has expired,
-    a new hour begins at `now_us`."""
+    """The count of the current window, and when that ends, in µs since 1970. If there is no count or it has expired,
+    a new window begins at `now_us`."""
     if known is None or now_us >= known.until_us:
         return 0, now_us + window_s * SECOND_US
     return known.number, known.until_us

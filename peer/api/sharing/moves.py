@@ -79,7 +79,7 @@ async def announce_moves(call: Call, body: Moves) -> AllConcerned:
     await links.check(scene, sender, source, target, steps)
     if body.stage != "end":
         folders = [(source.id, step.key.encode()) for step in body.steps if is_folder(step.key)]
-        await call.context.mover.need_still(folders)
+        await call.context.mover.refuse_if_moving(folders)
     obstacles = dict(await links.announce(scene, sender, source, target, steps, body.stage))
     sight, is_own = Sight(call.context.gate, sender, call), source.tenant == sender.caller.tenant
     seen = {

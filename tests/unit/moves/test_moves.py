@@ -335,8 +335,8 @@ def test_overlapping_moves_are_refused() -> None:
         for key, to_key in ((b"a/", b"c/"), (b"a/deep/4", b"c"), (b"c/", b"b/c/"), (b"b/", b"a/deep/")):
             assert (await error_of(it.start(Step(key, to_key), at=1))).code == "MoveInProgress"
         with pytest.raises(Conflict):
-            await it.mover.need_still([(it.box.id, b"")])
-        await it.mover.need_still([(it.box.id, b"c/"), (it.box.id, b"c/d/")])
+            await it.mover.refuse_if_moving([(it.box.id, b"")])
+        await it.mover.refuse_if_moving([(it.box.id, b"c/"), (it.box.id, b"c/d/")])
         await it.start(Step(b"a/deeper/", b"bb/"), Step(b"a/deep", b"b"), at=1)
         assert len(await it.mover.all(it.ann)) == 2
 

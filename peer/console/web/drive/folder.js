@@ -278,7 +278,7 @@ export function folderPage(bucket, prefix) {
       "Upload",
     ),
   ];
-  const button = edits && h(
+  const below = edits && h(
     "button",
     {
       class: "main float",
@@ -295,7 +295,7 @@ export function folderPage(bucket, prefix) {
       name,
       from,
       bar,
-      button,
+      below,
       nothing: () => (isMissing.value ? missing(place) : !edits ? bare() : nothing(place, open(uploads))),
       about: () => about(reading, place, isMissing),
       ground: async (at) => menu(at, await all()),

@@ -35,7 +35,7 @@ import { Selection } from "./selection.js";
  * @property {(entry: Entry) => string} [where] The path of a file, in lists with files of many folders.
  * @property {Record<string, unknown>} [area] More properties of the element around the list.
  * @property {string} [from] The key of the folder that was left: it is selected, as in a file manager.
- * @property {Child} [button] Follows the list: the button that floats on phones, or further hits.
+ * @property {Child} [below] Follows the list: the button that floats on phones, or further hits.
  */
 
 /** The actions for entries of a page, and the details of one entry.
@@ -97,7 +97,7 @@ function openAddressed({ bucket, prefix }, reading, open) {
 
 /** @param {Parts} parts */
 export function listPage(
-  { here, reading, name, bar, nothing, about, ground, where, area = {}, from = "", button = "" },
+  { here, reading, name, bar, nothing, about, ground, where, area = {}, from = "", below = "" },
 ) {
   const selection = new Selection();
   const work = workOn(here, selection, () => list.reveal(selection.at));
@@ -155,7 +155,7 @@ export function listPage(
     h(
       "div",
       { class: "split", "data-closed": () => !hasPanel() },
-      h("div", { class: "files", ...area }, heads(), listState(reading, nothing), list, button),
+      h("div", { class: "files", ...area }, heads(), listState(reading, nothing), list, below),
       h(
         "aside",
         {},

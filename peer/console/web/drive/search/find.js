@@ -68,7 +68,7 @@ export function foundPage(bucket, text, by, root = "") {
       searchField(bucket, title, text, root),
       layoutButton(),
     ],
-    button: text && !isForeign(bucket) && sharedHits(text),
+    below: text && !isForeign(bucket) && sharedHits(text),
     where: (entry) => joined(folderAround(entry.key).slice(root.length).split("/").slice(0, -1)),
     nothing: () =>
       h(
