@@ -80,7 +80,7 @@ def moving(state: str, *more: Steps) -> Steps:
     def steps(page: Page) -> None:
         bucket = page.url.partition("#/")[2].partition("/")[0]
         move = {
-            "id": "0" * 16,
+            "id": "b4c7" + "0" * 12,  # reversible
             "bucket": bucket,
             "to_bucket": bucket,
             "steps": [{"key": ALBUM, "to_key": "Holidays/", "replace": False}],

@@ -13,7 +13,7 @@ import { jobs } from "../drives/moving.js";
 const POLL_MS = 250;
 const RETRY_MS = 2_000;
 /** Begins the id of a move whose new names were free. Moving any other back could take along files that were there. */
-export const REVERSIBLE = "0000";
+export const REVERSIBLE = "b4c7"; // arbitrary, but unlike the ids of a script that counts
 
 /** The ids of the moves that this tab has started or follows. @type {Set<string>} */
 export const followed = new Set();
