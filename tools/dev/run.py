@@ -45,6 +45,7 @@ FORMED_S = 30.0
 LINK_AGAIN_S = 60.0
 """Pause before the next attempt if no link could be created."""
 MAIL_SHOWN_S = 60.0
+LEAVE_S = 10
 END_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 
@@ -223,10 +224,30 @@ async def _show(app: TopApp, ended: asyncio.Event) -> None:
     """Run the live view until it exits. Then, even after an error, set `ended`, which stops the cluster, and
     `app.shown`, so that the caller does not wait for a view that never appeared."""
     try:
-        await app.run_async()
+        with _deadline_after_hangup():
+            await app.run_async()
     finally:
         app.shown.set()
         ended.set()
+
+
+@contextmanager
+def _deadline_after_hangup() -> Iterator[None]:
+    """Treat SIGHUP as SIGTERM, and have SIGALRM end the process unless the block ends within LEAVE_S of it. Output to a
+    closed terminal can block the event loop for ever. The peers end with the process. Later hangups are ignored."""
+
+    def hung_up(*_: object) -> None:
+        signal.signal(signal.SIGHUP, signal.SIG_IGN)
+        signal.alarm(LEAVE_S)
+        signal.raise_signal(signal.SIGTERM)
+
+    asyncio.get_running_loop().remove_signal_handler(signal.SIGHUP)
+    signal.signal(signal.SIGHUP, hung_up)
+    try:
+        yield
+    finally:
+        signal.signal(signal.SIGHUP, signal.SIG_IGN)
+        signal.alarm(0)
 
 
 async def _leave(app: TopApp, screen: asyncio.Task[None]) -> None:
@@ -257,7 +278,8 @@ async def _until(
     finally:
         if before_stop is not None:
             await before_stop()
-        click.echo("stopping every peer; the data stays in " + str(cluster.layout.data), err=True)
+        with suppress(OSError):  # the terminal is closed
+            click.echo("stopping every peer; the data stays in " + str(cluster.layout.data), err=True)
         ended.clear()
         await unless(ended, cluster.stop())  # if cancelled, it kills what is left
 

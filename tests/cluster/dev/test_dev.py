@@ -364,6 +364,27 @@ def test_plain_dev_prints_addresses_and_changes_and_cleans_up_on_a_signal(
     assert 'default = "dev"' not in (tmp_path / "config" / "config.toml").read_text()
 
 
+@pytest.mark.slow
+def test_dev_ends_on_a_hangup_although_its_terminal_takes_no_output(tmp_path: Path) -> None:
+    data = tmp_path / "data"
+    ours, theirs = pty.openpty()
+    command = [sys.executable, "-c", DEV_OVER_STAND_INS, "--data", str(data), "--port", str(free_port(3))]
+    environment = dev_environment(data) | {"TERM": "xterm-256color"}
+    process = subprocess.Popen(command, stdin=theirs, stdout=theirs, stderr=theirs, env=environment)
+    try:
+        seen = b""
+        while b"Overview" not in seen:
+            assert select.select([ours], [], [], DEADLINE_S)[0]
+            seen += os.read(ours, 65536)
+        termios.tcflow(theirs, termios.TCOOFF)
+        process.send_signal(signal.SIGHUP)
+        assert process.wait(DEADLINE_S) == -signal.SIGALRM
+    finally:
+        process.kill()
+        os.close(ours)
+        os.close(theirs)
+
+
 def test_dev_shows_the_live_view_on_a_terminal_and_ends_cleanly_on_ctrl_c(tmp_path: Path) -> None:
     """Goal: on a terminal `atoll dev` shows the live view with the lines to paste. Ctrl-C stops the peers and exits
     with 0."""

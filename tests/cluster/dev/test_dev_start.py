@@ -22,7 +22,7 @@ from tests.support.terminal.tmux_screen import Terminal, needs_tmux
 from tests.support.waiting import DEADLINE_S, until, wait_until
 from tools.dev import cluster as devcluster
 from tools.dev import settings as devsettings
-from tools.dev.layout import is_running, load, peer_environment
+from tools.dev.layout import is_running, live_pid, load, peer_environment
 from tools.dev.run import add_one
 
 
@@ -80,8 +80,8 @@ def test_the_live_view_shows_commands_when_they_work_and_mails_to_their_end(tmp_
             urllib.request.urlopen(f"{place.api_url}/ready").close()
         wanted = {"user": "ann", "email": "ann@example.org", "password": "a long enough password"}
         urllib.request.urlopen(f"{place.api_url}/v1/auth/register", json.dumps(wanted).encode()).close()
-        print(terminal.wait_for("mail to ann@example.org", "/#/~confirm/", "nothing.", "3 peer-3"))
-    wait_until(lambda: not is_running(data))
+        terminal.wait_for("mail to ann@example.org", "/#/~confirm/", "nothing.", "3 peer-3")
+    wait_until(lambda: not is_running(data) and not any(map(live_pid, layout.places)))
 
 
 def test_variables_of_clients_and_of_dev_itself_are_neither_passed_on_nor_reported(
