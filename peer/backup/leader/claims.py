@@ -11,7 +11,7 @@ CLAIM-3  the target has not been found to lack anything since the round was coun
 
 CLAIM-4  A claim goes to the target (LINEAGE-1), then into the register, and only then to users. `pace` may leave out the
     first two steps, but not for the first claim, nor for the first after a withdrawal.
-CLAIM-5  Once the clock has gone back, the claims of earlier rounds end nobody's wait: their times seem to cover newer changes.
+CLAIM-5  Once the clock has gone back, earlier claims end nobody's wait: their times seem to cover newer changes.
 
     IDLE --KeysCopied--> WRITING --Written--> STORING --Stored--> IDLE, with the new claim
     any state --TargetGone, TargetWentBack, FileLost--> IDLE, without any claim
