@@ -106,6 +106,10 @@ class Run:
             error = self._env.failed("a move", error)
         elif error.retry or error.code == "LinkChanged":
             raise error
+        elif error.code == "NoSuchBucket":
+            error = NotFound(
+                "the old or the new place was deleted, or is no longer shared with you", code=error.code
+            )
         await self._save(reason=Problem.of(error))
 
     def _is_stopping(self) -> bool:
