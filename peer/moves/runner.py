@@ -152,12 +152,10 @@ class Run:
 
     async def _carry(self, progress: Progress) -> Progress:
         """Move the files of the batch, and count them (MOVE-6)."""
-        tasks = [self._env.spawn(self._settle(file), "a file of a move") for file in progress.batch]
-        try:
-            outcomes = await asyncio.gather(*tasks)
-        finally:
-            for task in tasks:
-                task.cancel()
+        outcomes = await asyncio.gather(*map(self._settle, progress.batch), return_exceptions=True)
+        for outcome in outcomes:  # raised only now, so that no file is under way afterwards
+            if isinstance(outcome, BaseException):
+                raise outcome
         problems = [one for one in outcomes if isinstance(one, Problem)]
         return progress._replace(
             batch=tuple(file for file, one in zip(progress.batch, outcomes, strict=True) if one == "stopped"),

@@ -207,7 +207,7 @@ class Mover:
             return []
         return [move for move in await self.records.of(_user(principal)) if _sees(principal, move)]
 
-    async def find(self, principal: Principal, id: bytes, wait_s: float = 0.0) -> Move | None:
+    async def status_of(self, principal: Principal, id: bytes, wait_s: float = 0.0) -> Move | None:
         """One of the sender's moves, as soon as it has ended, or after `wait_s`."""
         row, until_s = _user(principal) + id, self._env.now() + wait_s
         while (move := await self.records.get(row)) is not None and _sees(principal, move):

@@ -122,7 +122,9 @@ async def list_moves(
 ) -> MoveList:
     """Your running moves, and the last 20 that have ended within a week. A limited key sees only its own."""
     mover = call.context.mover
-    moves = [await mover.find(call.principal, _id(id), WAIT_S)] if id else await mover.all(call.principal)
+    moves = (
+        [await mover.status_of(call.principal, _id(id), WAIT_S)] if id else await mover.all(call.principal)
+    )
     return MoveList([_status(move) for move in moves if move is not None])
 
 
@@ -135,7 +137,7 @@ async def stop_move(
 ) -> None:
     """Stop a move. It runs until the files under way have arrived. What has moved stays at its new name."""
     mover = call.context.mover
-    if (move := await mover.find(call.principal, _id(id))) is not None:
+    if (move := await mover.status_of(call.principal, _id(id))) is not None:
         await (mover.records.ended.delete(move.row) if forget else mover.stop(move))
 
 

@@ -121,7 +121,7 @@ class Home:
         return move
 
     async def end(self, move: Move, by: Any = None, within_s: float = 20.0) -> Move:
-        ended = await self.mover.find(by or self.ann, move.id, within_s)
+        ended = await self.mover.status_of(by or self.ann, move.id, within_s)
         assert ended is not None and ended.until_us, ended
         return ended
 
@@ -373,6 +373,6 @@ def test_records_are_bounded_private_and_without_secrets(monkeypatch: pytest.Mon
             await it.key_of(it.user.id, grants=[Grant("box", "x", True, True)]),
             (await it.editor())[0],
         ):
-            assert await it.mover.all(other) == [] and await it.mover.find(other, move.id) is None
+            assert await it.mover.all(other) == [] and await it.mover.status_of(other, move.id) is None
 
     run(scenario)
