@@ -3,7 +3,7 @@
     service   starts, lists and stops moves, and takes over those of dead peers
     runner    carries one out
     records   what is stored
-    fence     tells the versions from before a move's start
+    cutoff    tells the versions from before a move's start
     sender    acts with the credential and the facts of the request that started it
     files     judges and moves one file
     links     lets links and shares follow

@@ -12,7 +12,7 @@ from peer.accounts.credentials import Credential
 from peer.accounts.tables import Table
 from peer.base.times import SECOND_US
 from peer.errors import AtollError, Corrupt, invalid_argument
-from peer.moves.fence import Fence
+from peer.moves.cutoff import Cutoff
 from peer.objects.heads import fields_in
 from peer.objects.names import check_key
 from peer.replication.replica import Replica
@@ -112,7 +112,7 @@ class Move(NamedTuple):
     user: bytes
     id: bytes
     order: Order
-    fence: Fence
+    cutoff: Cutoff
     runner: int
     """A random number of the run that may store progress."""
     beat: int = 0
@@ -154,7 +154,7 @@ class Records:
         """A user's moves, the oldest first."""
         running = await self.running.all(user, 2 * MAX_ENDED)
         moves = {move.id: move for move in await self.ended.all(user, 2 * MAX_ENDED) + running}
-        return sorted(moves.values(), key=lambda move: move.fence.time_us)
+        return sorted(moves.values(), key=lambda move: move.cutoff.time_us)
 
     async def end(self, move: Move) -> None:
         others = [one for one in await self.ended.all(move.user, 2 * MAX_ENDED) if one.id != move.id]
@@ -162,4 +162,4 @@ class Records:
             await self.ended.delete(old.row)
         ended = move._replace(until_us=self._env.wall_us() + KEPT_S * SECOND_US)
         await self.ended.change(move.row, lambda now: now or ended)
-        await self.running.change(move.row, lambda now: now if now and now.fence != move.fence else None)
+        await self.running.change(move.row, lambda now: now if now and now.cutoff != move.cutoff else None)

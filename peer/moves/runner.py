@@ -17,7 +17,7 @@ from peer.base import requestid
 from peer.errors import AtollError, Conflict, Denied, Full, NotFound, Unavailable
 from peer.jobs.loops import every
 from peer.moves import links
-from peer.moves.fence import Vacant
+from peer.moves.cutoff import Vacant
 from peer.moves.files import FileMove
 from peer.moves.records import ANNOUNCED, LISTED, File, Move, Problem, Progress, Records
 from peer.moves.sender import Sender
@@ -201,15 +201,15 @@ class Run:
         return Problem.of(error, file.key)
 
     async def _move_file(self, file: File, to_key: bytes) -> Outcome:
-        order, fence = self._move.order, self._move.fence
-        operation = hashlib.sha256(b"%b %d %b" % (self._move.row, fence.time_us, file.key)).digest()[:8]
+        order, cutoff = self._move.order, self._move.cutoff
+        operation = hashlib.sha256(b"%b %d %b" % (self._move.row, cutoff.time_us, file.key)).digest()[:8]
         allowed = await FileMove.open(self._sender, order.bucket, file.key, order.to_bucket, to_key)
         objects, was_public = allowed.source.objects, False
         try:
             found = await objects.find(order.bucket, file.key, customer=STORED)
-            vacant = Vacant(before=fence if order.steps[file.step].replace else None)
+            vacant = Vacant(before=cutoff if order.steps[file.step].replace else None)
             was_public = is_public_object(allowed.source.rights, order.bucket, found.head)
-            moved = fence.follows(found.head) and await allowed.run(found, vacant, operation, rename=True)
+            moved = cutoff.is_after(found.head) and await allowed.run(found, vacant, operation, rename=True)
             if not moved or not moved.removed:
                 raise Conflict(
                     "it was stored or changed after the move began, and is still under its old name",

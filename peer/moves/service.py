@@ -26,7 +26,7 @@ from peer.base import requestid
 from peer.errors import AtollError, Conflict, Denied, Unavailable
 from peer.jobs.loops import every
 from peer.moves import links
-from peer.moves.fence import fence_now
+from peer.moves.cutoff import cutoff_now
 from peer.moves.records import ADMITTED, NEW, Move, Order, Problem, Progress, Records, Step, shared_name
 from peer.moves.runner import LEASE_S, Host, OnFile, Run
 from peer.moves.sender import Sender
@@ -133,7 +133,7 @@ class Mover:
         if (move := await self.records.get(user + id)) is None:
             if planned := await self._judge(order):
                 links.audit(Scene(*self._parts, request), planned[0][0].link)
-            new = Move(user, id, order, await fence_now(self._replica), runner)
+            new = Move(user, id, order, await cutoff_now(self._replica), runner)
             move = await self.records.running.change(new.row, lambda now: now or new) or new
         if move.order._replace(facts=order.facts, request_id=order.request_id) != order:
             raise Conflict("another move has this id; choose a new one", code="MoveIdTaken", status=409)
@@ -151,7 +151,7 @@ class Mover:
         refusal = None if ended else await self._refusal(move)
 
         def decide(now: Move | None) -> Move | None:
-            if now is None or now.fence != move.fence or now.progress.stage != NEW:
+            if now is None or now.cutoff != move.cutoff or now.progress.stage != NEW:
                 return now
             return None if ended or refusal else now._replace(progress=Progress(ADMITTED))
 

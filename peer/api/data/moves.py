@@ -169,7 +169,7 @@ def _status(move: Move) -> MoveStatus:
         bucket=order.bucket,
         to_bucket=order.to_bucket,
         steps=[MoveStep(text_of(step.key), text_of(step.to_key), step.replace) for step in order.steps],
-        started=iso_time(move.fence.time_us),
+        started=iso_time(move.cutoff.time_us),
         state="running" if not move.until_us else "done" if progress.is_done else "stopped",
         total=counted if progress.is_done else progress.total and max(progress.total, counted),
         moved=progress.moved,

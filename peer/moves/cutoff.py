@@ -20,13 +20,13 @@ from peer.replication.replica import Replica
 DEADLINE_S: Final = 2.0
 
 
-class Fence(NamedTuple):
+class Cutoff(NamedTuple):
     time_us: int
     attempts: dict[str, tuple[bytes, ...]]
     """By member, its answer to OPEN_ATTEMPTS."""
 
-    def follows(self, head: Head) -> bool:
-        """Whether the version was stored before the fence."""
+    def is_after(self, head: Head) -> bool:
+        """Whether the version was stored before the cutoff."""
         restored_us = fields.RESTORED.of(head.more)
         attempts = self.attempts.get(coordinator_of(head.attempt))
         if restored_us or not attempts:
@@ -34,22 +34,22 @@ class Fence(NamedTuple):
         return head.attempt < attempts[-1] and head.attempt not in attempts
 
 
-async def fence_now(replica: Replica) -> Fence:
+async def cutoff_now(replica: Replica) -> Cutoff:
     time_us = await replica.env.clocks.stamp_us()
     members = [member.id for member in replica.epoch.everybody if replica.may_be_alive(member.id)]
     poll = Poll(replica.env, replica.send, messages.OpenAttempts(0), members, DEADLINE_S)
     await poll.run()
-    return Fence(time_us, {member: tuple(reply.items) for member, reply in poll.oks})
+    return Cutoff(time_us, {member: tuple(reply.items) for member, reply in poll.oks})
 
 
 @dataclass(frozen=True, slots=True)
 class Vacant(Conditions):
-    """The name is free, or has a version from `before` that fence."""
+    """The name is free, or has a version from `before` that cutoff."""
 
-    before: Fence | None = None
+    before: Cutoff | None = None
 
     def refusal(self, current: Head | None) -> Conflict | Denied | NotFound | None:
-        if current is None or (self.before is not None and self.before.follows(current)):
+        if current is None or (self.before is not None and self.before.is_after(current)):
             return Conditions.refusal(self, current)
         since = "" if self.before is None else ", which was stored after the move began"
         return Conflict(f"the new name belongs to another file{since}", code="NameTaken")
