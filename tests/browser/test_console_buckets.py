@@ -324,10 +324,12 @@ def test_the_page_notices_what_another_client_changes(
 
 @pytest.mark.slow
 def test_an_operator_sees_the_use_sets_a_quota_and_invites_a_user(
-    cluster: ClusterWorld, browser: Browser, signed_in: tuple[Page, Owner], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:  # fmt: skip
+    cluster: ClusterWorld, browser: Browser, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal: of another tenant's bucket an operator sees use and marks, and no rules. An invitation opens an account once."""
-    owner, mark = signed_in[1], secrets.token_hex(4)
+    mark = secrets.token_hex(4)
+    with page_of(browser, cluster.api_url()) as page:
+        owner = Owner(cluster, page, f"una-{mark}")  # other tests add to the use of `signed_in`
     bucket, atoll = new_bucket(owner), Atoll(tmp_path, monkeypatch)
     owner.call("PUT", f"/v1/buckets/{bucket}/objects/secret-plans/a", bytes(50_000))
     read = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject"}
