@@ -5,15 +5,18 @@ from __future__ import annotations
 import gzip
 import json
 import struct
+from datetime import UTC, datetime, timedelta
 from typing import Any
 from urllib.parse import urlsplit
 
+import pytest
 from PIL import ExifTags, Image
 
 from tests.support.api.openapi_check import check
 from tests.support.api.steps import put
 from tests.support.cluster.world import Answer, ClusterWorld
 from tests.support.console.photos import CAMERA, opened, photo, saved
+from tests.support.waiting import wait_until
 
 OBJECT = "/v1/buckets/{bucket}/objects/{key}"
 
@@ -144,3 +147,30 @@ def test_a_preview_is_judged_as_a_read_and_counts_as_no_download(cluster: Cluste
     assert {one["used"] for one in shares} == {0}
     assert cluster.call("DELETE", f"/v1/buckets/{bucket}/objects/p/a.jpg").status == 204
     assert as_guest(f"{folder}/a.jpg") == 404
+
+
+@pytest.mark.parametrize("end", ["revoked", pytest.param("expired", marks=pytest.mark.slow)])
+def test_a_link_that_has_ended_gives_no_cached_preview(cluster: ClusterWorld, bucket: str, end: str) -> None:
+    def as_guest(query: str = "", **headers: str) -> Answer:
+        return cluster.call(
+            "GET", f"{urlsplit(link['url']).path}/a.jpg{query}", None, headers, authorised=False
+        )
+
+    def expires_soon() -> bool:
+        soon = json.dumps({"expires": (datetime.now(UTC) + timedelta(seconds=2)).isoformat()})
+        return cluster.call("PATCH", f"/v1/shares/{link['id']}", soon.encode()).status == 200
+
+    put(cluster, bucket, "p/a.jpg", photo())
+    link = cluster.call("POST", "/v1/shares", json.dumps({"bucket": bucket, "prefix": "p/"}).encode()).json
+    etags = {
+        query: as_guest(query).headers["etag"] for query in ("?preview=small", "?preview=large&show=true")
+    }
+    if end == "revoked":
+        assert cluster.call("DELETE", f"/v1/shares/{link['id']}").status == 204
+    else:
+        wait_until(expires_soon, "the link has an end", 60.0)
+    wait_until(lambda: as_guest().status in (404, 410), "the file itself is refused", 60.0)
+    for query, etag in etags.items():
+        assert (
+            as_guest(query).status == as_guest(query, **{"If-None-Match": etag}).status == as_guest().status
+        )
