@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from peer.accounts import sweep
 from peer.accounts.credentials import Credential
 from peer.accounts.tables import Table
 from peer.base.times import SECOND_US
@@ -57,6 +58,8 @@ class Order(NamedTuple):
     credential: Credential
     facts: dict[str, bytes]
     request_id: str
+    reversible: bool = False
+    """As the sender has stated it. It is only shown."""
 
     @property
     def names(self) -> list[tuple[bytes, bytes]]:
@@ -139,6 +142,17 @@ class MoveTable(Table[Move]):
             raise Corrupt(f"the record of a move cannot be decoded ({error})") from error
 
 
+def _surplus(latest_first: list[Move]) -> list[Move]:
+    """The ended moves beyond MAX_ENDED. Half of the room is for the latest, whose senders may still ask for them. The rest
+    goes first to those that have left files behind, and have not been repeated since."""
+    last_tries = {
+        (one.order.bucket_id, one.order.to_bucket_id, one.order.steps): one for one in reversed(latest_first)
+    }
+    kept = {one.id for one in last_tries.values() if one.progress.left or not one.progress.is_done}
+    kept |= {one.id for one in latest_first[: MAX_ENDED // 2]}
+    return sorted(latest_first, key=lambda one: one.id not in kept)[MAX_ENDED:]
+
+
 class Records:
     """A move enters `ended` before it leaves `running`. So readers ask `running` first, and believe it."""
 
@@ -146,6 +160,7 @@ class Records:
         self._env = replica.env
         self.running = MoveTable(replica, RUNNING_SPACE, Move, 0, MOVES_LEVEL)
         self.ended = MoveTable(replica, ENDED_SPACE, Move, level=MOVES_LEVEL)
+        self.expiry = sweep.Rule(table=self.ended, over=sweep.ended())
 
     async def get(self, row: bytes) -> Move | None:
         return await self.running.get(row) or await self.ended.get(row)
@@ -158,7 +173,7 @@ class Records:
 
     async def end(self, move: Move) -> None:
         others = [one for one in await self.ended.all(move.user, 2 * MAX_ENDED) if one.id != move.id]
-        for old in sorted(others, key=lambda one: -one.until_us)[MAX_ENDED - 1 :]:
+        for old in _surplus([move, *sorted(others, key=lambda one: -one.until_us)]):
             await self.ended.delete(old.row)
         ended = move._replace(until_us=self._env.wall_us() + KEPT_S * SECOND_US)
         await self.ended.change(move.row, lambda now: now or ended)

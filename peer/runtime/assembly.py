@@ -12,7 +12,7 @@ from peer.access.notice import Widened
 from peer.accounts.quotas.usage import lacks_of
 from peer.accounts.service import AccountOptions, Accounts
 from peer.accounts.signin.passwords import Argon2
-from peer.accounts.sweep import Rule, Sweep, ended, rules
+from peer.accounts.sweep import Sweep, rules
 from peer.alerts.service import Alerts
 from peer.api.context import OPERATIONS, ApiContext
 from peer.api.data.moves import log_file
@@ -398,7 +398,7 @@ class Assembly:
                 kind.fresh.stamps = sources.board.stamps
         objects.obey(self.accounts.quotas)
         self.mover = Mover(self.replica, self.rows, objects, self.accounts, log_file)
-        over = [*rules(self.accounts, objects.buckets), Rule(table=self.mover.records.ended, over=ended())]
+        over = [*rules(self.accounts, objects.buckets), self.mover.records.expiry]
         sweep = Sweep(self.replica, self.rows, over, pass_every_s=config.upkeep_every_s)
         targets = Targets(self.replica, self.accounts.sealer, Webhooks())
         sender = Sender(self.replica, self.rows, objects, targets)

@@ -38,6 +38,8 @@ class MoveToStart(Struct):
     """The same bucket if it is missing."""
     id: str = ""
     """16 random hex digits; a preview needs none. The same request again returns the move that has this id."""
+    reversible: bool = False
+    """Set it if the new names hold no other files. The page then offers to move everything back after a failure."""
 
 
 class MovePreview(Struct):
@@ -65,6 +67,7 @@ class MoveStatus(Struct):
     bucket: str
     to_bucket: str
     steps: list[MoveStep]
+    reversible: bool
     started: Time
     state: Literal["running", "done", "stopped"]
     total: Count | None
@@ -120,7 +123,9 @@ async def preview_move(call: Call, body: MoveToStart) -> MovePreview:
 async def list_moves(
     call: Call, *, id: Annotated[str, about("Only this move. The answer waits a second for its end.")] = ""
 ) -> MoveList:
-    """Your running moves, and the last 20 that have ended within a week. A limited key sees only its own."""
+    """Your running moves, and up to 20 that have ended within a week. A limited key sees only its own.
+
+    Those that have left files behind are kept longest."""
     mover = call.context.mover
     moves = (
         [await mover.status_of(call.principal, _id(id), WAIT_S)] if id else await mover.all(call.principal)
@@ -157,7 +162,8 @@ async def _order(call: Call, body: MoveToStart) -> Order:
     buckets = body.bucket, body.to_bucket or body.bucket
     steps = [Step(step.key.encode(), step.to_key.encode(), step.replace) for step in body.steps]
     call.source, call.subject = (buckets[0], steps[0].key, None), (buckets[1], steps[0].to_key, None)
-    return await call.context.mover.order(call.principal, call, call.facts(), buckets, steps)
+    order = await call.context.mover.order(call.principal, call, call.facts(), buckets, steps)
+    return order._replace(reversible=body.reversible)
 
 
 def _status(move: Move) -> MoveStatus:
@@ -169,6 +175,7 @@ def _status(move: Move) -> MoveStatus:
         bucket=order.bucket,
         to_bucket=order.to_bucket,
         steps=[MoveStep(text_of(step.key), text_of(step.to_key), step.replace) for step in order.steps],
+        reversible=order.reversible,
         started=iso_time(move.cutoff.time_us),
         state="running" if not move.until_us else "done" if progress.is_done else "stopped",
         total=counted if progress.is_done else progress.total and max(progress.total, counted),

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import secrets
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -12,6 +13,8 @@ import pytest
 
 from tests.support.api.steps import Api, put
 from tests.support.backup.drills import s3_of
+from tests.support.cluster.held_moves import BATCH, held, world_with_held_moves
+from tests.support.cluster.ring_changes import wait_settled
 from tests.support.cluster.world import ClusterWorld
 from tests.support.s3.customer_keys import SSE_C
 from tests.support.waiting import wait_until
@@ -55,6 +58,9 @@ def test_a_move_is_previewed_started_repeated_listed_and_forgotten(
     for query, is_listed in (("", True), ("?forget=true", False)):
         assert api.call("DELETE", "/v1/moves/{move}", one=asked["id"], query=query).status == 204
         assert (move in api.call("GET", "/v1/moves").json["moves"]) == is_listed
+    stated = order(bucket, "c/", "d/") | {"reversible": True}
+    assert api.call("POST", "/v1/moves", stated).status == 200
+    assert ended(cluster, stated["id"])["reversible"] and not move["reversible"]
 
 
 @pytest.mark.slow
@@ -107,3 +113,33 @@ def test_the_others_finish_the_move_of_a_killed_peer(tmp_path: Path) -> None:
         versions = world.json_of("/v1/buckets/box/versions?limit=1000", peer=2)["versions"]
         assert [one["key"] for one in versions if not one["marker"]] == [f"b/{name}" for name in names]
         wait_until(lambda: '"source_key":"a/199"' in log.read_text(), "the last file is logged", 30.0)
+
+
+@pytest.mark.slow
+def test_a_move_outlasts_the_replacement_of_the_whole_ring(tmp_path: Path) -> None:
+    """Goal: MOVE-1. It goes on after a join, and is finished by a peer that was no member at its start."""
+    asked, names = order("box"), [f"{number:02}" for number in range(3 * BATCH)]
+    with closing(world_with_held_moves(tmp_path, 2, replicas=1)) as world:
+        world.start(0)
+        world.wait_ready(0)
+        assert world.call("PUT", "/v1/buckets/box").status == 201
+        for name in names:
+            put(world, "box", f"a/{name}", name.encode())
+        with held(tmp_path, 2 * BATCH):
+            with held(tmp_path):
+                assert world.call("POST", "/v1/moves", json.dumps(asked).encode()).status == 200
+                world.start(1)
+                world.wait_ready(1)
+            wait_settled(world, [0, 1], 2)
+            assert world.call("PUT", f"/v1/buckets/box/objects/a/{names[-1]}", b"later", peer=1).status == 200
+            removed = world.atoll("node", "remove", "peer-1", "--confirm", "peer-1")
+            assert removed.returncode == 0, removed.stderr
+            wait_settled(world, [1], 1)
+            wait_until(lambda: not world.running(0), "the first peer has left", 120.0)
+        move = ended(world, asked["id"])
+        assert (move["state"], move["moved"]) == ("done", len(names) - 1)
+        assert [one["code"] for one in move["problems"]] == ["ChangedMeanwhile"]
+        path = "/v1/buckets/box/objects"
+        keys = [one["key"] for one in world.json_of(path, peer=1)["objects"]]
+        found = {key: world.call("GET", f"{path}/{key}", peer=1).body.decode() for key in keys}
+        assert found == {f"a/{names[-1]}": "later"} | {f"b/{name}": name for name in names[:-1]}

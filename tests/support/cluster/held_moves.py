@@ -25,7 +25,7 @@ def held(directory: Path, after: int = BATCH) -> Iterator[None]:
         file.unlink()
 
 
-def world_with_held_moves(directory: Path, peers: int = 3):
+def world_with_held_moves(directory: Path, peers: int = 3, replicas: int = 0):
     from tests.support.cluster.world import ClusterWorld  # the peers start faster without it
 
     class World(ClusterWorld):
@@ -33,7 +33,9 @@ def world_with_held_moves(directory: Path, peers: int = 3):
             python, _, _, *arguments = super().command(index)
             return [python, "-m", __name__, *arguments]
 
-    return World(directory / "peers", peers, replicas=peers, environment={VARIABLE: str(directory)})
+    return World(
+        directory / "peers", peers, replicas=replicas or peers, environment={VARIABLE: str(directory)}
+    )
 
 
 def install() -> None:

@@ -80,7 +80,8 @@ def moving(state: str, *more: Steps) -> Steps:
     def steps(page: Page) -> None:
         bucket = page.url.partition("#/")[2].partition("/")[0]
         move = {
-            "id": "b4c7" + "0" * 12,  # reversible
+            "id": "0" * 16,
+            "reversible": True,
             "bucket": bucket,
             "to_bucket": bucket,
             "steps": [{"key": ALBUM, "to_key": "Holidays/", "replace": False}],

@@ -16,21 +16,25 @@ from peer.access.rules import POLICY
 from peer.accounts.links import LinkTarget
 from peer.accounts.principal import Principal
 from peer.accounts.records import DISABLED, UNNARROWED, Grant, Link, encode
+from peer.accounts.sweep import Sweep
 from peer.accounts.users import NewUser
 from peer.errors import Conflict, Unavailable
 from peer.moves import records, runner, sender, service
 from peer.moves.records import Move, Step
 from peer.moves.service import Mover
 from peer.objects.callers import acting_for
+from peer.objects.encryption.masters import Masters
 from peer.objects.events import CLIENT, Event, events_space
 from peer.objects.heads import ENABLED
 from peer.objects.notifications import RULES, Rule, stored
+from peer.objects.store import Objects
 from peer.objects.versions.locks import LOCK, Default, Lock
 from peer.replication.messages import ACCEPT, NO_GATE, READ, SCAN
 from tests.support.accounts.world import accounts_of, outcomes
 from tests.support.effort import only
+from tests.support.objects.encrypted import LONG, OLD, SHORT
 from tests.support.objects.told import ALL
-from tests.support.objects.world import Body, objects_of
+from tests.support.objects.world import Body, whole
 from tests.support.replication.chunks import Store
 from tests.support.replication.world import POWER, World, error_of, simulate
 
@@ -56,8 +60,9 @@ class Home:
             self.open(at)
 
     def open(self, at: int) -> None:
-        peer = self.world.peers[at]
-        self.objects, self.accounts = objects_of(Store(peer)), accounts_of(peer)
+        store = Store(peer := self.world.peers[at])
+        self.objects = Objects(peer.replica, store.chunks, store.pool, masters=Masters([OLD]))
+        self.accounts = accounts_of(peer)
         self.mover = Mover(peer.replica, peer.rows, self.objects, self.accounts, lambda *_: self.on_file())
         self.movers[at] = self.mover
         peer.env.spawn(self.mover.watch())
@@ -105,11 +110,13 @@ class Home:
         entries = (await self.objects.versions(bucket)).entries
         return [f"{one.key.decode()}={one.head.content_type}" for one in entries if not one.head.is_marker]
 
-    async def start(self, *steps: Step, at: int = 0, to: str = "box", by: Any = None, id: int = 0) -> Move:
+    async def start(
+        self, *steps: Step, at: int = 0, source: str = "box", to: str = "box", by: Any = None, id: int = 0
+    ) -> Move:
         async def request() -> Move:
             mover, facts = self.movers[at], {"aws:sourceip": ADDRESS}
             call: Any = SimpleNamespace(is_s3=False, received={}, fact=facts.get, audit=lambda *_: None)
-            order = await mover.order(by or self.ann, call, facts, ("box", to), steps or [FOLDER])
+            order = await mover.order(by or self.ann, call, facts, (source, to), steps or [FOLDER])
             return await mover.start((id or next(self.ids)).to_bytes(8), order, call)
 
         return await self.world.peers[at].env.spawn(request())
@@ -374,5 +381,63 @@ def test_records_are_bounded_private_and_without_secrets(monkeypatch: pytest.Mon
             (await it.editor())[0],
         ):
             assert await it.mover.all(other) == [] and await it.mover.status_of(other, move.id) is None
+
+    run(scenario)
+
+
+def test_a_failed_move_outlasts_good_ones_until_it_is_repeated(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(records, "MAX_ENDED", 4)
+
+    async def scenario(it: Home) -> None:
+        async def listed_after(*steps: Step) -> list[int]:
+            for step in steps:
+                await it.end(await it.start(step))
+            return [int.from_bytes(one.id) for one in await it.mover.all(it.ann)]
+
+        good = Step(b"x", b"y")
+        failing = [Step(b"a/1", b"a/2"), Step(b"a/2", b"a/3"), Step(b"a/3", b"a/1")]
+        assert await listed_after(failing[0], good, good, good, good) == [1, 3, 4, 5]
+        assert await listed_after(*failing[1:], good, good) == [6, 7, 8, 9], "the latest stay, too"
+        await it.objects.delete("box", b"a/1")
+        assert await listed_after(failing[2]) == [6, 8, 9, 10]
+
+    run(scenario)
+
+
+def test_the_record_of_a_move_expires_a_week_after_its_end() -> None:
+    async def scenario(it: Home) -> None:
+        move = await it.end(await it.start())
+        for later_s, listed in ((records.KEPT_S - 60, [move]), (120, [])):
+            for peer in it.world.peers:
+                peer.env.own_us = lambda was=peer.env.own_us, by=later_s: was() + by * 10**6
+            for peer, mover in zip(it.world.peers, it.movers.values(), strict=True):
+                sweep = Sweep(peer.replica, peer.rows, [mover.records.expiry])
+                sweep.start()
+                while await sweep.step():
+                    pass
+            assert await it.mover.all(it.ann) == listed
+
+    run(scenario)
+
+
+def test_files_move_into_an_encrypted_bucket_and_out_of_it() -> None:
+    async def scenario(it: Home) -> None:
+        contents = {b"short": SHORT, b"long": LONG}
+
+        async def check(bucket: str, folder: bytes, encrypted: bool) -> None:
+            for name, content in contents.items():
+                found = await it.objects.find(bucket, folder + name)
+                assert bool(found.head.key_number) == encrypted
+                assert b"".join([piece async for piece in whole(it.objects, found)]) == content
+
+        for name, content in contents.items():
+            await it.objects.put("box", b"a/" + name, Body(content), size=len(content), content_type="x/y")
+        await it.objects.keys.set_policy(True)
+        await it.create("safe")
+        assert await it.result(await it.orphan(to="safe")) == (7, {}) and await it.held() == []
+        await check("safe", b"b/", encrypted=True)
+        back = await it.start(Step(b"b/", b"c/"), at=1, source="safe")
+        assert await it.result(back) == (7, {}) and await it.held("safe") == []
+        await check("box", b"c/", encrypted=False)
 
     run(scenario)

@@ -12,8 +12,6 @@ import { jobs } from "../drives/moving.js";
 
 const POLL_MS = 250;
 const RETRY_MS = 2_000;
-/** Begins the id of a move whose new names were free. Moving any other back could take along files that were there. */
-export const REVERSIBLE = "b4c7"; // arbitrary, but unlike the ids of a script that counts
 
 /** The ids of the moves that this tab has started or follows. @type {Set<string>} */
 export const followed = new Set();
@@ -28,11 +26,11 @@ function learn(id, job) {
 }
 
 /** Null if the page must move the files itself: the cluster is too old, the steps are too many or lie in each other, or
- * a policy may allow only some files. @param {string} path @param {Move} move @param {string} [id] @param {AbortSignal} [signal] */
-async function post(path, { bucket, to_bucket, steps }, id, signal) {
-  const json = { id, bucket, to_bucket, steps: steps.map(({ key, to, replace }) => ({ key, to_key: to, replace })) };
+ * a policy may allow only some files. @param {string} path @param {Move} move @param {object} more @param {AbortSignal} [signal] */
+async function post(path, { bucket, to_bucket, steps }, more, signal) {
+  const json = { bucket, to_bucket, steps: steps.map(({ key, to, replace }) => ({ key, to_key: to, replace })) };
   try {
-    return await ask(path, { method: "POST", json, signal });
+    return await ask(path, { method: "POST", json: { ...json, ...more }, signal });
   } catch (error) {
     if (isOlder(error) || (error instanceof Problem && [400, 403, 413, 501].includes(error.status))) return null;
     throw error;
@@ -41,13 +39,14 @@ async function post(path, { bucket, to_bucket, steps }, id, signal) {
 
 /** @param {Move} move @returns {Promise<{complete: boolean, backup_bytes: number, locked: string | null} | null>} */
 export const preview = (move) =>
-  progress("Counting the files", (_, ended) => post("/v1/moves/preview", move, undefined, ended), "Nothing was moved");
+  progress("Counting the files", (_, ended) => post("/v1/moves/preview", move, {}, ended), "Nothing was moved");
 
-/** @param {Move} move @param {boolean} reversible @returns {Promise<Job | null>} */
+/** @param {Move} move @param {boolean} reversible False if moving back could take along files that were there.
+ * @returns {Promise<Job | null>} */
 export function start(move, reversible) {
-  const id = (reversible ? REVERSIBLE : "ffff") + random(6);
+  const id = random(8);
   followed.add(id);
-  return post("/v1/moves", move, id).finally(() => followed.delete(id));
+  return post("/v1/moves", move, { id, reversible }).finally(() => followed.delete(id));
 }
 
 /** Shows a move's progress until it has ended. Undefined if it was dismissed elsewhere, or the user has signed out.

@@ -14,7 +14,7 @@ import { fail, toast } from "../../ui/toast.js";
 import { carry, each, sources } from "./carry.js";
 import { changed } from "../listing/changes.js";
 import { choose } from "./clash.js";
-import { dismiss, preview, REVERSIBLE, start, succeeded, watch } from "./cluster-moves.js";
+import { dismiss, preview, start, succeeded, watch } from "./cluster-moves.js";
 import { described } from "../listing/described.js";
 import { drives } from "../drives/drives.js";
 import { beforeMove, consequences, follow } from "../sharing/following.js";
@@ -107,7 +107,7 @@ function forget(id) {
 /** Carries a move out. Resolves to whether everything has moved; if not, the user has been told.
  * @param {Move} move @param {string} [title] Of its progress. @param {Job} [earlier] The move that it finishes or undoes. */
 export async function run(move, title = `Moving ${move.what}`, earlier = undefined) {
-  const reversible = Boolean(reversed(move)) && (earlier?.id.startsWith(REVERSIBLE) ?? true);
+  const reversible = Boolean(reversed(move)) && (earlier?.reversible ?? true);
   const started = (move.steps.length > 1 || move.steps[0]?.folder) && await start(move, reversible);
   if (earlier) dismiss(earlier).catch(fail);
   if (!started) return await runHere(move, title);
@@ -216,7 +216,7 @@ function halfway(move, done, why) {
 
 /** @param {Move} move @param {Element} text @param {boolean} refused @param {Job} [job] */
 async function decide(move, text, refused, job) {
-  const back = !job || (job.moved && job.id.startsWith(REVERSIBLE)) ? reversed(move) : null;
+  const back = !job || (job.moved && job.reversible) ? reversed(move) : null;
   const rest = reversed(move) ? "Move the rest" : "Move the rest, and replace files of the same name";
   /** @type {Record<string, string>} */
   const ways = { rest, ...(back ? { back: "Move everything back" } : {}), leave: "Leave it as it is" };
