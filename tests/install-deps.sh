@@ -36,8 +36,16 @@ fi
 if [ "${1:-}" = guest ]; then
   command -v qemu-system-x86_64 >/dev/null || need+=(qemu-system-x86)
 fi
-[ ${#need[@]} -eq 0 ] && exit 0
+bare=()  # without what they recommend, which for gvfs is much of a desktop
+command -v litmus >/dev/null || bare+=(litmus)
+PATH=$PATH:/usr/sbin command -v mount.davfs >/dev/null || bare+=(davfs2)
+[ -e /usr/libexec/gvfsd-dav ] || bare+=(gvfs-backends)
+command -v gio >/dev/null || bare+=(libglib2.0-bin)
+command -v dbus-daemon >/dev/null || bare+=(dbus)
+[ $((${#need[@]} + ${#bare[@]})) -eq 0 ] && exit 0
 sudo=()
 [ "$(id -u)" -eq 0 ] || sudo=(sudo)
 "${sudo[@]}" apt-get update -qq
-"${sudo[@]}" apt-get install -y -qq "${need[@]}"
+install=("${sudo[@]}" env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq)
+"${install[@]}" "${need[@]}"
+"${install[@]}" --no-install-recommends "${bare[@]}"

@@ -8,7 +8,7 @@ import select
 import socket
 import socketserver
 import threading
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from itertools import cycle
 
@@ -19,14 +19,17 @@ REQUEST_LINE = re.compile(rb"[A-Z]+ /\S* HTTP/1\.[01]\r\n")
 
 
 @contextmanager
-def relay(ports: Sequence[int]) -> Iterator[int]:
-    """Relay requests to these ports in turn, within a `with` block. Yields the relay's port."""
+def relay(ports: Sequence[int], watch: Callable[[bytes], None] = lambda data: None) -> Iterator[int]:
+    """Relay requests to these ports in turn, within a `with` block. Yields the relay's port.
+
+    `watch` sees the bytes of both directions before they are passed on.
+    """
     turns = cycle(ports)
 
     class Connection(socketserver.BaseRequestHandler):
         def handle(self) -> None:
             with suppress(OSError):
-                _pass_on(self.request, turns)
+                _pass_on(self.request, turns, watch)
 
     with socketserver.ThreadingTCPServer((HOST, 0), Connection) as server:
         server.daemon_threads = True
@@ -38,7 +41,7 @@ def relay(ports: Sequence[int]) -> Iterator[int]:
             server.shutdown()
 
 
-def _pass_on(client: socket.socket, turns: Iterator[int]) -> None:
+def _pass_on(client: socket.socket, turns: Iterator[int], watch: Callable[[bytes], None]) -> None:
     """Pass bytes in both directions until one side closes its connection, or both are silent for IDLE_S."""
     peer = None
     try:
@@ -52,6 +55,7 @@ def _pass_on(client: socket.socket, turns: Iterator[int]) -> None:
                 peer = socket.create_connection((HOST, next(turns)), IDLE_S)
                 for one in (peer, client):
                     one.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            watch(data)
             (peer if source is client else client).sendall(data)
     finally:
         if peer is not None:
