@@ -64,10 +64,13 @@ def write_conditions(headers: Any) -> Conditions | None:
     )
 
 
-def read_status(headers: Any, etag: str, modified_us: int) -> int:
+def read_status(headers: Any, etag: str, modified_us: int, file_us: int | None = None) -> int:
     """Return 200, 304 or 412 for a GET or HEAD, by its conditions in the order of RFC 9110, section 13.2.2. `etag` has
     no quotes. Dates are compared in whole seconds, and an unreadable one is ignored. Raises Invalid for a malformed
-    If-Match or If-None-Match."""
+    If-Match or If-None-Match.
+
+    `file_us`: the file's own time, if that is sent as Last-Modified. New content may have any such time, so no date gives
+    304 then."""
     if not (
         hdrs.IF_NONE_MATCH in headers
         or hdrs.IF_MATCH in headers
@@ -81,14 +84,15 @@ def read_status(headers: Any, etag: str, modified_us: int) -> int:
         if "*" not in wanted and etag not in wanted:
             return 412
     else:
-        since = _date(headers.get("If-Unmodified-Since"))
-        if since is not None and modified_us // 1_000_000 > since:
+        since = parse_date(headers.get("If-Unmodified-Since"))
+        is_shown = file_us is not None and file_us // 1_000_000 == since
+        if since is not None and not is_shown and max(modified_us, file_us or 0) // 1_000_000 > since:
             return 412
     none_match = header_of(headers, "If-None-Match")
     if none_match is not None:
         unwanted = parse_etags(none_match, "If-None-Match", weak=True)
         return 304 if "*" in unwanted or etag in unwanted else 200
-    since = _date(headers.get("If-Modified-Since"))
+    since = parse_date(headers.get("If-Modified-Since")) if file_us is None else None
     return 304 if since is not None and modified_us // 1_000_000 <= since else 200
 
 
@@ -99,7 +103,7 @@ def failed_condition(headers: Container[str], status: int) -> str:
     return "If-None-Match" if "If-None-Match" in headers else "If-Modified-Since"
 
 
-def _date(header: str | None) -> int | None:
+def parse_date(header: str | None) -> int | None:
     """Return seconds since 1970, or None if there is no date or an unreadable one, which RFC 9110 says to ignore."""
     if header is None:
         return None

@@ -1,4 +1,4 @@
-"""Hashes that clients send with a body: Content-MD5 (RFC 1864), and SHA-256 in Content-Digest (RFC 9530)."""
+"""Hashes that clients send with a body: Content-MD5 (RFC 1864), SHA-256 in Content-Digest (RFC 9530), and OC-Checksum."""
 
 from __future__ import annotations
 
@@ -12,6 +12,8 @@ from peer.errors import Invalid
 
 MD5: Final = "Content-MD5"
 SHA256: Final = "Content-Digest"
+OWNCLOUD: Final = "OC-Checksum"
+_HEX_DIGITS: Final = {"md5": 32, "sha1": 40, "sha256": 64}
 _SHA256 = re.compile(r"(?:^|,)\s*sha-256\s*=\s*:([^:]*):\s*(?:[;,]|$)")
 
 
@@ -20,11 +22,11 @@ class Digest:
 
     __slots__ = ("_hash", "_wanted", "header")
 
-    def __init__(self, header: str, encoded: str) -> None:
-        """`header` is MD5 or SHA256, and selects the algorithm. Raises Invalid if `encoded` is not the base64 of such a
-        hash."""
+    def __init__(self, header: str, encoded: str, algorithm: str = "") -> None:
+        """Without `algorithm`, `header` is MD5 or SHA256 and selects it. Raises Invalid if `encoded` is not the base64
+        of such a hash."""
         self.header = header
-        self._hash = hashlib.md5(usedforsecurity=False) if header == MD5 else hashlib.sha256()
+        self._hash = hashlib.new(algorithm or ("md5" if header == MD5 else "sha256"), usedforsecurity=False)
         self._wanted = from_base64(encoded)
         size = self._hash.digest_size
         if len(self._wanted) != size:
@@ -74,3 +76,13 @@ def sha256_in(headers: Mapping[str, str]) -> Digest | None:
     if found is None and "sha-256" in given:
         raise Invalid(f"{SHA256}: {given[:80]!r} is malformed; write sha-256=:BASE64:", code="InvalidDigest")
     return None if found is None else Digest(SHA256, found[1])
+
+
+def owncloud_in(headers: Mapping[str, str]) -> Digest | None:
+    """Return the first hash in OC-Checksum, as in SHA1:HEX; None without one, or for an unknown algorithm."""
+    algorithm, _, given = headers.get(OWNCLOUD, "").lower().partition(" ")[0].partition(":")
+    if (digits := _HEX_DIGITS.get(algorithm)) is None:
+        return None
+    if not re.fullmatch(f"[0-9a-f]{{{digits}}}", given):
+        raise Invalid(f"{OWNCLOUD}: give {digits} hex digits, not {given[:80]!r}", code="InvalidDigest")
+    return Digest(OWNCLOUD, base64.b64encode(bytes.fromhex(given)).decode(), algorithm)

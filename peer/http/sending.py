@@ -41,17 +41,21 @@ BeforeSending = Callable[[], Awaitable[None]]
 
 
 async def answer_object(
-    call: Call[Context], found: Found, headers: dict[str, str], before: BeforeSending | None = None
+    call: Call[Context],
+    found: Found,
+    headers: dict[str, str],
+    before: BeforeSending | None = None,
+    file_us: int | None = None,
 ) -> web.StreamResponse:
     """Answer a GET or HEAD of an object: check its conditions and range, and answer with its bytes or with 304. The
-    range is ignored for HEAD, and with an If-Range other than the ETag, such as a date.
+    range is ignored for HEAD, and with an If-Range other than the ETag, such as a date. `file_us`: see `read_status`.
 
     `headers` describe the object; for a range, Content-Range is added to them in place. `before` is awaited only for a
     GET that gets 200 or 206. A streamed response is already sent when this returns (`send_object`). Raises Invalid for a
     failed condition (412) or a malformed header, RangeNotSatisfiable, and as `send_object`.
     """
     request, head = call.request, found.head
-    status = read_status(request.headers, head.etag, head.modified_us)
+    status = read_status(request.headers, head.etag, head.modified_us, file_us)
     if status == 304:
         return web.Response(status=304, headers={name: headers[name] for name in OF_304 if name in headers})
     if status == 412:

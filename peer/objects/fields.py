@@ -88,6 +88,8 @@ CUSTOMER = Field[bytes]("customer", By.SAME_BYTES)
 """The envelope, if the bytes are encrypted with a key of the client (`customer`)."""
 HOLDER = Field[bytes]("attempt", By.NONE)
 """`Head.holder`, if that is not the head's own attempt."""
+PLACEHOLDER = Field[int]("placeholder", By.NONE)
+"""Of an empty file from WebDAV: for how many seconds its content is expected (PLACEHOLDER-1)."""
 
 # --- from uploads in parts
 

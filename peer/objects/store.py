@@ -324,6 +324,17 @@ class Objects:
 
         return await self._describe(bucket, key, version, changed, f"{ACL_SET}:{PUT}")
 
+    async def set_metadata(self, bucket: str, key: bytes, judged: Head, metadata: dict[str, str]) -> Head:
+        """Replace the metadata of the current version in place, without an event. Raises Conflict unless that version is
+        still `judged`. The caller decides whether it may be changed: its lock is not checked."""
+
+        def changed(head: Head) -> Head:
+            if refusal := Conditions(judged=judged).refusal(head):
+                raise refusal
+            return head._replace(metadata=metadata or None)
+
+        return await self._describe(bucket, key, None, changed)
+
     async def lock(
         self, bucket: str, key: bytes, change: Callable[[Lock], Lock], version: str | None = None, *,
         bypass: bool = False,

@@ -1,0 +1,33 @@
+"""Media types by the extensions of files. Most WebDAV clients send none, or the same one for every file."""
+
+from __future__ import annotations
+
+from mimetypes import MimeTypes
+from typing import Final
+
+from peer.api.headers import DEFAULT_TYPE
+
+_OFFICE: Final = "application/vnd.openxmlformats-officedocument"
+_TYPES: Final = MimeTypes().types_map[True] | {
+    ".docx": f"{_OFFICE}.wordprocessingml.document",
+    ".xlsx": f"{_OFFICE}.spreadsheetml.sheet",
+    ".pptx": f"{_OFFICE}.presentationml.presentation",
+    ".flac": "audio/flac",
+    ".gz": "application/gzip",
+    ".m4a": "audio/mp4",
+    ".md": "text/markdown",
+    ".ogg": "audio/ogg",
+    ".webp": "image/webp",
+}
+"""Python's own table, not the machine's, and what its earlier versions lack."""
+
+
+def type_by_name(key: bytes) -> str | None:
+    _, dot, extension = key.rpartition(b".")
+    return _TYPES.get((dot + extension).decode(errors="replace").lower())
+
+
+def shown_type(key: bytes, stored: str) -> str:
+    """The stored type, unless that is the default of a client that gave none."""
+    is_default = stored in ("", DEFAULT_TYPE, "binary/octet-stream")
+    return (type_by_name(key) or DEFAULT_TYPE) if is_default else stored
