@@ -1,0 +1,213 @@
+"""What a path or a Destination names: `/dav/BUCKET/key`, for the sender's drives and for shares alike."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import AsyncIterator
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
+from unicodedata import normalize
+
+from peer.api.context import Call
+from peer.api.dav import names, visible
+from peer.errors import Denied, Invalid, NotFound
+from peer.http.urls import decode_segment
+from peer.objects.buckets import no_such_bucket
+from peer.objects.heads import Head
+from peer.objects.names import check_bucket_name, check_key
+
+ROOT: Final = "/dav/"
+_ORIGIN: Final = re.compile(r"\Ahttps?://[^/]*", re.IGNORECASE)
+
+
+@dataclass(frozen=True, slots=True)
+class Place:
+    """A name at which there may be a file, a folder or nothing. Places are equal however their addresses are spelled."""
+
+    bucket: str
+    """Empty for the list of drives."""
+    key: bytes
+    """The key of a file here."""
+    prefix: bytes
+    """The prefix of a folder here: `key` and a slash, or b"" for a drive."""
+    path: str = field(default="", compare=False)
+    """Percent-encoded, in the client's spelling, without a final slash."""
+    slash: bool = field(default=False, compare=False)
+    """Whether the address can only mean a folder."""
+
+    @property
+    def is_top(self) -> bool:
+        """Whether this is a drive, or the list of drives."""
+        return not self.prefix
+
+    @property
+    def parent(self) -> Place:
+        """The folder that holds this place. A drive is its own parent."""
+        if self.is_top:
+            return self
+        prefix = self.key[: self.key.rfind(b"/") + 1]
+        return Place(self.bucket, prefix[:-1], prefix, self.path.rpartition("/")[0], slash=True)
+
+    @property
+    def href(self) -> str:
+        return self.path + "/" * self.slash
+
+
+class Entry(NamedTuple):
+    """A file with its head, or a folder."""
+
+    place: Place
+    head: Head | None
+
+    @property
+    def is_folder(self) -> bool:
+        return self.head is None
+
+    @property
+    def href(self) -> str:
+        return self.place.path + "/" * self.is_folder
+
+
+async def resolve(call: Call, address: str) -> Place:
+    """The place of a raw path or URL. Scheme and host are ignored, because proxies change them. Reads nothing, unless a
+    name has several Unicode forms or is a shortened alias."""
+    path = _ORIGIN.sub("", address).partition("?")[0]
+    if not f"{path}/".startswith(ROOT):
+        raise Invalid(f"{path[:80]!r} is not in a drive; give an address below {ROOT}", code="InvalidURI")
+    raw = [part for part in path.split("/") if part]
+    if len(raw) == 1:
+        return Place("", b"", b"", ROOT[:-1], slash=True)
+    drive, *parts = map(_name_in, raw[1:])
+    try:
+        bucket = check_bucket_name(drive.decode())
+    except Invalid:
+        raise no_such_bucket(drive.decode()) from None
+    segments = [names.segment_of(part) for part in parts]
+    slash = not segments or path.endswith("/") or segments[-1].endswith(b"/")
+    prefix = await _stored_prefix(call, bucket, parts, segments, slash)
+    if parts and names.start_of(parts[-1]) is not None:
+        slash |= names.alias_of(prefix.split(b"/")[-2] + b"/") == parts[-1]
+    spelled = "/".join(part if part.isascii() else names.quoted(decode_segment(part)) for part in raw)
+    return Place(bucket, prefix[:-1], prefix, f"/{spelled}", slash)
+
+
+async def destination(call: Call) -> Place:
+    """The place that a COPY or MOVE leads to."""
+    if not (address := call.request.headers.get("Destination")):
+        raise Invalid(f"{call.method} needs the header Destination; give the new address there")
+    return await resolve(call, address)
+
+
+async def find(call: Call, place: Place) -> Entry | None:
+    """The file at a place, or else the folder. None if there is nothing that the sender may know of, so ask the gate
+    before you report that as a success."""
+    if not place.slash and (head := await visible.file_at(call, place.bucket, place.key)):
+        return Entry(place, head)
+    if not place.bucket:
+        return Entry(place, None)
+    if (
+        not place.slash
+        and is_finder(call)
+        and place.key.rpartition(b"/")[2].startswith((b"._", b".DS_Store"))
+    ):
+        return None  # Finder asks for one beside every file, and never means a folder
+    return Entry(place, None) if await visible.has_folder(call, place.bucket, place.prefix) else None
+
+
+async def children(call: Call, folder: Place) -> AsyncIterator[Entry]:
+    """The entries of a folder in a drive. Of a file `a` and a folder `a/`, the folder gets an alias."""
+    windows = is_windows(call)
+    files: list[bytes] = []  # those that the present key begins with: only their folders can still follow
+    async for key, head in visible.children(call, folder.bucket, folder.prefix):
+        segment = key[len(folder.prefix) :]
+        if head and not segment and not head.size:
+            continue  # the folder's marker
+        while files and not key.startswith(files[-1]):
+            files.pop()
+        name = names.name_of(segment, windows=windows)
+        if head:
+            files.append(key)
+        else:
+            key = key[:-1]
+        has_twin = not head and key in files
+        if has_twin or await _lengthened(call, folder.bucket, folder.prefix, segment.removesuffix(b"/")):
+            name = names.alias_of(segment)
+        yield Entry(
+            Place(folder.bucket, key, key + b"/", f"{folder.path}/{names.quoted(name)}", not head), head
+        )
+
+
+def href_of(call: Call, bucket: str, key: bytes) -> str:
+    """The address of a key, or of a folder if it ends with a slash."""
+    segments = re.findall(rb"[^/]*/|[^/]+", key)
+    parts = [names.quoted(names.name_of(segment, windows=is_windows(call))) for segment in segments]
+    return ROOT + "/".join([bucket, *parts]) + "/" * (not key or key.endswith(b"/"))
+
+
+def is_finder(call: Call) -> bool:
+    return call.request.headers.get("User-Agent", "").startswith(("WebDAVFS", "WebDAVLib"))
+
+
+def is_windows(call: Call) -> bool:
+    return call.request.headers.get("User-Agent", "").startswith("Microsoft-WebDAV")
+
+
+def _name_in(raw: str) -> bytes:
+    name = check_key(decode_segment(raw))
+    if name in (b".", b"..") or b"/" in name or b"\0" in name:
+        raise Invalid(f"{raw[:80]!r} is no file name; use the name that its folder lists", code="InvalidURI")
+    return name
+
+
+async def _stored_prefix(
+    call: Call, bucket: str, parts: list[bytes], segments: list[bytes], slash: bool
+) -> bytes:
+    """Join the segments, each in the form in which it is stored."""
+    texts = [segment.removesuffix(b"/") for segment in segments]
+    key = b"/".join(texts)
+    is_exact = len(_forms(key)) == 1 or (not slash and await visible.file_at(call, bucket, key))
+    prefix = b""
+    for depth, (part, text) in enumerate(zip(parts, texts, strict=True), 1):
+        if long := await _lengthened(call, bucket, prefix, part):
+            text = long.removesuffix(b"/")
+        elif not is_exact and part == text:
+            text = await _stored_form(
+                call, bucket, prefix, text, may_be_file=depth == len(parts) and not slash
+            )
+        prefix += text + b"/"
+    return prefix
+
+
+async def _stored_form(call: Call, bucket: str, folder: bytes, name: bytes, *, may_be_file: bool) -> bytes:
+    """The first Unicode form of a name that exists. A new name stays as it is, unless Finder has decomposed it."""
+    if len(forms := _forms(name)) == 1:
+        return name
+    for form in forms:
+        if may_be_file and await visible.file_at(call, bucket, folder + form):
+            return form
+        if await visible.has_folder(call, bucket, folder + form + b"/"):
+            return form
+    return normalize("NFC", name.decode()).encode() if is_finder(call) else name
+
+
+def _forms(name: bytes) -> list[bytes]:
+    if name.isascii():
+        return [name]
+    text = name.decode()
+    return list(dict.fromkeys([name, normalize("NFC", text).encode(), normalize("NFD", text).encode()]))
+
+
+async def _lengthened(call: Call, bucket: str, folder: bytes, name: bytes) -> bytes | None:
+    """The segment in a folder whose shortened alias is `name`."""
+    if (start := names.start_of(name)) is None:
+        return None
+    with suppress(Denied, NotFound):
+        narrow = await visible.may_list(call, bucket, folder + start)
+        entries = (
+            visible.listed(call, bucket, folder + start) if narrow else visible.children(call, bucket, folder)
+        )
+        async for key, _ in entries:
+            if names.alias_of(key[len(folder) :]) == name:
+                return key[len(folder) :]
+    return None
