@@ -283,11 +283,14 @@ def test_a_move_that_is_stopped_or_loses_its_session_says_so_and_can_be_finished
             until(page, "stops the move", "dialog")
             page.locator("dialog").get_by_role("button", name="Sign out").click()
             until(page, "Sign in")
-        sign_in(page, "ann")
-        until(page, "Partly moved", "virtual-list")
+        page.route("**/v1/moves", lambda route: route.fulfill(json={"moves": []}))  # as before the move began
+        with page.expect_response("**/v1/moves"):
+            sign_in(page, "ann")
         choose(page, "Albums")
+        page.unroute("**/v1/moves")
         page.keyboard.press("Delete")
         until(page, "is not finished", ".toasts")
+        until(page, "Partly moved", "virtual-list")
         page.get_by_role("button", name="Review").click()
         until(page, "the session or key that started it has ended", "dialog")
         page.get_by_role("button", name="Continue").click()

@@ -18,7 +18,7 @@ import { drives } from "../drives/drives.js";
 import { beforeDelete, beforeStoring, follow } from "../sharing/following.js";
 import { freshDrive } from "../drives/fresh.js";
 import { confirmed, reversed, run } from "./moves.js";
-import { checkSettled } from "./unfinished-moves.js";
+import { checkSettled, look } from "./unfinished-moves.js";
 import { checked, folderAround, folderOf } from "../listing/names.js";
 import { editShareAt, isForeign, mayEdit, nameOfShare, received, rootOf, shareAt } from "../drives/received.js";
 import { stays } from "../drives/retention.js";
@@ -275,9 +275,10 @@ async function whileSuspended(bucket, [first, second]) {
 /** Deletes entries. Asks first only if the user cannot undo it: the drive keeps no old versions, or is another's.
  * @param {Here} here @param {Entry[]} entries */
 export async function remove(here, entries) {
-  checkSettled(here.bucket, entries);
   const what = told(entries);
-  const drive = await freshDrive(here.bucket);
+  // A move may have begun elsewhere, and the cluster does not refuse deletions during one.
+  const [drive] = await Promise.all([freshDrive(here.bucket), entries.some((one) => one.folder) && look()]);
+  checkSettled(here.bucket, entries);
   if (!drive.versions) {
     const number = entries.filter((one) => one.folder).length;
     const folders = number ? ` Everything in the ${number === 1 ? "folder" : "folders"} is deleted, too.` : "";

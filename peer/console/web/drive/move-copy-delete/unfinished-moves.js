@@ -48,7 +48,8 @@ async function adopt(job) {
   if (ended && succeeded(ended)) toast(`${move.what} moved`);
 }
 
-async function look() {
+/** Fetches the user's moves. If that fails, the known ones stay. */
+export async function look() {
   if (!user.value || document.hidden) return;
   const before = jobs.value;
   /** @type {Job[] | undefined} */
