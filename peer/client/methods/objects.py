@@ -369,7 +369,7 @@ class ObjectOperations:
         """
         listed = [{"key": key, "to_key": to} for key, to in steps.items()]
         asked = {"bucket": bucket, "to_bucket": to_bucket, "steps": listed, "stage": stage}
-        what = f"move the links into {bucket}"
+        what = f"move in {bucket}"
         return send(
             "POST", "/v1/shares/moves", what, asked, lambda answer: answer["shares"], Repeat.SAME_RESULT
         )

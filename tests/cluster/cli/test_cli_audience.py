@@ -58,6 +58,11 @@ def test_every_way_in_and_out_of_a_shared_folder_names_the_recipient_once(atoll:
         assert err.count(expected) == 1 if expected else "note:" not in err, (line, err)
 
 
+def test_a_link_that_only_receives_is_not_said_to_show_moved_files(atoll: Atoll, bucket: str) -> None:
+    said(atoll, f"share {bucket}/in/ --receive 1MB")
+    assert "whoever has it can still use it" in said(atoll, f"mv -r --rename {bucket}/in {bucket}/new")
+
+
 def test_links_groups_and_policies_are_named(cluster: ClusterWorld, atoll: Atoll, bucket: str) -> None:
     other = f"arn:aws:iam::of-{bucket}:root"
     statements = [

@@ -294,7 +294,8 @@ def name_links(bucket: str, links: Sequence[Mapping[str, Any]]) -> None:
             note(clean(f"{whose} to {bucket}/{link['key']} cannot follow, and ends: {why}"))
         else:
             who = next(iter(link["to"].values())) if "to" in link else "whoever has it"
-            note(clean(f"note: {whose} to {bucket}/{link['key']} follows, so {who} will still see the files"))
+            does = "will still see the files" if "to" in link else "can still use it"  # it may only receive
+            note(clean(f"note: {whose} to {bucket}/{link['key']} follows, so {who} {does}"))
 
 
 def _begin(announce: Callable[[str], Sequence[Mapping[str, Any]]]) -> Sequence[Mapping[str, Any]]:

@@ -21,6 +21,7 @@ if (player instanceof HTMLMediaElement) {
     // Without the codec of its picture, a browser plays a video's sound and reports no error.
     const blind = player instanceof HTMLVideoElement && player.readyState > 0 && !player.videoWidth;
     if (player.error || blind) document.getElementById("unplayable")?.removeAttribute("hidden");
+    if (player.error) player.controls = false; // they would show a spinner for ever
   };
   for (const event of ["error", "loadedmetadata"]) player.addEventListener(event, check);
   check();

@@ -128,7 +128,7 @@ async function newCodes() {
 /** Why a second factor cannot be switched on; "" if it can. @param {string} kind */
 function lacking(kind) {
   if (kind !== "email") return "";
-  return mails.value ? (user.value?.email ? "" : "Add an e-mail address first.") : "This cluster sends no mails.";
+  return mails.value ? (user.value?.email ? "" : "Needs a confirmed address.") : "This cluster sends no mails.";
 }
 
 /** This section of the account page. */

@@ -179,7 +179,7 @@ function stage(bucket, entry, { again, shown, left }) {
   const box = h(
     "div",
     { class: "large", "aria-busy": "true" },
-    h("p", { class: "soft" }, size(entry.size)),
+    h("p", { class: "soft" }, `Loading ${size(entry.size)}…`),
   );
   const fill = entry.shown === "text"
     ? reader(bucket, entry)
