@@ -86,6 +86,11 @@ BACKUP = dict.fromkeys(Backup.__annotations__, 0) | dict.fromkeys(("copied_up_to
     "name": "box", "to": "/disk", "state": "complete", "buckets": [], "left_out": [],
     "check": dict.fromkeys(BackupCheck.__annotations__, 0) | {"asked": LONG_AGO, "ended": LONG_AGO},
 }  # fmt: skip
+MOVE = (
+    {"id": "1", "bucket": "box", "to_bucket": "bucket", "state": "done", "complete": True}
+    | dict.fromkeys(("files", "bytes", "backup_bytes", "total", "moved", "left", "was_public"), 0)
+    | {"moves": [], "steps": [], "problems": [], "reason": None, "locked": None}
+)
 PLACE = SimpleNamespace(name="peer-1", directory=Path())
 PLAN = SimpleNamespace(
     name="box", into="box", amount=SimpleNamespace(objects=1, size=1, whole=True), exists=False, problem=""
@@ -324,6 +329,8 @@ class _Download(io.BytesIO):
 
 
 def _answer(path: str, body: bytes | None) -> dict[str, Any]:
+    if path.startswith("/v1/moves"):
+        return MOVE
     if path.startswith("/v1/cluster/damaged"):
         return {"objects": [OBJECT | {"bucket": "box", "found": LONG_AGO}]}
     route = path.partition("?")[0]
