@@ -43,14 +43,20 @@ class ApiServer(Server[ApiContext]):
         self.context.sites.refuse_site(call.request)
         headers = call.request.headers
         raw, _, query = call.request.raw_path.partition("?")
+        if _is_dav(raw) and not is_of_s3(call):
+            from peer.api.dav import server as dav  # late, to save the memory where nobody uses it
+
+            _check_headers(call)
+            return await dav.answer(call, raw)
+        if call.method == "OPTIONS" and raw in ("/", "*") and hdrs.ORIGIN not in headers:
+            from peer.api.dav import server as dav
+
+            return dav.options(call)
         if is_page(raw):
             if is_of_s3(call):
                 raise strayed(call)
             return await page(call, raw)
-        if CUSTOMER_KEY in headers and not is_of_s3(call):
-            raise Invalid(
-                "the API cannot encrypt or decrypt with your key (SSE-C); send this request to the S3 port"
-            )
+        _check_headers(call)
         if hdrs.ORIGIN in headers and (answer := check_origin(call)) is not None:
             return answer
         if raw in OPEN_PATHS:
@@ -72,8 +78,6 @@ class ApiServer(Server[ApiContext]):
             call.claimed_key = self.context.replica.epoch.root_access_key
         else:
             call.act_for(await self._sender(call, raw))
-        if hdrs.EXPECT in headers and headers[hdrs.EXPECT].lower() != "100-continue":
-            raise Invalid("Expect: only 100-continue is known here", code="ExpectationFailed", status=417)
         if query:
             call.query = parse_query(query)
         if raw.startswith(BUCKETS):
@@ -104,6 +108,10 @@ class ApiServer(Server[ApiContext]):
         raw = call.request.raw_path.partition("?")[0]
         if call.subject is None and raw.startswith(BUCKETS):
             call.subject = subject_in(raw)
+        if _is_dav(raw) and isinstance(error, AtollError) and not is_of_s3(call):
+            from peer.api.dav import server as dav
+
+            return dav.render(call, error)
         return super()._failed(call, error)
 
     def render(self, error: AtollError, request_id: str, method: str = "") -> web.Response:
@@ -120,6 +128,20 @@ class ApiServer(Server[ApiContext]):
             headers[REFUSAL.name] = refusal_header(str(error))
         body = b"" if method == "HEAD" else error_body(error, request_id, member_names(self.context.replica))
         return web.Response(status=error.status, body=body, headers=headers)
+
+
+def _is_dav(path: str) -> bool:
+    return path[:5] in ("/dav", "/dav/")
+
+
+def _check_headers(call: Call) -> None:
+    headers = call.request.headers
+    if CUSTOMER_KEY in headers and not is_of_s3(call):
+        raise Invalid(
+            "the API cannot encrypt or decrypt with your key (SSE-C); send this request to the S3 port"
+        )
+    if hdrs.EXPECT in headers and headers[hdrs.EXPECT].lower() != "100-continue":
+        raise Invalid("Expect: only 100-continue is known here", code="ExpectationFailed", status=417)
 
 
 def error_body(error: AtollError, request_id: str, names: Mapping[str, str]) -> bytes:

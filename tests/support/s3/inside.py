@@ -171,21 +171,26 @@ class Inside:
         return self.loop.run_until_complete(self._send(sent, ends))
 
     async def _send(self, sent: bytes, ends: bool) -> Answer:
-        connection = self._http()
-        wire = Wire(connection)
-        connection.connection_made(wire)
-        async with asyncio.timeout(ANSWER_S):
-            for at in range(0, len(sent), PIECE_BYTES):
-                await wire.reading.wait()
-                if wire.is_closing():
-                    break
-                connection.data_received(sent[at : at + PIECE_BYTES])
-            if ends and not wire.is_closing():
-                await wire.reading.wait()
-                if not connection.eof_received():
-                    wire.close()
-            await wire.closed.wait()
-        return answer_in(bytes(wire.sent))
+        return answer_in(await exchange(self._http, sent, ends))
+
+
+async def exchange(http: HttpServer, sent: bytes, ends: bool = True, within_s: float = ANSWER_S) -> bytes:
+    """Send bytes on a new connection, and return all that the server writes until it closes it."""
+    connection = http()
+    wire = Wire(connection)
+    connection.connection_made(wire)
+    async with asyncio.timeout(within_s):
+        for at in range(0, len(sent), PIECE_BYTES):
+            await wire.reading.wait()
+            if wire.is_closing():
+                break
+            connection.data_received(sent[at : at + PIECE_BYTES])
+        if ends and not wire.is_closing():
+            await wire.reading.wait()
+            if not connection.eof_received():
+                wire.close()
+        await wire.closed.wait()
+    return bytes(wire.sent)
 
 
 def _at_once(_: Any, work: Any, *arguments: Any) -> asyncio.Future[Any]:

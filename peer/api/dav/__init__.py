@@ -1,0 +1,13 @@
+"""WebDAV (RFC 4918, classes 1 and 2) under /dav/: a front over the same objects and the same gate. Start at `server`.
+
+server        method -> handler; OPTIONS; errors
+signin        Basic with an access key; tells browsers from devices
+documents     XML of requests and answers
+
+places        path -> bucket and key
+names         keys that are no file names
+visible       what the sender may know of
+
+mediatypes    types by extension
+placeholders  the empty file that some clients store first
+"""

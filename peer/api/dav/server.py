@@ -1,0 +1,51 @@
+"""Answers requests under /dav/: signs the device in, and passes the request to the handler of its method."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Final
+
+from aiohttp import web
+from peer.api.dav.places import Place, resolve
+
+from peer.api.context import Call
+from peer.api.dav.documents import DAV, document, element, escaped, status_of
+from peer.api.dav.signin import is_browser, sender
+from peer.api.errors import error_fields, member_names
+from peer.console.headers import STORED
+from peer.errors import AtollError
+from peer.http.errors import MethodNotAllowed, error_headers
+
+HANDLERS: Final[dict[str, Callable[[Call, Place], Awaitable[web.StreamResponse]]]] = {}
+METHODS: Final = ("OPTIONS", *HANDLERS)
+HEADERS: Final = STORED | {"Cross-Origin-Resource-Policy": "same-origin"}
+"""Of every answer (CONSOLE-2)."""
+
+
+async def answer(call: Call, path: str) -> web.StreamResponse:
+    """`path` is as it was sent."""
+    call.extra_headers |= HEADERS
+    if call.method not in METHODS:
+        raise MethodNotAllowed(call.method, METHODS)
+    call.operation = f"dav_{call.method.lower()}"
+    call.act_for(await sender(call))
+    if call.method == "OPTIONS":
+        return options(call)
+    return await HANDLERS[call.method](call, await resolve(call, path))
+
+
+def options(call: Call) -> web.Response:
+    """The same for every path. Windows asks at `/` too, without credentials."""
+    call.operation = "dav_options"
+    return web.Response(headers={"DAV": "1, 2", "MS-Author-Via": "DAV", "Allow": ", ".join(METHODS)})
+
+
+def render(call: Call, error: AtollError) -> web.Response:
+    """The answer for an error. A code in lower case names a precondition of RFC 4918."""
+    message = error_fields(error, member_names(call.context.replica))["message"]
+    status, headers = status_of(error), error_headers(error)
+    if is_browser(call):
+        return web.Response(status=status, text=message, headers=headers)
+    precondition = element(DAV + error.code) if error.code.islower() else ""
+    details = element("{urn:atoll}code", error.code) + element("{urn:atoll}message", escaped(message))
+    return document("error", precondition + details, status, headers)

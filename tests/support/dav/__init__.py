@@ -1,0 +1,1 @@
+"""WebDAV clients for tests."""
