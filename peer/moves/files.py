@@ -9,8 +9,9 @@ from typing import NamedTuple, Protocol
 from peer.access.actions import Action
 from peer.access.facts import PLAIN, Does
 from peer.access.gate import Permit
+from peer.objects import fields
 from peer.objects.conditions import Conditions
-from peer.objects.copies import Moved
+from peer.objects.copies import UNCHANGED, Changes, Moved
 from peer.objects.encryption.blocking import refuse_if_blocked
 from peer.objects.heads import NEVER, Found
 from peer.objects.lifecycle.rules import SETTING, Lifecycle
@@ -37,9 +38,16 @@ class FileMove(NamedTuple):
         return FileMove(asker, source, await asker.need(Action.PutObject, to_bucket, to_key, does=does))
 
     async def run(
-        self, found: Found, conditions: Conditions | None, operation: bytes, *, rename: bool
+        self,
+        found: Found,
+        conditions: Conditions | None,
+        operation: bytes,
+        *,
+        rename: bool,
+        changes: Changes = UNCHANGED,
     ) -> Moved:
-        """Judge what depends on the version, and move it. `conditions` apply to the target."""
+        """Judge what depends on the version, and move it. `conditions` apply to the target. Of `changes`, a rename
+        takes only the content type."""
         asker, source, target = self
         bucket, key, to_bucket, to_key = source.ask.bucket, source.ask.key, target.ask.bucket, target.ask.key
         await source.need_tags(found.head)
@@ -50,8 +58,9 @@ class FileMove(NamedTuple):
         target = await asker.need(Action.PutObject, to_bucket, to_key, does=does)
         if found.head.needs_key and to_bucket != bucket:
             refuse_if_blocked(await target.objects.buckets.find(to_bucket, fresh=True))
-        plain = partial(target.objects.copies.move, deletes=not source.own)
-        move = target.objects.renames.rename if renames else plain
+        deletes = not source.own or fields.ASIDE.of(changes.more) is not None
+        plain = partial(target.objects.copies.move, changes=changes, deletes=deletes)
+        move = partial(target.objects.renames.rename, content_type=changes.content_type) if renames else plain
         conditions = await target.guarded(conditions)
         return await move(found, to_bucket, to_key, conditions=conditions, operation=operation)
 

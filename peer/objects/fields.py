@@ -116,6 +116,8 @@ WENT = TupleField[tuple[str, bytes, str, str, int]]("went", By.NONE)
 """Of a delete marker that a rename has left: a `heads.Destination`."""
 ORIGIN = TupleField[tuple[int, int, bytes, bytes, Sequence[list[Any]]]]("origin", By.NONE)
 """Of a head that a rename has made: a `heads.Origin`."""
+ASIDE = TupleField[tuple[bytes, str]]("aside", By.NONE)
+"""Of the copy that a program keeps while it saves a file by WebDAV: the key and version that it duplicates."""
 PAIRED = TupleField[tuple[int, str, bytes]]("paired", By.NONE)
 """Of what a rewind has written outside its range (REWIND-4): its own `modified_us`, and the bucket and key in the range."""
 FOREIGN = TupleField[tuple[int, str]]("foreign", By.SAME_BYTES)

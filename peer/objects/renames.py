@@ -111,14 +111,21 @@ class Renames:
         self._replica = writes.replica
 
     async def rename(
-        self, source: Found, bucket: str, key: bytes, *, conditions: Conditions | None = None, operation: bytes = b""
-    ) -> Moved:  # fmt: skip
+        self,
+        source: Found,
+        bucket: str,
+        key: bytes,
+        *,
+        conditions: Conditions | None = None,
+        operation: bytes = b"",
+        content_type: str | None = None,
+    ) -> Moved:
         """Rename `source`, a current version with its inline bytes, or finish an interrupted rename to this target.
         `conditions` apply to the target. Raises Denied if the version is locked, and NotFound if it is gone; see
         `repeated` then. At format level 1, which has neither versions nor quotas, this is a move that keeps the time."""
         check_move(source, bucket, key)
         head = source.head
-        changes = Changes(metadata=_with_time(head), by=By.RENAME)
+        changes = Changes(content_type, metadata_with_time(head), by=By.RENAME)
         if self._replica.epoch.format_level < VERSIONS_LEVEL:
             return await self._copies.move(
                 source, bucket, key, changes, conditions=conditions, operation=operation
@@ -415,7 +422,7 @@ class Renames:
         return found
 
 
-def _with_time(head: Head) -> dict[str, str]:
+def metadata_with_time(head: Head) -> dict[str, str]:
     """The metadata of a version, with the file's time in it."""
     own = split(head.metadata)[1]
     return with_own(head.metadata, with_time(own, modified_ns(own, head.stored_us * 1000))) or {}

@@ -43,6 +43,7 @@ DECIDED: dict[Field[Any], tuple[object, tuple[bool, bool], bool]] = {
     fields.RESTORED: (8, NOT_AS_IT_IS, False),
     fields.AUTHOR: (b"bob", ANYWHERE, False),
     fields.PLACEHOLDER: (60, ANYWHERE, False),
+    fields.ASIDE: ((b"k", "v"), ANYWHERE, False),
 }
 RELEASED_FIELDS = list(DECIDED)[:20]
 RELEASED_HEAD = bytes.fromhex(
@@ -69,6 +70,11 @@ def test_a_head_with_all_fields_has_the_released_bytes() -> None:
 def test_the_author_has_its_stored_bytes() -> None:
     head = HEAD._replace(more=fields.AUTHOR.into(None, fields.GUEST))
     assert head.encode().endswith(b"\x81\xa6author\xc4\x05guest")
+
+
+def test_a_copy_that_is_set_aside_has_its_stored_bytes() -> None:
+    head = HEAD._replace(more=fields.ASIDE.into(None, (b"k", "v")))
+    assert head.encode().endswith(b"\x81\xa5aside\x92\xc4\x01k\xa1v")
 
 
 def test_each_kind_of_copy_carries_its_fields() -> None:
