@@ -76,8 +76,9 @@ SERIALS_LEVEL = _level(11, since="0.18.0", database=13, wire=12)
 TLS_VERSION_LEVEL = _level(12, since="0.19.0", database=14, wire=14)
 """s3:TlsVersion in bucket policies. Earlier software cannot read such a policy, and fails the requests to its bucket."""
 
-MOVES_LEVEL = _level(13, since="0.20.0", database=15, wire=15)
-"""Moves that the cluster finishes. Earlier software neither takes them over nor says which writes preceded them."""
+MOVES_LEVEL = DAV_LOCKS_LEVEL = _level(13, since="0.20.0", database=15, wire=15)
+"""Moves that the cluster finishes, and WebDAV locks. Earlier software neither takes moves over nor says which writes
+preceded them, and removes no expired locks."""
 
 READS: Final = max(NEEDS)
 """The highest level that this software reads. New clusters have it."""

@@ -10,4 +10,9 @@ visible       what the sender may know of
 
 mediatypes    types by extension
 placeholders  the empty file that some clients store first
+
+locks         LOCK, UNLOCK, lockdiscovery
+guard         checks a change against the locks and the If header
+ifheader      parses that header
+locktable     how locks are stored
 """

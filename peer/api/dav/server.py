@@ -6,17 +6,21 @@ from collections.abc import Awaitable, Callable
 from typing import Final
 
 from aiohttp import web
-from peer.api.dav.places import Place, resolve
 
 from peer.api.context import Call
+from peer.api.dav import locks
 from peer.api.dav.documents import DAV, document, element, escaped, status_of
+from peer.api.dav.places import Place, resolve
 from peer.api.dav.signin import is_browser, sender
 from peer.api.errors import error_fields, member_names
 from peer.console.headers import STORED
 from peer.errors import AtollError
 from peer.http.errors import MethodNotAllowed, error_headers
 
-HANDLERS: Final[dict[str, Callable[[Call, Place], Awaitable[web.StreamResponse]]]] = {}
+HANDLERS: Final[dict[str, Callable[[Call, Place], Awaitable[web.StreamResponse]]]] = {
+    "LOCK": locks.lock,
+    "UNLOCK": locks.unlock,
+}
 METHODS: Final = ("OPTIONS", *HANDLERS)
 HEADERS: Final = STORED | {"Cross-Origin-Resource-Policy": "same-origin"}
 """Of every answer (CONSOLE-2)."""
