@@ -179,6 +179,11 @@ def user_policies(page: Page) -> None:
     until(page, "may do only")
 
 
+def device_key(page: Page) -> None:
+    click("New key", "What is it for?")(page)
+    click("Create", "Your new key")(page)
+
+
 def check_key(page: Page) -> None:
     page.get_by_role("row", name="picture frame").get_by_role("button", name="Check").click()
     page.get_by_label("Bucket and key").press("End")
@@ -296,6 +301,7 @@ SCENES: Final = (
     Scene("bucket-missing", USER, "~buckets/no-such-bucket", "There is no bucket", costly=True),
     Scene("invited", "", "~invite/code/zoe", "Welcome", costly=True),
     Scene("you", USER, "~you", "laptop, restic"),
+    Scene("you-device-key", USER, "~you", "laptop, restic", device_key, costly=True),
     Scene("you-new-key", USER, "~you", "laptop, restic", click("New key", "What is it for?"), costly=True),
     Scene("folder-missing", USER, "{photos}/Iceland 2019/", "There is no folder", costly=True),
     Scene("upload", OTHER, "", "Upload", upload, costly=True),

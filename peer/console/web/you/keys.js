@@ -45,6 +45,19 @@ const authority = () =>
     )
     : Promise.resolve("");
 
+/** What a file manager or app asks for. @param {any} made */
+const forDevice = (made) => [
+  h("h3", {}, "For a file manager or phone app (WebDAV)"),
+  copyable("Address", `${location.origin}/dav/`),
+  copyable("Name", made.access_key),
+  copyable("Password", made.secret_key),
+  isSecureContext ? "" : h(
+    "p",
+    { class: "soft" },
+    "Without https, others on the network can read this password, and some devices refuse to connect.",
+  ),
+];
+
 /** Shows a new key. Its secret cannot be shown again. @param {any} made */
 async function tell(made) {
   const ca = await authority();
@@ -60,15 +73,13 @@ async function tell(made) {
   await dialog(
     "Your new key",
     [
-      h(
-        "p",
-        {},
-        "The secret is shown only now. Copy or save it, or paste the line of the program that you use into a terminal.",
-      ),
+      h("p", {}, "The secret is shown only now. Copy or save it."),
       copyable("Access key", made.access_key),
       copyable("Secret", made.secret_key),
       h("p", {}, saveButton(`atoll-key-${made.access_key.slice(-6).toLowerCase()}.json`, `${file}\n`)),
       ca ? h("p", {}, "Save the cluster's certificate, too, as ca.pem: ", saveButton("ca.pem", ca)) : "",
+      ...forDevice(made),
+      h("h3", {}, "To paste into a terminal"),
       ...lines(given).map(([name, line]) => copyable(name, line)),
       h(
         "p",
@@ -221,7 +232,7 @@ export function keys() {
       h("h2", {}, "Access keys"),
       h("button", { onclick: () => newKey(load).catch(fail) }, icon("plus"), "New key"),
     ),
-    h("p", { class: "soft" }, "With a key, programs use your drives: atoll, aws, rclone, restic and others."),
+    h("p", { class: "soft" }, "With a key, programs use your drives: file managers, phone apps, rclone and others."),
     show(h("div", {}), () => (found.value?.length ? table(found.value, load) : "")),
   );
 }
