@@ -10,6 +10,7 @@ description   the OpenAPI document, from the routes
 context       what the handlers use of a peer
 errors        errors as JSON
 strayed       answers S3 clients that use this port
+browsers      tells browsers from other clients
 arguments     JSON bodies and parameters
 paging        pages of records
 headers       headers about objects

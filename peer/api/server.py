@@ -8,6 +8,7 @@ from aiohttp import hdrs, web
 
 from peer.accounts.principal import ROOT, Principal
 from peer.api.accounts.console import SIGNED, check_origin, is_page, page, signed
+from peer.api.browsers import refuse_foreign_basic
 from peer.api.context import VIEW, ApiContext, Call
 from peer.api.declare import LINKS, encode
 from peer.api.errors import Error, Problem, error_fields, member_names
@@ -73,11 +74,13 @@ class ApiServer(Server[ApiContext]):
             return await signed(call, raw)
         elif TICKET in headers and raw.startswith("/v1/dev"):
             call.act_for(await holder(call, headers[TICKET]))
-        elif self.context.accounts.credentials.is_root(headers.get(hdrs.AUTHORIZATION)):
-            call.act_for(ROOT)
-            call.claimed_key = self.context.replica.epoch.root_access_key
         else:
-            call.act_for(await self._sender(call, raw))
+            refuse_foreign_basic(call)
+            if self.context.accounts.credentials.is_root(headers.get(hdrs.AUTHORIZATION)):
+                call.act_for(ROOT)
+                call.claimed_key = self.context.replica.epoch.root_access_key
+            else:
+                call.act_for(await self._sender(call, raw))
         if query:
             call.query = parse_query(query)
         if raw.startswith(BUCKETS):
@@ -121,8 +124,7 @@ class ApiServer(Server[ApiContext]):
             return web.Response(status=error.status, body=content, content_type="application/xml")
         headers = {"Content-Type": "application/json", **error_headers(error)}
         if error.status == 401:
-            # Basic is accepted too, but not offered: a browser would ask for the key, and then send it with every request
-            # that any page makes to this address.
+            # Basic is accepted too, but not offered (BASIC-1).
             headers.setdefault("WWW-Authenticate", 'Bearer realm="atoll"')
         if method == "HEAD" and error.status == 403:
             headers[REFUSAL.name] = refusal_header(str(error))

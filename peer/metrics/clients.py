@@ -45,7 +45,7 @@ def of_requests(apis: Sequence[Requests]) -> Families:
             ((api.api, name), one.took)
             for api in apis
             for name, one in api.operations.items()
-            if name != STREAMS
+            if name != STREAMS and (one.codes or not name.startswith("dav_"))  # 200 series that few need
         ),
     )
     for family, name, text, field in (

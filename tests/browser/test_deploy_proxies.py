@@ -11,6 +11,7 @@ import secrets
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -20,6 +21,7 @@ from cryptography.x509 import load_pem_x509_certificate
 
 from tests.support.cluster.tools import MIB
 from tests.support.console.browser import CHROMIUM, MISSING, browsers, load_rest, page_of, until
+from tests.support.dav.client import basic
 from tests.support.deploy.proxy_world import CLIENT, DOMAIN, FILES, S3, Machines, Proxy, proxy_for
 from tests.support.s3.programs import aws, rclone, same
 from tests.support.waiting import wait_until
@@ -81,6 +83,25 @@ def test_both_ports_work_past_two_dead_peers_and_know_the_client(lone: Machines,
         link = proxy.call(FILES, "POST", "/v1/shares", asked, Authorization=lone.authorization).json["url"]
         assert link.startswith(proxy.url(FILES) + "/s/")
         assert proxy.call(FILES, "GET", urlsplit(link).path).body == body
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", PROXIES)
+def test_webdav_passes(lone: Machines, name: str) -> None:
+    with proxy_for(lone, name) as proxy:
+        ask = partial(proxy.call, FILES, Authorization=basic(":".join(lone.credentials)))
+        drive, body = f"/dav/{new_bucket(proxy)}", os.urandom(2 * MIB)
+        assert proxy.call(FILES, "OPTIONS", "/").headers["dav"] == "1, 2"
+        assert proxy.call(FILES, "PUT", f"{drive}/a", body).headers["www-authenticate"].startswith("Basic")
+        assert ask("MKCOL", f"{drive}/d").status == 201
+        assert ask("PUT", f"{drive}/d/a%20%25", iter([body])).status == 201
+        assert ask("MOVE", f"{drive}/d", Destination=f"{proxy.url(FILES)}{drive}/e").status == 201
+        assert b"/e/a%20%25<" in ask("PROPFIND", f"{drive}/e", Depth="1").body
+        assert ask("GET", f"{drive}/e/a%20%25").body == body
+        wish = '<lockinfo xmlns="DAV:"><lockscope><exclusive/></lockscope><locktype><write/></locktype></lockinfo>'
+        token = ask("LOCK", f"{drive}/e", wish).headers["lock-token"]
+        assert ask("DELETE", f"{drive}/e").status == 423
+        assert ask("DELETE", f"{drive}/e", If=f"({token})").status == 204
 
 
 @pytest.mark.slow

@@ -21,6 +21,7 @@ from peer.accounts.passes import PASS_S, PREFIX, SIGNED_S, VIEWS
 from peer.accounts.principal import Principal
 from peer.api.accounts.auth import Me, me
 from peer.api.arguments import decode
+from peer.api.browsers import is_own_page
 from peer.api.context import Call
 from peer.api.data.archives import ARCHIVES, get_signed_archive
 from peer.api.data.objects import get_object
@@ -54,7 +55,7 @@ async def page(call: Call, path: str) -> web.StreamResponse:
     """Answer with a static file of the console. Raises NotFound, and Denied (405) for methods other than GET and
     HEAD."""
     if call.method not in ("GET", "HEAD"):
-        raise Denied("the page can only be read; use GET", status=405)
+        raise Denied("the page can only be read; use GET, or for WebDAV add /dav/ to the address", status=405)
     if path in PAGES:
         return _sent(
             call, pages().front, page_headers(call.context.endpoints.origins) | {"Cache-Control": "no-cache"}
@@ -174,7 +175,7 @@ async def enter_console(call: Call, body: Visit) -> web.StreamResponse:
     words = (given or "").partition(" ")[2]
     cookie, path = _cookie(call)
     token = cookie_of(request.headers, cookie)
-    if given is None and not _is_own(call):
+    if given is None and not is_own_page(call):
         token = ""
     ends = body.leave is not None
     principal: Principal | None = None
@@ -237,16 +238,6 @@ def over_tls(call: Call) -> bool:
     is not trusted this is inferred from the request's Origin, or else from the cluster's public URL."""
     origin = call.request.headers.get("Origin")
     return call.request.secure or by_https(origin, call.context.accounts.public_url)
-
-
-def _is_own(call: Call) -> bool:
-    """Whether a page of this cluster sends the request: its Origin is the API of a member, or matches its Host. A
-    cookie alone does not prove that (CONSOLE-3)."""
-    origin = call.request.headers.get("Origin")
-    host = call.request.headers.get("Host", "")
-    return origin is not None and (
-        origin in call.context.endpoints.origins or origin.partition("://")[2] == host
-    )
 
 
 # --- addresses for downloads

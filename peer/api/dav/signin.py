@@ -1,7 +1,4 @@
-"""Signs a device in: Basic, with an access key as name and its secret as password.
-
-BASIC-1  A browser is never challenged. It would keep the key, and send it with requests that other sites cause.
-"""
+"""Signs a device in: Basic, with an access key as name and its secret as password."""
 
 from __future__ import annotations
 
@@ -11,6 +8,7 @@ from contextlib import suppress
 from typing import Final
 
 from peer.accounts.principal import ROOT, Principal
+from peer.api.browsers import is_browser
 from peer.api.context import Call
 from peer.errors import Denied, Invalid
 from peer.http.bodies import Body
@@ -22,7 +20,7 @@ _HOW: Final = "the name and password from New key on Atoll's web page, not those
 
 async def sender(call: Call) -> Principal:
     """The holder of the request's access key. Cookies, sessions and Bearer do not count. Raises Denied: 401, on which
-    a device asks its user again, but 403 for a browser."""
+    a device asks its user again, but 403 for a browser (BASIC-1)."""
     access_key, secret = _basic(call.request.headers.get("Authorization", ""))
     why = f"sign in with {_HOW}"
     if access_key:
@@ -41,20 +39,6 @@ async def sender(call: Call) -> Principal:
     await _discard_body(call)
     call.extra_headers["WWW-Authenticate"] = CHALLENGE
     raise Denied(why, code="InvalidCredentials" if access_key else "Unauthorized", status=401)
-
-
-def is_browser(call: Call) -> bool:
-    """Browsers send Origin with every method but GET and HEAD. So the User-Agent matters only for these two, and apps
-    that borrow a browser's are still challenged at their first OPTIONS or PROPFIND. Sec-Fetch-Dest alone would miss
-    plain HTTP."""
-    headers = call.request.headers
-    if "Origin" in headers:
-        return True
-    return call.method in ("GET", "HEAD") and (
-        "Sec-Fetch-Dest" in headers
-        or "Upgrade-Insecure-Requests" in headers
-        or "Gecko" in headers.get("User-Agent", "")
-    )
 
 
 def _basic(header: str) -> tuple[str, str]:
