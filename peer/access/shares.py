@@ -4,7 +4,7 @@ PEOPLE-2  A share gives no more than its maker may do at that time, as a member 
 PEOPLE-3  A share only adds. A Deny of the bucket's policy binds, as do the recipient's own grants and policies.
 PEOPLE-4  A viewer reads and lists current versions. An editor also stores and deletes, while the bucket keeps versions.
     Neither removes or changes a version, so they destroy nothing. Over WebDAV an editor may finish its own upload
-    (PLACEHOLDER-1).
+    (PLACEHOLDER-1, DAVTIME-1).
 PEOPLE-5  A recipient learns no name and no total from outside its shares. Without a share, the API finds no bucket.
 PEOPLE-6  What a recipient stores counts for the share's maker (`callers.payer`).
 PEOPLE-7  An editor leads a link or share only within one folder that it may edit, and never a share that it has received.

@@ -24,6 +24,11 @@ def mtime_text(modified_ns: int) -> str:
     return ("-" if modified_ns < 0 else "") + f"{whole}.{part:09}".rstrip("0").rstrip(".")
 
 
+def is_mtime(text: str) -> bool:
+    """Whether this is a valid value of the entry `mtime`."""
+    return _SECONDS.fullmatch(text) is not None
+
+
 def with_time(metadata: Mapping[str, str], modified: int) -> dict[str, str]:
     """A copy of the metadata with the entry `mtime` for `modified` (ns since 1970). An existing `mtime` is kept, and
     none is added if the total would exceed METADATA_BYTES."""

@@ -8,6 +8,8 @@ places        path -> bucket and key
 names         keys that are no file names
 visible       what the sender may know of
 
+files         GET, HEAD, PUT
+patches       PROPPATCH: file times
 mediatypes    types by extension
 placeholders  the empty file that some clients store first
 

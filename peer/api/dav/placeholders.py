@@ -66,7 +66,7 @@ def is_own(call: Call, head: Head) -> bool:
 
 
 async def drop(call: Call, bucket: str, key: bytes, head: Head) -> None:
-    """Remove a replaced placeholder from history if possible. There is no event: receivers would take the file for deleted."""
+    """Try to remove a replaced placeholder. There is no event: receivers would take the file for deleted."""
     if head.is_null:
         return
     unchanged = Conditions(judged=head, old=True)

@@ -10,6 +10,8 @@ from aiohttp import web
 from peer.api.context import Call
 from peer.api.dav import locks
 from peer.api.dav.documents import DAV, document, element, escaped, status_of
+from peer.api.dav.files import get, put
+from peer.api.dav.patches import proppatch
 from peer.api.dav.places import Place, resolve
 from peer.api.dav.signin import is_browser, sender
 from peer.api.errors import error_fields, member_names
@@ -18,6 +20,10 @@ from peer.errors import AtollError
 from peer.http.errors import MethodNotAllowed, error_headers
 
 HANDLERS: Final[dict[str, Callable[[Call, Place], Awaitable[web.StreamResponse]]]] = {
+    "GET": get,
+    "HEAD": get,
+    "PUT": put,
+    "PROPPATCH": proppatch,
     "LOCK": locks.lock,
     "UNLOCK": locks.unlock,
 }
