@@ -464,6 +464,11 @@ class Link(NamedTuple):
         """Whether it has ended because its files are gone."""
         return self.moving is not None and self.moving.has_ended
 
+    @property
+    def is_partial(self) -> bool:
+        """Whether its folder may lack files, because a move or deletion has begun and is not done."""
+        return self.is_prefix and self.moving is not None and not self.lost_files
+
     def noting(self, moving: Moving | None) -> Link:
         return updated(self, {MOVING: moving})
 

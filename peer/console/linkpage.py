@@ -58,6 +58,7 @@ class Sender(NamedTuple):
     name: str = ""
     until_us: int = 0
     left: int | None = None
+    is_moving: bool = False
 
 
 class Place(NamedTuple):
@@ -381,6 +382,8 @@ def _terms(sender: Sender) -> str:
         terms.append(f"The link works until {_day(sender.until_us, ', %H:%M UTC')}.")
     if sender.left is not None:
         terms.append(f"{'One download is' if sender.left == 1 else f'{sender.left:,} downloads are'} left.")
+    if sender.is_moving:
+        terms.append("<strong>This folder is being moved or deleted, so files may be missing.</strong>")
     return f'<p class="soft">{" ".join(terms).strip()}</p>' if any(terms) else ""
 
 

@@ -146,6 +146,8 @@ class Share(Struct, kw_only=True):
     """With `receive`: the bytes that have arrived, also if they were deleted since."""
     new: str | UnsetType = UNSET
     """A mark for seeShares, while you have not looked at a share that you received, or at your link's latest files."""
+    partial: bool | UnsetType = UNSET
+    """Its folder may lack files, because a move or deletion has begun and is not done."""
 
 
 class Shares(Struct):

@@ -418,7 +418,7 @@ def _sender(call: Call, link: Link) -> Sender:
     if link.most and link.used >= link.most:
         raise used_up()
     name = "" if link.user == ROOT_USER else call.principal.name
-    return Sender(name, link.until_us, link.most - link.used if link.most else None)
+    return Sender(name, link.until_us, link.most - link.used if link.most else None, link.is_partial)
 
 
 async def _beginning(permit: Permit, found: Found) -> str:

@@ -348,6 +348,7 @@ def _share(call: Call, link: Link, other: str | None = None, to: SharedWith | Un
         downloads=link.most or None,
         used=link.used,
         files_gone=link.lost_files or UNSET,
+        partial=link.is_partial or UNSET,
         to=to,
         edit=UNSET if link.to is None else link.edit,
         receive=intake.most if intake else UNSET,

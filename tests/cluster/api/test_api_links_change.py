@@ -185,6 +185,24 @@ def test_after_a_stopped_move_a_link_does_not_go_to_a_folder_that_has_got_other_
     assert team.shows(link) == ENDED
 
 
+def test_a_half_moved_folder_says_that_files_may_be_missing(team: Team) -> None:
+    team.put("d/a", "d/b")
+    link = team.share("d/")
+    name, recipient = team.api.user()
+    team.share("d/", user=name)
+
+    def warnings() -> tuple[bool, bool]:
+        (share,) = team.open("/v1/shares?received=true", Authorization=f"Bearer {recipient}").json["shares"]
+        return b"may be missing" in team.open(link["url"], Accept="text/html").body, "partial" in share
+
+    assert warnings() == (False, False)
+    team.announce("begin", "d/", "e/")
+    team.rename("d/a", "e/a")
+    assert warnings() == (True, True)
+    team.rename("d/b", "e/b")
+    assert warnings() == (False, False)
+
+
 def test_a_move_that_begins_again_names_a_link_whose_new_name_was_taken_meanwhile(team: Team) -> None:
     team.put("d/a")
     team.share("d/")

@@ -6,7 +6,7 @@ import { cannot, isOlder } from "../../link/older.js";
 import { driveNamed } from "./drives.js";
 
 /** `user`: who shares it. `title`: of the drive, if all of it is shared. `to`: missing if it is for a group.
- * @typedef {{id: string, user: string, bucket: string, key?: string, prefix?: string, edit: boolean, created: string, title?: string, to?: {user: string}}} Received */
+ * @typedef {{id: string, user: string, bucket: string, key?: string, prefix?: string, edit: boolean, created: string, title?: string, partial?: boolean, to?: {user: string}}} Received */
 
 export const received = signal(/** @type {Received[]} */ ([]));
 /** Why `received` could not be read last time; "" if it could. */

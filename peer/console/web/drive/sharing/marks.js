@@ -7,6 +7,7 @@ import { icon } from "../../core/icons.js";
 import { driveNamed, drives } from "../drives/drives.js";
 import { folderAround } from "../listing/names.js";
 import { jobs, namesIn } from "../drives/moving.js";
+import { received } from "../drives/received.js";
 import { opens, recipient, targetOf } from "./reach.js";
 import { linksInto } from "./shared.js";
 import { viewers, visibleTo } from "./viewers.js";
@@ -45,7 +46,8 @@ export function marks(bucket, key, by_acl) {
     const granted = Object.entries(driveNamed(bucket)?.granted ?? {}).filter(([, rule]) => publicPart(rule, key));
     const by_policy = `The drive's policy admits ${listed(granted.map(([who]) => who))}`;
     const job = jobs.value.findLast((job) => namesIn(job, bucket).includes(key));
-    const moving = job?.state === "running" ? "Moving" : job?.moved && "Partly moved";
+    const partial = received.value.some((share) => share.partial && share.bucket === bucket && share.prefix === key);
+    const moving = job?.state === "running" ? "Moving" : (job?.moved || partial) && "Partly moved";
     return [
       moving ? mark("public", true, moving, "Some files are in the old place, and some in the new one", "move") : "",
       granted.length && !links.length ? mark("shared", !key, "Shared", by_policy, "people") : "",
