@@ -27,8 +27,17 @@ from peer.objects.store import ObjectPut
 
 EXPECTED_LENGTH: Final = "X-Expected-Entity-Length"
 FILE_TIME: Final = "X-OC-Mtime"
-_FOLDER_METHODS: Final = tuple(
-    ["OPTIONS", "GET", "HEAD", "PROPFIND", "PROPPATCH", "DELETE", "COPY", "MOVE", "LOCK", "UNLOCK"]
+_FOLDER_METHODS: Final = (
+    "OPTIONS",
+    "GET",
+    "HEAD",
+    "PROPFIND",
+    "PROPPATCH",
+    "DELETE",
+    "COPY",
+    "MOVE",
+    "LOCK",
+    "UNLOCK",
 )
 
 
