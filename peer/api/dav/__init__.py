@@ -7,6 +7,7 @@ documents     XML of requests and answers
 places        path -> bucket and key
 names         keys that are no file names
 visible       what the sender may know of
+properties    PROPFIND
 
 files         GET, HEAD, PUT
 patches       PROPPATCH: file times

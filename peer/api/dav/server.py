@@ -13,6 +13,7 @@ from peer.api.dav.documents import DAV, document, element, escaped, status_of
 from peer.api.dav.files import get, put
 from peer.api.dav.patches import proppatch
 from peer.api.dav.places import Place, resolve
+from peer.api.dav.properties import propfind
 from peer.api.dav.signin import is_browser, sender
 from peer.api.errors import error_fields, member_names
 from peer.console.headers import STORED
@@ -23,6 +24,7 @@ HANDLERS: Final[dict[str, Callable[[Call, Place], Awaitable[web.StreamResponse]]
     "GET": get,
     "HEAD": get,
     "PUT": put,
+    "PROPFIND": propfind,
     "PROPPATCH": proppatch,
     "LOCK": locks.lock,
     "UNLOCK": locks.unlock,

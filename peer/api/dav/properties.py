@@ -1,0 +1,168 @@
+"""PROPFIND: the properties of a file, or of a folder and its entries."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import AsyncIterator
+from typing import Final, NamedTuple, TypeAlias
+
+from aiohttp import web
+
+from peer.access.actions import Action
+from peer.api.context import Call
+from peer.api.dav import places, visible
+from peer.api.dav.documents import (
+    DAV,
+    element,
+    escaped,
+    malformed,
+    propstat,
+    read_document,
+    response,
+    stream_multistatus,
+)
+from peer.api.dav.locks import SUPPORTED, Discovery
+from peer.api.dav.mediatypes import shown_type
+from peer.api.dav.places import ROOT, Entry, Place
+from peer.base.filetimes import changed_us
+from peer.base.times import iso_time
+from peer.bucketsettings.table import TITLE
+from peer.errors import AtollError, Denied, NotFound, invalid_argument
+from peer.http.headers import http_time
+from peer.http.urls import decode_name
+from peer.objects.heads import Bucket
+
+Properties: TypeAlias = dict[str, str]
+"""Tag -> content, as XML."""
+_NAME: Final = DAV + "displayname"
+_LOCKS: Final = DAV + "lockdiscovery"
+_USED: Final = DAV + "quota-used-bytes"
+_AVAILABLE: Final = DAV + "quota-available-bytes"
+_STALLING_DARWIN: Final = (24, 4)
+"""From macOS 15.4 on, mounting stalls if the server reports quotas."""
+
+
+class Wanted(NamedTuple):
+    """The properties that a request asks for."""
+
+    named: tuple[str, ...] = ()
+    all: bool = True
+    values: bool = True
+
+    def render(self, href: str, properties: Properties) -> str:
+        tags = properties if self.all else [tag for tag in self.named if tag in properties]
+        present = "".join([element(tag, properties[tag] if self.values else "") for tag in tags])
+        missing = "".join([element(tag) for tag in self.named if tag not in properties])
+        xml = propstat(present) if present or not missing else ""
+        return response(href, xml + propstat(missing, 404) if missing else xml)
+
+
+async def propfind(call: Call, place: Place) -> web.StreamResponse:
+    call.subject = (place.bucket, place.key, None) if place.bucket else None
+    wanted = await _read_wanted(call)
+    depth = call.request.headers.get("Depth", "infinity").lower()
+    if depth not in ("0", "1", "infinity"):
+        raise invalid_argument(f"Depth must be 0 or 1, not {depth[:80]!r}")
+    if (entry := await places.find(call, place)) is None:
+        await _need_to_know(call, place)
+        raise NotFound(f"there is no file or folder at {decode_name(place.href)[:200]!r}", code="NoSuchKey")
+    if entry.is_folder and depth == "infinity":
+        raise Denied("folders are listed one at a time; send Depth: 1", code="propfind-finite-depth")
+    describe = _in_drive if place.bucket else _drives
+    return await stream_multistatus(call, describe(call, entry, wanted, entry.is_folder and depth == "1"))
+
+
+async def _read_wanted(call: Call) -> Wanted:
+    if (document := await read_document(call, "propfind")) is None:
+        return Wanted()
+    kinds = [kind for kind in ("allprop", "propname", "prop") if document.find(DAV + kind) is not None]
+    if len(kinds) != 1:
+        raise malformed("it must have one of allprop, propname and prop")
+    named = document.iterfind(f"{DAV}prop/*" if kinds == ["prop"] else f"{DAV}include/*")
+    return Wanted(tuple(dict.fromkeys(name.tag for name in named)), kinds != ["prop"], kinds != ["propname"])
+
+
+async def _need_to_know(call: Call, place: Place) -> None:
+    """Raise Denied if a name may be hidden and not missing, or a client that syncs would delete its copy. On the way to
+    an entrance, all other names count as missing."""
+    bucket, parent = place.bucket, place.parent.prefix
+    if await visible.may_list(call, bucket, parent) or not await visible.has_entrance(call, bucket, parent):
+        await call.need(Action.ListBucket, bucket, does=visible.listing(place.prefix))
+
+
+async def _drives(call: Call, root: Entry, wanted: Wanted, lists: bool) -> AsyncIterator[str]:
+    properties = _properties(root, call.context.replica.env.wall_us()) | {_NAME: "Atoll"}
+    yield wanted.render(ROOT, properties | await _quota(call, "", wanted))
+    if lists:
+        async for bucket in visible.drives(call):
+            drive = Entry(Place(bucket.name, b"", b"", ROOT + bucket.name, slash=True), None)
+            yield wanted.render(
+                drive.href, _properties(drive, bucket.created_us) | await _title(call, bucket)
+            )
+
+
+async def _in_drive(call: Call, first: Entry, wanted: Wanted, lists: bool) -> AsyncIterator[str]:
+    bucket = await visible.drive(call, first.place.bucket)
+    locks = await Discovery.of(call, first.place) if wanted.all or _LOCKS in wanted.named else None
+
+    def render(entry: Entry, more: Properties) -> str:
+        locking = {DAV + "supportedlock": SUPPORTED, _LOCKS: locks.xml(entry) if locks else ""}
+        return wanted.render(entry.href, _properties(entry, bucket.created_us) | locking | more)
+
+    more = await _title(call, bucket) if first.place.is_top else {}
+    if first.is_folder and bucket.tenant == call.principal.caller.tenant:  # PEOPLE-5
+        more |= await _quota(call, bucket.name, wanted)
+    yield render(first, more)
+    if lists:
+        async for entry in places.children(call, first.place):
+            yield render(entry, {})
+
+
+def _properties(entry: Entry, folder_us: int) -> Properties:
+    """A folder has no time of its own, but some clients need one."""
+    place, head = entry
+    time_us = changed_us(head.metadata, head.stored_us) if head else folder_us
+    properties = {
+        _NAME: escaped(decode_name(place.path.rpartition("/")[2])),
+        DAV + "resourcetype": "" if head else "<D:collection/>",
+        DAV + "getlastmodified": http_time(time_us),
+        DAV + "creationdate": iso_time(time_us).partition(".")[0] + "Z",
+    }
+    if head:
+        properties[DAV + "getcontentlength"] = str(head.size)
+        properties[DAV + "getcontenttype"] = escaped(shown_type(place.key, head.content_type))
+        properties[DAV + "getetag"] = f'"{head.etag}"'
+    return properties
+
+
+async def _title(call: Call, bucket: Bucket) -> Properties:
+    """Not for who has received only a part of the drive (PEOPLE-5), nor for Windows, where a title may be no file name."""
+    if not (title := (bucket.more or {}).get(TITLE.name)) or places.is_windows(call):
+        return {}
+    knows = bucket.tenant == call.principal.caller.tenant or await visible.may_list(call, bucket.name, b"")
+    return {_NAME: escaped(title)} if knows else {}
+
+
+async def _quota(call: Call, bucket: str, wanted: Wanted) -> Properties:
+    """RFC 4331, by the tightest of the limits that the sender may know. Without a limit, only the used bytes."""
+    if {_USED, _AVAILABLE}.isdisjoint(wanted.named) or _stalls_on_quota(call):
+        return {}
+    try:
+        permit = await call.need(Action.ListAllMyBuckets)
+        report = await call.context.accounts.reports.for_sender(
+            call.principal, "", 1, lambda name: name == bucket, totals=permit.shows_totals
+        )
+    except AtollError:
+        return {}  # the folder opens without these figures
+    lines = [*(line for _, line in report.buckets), *report.tenants, *report.users]
+    if limited := [
+        (line.limits.bytes - line.held.bytes, line.held.bytes) for line in lines if line.limits.bytes
+    ]:
+        available, used = min(limited)
+        return {_USED: str(used), _AVAILABLE: str(max(0, available))}
+    return {_USED: str(lines[0].held.bytes)} if lines else {}
+
+
+def _stalls_on_quota(call: Call) -> bool:
+    darwin = re.search(r"Darwin/(\d{1,3})\.(\d{1,3})", call.request.headers.get("User-Agent", ""))
+    return places.is_finder(call) and (not darwin or (int(darwin[1]), int(darwin[2])) >= _STALLING_DARWIN)
