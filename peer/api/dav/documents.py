@@ -28,6 +28,7 @@ MAX_NAME: Final = 256
 PIECE_CHARACTERS: Final = 64 * 1024
 _TYPE: Final = {"Content-Type": "application/xml; charset=utf-8"}
 _START: Final = '<?xml version="1.0" encoding="utf-8"?>\n<D:{} xmlns:D="DAV:">'
+_PREFIXES: Final = {"DAV:": "D", "http://www.w3.org/XML/1998/namespace": "xml"}
 _NOT_XML: Final = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\uffff]")
 
 # --- reading
@@ -91,8 +92,8 @@ def escaped(text: str) -> str:
 def element(tag: str, xml: str = "") -> str:
     """An element around `xml`. `tag` is in ElementTree's form, `{namespace}name`."""
     namespace, _, name = tag.removeprefix("{").rpartition("}")
-    if namespace == "DAV:":
-        name = start = f"D:{name}"
+    if namespace in _PREFIXES:
+        name = start = f"{_PREFIXES[namespace]}:{name}"
     else:
         start = f'{name} xmlns="{escaped(namespace)}"'
     return f"<{start}>{xml}</{name}>" if xml else f"<{start}/>"

@@ -4,17 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from typing import Final
+from urllib.parse import unquote_to_bytes
 
 from aiohttp import web
 
+from peer.api.browsers import is_browser
 from peer.api.context import Call
 from peer.api.dav import locks
 from peer.api.dav.documents import DAV, document, element, escaped, status_of
 from peer.api.dav.files import get, put
 from peer.api.dav.patches import proppatch
-from peer.api.dav.places import Place, resolve
+from peer.api.dav.places import ROOT, Place, resolve
 from peer.api.dav.properties import propfind
-from peer.api.dav.signin import is_browser, sender
+from peer.api.dav.signin import sender
 from peer.api.errors import error_fields, member_names
 from peer.console.headers import STORED
 from peer.errors import AtollError
@@ -40,10 +42,14 @@ async def answer(call: Call, path: str) -> web.StreamResponse:
     if call.method not in METHODS:
         raise MethodNotAllowed(call.method, METHODS)
     call.operation = f"dav_{call.method.lower()}"
+    bucket, _, key = path[len(ROOT) :].partition("/")
+    call.subject = bucket, unquote_to_bytes(key.encode(errors="replace")), None  # for the log of a refusal
     call.act_for(await sender(call))
     if call.method == "OPTIONS":
         return options(call)
-    return await HANDLERS[call.method](call, await resolve(call, path))
+    place = await resolve(call, path)
+    call.subject = place.bucket, place.prefix if place.slash else place.key, None
+    return await HANDLERS[call.method](call, place)
 
 
 def options(call: Call) -> web.Response:
