@@ -16,6 +16,7 @@ from peer.accounts.sweep import Sweep, rules
 from peer.alerts.service import Alerts
 from peer.api.context import OPERATIONS, ApiContext
 from peer.api.data.moves import log_file
+from peer.api.dav.locktable import LockTable
 from peer.api.operators.encryption import encrypt_bucket
 from peer.api.operators.health import minio_status
 from peer.api.server import ApiServer
@@ -398,7 +399,11 @@ class Assembly:
                 kind.fresh.stamps = sources.board.stamps
         objects.obey(self.accounts.quotas)
         self.mover = Mover(self.replica, self.rows, objects, self.accounts, log_file)
-        over = [*rules(self.accounts, objects.buckets), self.mover.records.expiry]
+        over = [
+            *rules(self.accounts, objects.buckets),
+            self.mover.records.expiry,
+            LockTable(self.replica).expiry,
+        ]
         sweep = Sweep(self.replica, self.rows, over, pass_every_s=config.upkeep_every_s)
         targets = Targets(self.replica, self.accounts.sealer, Webhooks())
         sender = Sender(self.replica, self.rows, objects, targets)

@@ -52,7 +52,7 @@ class Guard:
         self._valid: dict[str, set[str]] = {}
         self._etags: dict[str, str] = {}
         self._locks: dict[str, list[Lock]] = {}  # by bucket
-        self._needs: dict[Place, tuple[bool, bool]] = {}
+        self._needs: list[tuple[Place, bool, bool]] = []
         self._ending: dict[Place, list[Lock]] = {}
 
     @classmethod
@@ -75,7 +75,10 @@ class Guard:
     async def need(self, place: Place, *, removes: bool = False, tokenless: bool = False) -> None:
         """Raise Conflict (423) if a lock forbids the change. `removes`: the name goes, with all below it. `tokenless`: the
         sender's own locks forbid nothing."""
-        self._needs[place] = removes, tokenless
+        self._needs.append((place, removes, tokenless))
+        await self._check(place, removes, tokenless)
+
+    async def _check(self, place: Place, removes: bool, tokenless: bool) -> None:
         if not (locks := _near(await self._read(place.bucket), place)):
             return
         entry = await find(self._call, place)
@@ -98,8 +101,8 @@ class Guard:
         """Repeat each `need` with the present locks. Also refuse if one of the sender's has ended, because somebody else
         may have written since."""
         earlier, self._locks = self._locks, {}
-        for place, (removes, tokenless) in list(self._needs.items()):
-            await self.need(place, removes=removes, tokenless=tokenless)
+        for need in self._needs:
+            await self._check(*need)
         for bucket, locks in earlier.items():
             ids = {lock.id for lock in await self._read(bucket)}
             if any(lock.id not in ids and self._is_submitted(lock) for lock in locks):
@@ -129,6 +132,7 @@ class Guard:
             with suppress(AtollError):
                 bucket = await bucket_id(self._call, place.bucket)
                 await LockTable(self._call.context.replica).remove(bucket, locks)
+                self._tokens -= {lock.token for lock in locks}
 
     async def _read(self, bucket: str) -> list[Lock]:
         if bucket not in self._locks:

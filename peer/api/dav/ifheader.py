@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 from peer.errors import invalid_argument
 
 MAX_RESOURCES: Final = 64
+MAX_TERMS: Final = 256
 # Windows may send a token without its angle brackets.
 _TERM: Final = re.compile(
     r'\s*+((?i:not)\s*+)?+(?:<([^<>\s]++)>|(opaquelocktoken:[\w-]++)|\[\s*+(W/)?+("[^"]*+"|[^"\]\s]++)\s*+\])'
@@ -57,4 +58,6 @@ def parse_if(header: str) -> list[Clause]:
         raise invalid_argument(f'If: {header[at : at + 80]!r} is not a list such as (<token> ["etag"])')
     if len({clause.resource for clause in clauses}) > MAX_RESOURCES:
         raise invalid_argument(f"If names more than {MAX_RESOURCES} files; unlock some first")
+    if sum(len(clause.terms) for clause in clauses) > MAX_TERMS:
+        raise invalid_argument(f"If has more than {MAX_TERMS} tokens and ETags; send fewer")
     return clauses

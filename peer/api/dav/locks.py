@@ -24,7 +24,7 @@ from peer.api.dav.guard import Guard, applies, bucket_id, clauses_of, failed, is
 from peer.api.dav.locktable import MAX_TIMEOUT_S, Lock, LockTable
 from peer.api.dav.places import Entry, Place, find, href_of
 from peer.base.times import SECOND_US
-from peer.errors import AtollError, Conflict, Denied, invalid_argument
+from peer.errors import AtollError, Conflict, Denied, Unavailable, invalid_argument
 from peer.moves.records import is_folder
 from peer.objects.names import check_key
 
@@ -51,7 +51,8 @@ async def lock(call: Call, place: Place) -> web.Response:
     guard = await Guard.of(call, place)
     if entry is None:
         check_key(place.key)
-        if place.slash or not await find(call, place.parent):
+        sees_parent = await visible.may_list(call, place.bucket, place.parent.prefix)
+        if place.slash or (sees_parent and not await find(call, place.parent)):
             raise Conflict("the folder does not exist; create it first", code="NoSuchFolder", status=409)
         await guard.need(place)
     table = LockTable(call.context.replica)
@@ -151,7 +152,9 @@ def _content(parent: Element) -> str:
 def _expiry_us(call: Call) -> int:
     wish = re.search(r"second-([0-9]{1,10})|infinite", call.request.headers.get("Timeout", "").lower())
     timeout_s = int(wish[1] or MAX_TIMEOUT_S) if wish else DEFAULT_TIMEOUT_S
-    return LockTable(call.context.replica).now_us() + max(1, min(timeout_s, MAX_TIMEOUT_S)) * SECOND_US
+    if not (now_us := call.context.replica.env.clocks.cautious_us()):  # DAVLOCK-2
+        raise Unavailable("this peer has just started, and has not compared its clock yet; try again")
+    return now_us + max(1, min(timeout_s, MAX_TIMEOUT_S)) * SECOND_US
 
 
 # --- describing locks
@@ -186,7 +189,8 @@ def _granted(call: Call, place: Place, held: Lock, status: int = 200) -> web.Res
 
 
 def _active(call: Call, place: Place, held: Lock) -> str:
-    left_s = max(0, round((held.until_us - LockTable(call.context.replica).now_us()) / SECOND_US))
+    left_us = held.until_us - call.context.replica.env.clocks.cautious_us()
+    left_s = max(0, min(round(left_us / SECOND_US), MAX_TIMEOUT_S))
     own = is_own(call, held)  # DAVLOCK-3
     parts = {
         "depth": "infinity" if held.deep else "0",

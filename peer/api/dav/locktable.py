@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from peer.accounts.sweep import Rule
 from peer.accounts.tables import Table
 from peer.base.times import SECOND_US
 from peer.errors import AtollError, Conflict, Corrupt, UnknownOutcome
@@ -87,8 +88,9 @@ class LockTable(Table[BucketLocks]):
         except msgspec.ValidationError as error:
             raise Corrupt(f"the record of WebDAV locks cannot be decoded ({error})") from error
 
-    def now_us(self) -> int:
-        return self._clocks.cautious_us() or self._clocks.time_us()
+    @property
+    def expiry(self) -> Rule[BucketLocks]:
+        return Rule(table=self, over=lambda now_us, row: not row.live(now_us))
 
     async def live(self, bucket: bytes) -> list[Lock]:
         row = await self.get(bucket)

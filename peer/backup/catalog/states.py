@@ -33,6 +33,9 @@ LEFT_OUT: Final = {
     25: "the list of damaged objects",
     26: "index of the users who have links into a bucket: rebuilt",
     29: "index of the recipients of shares: rebuilt",
+    40: "running moves",
+    41: "ended moves",
+    42: "WebDAV locks",
 }
 """The system spaces that no backup carries. A test fails for a space that is neither here nor in `areas.CARRIED`."""
 

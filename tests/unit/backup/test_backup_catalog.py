@@ -41,7 +41,9 @@ def system_spaces() -> set[int]:
         module = ".".join(path.relative_to(root.parent).with_suffix("").parts)
         for call in (node for node in ast.walk(ast.parse(text)) if isinstance(node, ast.Call)):
             words = ast.unparse(call.func), *map(ast.unparse, call.args)
-            if (words[0] == "Table" or words[:2] == ("Space", "SYSTEM")) and words[2] != "self._id":
+            is_subclass = words[0] == "super().__init__" and "(Table[" in text
+            is_table = len(words) > 3 and (words[0].endswith("Table") or is_subclass)
+            if (is_table or words[:2] == ("Space", "SYSTEM")) and words[2] != "self._id":
                 id = eval(words[2], vars(importlib.import_module(module)))
                 found.add(id if isinstance(id, int) else int.from_bytes(id))
     return found
