@@ -14,6 +14,11 @@ patches       PROPPATCH: file times
 mediatypes    types by extension
 placeholders  the empty file that some clients store first
 
+tree          MKCOL, DELETE, COPY, MOVE
+saving        moves of files, and saves by a temporary file
+folders       work on each key of a folder
+moves         waits for the move of a folder
+
 locks         LOCK, UNLOCK, lockdiscovery
 guard         checks a change against the locks and the If header
 ifheader      parses that header

@@ -10,7 +10,7 @@ from aiohttp import web
 
 from peer.api.browsers import is_browser
 from peer.api.context import Call
-from peer.api.dav import locks
+from peer.api.dav import locks, tree
 from peer.api.dav.documents import DAV, document, element, escaped, status_of
 from peer.api.dav.files import get, put
 from peer.api.dav.patches import proppatch
@@ -28,6 +28,10 @@ HANDLERS: Final[dict[str, Callable[[Call, Place], Awaitable[web.StreamResponse]]
     "PUT": put,
     "PROPFIND": propfind,
     "PROPPATCH": proppatch,
+    "MKCOL": tree.mkcol,
+    "DELETE": tree.delete,
+    "COPY": tree.copy_or_move,
+    "MOVE": tree.copy_or_move,
     "LOCK": locks.lock,
     "UNLOCK": locks.unlock,
 }

@@ -1,0 +1,218 @@
+"""MKCOL, DELETE, COPY and MOVE: the methods that change which names exist."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Final
+
+from aiohttp import web
+
+from peer.access.actions import Action
+from peer.access.facts import Does
+from peer.api.context import Call
+from peer.api.dav import folders, placeholders, saving, visible
+from peer.api.dav.folders import VACANT, Folder
+from peer.api.dav.guard import Guard
+from peer.api.dav.moves import FolderMove, refuse_if_half_moved
+from peer.api.dav.places import Entry, Place, destination, find
+from peer.errors import Conflict, Denied, Invalid, NotFound, invalid_argument
+from peer.http.conditions import write_conditions
+from peer.http.errors import MethodNotAllowed
+from peer.moves.files import FileMove
+from peer.moves.records import shared_name
+from peer.objects.conditions import Conditions
+from peer.objects.copies import Changes
+from peer.objects.encryption.customer import STORED
+from peer.objects.heads import Head
+
+_OF_EXISTING: Final = ("OPTIONS", "GET", "HEAD", "PROPFIND", "PROPPATCH", "DELETE", "COPY", "MOVE", "LOCK")
+
+
+async def mkcol(call: Call, place: Place) -> web.Response:
+    call.subject = place.bucket, place.prefix, None
+    if call.request.body_exists:
+        raise Invalid("MKCOL takes no body; send none", code="UnsupportedMediaType", status=415)
+    if await find(call, replace(place, slash=False)):
+        raise MethodNotAllowed(call.method, _OF_EXISTING)
+    _refuse_drive(place)
+    await call.need(Action.PutObject, place.bucket, place.prefix)
+    await _need_parent(call, place)
+    _check_conditions(call, None)
+    await (await Guard.of(call, place)).need(place)
+    try:
+        await folders.create(call, place)
+    except Conflict as error:
+        if error.retry:
+            raise
+        raise MethodNotAllowed(call.method, _OF_EXISTING) from None
+    return web.Response(status=201)
+
+
+async def delete(call: Call, place: Place) -> web.Response:
+    _refuse_drive(place)
+    entry = await _existing(call, place, Action.DeleteObject)
+    if entry.is_folder:
+        _choice(call, "Depth", "infinity")
+    guard = await Guard.of(call, place)
+    await _check_removal(call, guard, entry)
+    await _remove(call, guard, entry, write_conditions(call.request.headers))
+    await folders.keep_parent(call, place)
+    return web.Response(status=204)
+
+
+async def copy_or_move(call: Call, place: Place) -> web.Response:
+    """A file and a folder can have one name. So a target of the other kind is deleted last, and stays after a refusal."""
+    target, moves = await destination(call), call.method == "MOVE"
+    call.source, call.subject = (place.bucket, place.key, None), (target.bucket, target.key, None)
+    overwrite = _choice(call, "Overwrite", "T", "F") == "T"
+    _refuse_drive(place)
+    _refuse_drive(target)
+    if shared_name((end.bucket.encode(), end.prefix) for end in (place, target)) is not None:
+        raise Denied(
+            "source and destination are the same, or one lies in the other; choose another destination"
+        )
+    move, source = FolderMove(call, place, target), await find(call, place)
+    has_moved = moves and not (source and source.head) and await move.join()
+    if has_moved and not await find(call, place) and (there := await find(call, target)) and not there.head:
+        await move.forget()
+        return web.Response(status=201)
+    source = await _existing(call, place, Action.GetObject)
+    old = await _replaced(call, source, target, overwrite)
+    guard = await Guard.of(call, place)
+    if moves:
+        await call.need(Action.DeleteObject, place.bucket, _key_of(source))
+        await guard.need(place, removes=True)
+    await guard.need(target, removes=old is not None and old.is_folder)
+    if other_kind := old if old and old.is_folder != source.is_folder else None:
+        await _check_removal(call, guard, other_kind)
+    if not source.is_folder:
+        await _carry_file(call, guard, place, target, old.head if old else None, overwrite and not other_kind)
+    elif moves:
+        _choice(call, "Depth", "infinity")
+        await move.run(guard, replace=overwrite)
+        await move.forget()
+    elif _choice(call, "Depth", "infinity", "0") == "0":
+        await folders.create(call, target, None if overwrite else VACANT)
+    else:
+        await Folder(call, guard, place).copy(target, replace=overwrite)
+    if other_kind:
+        await _remove(call, guard, other_kind, Conditions(judged=other_kind.head))
+    if moves:
+        await guard.release(place)
+        if place.parent != target.parent:
+            await folders.keep_parent(call, place)
+    return web.Response(status=204 if old else 201)
+
+
+async def _replaced(call: Call, source: Entry, target: Place, overwrite: bool) -> Entry | None:
+    """What is at the destination, preferably of the source's kind. Raises if the source may not go there."""
+    name = source.place.bucket, _key_of(source)
+    to_key = target.prefix if source.is_folder else target.key
+    await call.need(Action.PutObject, target.bucket, to_key, does=Does(source=name, tags_later=True))
+    old = await find(call, replace(target, slash=True)) if source.is_folder or target.slash else None
+    if (old := old or await find(call, replace(target, slash=False))) is None:
+        await _need_parent(call, target)
+    elif not overwrite:
+        raise Conflict(f"{target.key.decode()[-80:]!r} exists already; choose another name, or replace it")
+    elif source.is_folder and old.head and old.head.origin and old.head.origin.former[0][:2] == call.source:
+        raise _missing(source.place)  # the repeated move of a file has found a folder of the same name
+    return old
+
+
+async def _carry_file(
+    call: Call, guard: Guard, source: Place, target: Place, old: Head | None, overwrite: bool
+) -> None:
+    reading = await call.need(Action.GetObject, source.bucket, source.key)
+    found = await reading.objects.find(source.bucket, source.key, customer=STORED)
+    wanted = guard.conditions(source, write_conditions(call.request.headers))
+    if wanted and (refusal := wanted.refusal(found.head)):
+        raise refusal
+    writing = await folders.permit_copy(call, reading, found.head, target.bucket, target.key)
+    conditions = await writing.guarded(guard.conditions(target, None if overwrite else VACANT))
+    await guard.again()
+    if call.method == "MOVE":
+        allowed = await FileMove.open(call, source.bucket, source.key, target.bucket, target.key)
+        await saving.move(allowed, found, conditions)
+    else:
+        changes = Changes(saving.new_type(source.key, target.key))
+        await writing.objects.copies.copy(found, target.bucket, target.key, changes, conditions=conditions)
+    if old and placeholders.is_own(call, old):
+        await placeholders.drop(call, target.bucket, target.key, old)
+    elif old:
+        await saving.drop_duplicate(call, writing, old)
+
+
+async def _check_removal(call: Call, guard: Guard, entry: Entry) -> None:
+    await call.need(Action.DeleteObject, entry.place.bucket, _key_of(entry))
+    await guard.need(entry.place, removes=True)
+    if entry.is_folder:
+        await refuse_if_half_moved(call, entry.place)
+        await Folder(call, guard, entry.place).check_deletion()
+
+
+async def _remove(call: Call, guard: Guard, entry: Entry, conditions: Conditions | None) -> None:
+    place, head = entry
+    if head is None:
+        await Folder(call, guard, place).delete()
+    else:
+        permit = await call.need(Action.DeleteObject, place.bucket, place.key)
+        conditions = await permit.guarded(guard.conditions(place, conditions))
+        await permit.objects.delete(place.bucket, place.key, conditions)
+        await saving.drop_duplicate(call, permit, head)
+    await guard.release(place)
+
+
+async def _existing(call: Call, place: Place, action: Action) -> Entry:
+    """The request's own file or folder, if the gate allows the action and the request's conditions hold."""
+    entry = await find(call, place)
+    is_folder = entry.is_folder if entry else place.slash
+    await call.need(action, place.bucket, place.prefix if is_folder else place.key)
+    if entry is None:
+        # Clients take 404 for "deleted", so it must not stand for "hidden".
+        if not is_folder:
+            await call.need(Action.GetObject, place.bucket, place.key)
+        else:
+            await call.need(Action.ListBucket, place.bucket, does=visible.listing(place.prefix))
+        raise _missing(place)
+    if is_folder:
+        _check_conditions(call, entry)
+    return entry
+
+
+def _check_conditions(call: Call, folder: Entry | None) -> None:
+    """A folder has no ETag, so only `*` matches it."""
+    wanted, tags = write_conditions(call.request.headers), {"*"} if folder else set()
+    if wanted and (wanted.if_match - tags or wanted.if_none_match & tags):
+        raise Conflict("If-Match or If-None-Match does not hold for this folder, so nothing changed")
+
+
+async def _need_parent(call: Call, place: Place) -> None:
+    parent = place.parent
+    if not await find(call, parent) and await visible.may_list(call, parent.bucket, parent.prefix):
+        raise Conflict(
+            f"there is no folder {parent.key.decode()[-80:]!r}; create it first",
+            code="NoSuchFolder",
+            status=409,
+        )
+
+
+def _choice(call: Call, header: str, *allowed: str) -> str:
+    """The value of a header; by default the first that is allowed."""
+    value = call.request.headers.get(header, allowed[0])
+    for choice in allowed:
+        if choice.lower() == value.lower():
+            return choice
+    raise invalid_argument(f"{header} must be {' or '.join(allowed)} here, not {value[:80]!r}")
+
+
+def _refuse_drive(place: Place) -> None:
+    if place.is_top:
+        raise Denied("WebDAV does not create, copy, rename or delete drives; use the web page")
+
+
+def _key_of(entry: Entry) -> bytes:
+    return entry.place.prefix if entry.is_folder else entry.place.key
+
+
+def _missing(place: Place) -> NotFound:
+    return NotFound(f"there is no file or folder {place.key.decode()[-80:]!r}", code="NoSuchKey")
