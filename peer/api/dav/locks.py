@@ -29,6 +29,7 @@ from peer.moves.records import is_folder
 from peer.objects.names import check_key
 
 DEFAULT_TIMEOUT_S: Final = 600
+CLOCK_WAIT_S: Final = 4.0
 MAX_OWNER_BYTES: Final = 1024
 MAX_SHOWN: Final = 16
 """Of the shared locks on one file. A listing repeats those of a folder for each entry."""
@@ -45,7 +46,9 @@ async def lock(call: Call, place: Place) -> web.Response:
     if (info := await read_document(call, "lockinfo")) is None:
         return await _refresh(call, place)
     entry = await find(call, place)
-    wanted = _requested(call, info, place.prefix if place.slash or (entry and entry.is_folder) else place.key)
+    wanted = await _requested(
+        call, info, place.prefix if place.slash or (entry and entry.is_folder) else place.key
+    )
     if (permit := await _permit_unless_reader(call, place, wanted.key)) is None:
         return _granted(call, place, wanted)
     guard = await Guard.of(call, place)
@@ -73,13 +76,13 @@ async def _refresh(call: Call, place: Place) -> web.Response:
         raise invalid_argument("LOCK needs a body, or the token of the lock to renew in the header If")
     if held := await _held(call, place, tokens):
         await Guard.of(call, place)
-        held = held._replace(until_us=_expiry_us(call))
+        held = held._replace(until_us=await _expiry_us(call))
         if await LockTable(call.context.replica).renew(await bucket_id(call, place.bucket), held):
             return _granted(call, place, held)
     elif await _is_reader(call, place):
         with suppress(ValueError):
             id, user = UUID(tokens[0].rpartition(":")[2]).bytes, call.principal.caller.user
-            return _granted(call, place, Lock(id, user, place.key, True, False, "", _expiry_us(call)))
+            return _granted(call, place, Lock(id, user, place.key, True, False, "", await _expiry_us(call)))
     raise failed()
 
 
@@ -128,7 +131,7 @@ async def _held(call: Call, place: Place, tokens: list[str]) -> Lock | None:
 # --- reading requests
 
 
-def _requested(call: Call, info: Element, key: bytes) -> Lock:
+async def _requested(call: Call, info: Element, key: bytes) -> Lock:
     exclusive, shared = (
         info.find(f"{DAV}lockscope/{DAV}{scope}") is not None for scope in ("exclusive", "shared")
     )
@@ -140,7 +143,7 @@ def _requested(call: Call, info: Element, key: bytes) -> Lock:
     if len(owner.encode()) > MAX_OWNER_BYTES:
         raise malformed(f"the owner of a lock may have {MAX_OWNER_BYTES} bytes")
     return Lock(
-        uuid4().bytes, call.principal.caller.user, key, exclusive, depth != "0", owner, _expiry_us(call)
+        uuid4().bytes, call.principal.caller.user, key, exclusive, depth != "0", owner, await _expiry_us(call)
     )
 
 
@@ -149,11 +152,15 @@ def _content(parent: Element) -> str:
     return escaped(parent.text or "") + "".join(children)
 
 
-def _expiry_us(call: Call) -> int:
+async def _expiry_us(call: Call) -> int:
     wish = re.search(r"second-([0-9]{1,10})|infinite", call.request.headers.get("Timeout", "").lower())
     timeout_s = int(wish[1] or MAX_TIMEOUT_S) if wish else DEFAULT_TIMEOUT_S
-    if not (now_us := call.context.replica.env.clocks.cautious_us()):  # DAVLOCK-2
-        raise Unavailable("this peer has just started, and has not compared its clock yet; try again")
+    env = call.context.replica.env
+    deadline_s = env.now() + CLOCK_WAIT_S
+    while not (now_us := env.clocks.cautious_us()):  # DAVLOCK-2
+        if env.now() >= deadline_s:
+            raise Unavailable("this peer has just started, and has not compared its clock yet; try again")
+        await env.sleep(0.1)
     return now_us + max(1, min(timeout_s, MAX_TIMEOUT_S)) * SECOND_US
 
 
