@@ -27,7 +27,7 @@ from peer.objects.store import ObjectPut
 
 EXPECTED_LENGTH: Final = "X-Expected-Entity-Length"
 FILE_TIME: Final = "X-OC-Mtime"
-_FOLDER_METHODS: Final = (
+FOLDER_METHODS: Final = (
     "OPTIONS",
     "GET",
     "HEAD",
@@ -78,7 +78,7 @@ def missing(place: Place) -> NotFound:
 async def put(call: Call, place: Place) -> web.Response:
     """Store a file. Nothing changes until all of it has arrived."""
     if place.slash:
-        raise MethodNotAllowed(call.method, _FOLDER_METHODS)
+        raise MethodNotAllowed(call.method, FOLDER_METHODS)
     headers, bucket, key = call.request.headers, place.bucket, place.key
     content_type = type_by_name(key) or content_type_of(headers, DEFAULT_TYPE)
     metadata = _metadata(call)
@@ -127,8 +127,14 @@ async def _replaced(call: Call, place: Place) -> Head | None:
     """The file that a PUT replaces, if the sender may know of it. Raises if no file can be at this place."""
     if entry := await find(call, place):
         if entry.is_folder:
-            raise MethodNotAllowed(call.method, _FOLDER_METHODS)
+            raise MethodNotAllowed(call.method, FOLDER_METHODS)
         return entry.head
+    await need_parent(call, place)
+    return None
+
+
+async def need_parent(call: Call, place: Place) -> None:
+    """Raise Conflict if the sender can tell that the place's folder is missing."""
     parent = place.parent
     if not (parent.is_top or await find(call, parent)) and await visible.may_list(
         call, place.bucket, parent.prefix
@@ -136,7 +142,6 @@ async def _replaced(call: Call, place: Place) -> Head | None:
         raise Conflict(
             f"the folder {parent.href[:200]} does not exist; create it first", code="NoSuchFolder", status=409
         )
-    return None
 
 
 class _FileBody(Body):

@@ -61,7 +61,7 @@ class FolderMove:
         )
         await folder.check(judge)
         await guard.again()
-        await self._wait(await self._mover.start(self._env.rng.randbytes(8), order, call))
+        await self._wait(await self._mover.start(self._env.rng.getrandbits(64).to_bytes(8), order, call))
 
     async def forget(self) -> None:
         """After a success, drop the records, unless the client has left and may ask again."""

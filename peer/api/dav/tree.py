@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import Final
 
 from aiohttp import web
 
@@ -11,11 +10,12 @@ from peer.access.actions import Action
 from peer.access.facts import Does
 from peer.api.context import Call
 from peer.api.dav import folders, placeholders, saving, visible
+from peer.api.dav.files import FOLDER_METHODS, missing, need_parent
 from peer.api.dav.folders import VACANT, Folder
 from peer.api.dav.guard import Guard
 from peer.api.dav.moves import FolderMove, refuse_if_half_moved
 from peer.api.dav.places import Entry, Place, destination, find
-from peer.errors import Conflict, Denied, Invalid, NotFound, invalid_argument
+from peer.errors import Conflict, Denied, Invalid, invalid_argument
 from peer.http.conditions import write_conditions
 from peer.http.errors import MethodNotAllowed
 from peer.moves.files import FileMove
@@ -25,18 +25,16 @@ from peer.objects.copies import Changes
 from peer.objects.encryption.customer import STORED
 from peer.objects.heads import Head
 
-_OF_EXISTING: Final = ("OPTIONS", "GET", "HEAD", "PROPFIND", "PROPPATCH", "DELETE", "COPY", "MOVE", "LOCK")
-
 
 async def mkcol(call: Call, place: Place) -> web.Response:
     call.subject = place.bucket, place.prefix, None
     if call.request.body_exists:
         raise Invalid("MKCOL takes no body; send none", code="UnsupportedMediaType", status=415)
     if await find(call, replace(place, slash=False)):
-        raise MethodNotAllowed(call.method, _OF_EXISTING)
+        raise MethodNotAllowed(call.method, FOLDER_METHODS)
     _refuse_drive(place)
     await call.need(Action.PutObject, place.bucket, place.prefix)
-    await _need_parent(call, place)
+    await need_parent(call, place)
     _check_conditions(call, None)
     await (await Guard.of(call, place)).need(place)
     try:
@@ -44,7 +42,7 @@ async def mkcol(call: Call, place: Place) -> web.Response:
     except Conflict as error:
         if error.retry:
             raise
-        raise MethodNotAllowed(call.method, _OF_EXISTING) from None
+        raise MethodNotAllowed(call.method, FOLDER_METHODS) from None
     return web.Response(status=201)
 
 
@@ -111,12 +109,16 @@ async def _replaced(call: Call, source: Entry, target: Place, overwrite: bool) -
     await call.need(Action.PutObject, target.bucket, to_key, does=Does(source=name, tags_later=True))
     old = await find(call, replace(target, slash=True)) if source.is_folder or target.slash else None
     if (old := old or await find(call, replace(target, slash=False))) is None:
-        await _need_parent(call, target)
+        await need_parent(call, target)
     elif not overwrite:
         raise Conflict(f"{target.key.decode()[-80:]!r} exists already; choose another name, or replace it")
-    elif source.is_folder and old.head and old.head.origin and old.head.origin.former[0][:2] == call.source:
-        raise _missing(source.place)  # the repeated move of a file has found a folder of the same name
+    elif source.is_folder and _came_from(old.head, source.place):
+        raise missing(source.place)  # the repeated move of a file has found a folder of the same name
     return old
+
+
+def _came_from(head: Head | None, place: Place) -> bool:
+    return bool(head and head.origin and head.origin.former[0][:2] == (place.bucket, place.key))
 
 
 async def _carry_file(
@@ -173,7 +175,7 @@ async def _existing(call: Call, place: Place, action: Action) -> Entry:
             await call.need(Action.GetObject, place.bucket, place.key)
         else:
             await call.need(Action.ListBucket, place.bucket, does=visible.listing(place.prefix))
-        raise _missing(place)
+        raise missing(place)
     if is_folder:
         _check_conditions(call, entry)
     return entry
@@ -184,16 +186,6 @@ def _check_conditions(call: Call, folder: Entry | None) -> None:
     wanted, tags = write_conditions(call.request.headers), {"*"} if folder else set()
     if wanted and (wanted.if_match - tags or wanted.if_none_match & tags):
         raise Conflict("If-Match or If-None-Match does not hold for this folder, so nothing changed")
-
-
-async def _need_parent(call: Call, place: Place) -> None:
-    parent = place.parent
-    if not await find(call, parent) and await visible.may_list(call, parent.bucket, parent.prefix):
-        raise Conflict(
-            f"there is no folder {parent.key.decode()[-80:]!r}; create it first",
-            code="NoSuchFolder",
-            status=409,
-        )
 
 
 def _choice(call: Call, header: str, *allowed: str) -> str:
@@ -212,7 +204,3 @@ def _refuse_drive(place: Place) -> None:
 
 def _key_of(entry: Entry) -> bytes:
     return entry.place.prefix if entry.is_folder else entry.place.key
-
-
-def _missing(place: Place) -> NotFound:
-    return NotFound(f"there is no file or folder {place.key.decode()[-80:]!r}", code="NoSuchKey")
