@@ -11,6 +11,7 @@ from __future__ import annotations
 import hashlib
 import re
 from typing import Final
+from unicodedata import normalize
 from urllib.parse import quote
 
 MAX_NAME: Final = 255
@@ -20,7 +21,7 @@ _NOT_ON_WINDOWS: Final = re.compile(
     rb'[\x00-\x1f"*:<>?\\|]|[. ]\Z|\A(?:con|prn|aux|nul|com[1-9]|lpt[1-9])(?:\.|\Z)', re.IGNORECASE
 )
 _ALIAS: Final = re.compile(rb"~[0-9a-f]{8}~(.*)")
-_SHORTENED: Final = re.compile(rb"~[0-9a-f]{24}~(.*)~(?:\.\w+)?")
+_SHORTENED: Final = re.compile(rb"~[0-9a-f]{24}~(.{61,192})~(?:\.\w+)?")
 _EXTENSION: Final = re.compile(rb"\.\w{1,10}\Z")
 
 
@@ -50,8 +51,8 @@ def alias_of(segment: bytes) -> bytes:
 def segment_of(name: bytes) -> bytes:
     """The segment that an alias stands for. Other names, and shortened aliases, are returned as they are."""
     if match := _ALIAS.fullmatch(name):
-        text = _unescape(match[1])
-        return next((segment for segment in (text, text + b"/") if alias_of(segment) == name), name)
+        segments = [_unescape(text) + slash for text in forms_of(match[1]) for slash in (b"", b"/")]
+        return next((segment for segment in segments if alias_of(segment) in forms_of(name)), name)
     return name
 
 
@@ -59,6 +60,14 @@ def start_of(name: bytes) -> bytes | None:
     """How the segment begins, if this may be a shortened alias. Only a listing can find the rest."""
     match = _SHORTENED.fullmatch(name)
     return _unescape(match[1]) if match else None
+
+
+def forms_of(name: bytes) -> list[bytes]:
+    """The Unicode forms in which a name may be stored, its own first."""
+    if name.isascii():
+        return [name]
+    text = name.decode()
+    return list(dict.fromkeys([name, normalize("NFC", text).encode(), normalize("NFD", text).encode()]))
 
 
 def quoted(name: bytes) -> str:

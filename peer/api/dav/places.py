@@ -86,8 +86,8 @@ async def resolve(call: Call, address: str) -> Place:
     segments = [names.segment_of(part) for part in parts]
     slash = not segments or path.endswith("/") or segments[-1].endswith(b"/")
     prefix = await _stored_prefix(call, bucket, parts, segments, slash)
-    if parts and names.start_of(parts[-1]) is not None:
-        slash |= names.alias_of(prefix.split(b"/")[-2] + b"/") == parts[-1]
+    if parts and parts[-1].startswith(b"~"):  # perhaps the shortened alias of a folder
+        slash |= names.alias_of(prefix.split(b"/")[-2] + b"/") in names.forms_of(parts[-1])
     spelled = "/".join(part if part.isascii() else names.quoted(decode_segment(part)) for part in raw)
     return Place(bucket, prefix[:-1], prefix, f"/{spelled}", slash)
 
@@ -96,6 +96,8 @@ async def destination(call: Call) -> Place:
     """The place that a COPY or MOVE leads to."""
     if not (address := call.request.headers.get("Destination")):
         raise Invalid(f"{call.method} needs the header Destination; give the new address there")
+    if "?" in address or "#" in address:  # cut off there, it could name another file
+        raise Invalid("Destination has no query or fragment; write ? as %3F and # as %23", code="InvalidURI")
     return await resolve(call, address)
 
 
@@ -106,12 +108,8 @@ async def find(call: Call, place: Place) -> Entry | None:
         return Entry(place, head)
     if not place.bucket:
         return Entry(place, None)
-    if (
-        not place.slash
-        and is_finder(call)
-        and place.key.rpartition(b"/")[2].startswith((b"._", b".DS_Store"))
-    ):
-        return None  # Finder asks for one beside every file, and never means a folder
+    if not place.slash and _is_probe(call, place.key.rpartition(b"/")[2]):
+        return None
     return Entry(place, None) if await visible.has_folder(call, place.bucket, place.prefix) else None
 
 
@@ -153,6 +151,11 @@ def is_windows(call: Call) -> bool:
     return call.request.headers.get("User-Agent", "").startswith("Microsoft-WebDAV")
 
 
+def _is_probe(call: Call, name: bytes) -> bool:
+    """Finder asks for these beside every file, and never means a folder. Those that are stored are files as any other."""
+    return is_finder(call) and (name.startswith(b"._") or name == b".DS_Store")
+
+
 def _name_in(raw: str) -> bytes:
     name = check_key(decode_segment(raw))
     if name in (b".", b"..") or b"/" in name or b"\0" in name:
@@ -166,7 +169,7 @@ async def _stored_prefix(
     """Join the segments, each in the form in which it is stored."""
     texts = [segment.removesuffix(b"/") for segment in segments]
     key = b"/".join(texts)
-    is_exact = len(_forms(key)) == 1 or (not slash and await visible.file_at(call, bucket, key))
+    is_exact = len(names.forms_of(key)) == 1 or (not slash and await visible.file_at(call, bucket, key))
     prefix = b""
     for depth, (part, text) in enumerate(zip(parts, texts, strict=True), 1):
         if long := await _lengthened(call, bucket, prefix, part):
@@ -181,33 +184,27 @@ async def _stored_prefix(
 
 async def _stored_form(call: Call, bucket: str, folder: bytes, name: bytes, *, may_be_file: bool) -> bytes:
     """The first Unicode form of a name that exists. A new name stays as it is, unless Finder has decomposed it."""
-    if len(forms := _forms(name)) == 1:
+    if len(forms := names.forms_of(name)) == 1:
         return name
+    may_be_folder = not (may_be_file and _is_probe(call, name))
     for form in forms:
         if may_be_file and await visible.file_at(call, bucket, folder + form):
             return form
-        if await visible.has_folder(call, bucket, folder + form + b"/"):
+        if may_be_folder and await visible.has_folder(call, bucket, folder + form + b"/"):
             return form
-    return normalize("NFC", name.decode()).encode() if is_finder(call) else name
-
-
-def _forms(name: bytes) -> list[bytes]:
-    if name.isascii():
-        return [name]
-    text = name.decode()
-    return list(dict.fromkeys([name, normalize("NFC", text).encode(), normalize("NFD", text).encode()]))
+    if not is_finder(call) or await visible.was_deleted(call, bucket, folder + name):
+        return name  # a program that deletes and then saves continues the history
+    return normalize("NFC", name.decode()).encode()
 
 
 async def _lengthened(call: Call, bucket: str, folder: bytes, name: bytes) -> bytes | None:
     """The segment in a folder whose shortened alias is `name`."""
-    if (start := names.start_of(name)) is None:
-        return None
-    with suppress(Denied, NotFound):
-        narrow = await visible.may_list(call, bucket, folder + start)
-        entries = (
-            visible.listed(call, bucket, folder + start) if narrow else visible.children(call, bucket, folder)
-        )
-        async for key, _ in entries:
-            if names.alias_of(key[len(folder) :]) == name:
-                return key[len(folder) :]
+    for alias in names.forms_of(name) if name.startswith(b"~") else ():
+        if (start := names.start_of(alias)) is None:
+            continue
+        with suppress(Denied, NotFound):
+            narrow = await visible.may_list(call, bucket, folder + start)
+            async for key, _ in visible.children(call, bucket, folder + start if narrow else folder):
+                if names.alias_of(key[len(folder) :]) == alias:
+                    return key[len(folder) :]
     return None

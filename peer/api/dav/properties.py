@@ -85,9 +85,8 @@ async def _read_wanted(call: Call) -> Wanted:
 async def _need_to_know(call: Call, place: Place) -> None:
     """Raise Denied if a name may be hidden and not missing, or a client that syncs would delete its copy. On the way to
     an entrance, all other names count as missing."""
-    bucket, parent = place.bucket, place.parent.prefix
-    if await visible.may_list(call, bucket, parent) or not await visible.has_entrance(call, bucket, parent):
-        await call.need(Action.ListBucket, bucket, does=visible.listing(place.prefix))
+    if not await visible.ways_on(call, place.bucket, place.parent.prefix):
+        await call.need(Action.ListBucket, place.bucket, does=visible.listing(place.prefix))
 
 
 async def _drives(call: Call, root: Entry, wanted: Wanted, lists: bool) -> AsyncIterator[str]:

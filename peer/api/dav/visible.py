@@ -21,11 +21,12 @@ from peer.access.gate import Permit, apart
 from peer.accounts.principal import WRITE
 from peer.api.context import Call
 from peer.api.sharing.parties import scene_of
-from peer.errors import Denied, NotFound
+from peer.errors import Denied, Invalid, NotFound
 from peer.objects.heads import Bucket, Head
 from peer.objects.listing import Listing, list_objects
 from peer.objects.names import MAX_KEY_BYTES
 from peer.objects.pages import MAX_LIMIT
+from peer.objects.store import DeleteMarker
 
 Child: TypeAlias = tuple[bytes, Head | None]
 """A key with its head, or the prefix of a folder with None."""
@@ -68,6 +69,17 @@ async def file_at(call: Call, bucket: str, key: bytes) -> Head | None:
     return None
 
 
+async def was_deleted(call: Call, bucket: str, key: bytes) -> bool:
+    """Whether a key that the sender may read has only old versions."""
+    try:
+        with apart():
+            permit = await _permit(call, Action.GetObject, bucket, key)
+            await permit.objects.find(bucket, key, inline=False)
+    except Invalid as error:
+        return isinstance(error, DeleteMarker)
+    return False
+
+
 async def has_folder(call: Call, bucket: str, prefix: bytes) -> bool:
     """Whether the sender sees this folder. An entrance and the way to it exist even without a key."""
     if len(prefix) > MAX_KEY_BYTES:
@@ -83,11 +95,8 @@ async def has_folder(call: Call, bucket: str, prefix: bytes) -> bool:
 
 async def children(call: Call, bucket: str, prefix: bytes) -> AsyncIterator[Child]:
     """What the sender sees in a folder, its marker included, in the order of keys. Raises Denied if it may not look."""
-    starts = (
-        [] if await may_list(call, bucket, prefix) else [e async for e in _entrances(call, bucket, prefix)]
-    )
     last = b""  # entrances may overlap
-    for start in [start for start in starts if start != prefix] or [prefix]:
+    for start in await ways_on(call, bucket, prefix) or [prefix]:
         if end := start.find(b"/", len(prefix)) + 1:
             if start[:end] > last:
                 yield (last := start[:end]), None
@@ -117,6 +126,13 @@ async def may_list(call: Call, bucket: str, prefix: bytes) -> bool:
 
 def listing(prefix: bytes, limit: int = MAX_LIMIT) -> Does:
     return Does(prefix=prefix, delimiter=b"/", limit=limit)
+
+
+async def ways_on(call: Call, bucket: str, prefix: bytes) -> list[bytes]:
+    """The entrances below a folder; none if the sender may list the folder itself."""
+    if await may_list(call, bucket, prefix):
+        return []
+    return [start async for start in _entrances(call, bucket, prefix) if start != prefix]
 
 
 async def has_entrance(call: Call, bucket: str, prefix: bytes) -> bool:
