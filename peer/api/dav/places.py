@@ -6,7 +6,7 @@ import re
 from collections.abc import AsyncIterator
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import Final, NamedTuple
+from typing import Final, Literal, NamedTuple
 from unicodedata import normalize
 
 from peer.api.context import Call
@@ -35,6 +35,8 @@ class Place:
     """Percent-encoded, in the client's spelling, without a final slash."""
     slash: bool = field(default=False, compare=False)
     """Whether the address can only mean a folder."""
+    alias_of: Literal["file", "folder"] | None = field(default=None, compare=False)
+    """An alias never finds a twin of the other kind."""
 
     @property
     def is_top(self) -> bool:
@@ -86,10 +88,9 @@ async def resolve(call: Call, address: str) -> Place:
     segments = [names.segment_of(part) for part in parts]
     slash = not segments or path.endswith("/") or segments[-1].endswith(b"/")
     prefix = await _stored_prefix(call, bucket, parts, segments, slash)
-    if parts and parts[-1].startswith(b"~"):  # perhaps the shortened alias of a folder
-        slash |= names.alias_of(prefix.split(b"/")[-2] + b"/") in names.forms_of(parts[-1])
     spelled = "/".join(part if part.isascii() else names.quoted(decode_segment(part)) for part in raw)
-    return Place(bucket, prefix[:-1], prefix, f"/{spelled}", slash)
+    kind = _aliased_kind(parts[-1], prefix) if parts else None
+    return Place(bucket, prefix[:-1], prefix, f"/{spelled}", slash or kind == "folder", kind)
 
 
 async def destination(call: Call) -> Place:
@@ -104,36 +105,41 @@ async def destination(call: Call) -> Place:
 async def find(call: Call, place: Place) -> Entry | None:
     """The file at a place, or else the folder. None if there is nothing that the sender may know of, so ask the gate
     before you report that as a success."""
-    if not place.slash and (head := await visible.file_at(call, place.bucket, place.key)):
+    may_be_file = not place.slash and place.alias_of != "folder"
+    if may_be_file and (head := await visible.file_at(call, place.bucket, place.key)):
         return Entry(place, head)
     if not place.bucket:
         return Entry(place, None)
-    if not place.slash and _is_probe(call, place.key.rpartition(b"/")[2]):
+    if place.alias_of == "file" or (may_be_file and _is_probe(call, place.key.rpartition(b"/")[2])):
         return None
     return Entry(place, None) if await visible.has_folder(call, place.bucket, place.prefix) else None
 
 
 async def children(call: Call, folder: Place) -> AsyncIterator[Entry]:
-    """The entries of a folder in a drive. Of a file `a` and a folder `a/`, the folder gets an alias."""
-    windows = is_windows(call)
-    files: list[bytes] = []  # those that the present key begins with: only their folders can still follow
-    async for key, head in visible.children(call, folder.bucket, folder.prefix):
-        segment = key[len(folder.prefix) :]
-        if head and not segment and not head.size:
-            continue  # the folder's marker
-        while files and not key.startswith(files[-1]):
-            files.pop()
-        name = names.name_of(segment, windows=windows)
-        if head:
-            files.append(key)
-        else:
-            key = key[:-1]
-        has_twin = not head and key in files
-        if has_twin or await _lengthened(call, folder.bucket, folder.prefix, segment.removesuffix(b"/")):
-            name = names.alias_of(segment)
-        yield Entry(
-            Place(folder.bucket, key, key + b"/", f"{folder.path}/{names.quoted(name)}", not head), head
-        )
+    """The entries of a folder in a drive. A file `a` and a folder `a/` both get aliases: if the file kept its name, a
+    repeated DELETE of it would remove the folder."""
+    bucket, prefix, windows = folder.bucket, folder.prefix, is_windows(call)
+
+    async def entry(key: bytes, head: Head | None, *, has_twin: bool = False) -> Entry:
+        segment, key = key[len(prefix) :], key if head else key[:-1]
+        is_ambiguous = has_twin or await _lengthened(call, bucket, prefix, key[len(prefix) :])
+        name = names.alias_of(segment) if is_ambiguous else names.name_of(segment, windows=windows)
+        return Entry(Place(bucket, key, key + b"/", f"{folder.path}/{names.quoted(name)}", not head), head)
+
+    waiting: list[
+        visible.Child
+    ] = []  # files whose twin can still follow; each key begins with the one before
+    async for key, head in visible.children(call, bucket, prefix):
+        while waiting and waiting[-1][0] + b"/" < key:
+            yield await entry(*waiting.pop())
+        if head is None:
+            if has_twin := bool(waiting) and waiting[-1][0] + b"/" == key:
+                yield await entry(*waiting.pop(), has_twin=True)
+            yield await entry(key, None, has_twin=has_twin)
+        elif key != prefix or head.size:  # an empty marker is no file
+            waiting.append((key, head))
+    for file in waiting:
+        yield await entry(*file)
 
 
 def href_of(call: Call, bucket: str, key: bytes) -> str:
@@ -154,6 +160,15 @@ def is_windows(call: Call) -> bool:
 def _is_probe(call: Call, name: bytes) -> bool:
     """Finder asks for these beside every file, and never means a folder. Those that are stored are files as any other."""
     return is_finder(call) and (name.startswith(b"._") or name == b".DS_Store")
+
+
+def _aliased_kind(name: bytes, prefix: bytes) -> Literal["file", "folder"] | None:
+    if not name.startswith(b"~"):
+        return None
+    text, forms = prefix.split(b"/")[-2], names.forms_of(name)
+    if names.alias_of(text) in forms:
+        return "file"
+    return "folder" if names.alias_of(text + b"/") in forms else None
 
 
 def _name_in(raw: str) -> bytes:

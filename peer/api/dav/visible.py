@@ -86,7 +86,7 @@ async def has_folder(call: Call, bucket: str, prefix: bytes) -> bool:
         return False
     with suppress(Denied, NotFound):
         with suppress(Denied):
-            if prefix and await anext(listed(call, bucket, prefix, limit=1), None):
+            if prefix and await anext(listed(call, bucket, prefix, limit=1), None) is not None:
                 return True
         await drive(call, bucket)
         return not prefix or await has_entrance(call, bucket, prefix)

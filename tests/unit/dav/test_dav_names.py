@@ -61,7 +61,15 @@ def test_deleting_by_a_listed_name_deletes_only_that_key(dav):
     for href, key in walk(dav, "/dav/box/").items():
         assert dav.ask("DELETE", href).status == 204, key
         left.remove(key)
-        assert set(keys(dav)) & {*ODD, "full/x"} == left
+        objects = api(dav, "GET", "buckets/box/objects")["objects"]
+        assert {entry["key"] for entry in objects if entry["size"]} == left
+
+
+def test_a_repeated_deletion_of_a_file_spares_its_twin(dav):
+    store(dav, "a", "a/x")
+    file, _ = names_in(dav, "box")
+    assert [dav.ask("DELETE", f"box/{file}").status for _ in range(2)] == [204, 404]
+    assert walk(dav, "/dav/box/") == {"/dav/box/a/x": "a/x"}
 
 
 def test_a_file_and_a_folder_of_one_name_are_moved_apart(dav):
