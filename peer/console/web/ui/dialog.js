@@ -116,7 +116,7 @@ export function copyable(label, text) {
       said.value = "Copied";
     } catch {
       getSelection()?.selectAllChildren(code);
-      said.value = "Press Ctrl C";
+      said.value = document.execCommand("copy") ? "Copied" : "Press Ctrl C";
     }
   };
   // A long address breaks before its port or after a slash, not within a number.
