@@ -1,7 +1,7 @@
 """WebDAV (RFC 4918, classes 1 and 2) under /dav/: a front over the same objects and the same gate. Start at `server`.
 
 server        method -> handler; OPTIONS; errors
-signin        Basic with an access key; tells browsers from devices
+signin        Basic with an access key
 documents     XML of requests and answers
 
 places        path -> bucket and key
