@@ -254,3 +254,22 @@ def test_policies_and_grants_bind(dav):
     assert dav.ask("PUT", "box/d/a").status == patch(dav, TIME, "box/d/a") == 403
     deny(dav, "GetObject")
     assert dav.ask("GET", "box/d/a").status == dav.ask("HEAD", "box/d/a").status == 403
+
+
+def test_a_lock_taken_during_an_upload_stops_it_and_its_empty_file_leaves_no_version(
+    drive, editor, monkeypatch
+):
+    info = (
+        b'<lockinfo xmlns="DAV:"><lockscope><exclusive/></lockscope><locktype><write/></locktype></lockinfo>'
+    )
+    tokens = []
+
+    async def lock():
+        tokens.append((await drive.request("LOCK", "box/a", info)).headers["lock-token"])
+
+    before(monkeypatch, drive.objects, "write", lock)
+    assert drive.ask("PUT", "box/a", b"late", key=editor[1]).status == 423
+    put(drive, if_=f"({tokens[0]})")
+    assert patch(drive, WINDOWS, key=editor[1]) == patch(drive, TIME) == 423
+    assert patch(drive, WINDOWS) == [200, 200]  # as Office sends it, without the token
+    assert sizes(drive) == [3]
