@@ -15,7 +15,7 @@ PARSER = re.compile(
 PAGE_PARSER = re.compile(r"\bJSON\.parse\b")
 
 # FILE has one call, FILE:N several.
-READERS = "peer/base/documents.py:3 peer/s3/xml.py"
+READERS = "peer/api/dav/documents.py:2 peer/base/documents.py:3 peer/s3/xml.py"
 CHECKED_OR_STORED = """
 peer/base/denials.py
 peer/access/identity.py:3 peer/access/policy.py:3 tools/cli/admin/policy_files.py tools/cli/apply/changes.py:3

@@ -40,7 +40,6 @@ SUPPORTED: Final = "".join(
 
 
 async def lock(call: Call, place: Place) -> web.Response:
-    call.subject = place.bucket, place.key, None
     if not place.bucket:
         raise Denied("the list of drives cannot be locked; lock a file or folder in a drive")
     if (info := await read_document(call, "lockinfo")) is None:
@@ -87,7 +86,6 @@ async def _refresh(call: Call, place: Place) -> web.Response:
 
 
 async def unlock(call: Call, place: Place) -> web.Response:
-    call.subject = place.bucket, place.key, None
     if not (token := call.request.headers.get("Lock-Token", "").strip("<> ")):
         raise invalid_argument("UNLOCK needs the header Lock-Token; give the token that LOCK has returned")
     if held := await _held(call, place, [token]):

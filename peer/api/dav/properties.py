@@ -58,7 +58,6 @@ class Wanted(NamedTuple):
 
 
 async def propfind(call: Call, place: Place) -> web.StreamResponse:
-    call.subject = (place.bucket, place.key, None) if place.bucket else None
     wanted = await _read_wanted(call)
     depth = call.request.headers.get("Depth", "infinity").lower()
     if depth not in ("0", "1", "infinity"):
