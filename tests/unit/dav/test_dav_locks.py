@@ -112,6 +112,12 @@ def test_locks_end_with_their_names(drive, method, path) -> None:
     assert [f"box/{lock.key.decode()}" for lock in drive.row.locks] == [path + "b"]
 
 
+@pytest.mark.parametrize(("first", "second"), [(FILE, "box/d"), ("box/d", FILE)])
+def test_a_folder_and_its_file_conflict_in_either_order(drive, first, second) -> None:
+    drive.lock(first)
+    assert drive.status("LOCK", second, lockinfo("shared")) == 423
+
+
 def test_one_of_the_shared_locks_is_enough(drive) -> None:
     for token in [drive.lock(scope="shared"), drive.lock("box/", "shared")]:
         assert drive.put(if_=f"({token})") == 204
