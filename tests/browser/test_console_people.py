@@ -184,6 +184,23 @@ def test_an_editor_organises_and_the_owner_is_warned(
 
 
 @pytest.mark.slow
+def test_a_refusal_is_explained_if_the_page_already_knows_that_editing_has_ended(
+    cluster: ClusterWorld, browser: Browser
+) -> None:
+    with page_of(browser, cluster.api_url()) as hers, page_of(browser, cluster.api_url(1)) as his:
+        ann, bob = Owner(cluster, hers, "people-uma"), Owner(cluster, his, "people-vic")
+        ann.store("Trip/a.txt")
+        trip = give(ann, prefix="Trip/", user=bob.name, edit=True)
+        show(his, f"{ann.drive}/Trip/", "a.txt")
+        act(his, "a.txt", "Delete")
+        until(his, "This deletes for everyone")
+        assert ann.call("PATCH", f"/v1/shares/{trip}", b'{"edit": false}').status == 200
+        his.get_by_role("button", name="New folder", include_hidden=True).wait_for(state="hidden")
+        press(his, "Delete")
+        until(his, "You can now only view “Trip”.", ".toasts")
+
+
+@pytest.mark.slow
 def test_an_editors_refused_upload_takes_no_room(
     cluster: ClusterWorld, browser: Browser, tmp_path: Path
 ) -> None:

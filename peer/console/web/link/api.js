@@ -73,7 +73,7 @@ export class Problem extends Error {
 }
 
 /** `explain` may put a refusal in better words.
- * @type {{explain: (error: Problem, path: string, json: any) => Promise<Problem>}} */
+ * @type {{explain: (error: Problem, path: string, json: any, method: string) => Promise<Problem>}} */
 export const refusals = { explain: (error) => Promise.resolve(error) };
 
 /** Sends one request to one peer. Resolves to the whole answer; if it is a stream, as soon as it begins. Aborts if the
@@ -156,7 +156,7 @@ export async function request(
       if (silent || answer.status !== 503) switchTo(from, url, silent);
       if (answer.ok) return answer;
       last = await problem(answer, path);
-      if (answer.status !== 503) throw await refusals.explain(last, path, json);
+      if (answer.status !== 503) throw await refusals.explain(last, path, json, method);
     }
     if (round + 1 < SILENT_MS.length) await new Promise((go) => setTimeout(go, pause_ms));
   }

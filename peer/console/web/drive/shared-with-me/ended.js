@@ -3,6 +3,7 @@
 import { h } from "../../core/dom.js";
 import { icon } from "../../core/icons.js";
 import { file, go, place, to } from "../../core/route.js";
+import { effect } from "../../core/signal.js";
 import { Problem, refusals, user } from "../../link/api.js";
 import { fail } from "../../ui/toast.js";
 import { openShared } from "../later.js";
@@ -10,6 +11,7 @@ import {
   formerShareAt,
   isForeign,
   loadReceived,
+  mayEdit,
   noLonger,
   onlyView,
   received,
@@ -20,6 +22,9 @@ import {
 /** @typedef {import("../drives/received.js").Received} Received */
 
 const EVERY_MS = 10_000;
+/** The ids of the shares that the user could edit at some time. */
+const editable = new Set();
+effect(() => received.value.forEach((one) => one.edit && editable.add(one.id)));
 
 /** Shown for a folder of another's drive that no share covers. @param {string} bucket @param {string} prefix */
 export function outside(bucket, prefix) {
@@ -47,7 +52,7 @@ export function outside(bucket, prefix) {
 }
 
 // The peers tell a former recipient no more than a stranger, so the page finds out why they refuse.
-refusals.explain = async (error, path, json) => {
+refusals.explain = async (error, path, json, method) => {
   const bucket = /^\/v1\/buckets\/([^/?]+)/.exec(path)?.[1] ?? json?.bucket;
   if (!isForeign(bucket) || !(error.status === 403 || error.code === "NoSuchBucket")) {
     if (error.code !== "NoSuchBucket" || !path.includes("/objects?")) return error;
@@ -58,7 +63,11 @@ refusals.explain = async (error, path, json) => {
   const before = received.value.filter((one) => one.bucket === bucket);
   await loadReceived();
   const now = (/** @type {Received} */ share) => received.value.find((one) => one.id === share.id);
-  const [gone, lowered] = [before.find((one) => !now(one)), before.find((one) => one.edit && !now(one)?.edit)];
+  const gone = before.find((one) => !now(one));
+  // A poll may have learned of the change while a dialog was open.
+  const prefix = place.value.slice(1).join("/");
+  const here = method !== "GET" && !mayEdit(bucket, prefix) && shareAt(bucket, prefix);
+  const lowered = here && editable.has(here.id) ? here : before.find((one) => one.edit && !now(one)?.edit);
   const words = gone
     ? `${noLonger(gone)}.`
     : lowered
