@@ -16,7 +16,7 @@ from peer.api.arguments import read_body
 from peer.api.context import Call
 from peer.api.dav.signin import sender
 from peer.base.documents import MAX_DEPTH
-from peer.errors import AtollError, Invalid
+from peer.errors import Invalid
 from peer.http.bodies import Transfer
 from peer.http.context import SLOW_BODY_S, need_same
 
@@ -100,27 +100,13 @@ def element(tag: str, xml: str = "") -> str:
 
 
 def propstat(properties: str, status: int = 200) -> str:
-    return f"<D:propstat><D:prop>{properties}</D:prop>{_status(status)}</D:propstat>"
+    line = f"HTTP/1.1 {status} {responses[status]}"
+    return f"<D:propstat><D:prop>{properties}</D:prop><D:status>{line}</D:status></D:propstat>"
 
 
 def response(href: str, xml: str) -> str:
     """One entry of a multistatus. `href` is percent-encoded already."""
     return f"<D:response><D:href>{escaped(href)}</D:href>{xml}</D:response>"
-
-
-def failure(href: str, error: AtollError) -> str:
-    """The entry of a multistatus for a file that failed."""
-    why = element(DAV + "responsedescription", escaped(str(error)))
-    return response(href, _status(status_of(error)) + why)
-
-
-def status_of(error: AtollError) -> int:
-    """Clients show 507 as a full disk, and S3's 403 for quotas as a lack of rights."""
-    return 507 if error.code == "QuotaExceeded" else error.status
-
-
-def _status(status: int) -> str:
-    return f"<D:status>HTTP/1.1 {status} {responses.get(status, '')}</D:status>"
 
 
 def document(root: str, xml: str, status: int = 200, headers: Mapping[str, str] = {}) -> web.Response:

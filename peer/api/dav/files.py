@@ -9,10 +9,10 @@ from aiohttp import web
 
 from peer.access.actions import Action
 from peer.api.context import Call
-from peer.api.dav import placeholders, visible
+from peer.api.dav import placeholders
 from peer.api.dav.guard import Guard
 from peer.api.dav.mediatypes import shown_type, type_by_name
-from peer.api.dav.places import Place, find
+from peer.api.dav.places import Place, find, missing, need_parent
 from peer.api.headers import DEFAULT_TYPE
 from peer.base.filetimes import MTIME, changed_us, is_mtime
 from peer.errors import Conflict, Denied, Invalid, KeyNeeded, NotFound, invalid_argument
@@ -71,10 +71,6 @@ async def _get_folder(call: Call, place: Place, otherwise: Denied | NotFound) ->
     return web.Response(headers={"Content-Type": "httpd/unix-directory", "Content-Length": "0"})
 
 
-def missing(place: Place) -> NotFound:
-    return NotFound(f"there is no file or folder at {place.href[:200]}", code="NoSuchKey")
-
-
 async def put(call: Call, place: Place) -> web.Response:
     """Store a file. Nothing changes until all of it has arrived."""
     if place.slash:
@@ -131,17 +127,6 @@ async def _replaced(call: Call, place: Place) -> Head | None:
         return entry.head
     await need_parent(call, place)
     return None
-
-
-async def need_parent(call: Call, place: Place) -> None:
-    """Raise Conflict if the sender can tell that the place's folder is missing."""
-    parent = place.parent
-    if not (parent.is_top or await find(call, parent)) and await visible.may_list(
-        call, place.bucket, parent.prefix
-    ):
-        raise Conflict(
-            f"the folder {parent.href[:200]} does not exist; create it first", code="NoSuchFolder", status=409
-        )
 
 
 class _FileBody(Body):

@@ -48,11 +48,15 @@ class _Empty:
         pass
 
 
+async def store_empty(permit: Permit, attributes: Attributes, conditions: Conditions | None = VACANT) -> None:
+    put = ObjectPut(attributes, 0, permit.guard(conditions))
+    await permit.objects.write(permit.ask.bucket, permit.ask.key, _Empty(), put)
+
+
 async def create(call: Call, folder: Place, conditions: Conditions | None = VACANT) -> None:
     """Store the folder's marker, as the page does."""
     permit = await call.need(Action.PutObject, folder.bucket, folder.prefix)
-    put = ObjectPut(Attributes(DEFAULT_TYPE), 0, permit.guard(conditions))
-    await permit.objects.write(folder.bucket, folder.prefix, _Empty(), put)
+    await store_empty(permit, Attributes(DEFAULT_TYPE), conditions)
 
 
 async def keep_parent(call: Call, gone: Place) -> None:

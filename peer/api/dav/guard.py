@@ -37,7 +37,7 @@ def clauses_of(call: Call) -> list[Clause]:
     return parse_if(" ".join(call.request.headers.getall("If", ())))
 
 
-def failed() -> Conflict:
+def if_failed() -> Conflict:
     return Conflict("the If header does not hold: the file has changed, or its lock has ended; open it again")
 
 
@@ -69,7 +69,7 @@ class Guard:
                 guard._valid[resource] = {lock.token for lock in locks if is_own(call, lock)}
                 guard._places[resource] = named
         if guard._clauses and not guard._holds(guard._etags):
-            raise failed()
+            raise if_failed()
         return guard
 
     async def need(self, place: Place, *, removes: bool = False, tokenless: bool = False) -> None:
@@ -106,7 +106,7 @@ class Guard:
         for bucket, locks in earlier.items():
             ids = {lock.id for lock in await self._read(bucket)}
             if any(lock.id not in ids and self._is_submitted(lock) for lock in locks):
-                raise failed()
+                raise if_failed()
 
     def conditions(self, place: Place, conditions: Conditions | None) -> Conditions | None:
         """Narrow the conditions for the commit at `place` to the ETags with which the If header holds."""
@@ -123,7 +123,7 @@ class Guard:
         ):
             return replace(conditions, if_none_match=conditions.if_none_match | (etags - good))
         if not (good := good & (conditions.if_match - {"*"} or good)):
-            raise failed()
+            raise if_failed()
         return replace(conditions, if_match=good)
 
     async def release(self, place: Place) -> None:

@@ -20,9 +20,9 @@ from peer.access.gate import Permit
 from peer.api.context import Call
 from peer.api.dav import placeholders, visible
 from peer.api.dav.documents import DAV, document, element, escaped, malformed, read_document
-from peer.api.dav.guard import Guard, applies, bucket_id, clauses_of, failed, is_own, locks_in
+from peer.api.dav.guard import Guard, applies, bucket_id, clauses_of, if_failed, is_own, locks_in
 from peer.api.dav.locktable import MAX_TIMEOUT_S, Lock, LockTable
-from peer.api.dav.places import Entry, Place, find, href_of
+from peer.api.dav.places import Entry, Place, find, href_of, missing_folder, need_parent
 from peer.base.times import SECOND_US
 from peer.errors import AtollError, Conflict, Denied, Unavailable, invalid_argument
 from peer.moves.records import is_folder
@@ -45,17 +45,15 @@ async def lock(call: Call, place: Place) -> web.Response:
     if (info := await read_document(call, "lockinfo")) is None:
         return await _refresh(call, place)
     entry = await find(call, place)
-    wanted = await _requested(
-        call, info, place.prefix if place.slash or (entry and entry.is_folder) else place.key
-    )
+    wanted = await _requested(call, info, entry.place.name if entry else place.name)
     if (permit := await _permit_unless_reader(call, place, wanted.key)) is None:
         return _granted(call, place, wanted)
     guard = await Guard.of(call, place)
     if entry is None:
         check_key(place.key)
-        sees_parent = await visible.may_list(call, place.bucket, place.parent.prefix)
-        if place.slash or (sees_parent and not await find(call, place.parent)):
-            raise Conflict("the folder does not exist; create it first", code="NoSuchFolder", status=409)
+        if place.slash:
+            raise missing_folder(place)
+        await need_parent(call, place)
         await guard.need(place)
     table = LockTable(call.context.replica)
     bucket, _ = await call.context.gate.reach(call.principal, place.bucket, call, fresh=place.is_top)
@@ -82,7 +80,7 @@ async def _refresh(call: Call, place: Place) -> web.Response:
         with suppress(ValueError):
             id, user = UUID(tokens[0].rpartition(":")[2]).bytes, call.principal.caller.user
             return _granted(call, place, Lock(id, user, place.key, True, False, "", await _expiry_us(call)))
-    raise failed()
+    raise if_failed()
 
 
 async def unlock(call: Call, place: Place) -> web.Response:
@@ -114,7 +112,7 @@ async def _permit_unless_reader(call: Call, place: Place, key: bytes) -> Permit 
 
 
 async def _is_reader(call: Call, place: Place) -> bool:
-    return await _permit_unless_reader(call, place, place.prefix if place.slash else place.key) is None
+    return await _permit_unless_reader(call, place, place.name) is None
 
 
 async def _held(call: Call, place: Place, tokens: list[str]) -> Lock | None:
@@ -182,7 +180,7 @@ class Discovery:
         """The content of `lockdiscovery`."""
         if not self._by_key:
             return ""
-        key = entry.place.prefix if entry.is_folder else entry.place.key
+        key = entry.place.name
         roots = sorted({b"", key, *(key[: slash.end()] for slash in re.finditer(b"/", key))})
         locks = (held for root in roots for held in self._by_key.get(root, ()) if held.covers(key))
         return "".join(_active(self._call, entry.place, held) for held in islice(locks, MAX_SHOWN))

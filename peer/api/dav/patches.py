@@ -15,10 +15,9 @@ from peer.access.actions import Action
 from peer.access.gate import Permit, apart
 from peer.api.context import Call
 from peer.api.dav.documents import DAV, document, element, malformed, propstat, read_document, response
-from peer.api.dav.files import missing
 from peer.api.dav.guard import Guard
 from peer.api.dav.placeholders import is_recent
-from peer.api.dav.places import Place, find
+from peer.api.dav.places import Place, find, missing
 from peer.base.filetimes import MTIME, changed_us, is_mtime, with_entry
 from peer.base.times import SECOND_US
 from peer.errors import Denied
@@ -42,8 +41,7 @@ async def proppatch(call: Call, place: Place) -> web.Response:
     if place.is_top:
         raise Denied("the properties of a drive cannot be changed; rename it on the web page")
     entry = await find(call, place)
-    is_folder = entry.is_folder if entry else place.slash
-    permit = await call.need(Action.PutObject, place.bucket, place.prefix if is_folder else place.key)
+    permit = await call.need(Action.PutObject, place.bucket, entry.place.name if entry else place.name)
     if entry is None:
         raise missing(place)
     guard = await Guard.of(call, place)
@@ -53,14 +51,12 @@ async def proppatch(call: Call, place: Place) -> web.Response:
         raise refusal
     refused = {tag: status for tag, text in changes.items() if (status := _status(tag, text)) != 200}
     times = {tag: mtime for tag, text in changes.items() if tag in TIMES and (mtime := _mtime(text or ""))}
-    if (
-        times
-        and not refused
-        and not (entry.head and await _set_time(call, permit, entry.head, [*times.values()][-1]))
-    ):
-        refused = dict.fromkeys(times.keys() - OF_WINDOWS, 403)
+    if times and not refused:
+        *_, last = times.values()
+        if not (entry.head and await _set_time(call, permit, entry.head, last)):
+            refused = dict.fromkeys(times.keys() - OF_WINDOWS, 403)
     results = (propstat(element(tag), refused.get(tag, 424 if refused else 200)) for tag in changes)
-    return document("multistatus", response(entry.href, "".join(results)), 207)
+    return document("multistatus", response(entry.place.href, "".join(results)), 207)
 
 
 async def _changes(call: Call) -> dict[str, str | None]:

@@ -14,15 +14,14 @@ from peer.access.facts import Does
 from peer.access.gate import Permit, apart
 from peer.api.context import Call
 from peer.api.data.authors import author_of
+from peer.api.dav.folders import store_empty
 from peer.api.dav.mediatypes import shown_type
 from peer.base.times import SECOND_US
 from peer.errors import AtollError, Conflict
-from peer.http.bodies import Body
 from peer.objects import fields
 from peer.objects.conditions import Conditions
 from peer.objects.fields import More
 from peer.objects.heads import Attributes, Head
-from peer.objects.store import ObjectPut
 from ring.levels import VERSIONS_LEVEL
 
 NEW_S: Final = 3600
@@ -40,12 +39,8 @@ def mark(call: Call, *, replaces: bool) -> More | None:
 
 async def create(call: Call, permit: Permit) -> bool:
     """Store a placeholder at the key of a permit for PutObject. Return False if there is a file."""
-    bucket, key = permit.ask.bucket, permit.ask.key
-    attributes = Attributes(shown_type(key, ""), more=mark(call, replaces=False))
-    put = ObjectPut(attributes, 0, Conditions(if_none_match=frozenset("*")))
     try:
-        with Body(call.request, call.context.transfers) as unread:
-            await permit.objects.write(bucket, key, unread, put)
+        await store_empty(permit, Attributes(shown_type(permit.ask.key, ""), more=mark(call, replaces=False)))
     except Conflict as error:
         if error.retry:
             raise

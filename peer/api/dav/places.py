@@ -5,14 +5,14 @@ from __future__ import annotations
 import re
 from collections.abc import AsyncIterator
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final, Literal, NamedTuple
 from unicodedata import normalize
 
 from peer.api.context import Call
 from peer.api.dav import names, visible
-from peer.errors import Denied, Invalid, NotFound
-from peer.http.urls import decode_segment
+from peer.errors import Conflict, Denied, Invalid, NotFound
+from peer.http.urls import decode_name, decode_segment
 from peer.objects.buckets import no_such_bucket
 from peer.objects.heads import Head
 from peer.objects.names import check_bucket_name, check_key
@@ -36,7 +36,7 @@ class Place:
     slash: bool = field(default=False, compare=False)
     """Whether the address can only mean a folder."""
     alias_of: Literal["file", "folder"] | None = field(default=None, compare=False)
-    """An alias never finds a twin of the other kind."""
+    """If the last name is an alias: which of the twins `a` and `a/` it stands for."""
 
     @property
     def is_top(self) -> bool:
@@ -52,12 +52,17 @@ class Place:
         return Place(self.bucket, prefix[:-1], prefix, self.path.rpartition("/")[0], slash=True)
 
     @property
+    def name(self) -> bytes:
+        """What the gate and the locks know it by."""
+        return self.prefix if self.slash else self.key
+
+    @property
     def href(self) -> str:
         return self.path + "/" * self.slash
 
 
 class Entry(NamedTuple):
-    """A file with its head, or a folder."""
+    """A file with its head, or a folder, whose place has `slash`."""
 
     place: Place
     head: Head | None
@@ -65,10 +70,6 @@ class Entry(NamedTuple):
     @property
     def is_folder(self) -> bool:
         return self.head is None
-
-    @property
-    def href(self) -> str:
-        return self.place.path + "/" * self.is_folder
 
 
 async def resolve(call: Call, address: str) -> Place:
@@ -112,7 +113,25 @@ async def find(call: Call, place: Place) -> Entry | None:
         return Entry(place, None)
     if place.alias_of == "file" or (may_be_file and _is_probe(call, place.key.rpartition(b"/")[2])):
         return None
-    return Entry(place, None) if await visible.has_folder(call, place.bucket, place.prefix) else None
+    folder = Entry(replace(place, slash=True), None)
+    return folder if await visible.has_folder(call, place.bucket, place.prefix) else None
+
+
+def missing(place: Place) -> NotFound:
+    return NotFound(f"there is no file or folder at {decode_name(place.href)[:200]!r}", code="NoSuchKey")
+
+
+def missing_folder(folder: Place) -> Conflict:
+    message = f"the folder {decode_name(folder.href)[:200]!r} does not exist; create it first"
+    return Conflict(message, code="NoSuchFolder", status=409)
+
+
+async def need_parent(call: Call, place: Place) -> None:
+    """Raise Conflict if the sender can tell that the place's folder is missing."""
+    parent = place.parent
+    exists = parent.is_top or await find(call, parent)
+    if not exists and await visible.may_list(call, place.bucket, parent.prefix):
+        raise missing_folder(parent)
 
 
 async def children(call: Call, folder: Place) -> AsyncIterator[Entry]:
@@ -122,13 +141,12 @@ async def children(call: Call, folder: Place) -> AsyncIterator[Entry]:
 
     async def entry(key: bytes, head: Head | None, *, has_twin: bool = False) -> Entry:
         segment, key = key[len(prefix) :], key if head else key[:-1]
-        is_ambiguous = has_twin or await _lengthened(call, bucket, prefix, key[len(prefix) :])
+        is_ambiguous = has_twin or await _full_segment(call, bucket, prefix, key[len(prefix) :])
         name = names.alias_of(segment) if is_ambiguous else names.name_of(segment, windows=windows)
         return Entry(Place(bucket, key, key + b"/", f"{folder.path}/{names.quoted(name)}", not head), head)
 
-    waiting: list[
-        visible.Child
-    ] = []  # files whose twin can still follow; each key begins with the one before
+    # Files whose twin can still follow. Each key begins with the one before.
+    waiting: list[visible.Child] = []
     async for key, head in visible.children(call, bucket, prefix):
         while waiting and waiting[-1][0] + b"/" < key:
             yield await entry(*waiting.pop())
@@ -187,7 +205,7 @@ async def _stored_prefix(
     is_exact = len(names.forms_of(key)) == 1 or (not slash and await visible.file_at(call, bucket, key))
     prefix = b""
     for depth, (part, text) in enumerate(zip(parts, texts, strict=True), 1):
-        if long := await _lengthened(call, bucket, prefix, part):
+        if long := await _full_segment(call, bucket, prefix, part):
             text = long.removesuffix(b"/")
         elif not is_exact and part == text:
             text = await _stored_form(
@@ -212,7 +230,7 @@ async def _stored_form(call: Call, bucket: str, folder: bytes, name: bytes, *, m
     return normalize("NFC", name.decode()).encode()
 
 
-async def _lengthened(call: Call, bucket: str, folder: bytes, name: bytes) -> bytes | None:
+async def _full_segment(call: Call, bucket: str, folder: bytes, name: bytes) -> bytes | None:
     """The segment in a folder whose shortened alias is `name`."""
     for alias in names.forms_of(name) if name.startswith(b"~") else ():
         if (start := names.start_of(alias)) is None:

@@ -27,7 +27,7 @@ from peer.api.dav.places import ROOT, Entry, Place
 from peer.base.filetimes import changed_us
 from peer.base.times import iso_time
 from peer.bucketsettings.table import TITLE
-from peer.errors import AtollError, Denied, NotFound, invalid_argument
+from peer.errors import AtollError, Denied, invalid_argument
 from peer.http.headers import http_time
 from peer.http.urls import decode_name
 from peer.objects.heads import Bucket
@@ -64,7 +64,7 @@ async def propfind(call: Call, place: Place) -> web.StreamResponse:
         raise invalid_argument(f"Depth must be 0 or 1, not {depth[:80]!r}")
     if (entry := await places.find(call, place)) is None:
         await _need_to_know(call, place)
-        raise NotFound(f"there is no file or folder at {decode_name(place.href)[:200]!r}", code="NoSuchKey")
+        raise places.missing(place)
     if entry.is_folder and depth == "infinity":
         raise Denied("folders are listed one at a time; send Depth: 1", code="propfind-finite-depth")
     describe = _in_drive if place.bucket else _drives
@@ -84,7 +84,7 @@ async def _read_wanted(call: Call) -> Wanted:
 async def _need_to_know(call: Call, place: Place) -> None:
     """Raise Denied if a name may be hidden and not missing, or a client that syncs would delete its copy. On the way to
     an entrance, all other names count as missing."""
-    if not await visible.ways_on(call, place.bucket, place.parent.prefix):
+    if not await visible.entrances_below(call, place.bucket, place.parent.prefix):
         await call.need(Action.ListBucket, place.bucket, does=visible.listing(place.prefix))
 
 
@@ -95,7 +95,7 @@ async def _drives(call: Call, root: Entry, wanted: Wanted, lists: bool) -> Async
         async for bucket in visible.drives(call):
             drive = Entry(Place(bucket.name, b"", b"", ROOT + bucket.name, slash=True), None)
             yield wanted.render(
-                drive.href, _properties(drive, bucket.created_us) | await _title(call, bucket)
+                drive.place.href, _properties(drive, bucket.created_us) | await _title(call, bucket)
             )
 
 
@@ -105,7 +105,7 @@ async def _in_drive(call: Call, first: Entry, wanted: Wanted, lists: bool) -> As
 
     def render(entry: Entry, more: Properties) -> str:
         locking = {DAV + "supportedlock": SUPPORTED, _LOCKS: locks.xml(entry) if locks else ""}
-        return wanted.render(entry.href, _properties(entry, bucket.created_us) | locking | more)
+        return wanted.render(entry.place.href, _properties(entry, bucket.created_us) | locking | more)
 
     more = await _title(call, bucket) if first.place.is_top else {}
     if first.is_folder and bucket.tenant == call.principal.caller.tenant:  # PEOPLE-5

@@ -11,7 +11,7 @@ from aiohttp import web
 from peer.api.browsers import is_browser
 from peer.api.context import Call
 from peer.api.dav import locks, tree
-from peer.api.dav.documents import DAV, document, element, escaped, status_of
+from peer.api.dav.documents import DAV, document, element, escaped
 from peer.api.dav.files import get, put
 from peer.api.dav.patches import proppatch
 from peer.api.dav.places import ROOT, Place, resolve
@@ -52,7 +52,7 @@ async def answer(call: Call, path: str) -> web.StreamResponse:
     if call.method == "OPTIONS":
         return options(call)
     place = await resolve(call, path)
-    call.subject = place.bucket, place.prefix if place.slash else place.key, None
+    call.subject = place.bucket, place.name, None
     return await HANDLERS[call.method](call, place)
 
 
@@ -65,7 +65,9 @@ def options(call: Call) -> web.Response:
 def render(call: Call, error: AtollError) -> web.Response:
     """The answer for an error. A code in lower case names a precondition of RFC 4918."""
     message = error_fields(error, member_names(call.context.replica))["message"]
-    status, headers = status_of(error), error_headers(error)
+    # Clients show 507 as a full disk, and S3's 403 for quotas as a lack of rights.
+    status = 507 if error.code == "QuotaExceeded" else error.status
+    headers = error_headers(error)
     if is_browser(call):
         return web.Response(status=status, text=message, headers=headers)
     precondition = element(DAV + error.code) if error.code.islower() else ""

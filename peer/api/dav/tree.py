@@ -10,11 +10,11 @@ from peer.access.actions import Action
 from peer.access.facts import Does
 from peer.api.context import Call
 from peer.api.dav import folders, placeholders, saving, visible
-from peer.api.dav.files import FOLDER_METHODS, missing, need_parent
+from peer.api.dav.files import FOLDER_METHODS
 from peer.api.dav.folders import VACANT, Folder
 from peer.api.dav.guard import Guard
 from peer.api.dav.moves import FolderMove, refuse_if_half_moved
-from peer.api.dav.places import Entry, Place, destination, find
+from peer.api.dav.places import Entry, Place, destination, find, missing, need_parent
 from peer.errors import Conflict, Denied, Invalid, invalid_argument
 from peer.http.conditions import write_conditions
 from peer.http.errors import MethodNotAllowed
@@ -78,9 +78,10 @@ async def copy_or_move(call: Call, place: Place) -> web.Response:
     old = await _replaced(call, source, target, overwrite)
     guard = await Guard.of(call, place)
     if moves:
-        await call.need(Action.DeleteObject, place.bucket, _key_of(source))
+        await call.need(Action.DeleteObject, place.bucket, source.place.name)
         await guard.need(place, removes=True)
-    await guard.need(target, removes=old is not None and old.is_folder)
+    target = replace(target, slash=source.is_folder)  # what is written, however it was spelled
+    await guard.need(target, removes=source.is_folder)
     if other_kind := old if old and old.is_folder != source.is_folder else None:
         await _check_removal(call, guard, other_kind)
     if not source.is_folder:
@@ -104,7 +105,7 @@ async def copy_or_move(call: Call, place: Place) -> web.Response:
 
 async def _replaced(call: Call, source: Entry, target: Place, overwrite: bool) -> Entry | None:
     """What is at the destination, preferably of the source's kind. Raises if the source may not go there."""
-    name = source.place.bucket, _key_of(source)
+    name = source.place.bucket, source.place.name
     to_key = target.prefix if source.is_folder else target.key
     await call.need(Action.PutObject, target.bucket, to_key, does=Does(source=name, tags_later=True))
     old = await find(call, replace(target, slash=True)) if source.is_folder or target.slash else None
@@ -145,7 +146,7 @@ async def _carry_file(
 
 
 async def _check_removal(call: Call, guard: Guard, entry: Entry) -> None:
-    await call.need(Action.DeleteObject, entry.place.bucket, _key_of(entry))
+    await call.need(Action.DeleteObject, entry.place.bucket, entry.place.name)
     await guard.need(entry.place, removes=True)
     if entry.is_folder:
         await refuse_if_half_moved(call, entry.place)
@@ -167,16 +168,15 @@ async def _remove(call: Call, guard: Guard, entry: Entry, conditions: Conditions
 async def _existing(call: Call, place: Place, action: Action) -> Entry:
     """The request's own file or folder, if the gate allows the action and the request's conditions hold."""
     entry = await find(call, place)
-    is_folder = entry.is_folder if entry else place.slash
-    await call.need(action, place.bucket, place.prefix if is_folder else place.key)
+    await call.need(action, place.bucket, entry.place.name if entry else place.name)
     if entry is None:
         # Clients take 404 for "deleted", so it must not stand for "hidden".
-        if not is_folder:
+        if not place.slash:
             await call.need(Action.GetObject, place.bucket, place.key)
         else:
             await call.need(Action.ListBucket, place.bucket, does=visible.listing(place.prefix))
         raise missing(place)
-    if is_folder:
+    if entry.is_folder:
         _check_conditions(call, entry)
     return entry
 
@@ -200,7 +200,3 @@ def _choice(call: Call, header: str, *allowed: str) -> str:
 def _refuse_drive(place: Place) -> None:
     if place.is_top:
         raise Denied("WebDAV does not create, copy, rename or delete drives; use the web page")
-
-
-def _key_of(entry: Entry) -> bytes:
-    return entry.place.prefix if entry.is_folder else entry.place.key

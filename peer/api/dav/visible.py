@@ -96,7 +96,7 @@ async def has_folder(call: Call, bucket: str, prefix: bytes) -> bool:
 async def children(call: Call, bucket: str, prefix: bytes) -> AsyncIterator[Child]:
     """What the sender sees in a folder, its marker included, in the order of keys. Raises Denied if it may not look."""
     last = b""  # entrances may overlap
-    for start in await ways_on(call, bucket, prefix) or [prefix]:
+    for start in await entrances_below(call, bucket, prefix) or [prefix]:
         if end := start.find(b"/", len(prefix)) + 1:
             if start[:end] > last:
                 yield (last := start[:end]), None
@@ -128,7 +128,7 @@ def listing(prefix: bytes, limit: int = MAX_LIMIT) -> Does:
     return Does(prefix=prefix, delimiter=b"/", limit=limit)
 
 
-async def ways_on(call: Call, bucket: str, prefix: bytes) -> list[bytes]:
+async def entrances_below(call: Call, bucket: str, prefix: bytes) -> list[bytes]:
     """The entrances below a folder; none if the sender may list the folder itself."""
     if await may_list(call, bucket, prefix):
         return []

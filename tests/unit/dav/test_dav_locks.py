@@ -94,6 +94,23 @@ def test_a_lock_binds_every_change_by_webdav_and_nothing_else(drive) -> None:
     assert drive.put() == 204 and drive.row is None
 
 
+@pytest.mark.parametrize("method", ["COPY", "MOVE"])
+@pytest.mark.parametrize("how", ["final slash", "twin file", "hidden folder"])
+def test_a_lock_binds_however_the_destination_looks(drive, method, how) -> None:
+    assert drive.status("MKCOL", "box/e") == drive.status("PUT", "box/e/a", b"other") == 201
+    drive.lock()
+    source, target, key = "box/e", "box/d", drive.key
+    if how == "final slash":
+        source, target = "box/e/a", f"{FILE}/"
+    elif how == "twin file":
+        assert drive.put("/v1/buckets/box/objects/d") == 200
+    else:
+        grants = [Grant("box", "e/", True, False), Grant("box", "", False, True)]
+        key = drive.key_of(drive.ann, grants=grants)
+    assert drive.status(method, source, destination=f"/dav/{target}", key=key) == 423
+    assert drive.ask("GET", FILE).body == b"text"
+
+
 @pytest.mark.parametrize(("depth", "overwriting"), [("0", 204), ("infinity", 423)])
 def test_the_lock_of_a_folder(drive, depth, overwriting) -> None:
     token = drive.lock("box/d", depth=depth)
