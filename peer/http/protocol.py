@@ -255,3 +255,9 @@ class Connection(RequestHandler):
             response = self._refuse(400, "BadRequest", f"not a valid HTTP/1.1 request: {remedy} ({told})")
         response.force_close()
         return response
+
+
+def may_have_left(request: web.BaseRequest) -> bool:
+    """Whether the client has closed the connection, or only its sending side: without TLS both look alike."""
+    connection = request.protocol
+    return request.transport is None or (isinstance(connection, Connection) and connection._ended)

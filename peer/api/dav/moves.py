@@ -17,6 +17,7 @@ from peer.api.dav.guard import Guard
 from peer.api.dav.places import Place
 from peer.base.times import SECOND_US
 from peer.errors import AtollError, Conflict, Denied, Full, NotFound, Unavailable
+from peer.http.protocol import may_have_left
 from peer.moves.records import KEPT_S, Move, Step, is_folder, shared_name
 from peer.objects.heads import Head
 from peer.objects.versions.locks import LOCKED, Lock
@@ -65,7 +66,7 @@ class FolderMove:
 
     async def forget(self) -> None:
         """After a success, drop the records, unless the client has left and may ask again."""
-        if self._call.request.transport is not None:
+        if not may_have_left(self._call.request):
             with suppress(AtollError):
                 for move in await self._all():
                     await self._mover.records.ended.delete(move.row)

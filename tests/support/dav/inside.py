@@ -79,7 +79,9 @@ class InsideDav:
 
     async def request(self, method: str, path: str, body: bytes = b"", *, at: int = 0, **more: Any) -> Answer:
         """Send a request to peer `at`. Paths and headers are as in `client`; `key` replaces Ann's."""
-        sending = exchange(self.ports[at], self.encoded(method, path, body, **more), within_s=3600)
+        if stays := method == "MOVE":  # its result is kept for a client that has closed its side
+            more["connection"] = "close"
+        sending = exchange(self.ports[at], self.encoded(method, path, body, **more), not stays, within_s=3600)
         received = await asyncio.create_task(
             sending, context=contextvars.Context()
         )  # without the rights of `run`

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextvars
 import json
 from contextlib import closing
 
@@ -21,6 +22,7 @@ from peer.objects.heads import ENABLED
 from peer.objects.versions.locks import LOCK, Default, Lock
 from tests.support.dav.inside import InsideDav
 from tests.support.objects.world import Body
+from tests.support.s3.inside import exchange
 
 TREE = ["a/1", "a/2", "a/3", "a/deep/4"]
 MOVED = [f"b{key[1:]}" for key in TREE]
@@ -239,6 +241,26 @@ def test_a_slow_move_is_no_success_and_its_repetition_joins_it(drive, monkeypatc
         assert drive.do(line) == 409, line
     drive.run(asyncio.sleep(pause_s))
     assert (drive.do("MOVE a b"), drive.files()) == (201, MOVED)
+
+
+@pytest.mark.parametrize("drive", [3], indirect=True)
+@pytest.mark.parametrize("pause_s", [5, 30], ids=["while it runs", "after its end"])
+def test_a_client_that_hung_up_gets_the_result_when_it_repeats_a_move(drive, monkeypatch, pause_s):
+    drive.fill(*TREE)
+    once(monkeypatch, runner.Run, "_carry", lambda: asyncio.sleep(8), call=3)
+
+    async def hang_up_and_repeat():
+        sent = drive.encoded("MOVE", "box/a", destination="/dav/box/b")
+        first = asyncio.create_task(
+            exchange(drive.ports[0], sent, within_s=60), context=contextvars.Context()
+        )
+        await asyncio.sleep(pause_s)
+        answer = await drive.send("MOVE a b", at=1)
+        await first
+        return answer.status
+
+    assert (drive.run(hang_up_and_repeat()), drive.files()) == (201, MOVED)
+    assert drive.do("MOVE a b") == 404
 
 
 @pytest.mark.parametrize("drive", [3], indirect=True)
