@@ -47,7 +47,8 @@ class ApiServer(Server[ApiContext]):
         if _is_dav(raw) and not is_of_s3(call):
             from peer.api.dav import server as dav  # late, to save the memory where nobody uses it
 
-            _check_headers(call)
+            _refuse_customer_key(call)
+            _check_expectation(call)
             return await dav.answer(call, raw)
         if call.method == "OPTIONS" and raw in ("/", "*") and hdrs.ORIGIN not in headers:
             from peer.api.dav import server as dav
@@ -57,7 +58,7 @@ class ApiServer(Server[ApiContext]):
             if is_of_s3(call):
                 raise strayed(call)
             return await page(call, raw)
-        _check_headers(call)
+        _refuse_customer_key(call)
         if hdrs.ORIGIN in headers and (answer := check_origin(call)) is not None:
             return answer
         if raw in OPEN_PATHS:
@@ -81,6 +82,7 @@ class ApiServer(Server[ApiContext]):
                 call.claimed_key = self.context.replica.epoch.root_access_key
             else:
                 call.act_for(await self._sender(call, raw))
+        _check_expectation(call)
         if query:
             call.query = parse_query(query)
         if raw.startswith(BUCKETS):
@@ -136,13 +138,15 @@ def _is_dav(path: str) -> bool:
     return path[:5] in ("/dav", "/dav/")
 
 
-def _check_headers(call: Call) -> None:
-    headers = call.request.headers
-    if CUSTOMER_KEY in headers and not is_of_s3(call):
+def _refuse_customer_key(call: Call) -> None:
+    if CUSTOMER_KEY in call.request.headers and not is_of_s3(call):
         raise Invalid(
             "the API cannot encrypt or decrypt with your key (SSE-C); send this request to the S3 port"
         )
-    if hdrs.EXPECT in headers and headers[hdrs.EXPECT].lower() != "100-continue":
+
+
+def _check_expectation(call: Call) -> None:
+    if call.request.headers.get(hdrs.EXPECT, "100-continue").lower() != "100-continue":
         raise Invalid("Expect: only 100-continue is known here", code="ExpectationFailed", status=417)
 
 
