@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import replace
 
 from aiohttp import web
@@ -15,7 +16,7 @@ from peer.api.dav.folders import VACANT, Folder
 from peer.api.dav.guard import Guard
 from peer.api.dav.moves import FolderMove, refuse_if_half_moved
 from peer.api.dav.places import Entry, Place, destination, find, missing, need_parent
-from peer.errors import Conflict, Denied, Invalid, invalid_argument
+from peer.errors import AtollError, Conflict, Denied, Invalid, invalid_argument
 from peer.http.conditions import write_conditions
 from peer.http.errors import MethodNotAllowed
 from peer.moves.files import FileMove
@@ -72,6 +73,11 @@ async def copy_or_move(call: Call, place: Place) -> web.Response:
     move, source = FolderMove(call, place, target), await find(call, place)
     has_moved = moves and not (source and source.head) and await move.join()
     if has_moved and not await find(call, place) and (there := await find(call, target)) and not there.head:
+        with suppress(AtollError):  # the move is done; locks that stay will expire
+            guard = await Guard.of(call, place)
+            await guard.need(left := replace(place, slash=True), removes=True)
+            await guard.release(left)
+        await folders.keep_parent(call, place)
         await move.forget()
         return web.Response(status=201)
     source = await _existing(call, place, Action.GetObject)

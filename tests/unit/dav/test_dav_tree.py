@@ -319,3 +319,15 @@ def test_at_a_full_quota_renames_work_and_copies_do_not(drive):
     lines = "MOVE f.part f", "MOVE a b", "COPY b f", "COPY f b", "MOVE f f~"
     assert [drive.do(line) for line in lines] == [201, 201, 507, 507, 507]
     assert drive.files() == [*MOVED, "f"]
+
+
+def test_a_joined_move_ends_the_locks_of_its_source_and_keeps_the_parent(drive, monkeypatch):
+    drive.fill("top/a/1")
+    wish = (
+        b'<lockinfo xmlns="DAV:"><lockscope><exclusive/></lockscope><locktype><write/></locktype></lockinfo>'
+    )
+    held = {"If": f"({drive.run(drive.send('LOCK top/a/', body=wish)).headers['lock-token']})"}
+    monkeypatch.setattr(folders, "DEADLINE_S", 10)
+    once(monkeypatch, runner.Run, "_carry", lambda: asyncio.sleep(15))
+    assert [drive.do("MOVE top/a b", **held) for _ in range(2)] == [503, 201]
+    assert (drive.files(), drive.do("MKCOL top/a")) == (["b/1", "top/"], 201)
