@@ -1,5 +1,5 @@
-"""No route of the API and no S3 operation reveals another tenant's buckets, objects or accounts, except that a bucket name
-is taken.
+"""No route of the API, S3 operation or WebDAV method reveals another tenant's buckets, objects or accounts, except that a
+bucket name is taken.
 
 TABLE has every route. Each is requested for data of tenant A, and for names that do not exist. A sender without access must
 get the same answer to both, without any of A's data. At the end A's data are unchanged. The S3 operations come from their
@@ -15,7 +15,7 @@ import json
 import re
 import secrets
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple
 from urllib.parse import urlencode
@@ -27,11 +27,14 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
 from peer.access.actions import Action
+from peer.api.dav.server import METHODS
 from peer.api.routes import ROUTES
 from peer.bucketsettings.table import SETTINGS
 from peer.s3.routes import BUCKET, OBJECT, SERVICE, Operation
 from tests.support.api.webhook_world import Hook
 from tests.support.cluster.world import Answer, ClusterWorld
+from tests.support.dav.client import headers_of
+from tests.support.effort import only
 
 PASSWORD = "correct horse"
 OPEN, OPERATORS, OWN, CONTENTS = "open", "for operators", "one's own", "contents of a bucket"
@@ -875,3 +878,113 @@ def _only_adding(shared: Scene, who: str) -> Iterator[Callable[[], None]]:
     yield restore
     assert had <= (now := kept()) and all(key.startswith(FOLDER) for key, _ in now - first)
     assert who == "editor" or shared.state() == before
+
+
+# --- WebDAV
+
+DAV_READS = ("OPTIONS", "GET", "HEAD", "PROPFIND")
+DAV_BODIES = {
+    **dict.fromkeys((*DAV_READS, "MKCOL", "UNLOCK", "COPY", "MOVE", "DELETE"), ""),
+    "PUT": "stolen",
+    "PROPPATCH": """<propertyupdate xmlns="DAV:"><set><prop><Win32LastModifiedTime xmlns="urn:schemas-microsoft-com:"
+        >Fri, 14 Jul 2017 02:40:00 GMT</Win32LastModifiedTime></prop></set></propertyupdate>""",
+    "LOCK": """<lockinfo xmlns="DAV:"><lockscope><exclusive/></lockscope><locktype><write/></locktype>
+        <owner>hidden owner</owner></lockinfo>""",
+}
+NO_TOKEN = "<urn:uuid:00000000-0000-4000-8000-000000000000>"
+
+
+def dav_ask(scene: Scene, sender: Sender, method: str, path: str, **headers: str) -> Answer:
+    usual = {"PROPFIND": {"depth": "1"}, "UNLOCK": {"lock_token": NO_TOKEN}}.get(method, {})
+    sent, body = headers_of(sender.key, usual | headers), DAV_BODIES[method].encode()
+    return scene.cluster.call(method, path, body, sent, peer=secrets.randbelow(3), authorised=False)
+
+
+def dav_answers(scene: Scene, sender: Sender, bucket: str, name: str, own: str) -> dict[str, tuple[int, str]]:
+    """The answers to all requests that name a file or folder, without that name. The sender may read the file `own`."""
+    path = f"/dav/{bucket}/{name}"
+    answers = {
+        method: dav_ask(scene, sender, method, path, destination=f"{own}-new") for method in DAV_BODIES
+    }
+    for method, overwrite in (("COPY", "F"), ("MOVE", "T")):
+        answers[f"{method} to"] = dav_ask(scene, sender, method, own, destination=path, overwrite=overwrite)
+    etag = dav_ask(scene, scene.owner, "HEAD", path).headers.get("etag", '"none"')
+    answers["If"] = dav_ask(scene, sender, "PUT", own, if_=f"<{path}> ([{etag}])")
+    del answers["OPTIONS"]
+    names = f"{bucket}|vault|vacua|[0-9a-f]{{32}}"  # the lock of a folder is judged by a random name in it
+    return {
+        request: (answer.status, re.sub(names, "", answer.body.decode()))
+        for request, answer in answers.items()
+    }
+
+
+@pytest.fixture
+def vault(shared: Scene) -> Iterator[str]:
+    """The address of A's drive, which has a locked file in a folder that is not shared."""
+    drive = f"/dav/{shared.real['bucket']}"
+    for key in ("vault/locked", "vault/hidden", "vaults-%C3%A9"):
+        shared.made("PUT", f"/v1/buckets/{shared.real['bucket']}/objects/{key}", "hidden words")
+    token = dav_ask(shared, shared.owner, "LOCK", f"{drive}/vault/locked").headers["lock-token"]
+    yield drive
+    assert dav_ask(shared, shared.owner, "UNLOCK", f"{drive}/vault/locked", lock_token=token).status == 204
+    assert b"activelock" not in dav_ask(shared, shared.owner, "PROPFIND", drive).body
+
+
+def test_every_webdav_method_is_tried() -> None:
+    assert DAV_BODIES.keys() == set(METHODS)
+
+
+@pytest.mark.parametrize("who", only(["a stranger", "another tenant"], ["an operator", "a viewer"]))
+def test_webdav_reveals_no_drive_of_another_tenant(scene: Scene, vault: str, who: str) -> None:
+    sender, before = scene.others[who], scene.state()
+    for name in ("", "vault", "vault/locked"):
+        real, free = (
+            dav_answers(scene, sender, names["bucket"], name, f"/dav/{sender.own}/k")
+            for names in (scene.real, scene.free)
+        )
+        assert real == free, name
+        assert all(400 <= status < 500 for status, _ in real.values()), (name, real)
+    assert vault.encode() not in dav_ask(scene, sender, "PROPFIND", "/dav/").body
+    assert scene.state() == before
+
+
+@pytest.mark.parametrize("who", only(["a narrowed key", "editor"], ["viewer"]))
+def test_webdav_reveals_only_the_way_to_what_a_sender_may_see(
+    scene: Scene, shared: Scene, vault: str, who: str
+) -> None:
+    """Goal: PEOPLE-5. Neither a file, a folder, a lock, an ETag nor another Unicode form changes an answer."""
+    sender, before = (scene.others | shared.others)[who], scene.state()
+    for rest in ("", "/", "/locked", "/new", "s-e%CC%81"):
+        real, free = (
+            dav_answers(scene, sender, scene.real["bucket"], stem + rest, f"{vault}/open/door")
+            for stem in ("vault", "vacua")
+        )
+        assert real == free, rest
+        assert all(400 <= status < 500 for status, _ in real.values()), (rest, real)
+    drives, top = (dav_ask(scene, sender, "PROPFIND", path).body.decode() for path in ("/dav/", vault))
+    folders = ["", "in/", FOLDER] if who == "a narrowed key" else ["", FOLDER]
+    assert vault in drives and re.findall(f"href>{vault}/(.*?)<", top) == folders
+    assert who == "a narrowed key" or not _leaks(shared, drives + top)
+    assert dav_ask(scene, sender, "DELETE", vault).status == 403
+    assert scene.state() == before
+
+
+@pytest.mark.parametrize("who", only(["viewer"], ["editor"]))
+def test_each_webdav_method_gives_a_recipient_what_is_shared_and_no_more(shared: Scene, who: str) -> None:
+    """Goal: PEOPLE-4, for a file and for a folder. A viewer's lock is only pretended (DAVLOCK-4)."""
+    sender, folder = shared.others[who], f"/dav/{shared.real['bucket']}/open"
+    for method in sorted(DAV_BODIES.keys() - {"UNLOCK"}):
+        for name in {"PUT": ["/file"], "MKCOL": ["/new"]}.get(method, ["/file", "/"]):
+            shared.made("PUT", f"/v1/buckets/{shared.real['bucket']}/objects/open/{method}/file", "shown")
+            path = f"{folder}/{method}{name}"
+            renames = (who, method) == ("editor", "MOVE")
+            with nullcontext() if renames else _only_adding(shared, who):
+                answer = dav_ask(
+                    shared, sender, method, path, destination=f"{folder}/to-{method}-{len(name)}"
+                )
+            if token := answer.headers.get("lock-token"):
+                assert dav_ask(shared, sender, "UNLOCK", path, lock_token=token).status == 204
+            else:
+                assert not _leaks(shared, answer.body.decode()), answer
+            is_allowed = who == "editor" or method in DAV_READS or (method, name) == ("LOCK", "/file")
+            assert answer.status < 300 if is_allowed else answer.status == 403, (method, name, answer)

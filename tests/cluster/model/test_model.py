@@ -6,6 +6,7 @@ import time
 
 import pytest
 
+from peer.api.dav.server import HANDLERS
 from peer.api.routes import ROUTES
 from peer.s3.routes import BUCKET, OBJECT, READS
 from tests import FIXTURES
@@ -36,6 +37,12 @@ def test_a_fixed_seed(model, seed):
     """Goal: the first six together have every feature."""
     model.explore(seed, FEATURES[seed::6] if seed < 6 else ())
     assert len(model.story) > 20
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("feature", [name for name in FEATURES if name != "webdav"])
+def test_webdav_with_each_other_feature(model, feature):
+    model.explore(100 + FEATURES.index(feature), ["webdav", feature])
 
 
 @pytest.mark.slow
@@ -89,6 +96,7 @@ def test_every_route_that_changes_something_has_a_step_or_a_reason():
     ]
     for kind, table in (("bucket", BUCKET), ("object", OBJECT)):
         served += [" ".join([one.method, kind, *sorted(one.needs)]) for one in table]
+    served += [f"{method} dav" for method in HANDLERS if method != "PROPFIND"]
     listed = ",".join([*routes.STEPS_OF.values(), *routes.WITHOUT_STEP.values()]).split(",")
     assert sorted(map(str.strip, listed)) == sorted(one for one in served if not one.startswith(READS))
     assert routes.STEPS_OF.keys() <= STEPS.keys()

@@ -18,6 +18,7 @@ from peer.base import sigv4
 from tests.support.cli.runner import Atoll, Ran
 from tests.support.cluster import held_moves
 from tests.support.cluster.world import Answer, ClusterWorld
+from tests.support.dav.client import headers_of
 from tests.support.model.reference import Sender
 from tests.support.waiting import DEADLINE_S, pause, wait_until
 
@@ -126,6 +127,10 @@ class Cluster(ClusterWorld):
         path += f"?{urlencode(query)}" if query else ""
         return self._send(self.place(self.gateway).api_port, method, path, body, headers)
 
+    def dav(self, sender: Sender, method: str, name: str, body=b"", headers=()) -> Answer:
+        headers = headers_of(":".join(sender.credentials), dict(headers) | _agent(sender))
+        return self._send(self.place(self.gateway).api_port, method, f"/dav/{name}", body, headers)
+
     def s3(self, sender: Sender, method: str, path: str, body=b"", headers=(), **query) -> Answer:
         port = self.place(self.gateway).port
         headers = {
@@ -177,7 +182,8 @@ class Cluster(ClusterWorld):
             fields = {name.lower(): value for name, value in response.getheaders()}
             answer = Answer(response.status, fields, response.read())
             if answer.status != 503 or b"OutcomeUnknown" in answer.body or time.monotonic() > began_s + 60:
-                assert answer.status < 500, f"success: {method} {path} got {answer}"
+                is_over_quota = answer.status == 507 and path.startswith("/dav/")
+                assert answer.status < 500 or is_over_quota, f"success: {method} {path} got {answer}"
                 return answer
             pause(began_s)
 

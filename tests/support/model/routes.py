@@ -1,4 +1,4 @@
-"""Every route and S3 operation that is no read: the steps that use it, or why none does.
+"""Every route, S3 operation and WebDAV method that is no read: the steps that use it, or why none does.
 
 An S3 operation is its method, `bucket` or `object`, and the parameters that select it. `~` stands for /v1/buckets/{bucket}.
 """
@@ -13,6 +13,9 @@ STEPS_OF = {
     "move_meanwhile": "POST /v1/moves",
     "delete": "DELETE ~/objects/{key}, POST ~/delete, DELETE object, POST bucket delete",
     "delete_on_page": "POST /v1/shares/moves",
+    "dav_put": "PUT dav, MKCOL dav",
+    "dav_delete": "DELETE dav",
+    "dav_transfer": "COPY dav, MOVE dav",
     "rewind": "POST ~/rewind",
     "tag": "PUT ~/tags/{key}, DELETE ~/tags/{key}, PUT object tagging, DELETE object tagging",
     "lock_version": "PUT object retention, PUT object legal-hold",
@@ -60,6 +63,7 @@ WITHOUT_STEP = {
     "another spelling of a put, or of a new key": "POST bucket, PUT /s/{token}, PUT /v1/keys/{key}",
     "stored and judged with the bucket's policy, which has a step; see test_s3_public.py": """PUT bucket acl,
         PUT bucket ownershipControls, DELETE bucket ownershipControls""",
+    "only holds off other WebDAV clients, or sets a file's time; see tests/unit/dav": "LOCK dav, UNLOCK dav, PROPPATCH dav",
     "only leaves out the rest of a move; see test_cli_move_folder.py": "DELETE /v1/moves/{move}",
     "only refuses later puts with a client's key": "PUT ~/sse-c, DELETE ~/sse-c, DELETE bucket encryption",
     "needs a webhook; the simulator of objects judges events": """PUT ~/notifications, PUT bucket notification,

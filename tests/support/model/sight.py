@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from typing import NamedTuple
+from xml.etree import ElementTree
 
 from tests.support.cluster.world import Answer
 from tests.support.model.reference import FOLDERS, Bucket, Sender, Share, is_folder
@@ -93,7 +94,57 @@ def s3_site(run: Run, who: Sender, bucket: Bucket) -> Attempts:
             yield Attempt(f"{key}/" if answer.status == 302 else page, answer, allowed)
 
 
-WAYS = (api_objects, api_listings, s3_history, s3_objects, api_history, s3_listings, api_zips, s3_site)
+def dav_files(run: Run, who: Sender, bucket: Bucket) -> Attempts:
+    for key in bucket.keys:
+        answer = run.cluster.dav(who, "GET", f"{bucket.name}/{key}")
+        if not is_folder(key) and run.ref.allows(who, "read", bucket, key) and _is_plain(bucket, key):
+            assert answer.body == bucket.current(key).content.body, (
+                f"keeping: {key} reads as {answer.body[:400]}"
+            )
+            yield Attempt(key, answer, True)
+        else:
+            folder = key.removesuffix("/") + "/"
+            yield Attempt(key, answer, None if folder in _folders(run, who, bucket) else False)
+
+
+def dav_listings(run: Run, who: Sender, bucket: Bucket) -> Attempts:
+    """From the top of a drive, a sender finds exactly the files that she may list. Their sizes tell them apart."""
+    pending, sizes, folders = [f"/dav/{bucket.name}/"], [], _folders(run, who, bucket)
+    for path in pending:
+        answer = run.cluster.dav(who, "PROPFIND", path.removeprefix("/dav/"), headers={"Depth": "1"})
+        yield Attempt(" ".join(folders), answer, None if len(pending) == 1 else True)
+        for entry in ElementTree.fromstring(answer.body)[1:] if answer.status == 207 else ():
+            if entry.find(".//{DAV:}collection") is None:
+                sizes.append(int(entry.findtext(".//{DAV:}getcontentlength")))
+            else:
+                pending.append(entry.findtext("{DAV:}href"))
+    expected = [
+        one.content.size
+        for key, one in bucket.objects().items()
+        if run.ref.allows(who, "list", bucket, key) and (one.content.size or not is_folder(key))
+    ]
+    assert sorted(sizes) == sorted(expected), f"sight: {who.user} finds {sizes} in {pending}, not {expected}"
+
+
+def _folders(run: Run, who: Sender, bucket: Bucket) -> set[str]:
+    """The folders that WebDAV may show: the way to files, to shares and to a key's grant."""
+    names = [*bucket.objects(), *(one.name for one in run.ref.open_shares(bucket))]
+    names += [who.grant.folder] if who.grant else []
+    return {name[: name.rfind("/") + 1] for name in names if run.ref.allows(who, "list", bucket, name)}
+
+
+WAYS = (
+    api_objects,
+    api_listings,
+    s3_history,
+    s3_objects,
+    api_history,
+    s3_listings,
+    api_zips,
+    s3_site,
+    dav_files,
+    dav_listings,
+)
 
 
 def check(run: Run, ways) -> None:

@@ -189,15 +189,24 @@ def move(
     how: Literal["rename", "plain"],
 ):
     """`atoll mv` of a file, or of a folder to that of `to_key`."""
-    ref, files = run.ref, need(bucket.objects(name))
+    need(bucket.objects(name))
     to_name = to_key.split("/")[0] + "/" if is_folder(name) else to_key
     need(name and is_folder(name) == is_folder(to_name) and (bucket, name) != (target, to_name))
-    is_own = bool(who.user) and who.user.tenant == bucket.tenant == target.tenant
-    renames, moved = how == "rename" and (is_own or bucket is target), []
-    shares = _shares_within(run, bucket, name) if how == "rename" else []
-    before, was_empty = deepcopy(target), {share: not bucket.objects(share.name) for share in shares}
+    shares = shares_within(run, bucket, name) if how == "rename" else []
     options = [*_recursive(name), "--jobs", 1, *(["--rename"] if how == "rename" else [])]
     ran = run.cli(who, "mv", *options, f"{bucket.name}/{name}", f"{target.name}/{to_name}")
+    moved = judge_move(run, ran, who, (bucket, name), (target, to_name), how, shares)
+    if not shares:
+        run.check_audience_is_named(ran, who, target, moved)
+
+
+def judge_move(run: Run, ran, who: Sender, source, destination, how: str, shares: list[Share]) -> list[str]:
+    """Update the reference by what was moved from one (bucket, name) to another, and return the new keys."""
+    (bucket, name), (target, to_name) = source, destination
+    ref, files = run.ref, bucket.objects(name)
+    is_own = bool(who.user) and who.user.tenant == bucket.tenant == target.tenant
+    renames, moved = how == "rename" and (is_own or bucket is target), []
+    before, was_empty = deepcopy(target), {share: not bucket.objects(share.name) for share in shares}
     left = run.listed(bucket)
     for key, version in files.items():
         new_key = to_name + key.removeprefix(name)
@@ -232,11 +241,10 @@ def move(
             share.bucket, share.name = place
         else:
             share.ended = True
-    if not shares:
-        run.check_audience_is_named(ran, who, target, moved)
+    return moved
 
 
-def _shares_within(run: Run, bucket: Bucket, name: str) -> list[Share]:
+def shares_within(run: Run, bucket: Bucket, name: str) -> list[Share]:
     """The shares that follow or end with a name. Notes the files with which each may work again."""
     shares = [
         one for one in run.ref.shares if one.bucket == bucket.id and covers(name, one.name) and not one.ended
@@ -297,7 +305,7 @@ def delete_on_page(run: Run, bucket: Bucket, name: str, who: Sender):
     """The page's requests. They end the shares of what is deleted."""
     keys = need(name and bucket.objects(name))
     need(run.ref.allows(who, "delete", bucket, name))
-    shares, body = _shares_within(run, bucket, name), {"bucket": bucket.name, "steps": [{"key": name}]}
+    shares, body = shares_within(run, bucket, name), {"bucket": bucket.name, "steps": [{"key": name}]}
     judge(run.api(who, "POST", "/v1/shares/moves", body | {"stage": "begin"}))
     _delete_in_bulk(run, bucket, keys, who, "api")
     run.api(who, "POST", "/v1/shares/moves", body | {"stage": "end"})
