@@ -39,6 +39,7 @@ ALSO = {
     "cluster/status": "reports",
     "cluster/tools": "lab",
     "unit/cli": "clikit",
+    "unit/dav": "access api http moves objects",
     "unit/offsite": "backup",
     "unit/tools": "lab",
 }
