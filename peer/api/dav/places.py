@@ -175,6 +175,11 @@ def is_windows(call: Call) -> bool:
     return call.request.headers.get("User-Agent", "").startswith("Microsoft-WebDAV")
 
 
+def _needs_exact_names(call: Call) -> bool:
+    """rclone matches Unicode forms itself. If it finds one file under two names, a move between them deletes it."""
+    return call.request.headers.get("User-Agent", "").startswith("rclone/")
+
+
 def _is_probe(call: Call, name: bytes) -> bool:
     """Finder asks for these beside every file, and never means a folder. Those that are stored are files as any other."""
     return is_finder(call) and (name.startswith(b"._") or name == b".DS_Store")
@@ -202,7 +207,8 @@ async def _stored_prefix(
     """Join the segments, each in the form in which it is stored."""
     texts = [segment.removesuffix(b"/") for segment in segments]
     key = b"/".join(texts)
-    is_exact = len(names.forms_of(key)) == 1 or (not slash and await visible.file_at(call, bucket, key))
+    has_one_form = len(names.forms_of(key)) == 1 or _needs_exact_names(call)
+    is_exact = has_one_form or (not slash and await visible.file_at(call, bucket, key))
     prefix = b""
     for depth, (part, text) in enumerate(zip(parts, texts, strict=True), 1):
         if long := await _full_segment(call, bucket, prefix, part):

@@ -103,6 +103,16 @@ def test_an_alias_works_after_finder_has_decomposed_it(dav, name):
     assert names_in(dav, "box/" + nfd(alias_of(f"{name}/".encode()).decode())) == ["x"]
 
 
+@pytest.mark.parametrize("key", ["é", "é/x"])
+def test_rclone_renames_to_another_unicode_form(dav, key):
+    """It only deletes the source if the destination seems to have an equal file."""
+    store(dav, nfd(key))
+    rclone = {"user_agent": "rclone/v1.60.1"}
+    assert dav.ask("PROPFIND", f"box/{key}", depth="0", **rclone).status == 404
+    assert dav.ask("MOVE", nfd("box/é"), destination="/dav/box/%C3%A9", **rclone).status == 201
+    assert keys(dav) == [key]
+
+
 def test_the_exact_form_comes_first(dav):
     twins = ["é", nfd("é"), "ü/x", nfd("ü/y")]
     store(dav, *twins)
