@@ -57,7 +57,7 @@ def works_both_ways(world: ClusterWorld, bucket: str, turn: str) -> None:
 
 
 def upgrade(world: ClusterWorld, peer: int) -> None:
-    """Upgrade a peer as docs/operate.md says: go on only when the cluster is healthy."""
+    """Upgrade a peer as docs/upgrade.md says: go on only when the cluster is healthy."""
     replace_code(world, peer, None)
     wait_until(lambda: world.json_of("/v1/cluster", peer=peer)["verdict"] == "healthy", "healthy", HEALTHY_S)
     # Under load a peer may be reported as slow for a moment.
