@@ -177,9 +177,9 @@ def test_alerts_say_what_to_do() -> None:
 
 
 def test_alerts_are_documented() -> None:
-    """Goal: the table in docs/monitoring.md lists every alert with its severity and its section."""
-    text = (ROOT / "docs" / "monitoring.md").read_text()
-    told = re.findall(r"^\| `(Atoll\w+)` \| (\w+) \|.*\]\(([a-z.#-]+)\) \|$", text, re.MULTILINE)
+    """Goal: the table in docs/internals/metrics.md lists every alert with its severity and its section."""
+    text = (ROOT / "docs" / "internals" / "metrics.md").read_text()
+    told = re.findall(r"^\| `(Atoll\w+)` \| (\w+) \|.*\]\(\.\./([a-z.#-]+)\) \|$", text, re.MULTILINE)
     known = [
         (rule["alert"], rule["labels"]["severity"], rule["annotations"]["runbook"].removeprefix("docs/"))
         for rule in rules()
