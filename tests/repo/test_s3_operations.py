@@ -1,4 +1,4 @@
-"""The tables of S3's operations and of their members in docs/s3.md, held against botocore's model and a live peer."""
+"""The tables of S3's operations and members in docs/internals/s3.md, held against botocore's model and a live peer."""
 
 from __future__ import annotations
 

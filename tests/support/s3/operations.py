@@ -1,5 +1,5 @@
-"""`python -m tests.support.s3.operations` writes the table of S3 operations into docs/s3.md, according to the router of
-the S3 port, and that of the members which are not served (`s3_members`).
+"""`python -m tests.support.s3.operations` writes the table of S3 operations into docs/internals/s3.md, according to the
+router of the S3 port, and that of the members which are not served (`s3_members`).
 
 The names come from botocore's description of S3.
 """
@@ -13,7 +13,7 @@ from peer.s3.subresources import unset
 from tests import ROOT
 from tests.support.s3.members import MODEL, described
 
-PAGE = ROOT / "docs" / "s3.md"
+PAGE = ROOT / "docs" / "internals" / "s3.md"
 BEGIN, END = "<!-- operations: python -m tests.support.s3.operations -->", "<!-- end of operations -->"
 OLD = {
     "GetBucketLifecycle", "PutBucketLifecycle", "GetBucketNotification", "PutBucketNotification", "ListDirectoryBuckets",
