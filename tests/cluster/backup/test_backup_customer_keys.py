@@ -120,7 +120,7 @@ def test_an_export_writes_ciphertext_apart_and_the_manual_opens_it(tmp_path: Pat
             world, "recover", "export", "--data", str(world.place(0).directory), "--encryption-key-file", master, str(out)
         )  # fmt: skip
     assert "6 objects" in said and {path.name for path in out.iterdir()} == {"_sse-c", "objects.jsonl"}
-    (lines,) = (one for one in fences(ROOT / "docs/troubleshoot.md", "sh") if "sse_c" in one)
+    (lines,) = (one for one in fences(ROOT / "docs/internals/s3.md", "sh") if "sse_c" in one)
     (out / "sse-c.key").write_bytes(KEY)
     for bucket in BUCKETS:
         for key, body in OBJECTS.items():
