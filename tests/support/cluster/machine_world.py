@@ -66,6 +66,7 @@ class Machine:
         self.host = host
         self.within: list[str] = []
         """The words before its command, as for a network namespace."""
+        self.python = sys.executable
         self.module = "tools.cli"
         """What Python runs as `atoll`."""
         self.url = f"http://{host}:{port + 1}"
@@ -86,7 +87,7 @@ class Machine:
             "-S",
             str(LAUNCHER),
             str(os.getpid()),
-            sys.executable,
+            self.python,
             "-m",
             self.module,
         ]
@@ -245,13 +246,15 @@ class MachineWorld:
         urls = [self.machines[index].url for index in machines or range(len(self.machines))]
         return Client(urls, access_key=ACCESS, secret_key=SECRET, pin=pin, patience_s=PATIENCE_S)
 
-    def atoll(self, *arguments: str, machine: int = 0) -> subprocess.CompletedProcess[str]:
+    def atoll(
+        self, *arguments: str, machine: int = 0, python: str = sys.executable
+    ) -> subprocess.CompletedProcess[str]:
         """Run a command line against one machine. The caller checks the exit code."""
         told = {
             "ATOLL_ENDPOINT": self.machines[machine].url, "ATOLL_ACCESS_KEY": ACCESS, "ATOLL_SECRET_KEY": SECRET,
             "ATOLL_CONFIG_HOME": str(self.directory), "NO_COLOR": "1",
         }  # fmt: skip
         return forked.run(
-            [sys.executable, "-m", "tools.cli", *arguments], env=peer_environment() | told, stdin=subprocess.DEVNULL,
+            [python, "-m", "tools.cli", *arguments], env=peer_environment() | told, stdin=subprocess.DEVNULL,
             capture_output=True, text=True, timeout=300,
         )  # fmt: skip
