@@ -101,6 +101,12 @@ def test_commands_parse(path: Path) -> None:
             pytest.fail(f"{path.name}: {shlex.join(words)}: {problem.format_message()}")
 
 
+def test_the_manual_stays_short() -> None:
+    """Goal: the manual has at most 31,000 words, as `wc -w docs/*.md` counts them."""
+    words = sum(len(page.read_text().split()) for page in (ROOT / "docs").glob("*.md"))
+    assert words <= 31_000, "cut repeats, and move what no user must act on to docs/internals"
+
+
 def test_wrong_commands_are_noticed() -> None:
     """Goal: the check of commands finds unknown commands, options and arguments."""
     for line in (
