@@ -1,9 +1,18 @@
-"""The command `atoll`, also as `python -m atoll`."""
+"""The command `atoll`, also as `python -m atoll`.
+
+Atoll's packages have common names, and Python prefers them to a program's own folder that has no `__init__.py`.
+
+NEIGHBOUR-1  Such a folder stays importable: each package also searches the folders of its name, in the order of
+             `sys.path`. Only `peer` searches itself first, because the client needs it. (`extend_path` raises
+             FileNotFoundError if the current directory was deleted.)
+NEIGHBOUR-2  The command and its child processes never take a program's module for one of Atoll's.
+"""
 
 from __future__ import annotations
 
 import sys
 from collections.abc import Sequence
+from importlib import import_module
 from importlib.machinery import ModuleSpec, PathFinder
 from pathlib import Path
 from types import ModuleType
@@ -32,6 +41,8 @@ def main() -> NoReturn:
     """Run one command line and end the process with its exit code."""
     sys.meta_path.insert(0, OwnPackages)
     try:
+        for name in PACKAGES:  # NEIGHBOUR-2
+            import_module(name).__path__ = [str(Path(HOME, name))]
         from tools.cli import main as run
 
         run()

@@ -33,7 +33,13 @@ Beside the layers:
 Start reading at `peer.replication.registers.coordinator`, the one primitive that holds all metadata.
 """
 
+from contextlib import suppress
+from pkgutil import extend_path
+
 from peer.base import moved
+
+with suppress(FileNotFoundError):  # NEIGHBOUR-1
+    __path__ = extend_path(__path__, __name__)
 
 __version__ = "0.20.0"
 """Atoll's version; pyproject.toml takes it from here."""

@@ -20,13 +20,23 @@ Requests go through the public client. The peers judge the cluster's state; for 
 calls their judges in `peer.status`.
 """
 
-from peer.base import moved
+from contextlib import suppress
+from importlib.util import find_spec
+from pathlib import Path
+from pkgutil import extend_path
 
-moved.keep(__name__, "widgets", "rows dialog header footer newest help spark")
-moved.keep(__name__, "commands", "actions acting palette breaking")
-moved.keep(__name__, "dashboard", "overview answers reasons facts ringview circle")
-moved.keep(__name__, "members", "peers machines peerview peerfacts views matrix")
-moved.keep(__name__, "partitions", "ring ringwords mapview heatmap lookup found")
-moved.keep(__name__, "background", "repair workers workercommands")
-moved.keep(__name__, "logs", "log logrows")
-moved.keep(__name__, "browser", "objects listing objectwords fetching saving")
+with suppress(FileNotFoundError):  # NEIGHBOUR-1
+    __path__ = [*extend_path([], __name__), *__path__]
+
+# A program's own `peer` must not be run from here.
+if (_peer := find_spec("peer")) and Path(_peer.origin or "").parent.parent == Path(__file__).parent.parent:
+    from peer.base import moved
+
+    moved.keep(__name__, "widgets", "rows dialog header footer newest help spark")
+    moved.keep(__name__, "commands", "actions acting palette breaking")
+    moved.keep(__name__, "dashboard", "overview answers reasons facts ringview circle")
+    moved.keep(__name__, "members", "peers machines peerview peerfacts views matrix")
+    moved.keep(__name__, "partitions", "ring ringwords mapview heatmap lookup found")
+    moved.keep(__name__, "background", "repair workers workercommands")
+    moved.keep(__name__, "logs", "log logrows")
+    moved.keep(__name__, "browser", "objects listing objectwords fetching saving")

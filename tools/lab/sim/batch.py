@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import ProcessPoolExecutor
 from dataclasses import dataclass, field
 from itertools import repeat
+from multiprocessing import get_context
 from typing import TypeVar
 
 from tools.lab.sim.faults.nemesis import AWAY, FAULTS
@@ -108,5 +109,6 @@ def run_seeds(
     if jobs <= 1:
         yield from map(run, seeds, repeat(options))
         return
-    with ProcessPoolExecutor(jobs) as pool:
+    # Python 3.14 would start new interpreters, which import from the current directory (NEIGHBOUR-2).
+    with ProcessPoolExecutor(jobs, get_context("fork")) as pool:
         yield from pool.map(run, seeds, repeat(options))

@@ -1,0 +1,43 @@
+"""A program whose own folders have the names of Atoll's packages."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from pathlib import Path
+
+NAMES = ("gossip", "peer", "ring", "tools", "tui")
+TWINS = ("gossip.config", "ring.levels", "tools.cli", "tools.demo", "tui.app")
+"""Modules that Atoll has, too. `tools.demo` is the released name of one that has moved."""
+
+
+def write(folder: Path, *modules: str, text: str = "MINE = True") -> None:
+    for module in modules:
+        file = folder / f"{module.replace('.', '/')}.py"
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.write_text(text)
+
+
+def environment(folder: Path) -> dict[str, str]:
+    """A user's environment, in which nothing leads to the checkout or to a profile."""
+    kept = {name: value for name, value in os.environ.items() if not name.startswith(("PYTHON", "ATOLL_"))}
+    return kept | {"ATOLL_CONFIG_HOME": str(folder / "config")}
+
+
+def run(folder: Path, *command: str | Path) -> str:
+    done = subprocess.run(
+        command, cwd=folder, env=environment(folder), capture_output=True, text=True, timeout=600
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+def check_own_folders(python: str | Path, folder: Path, *, with_init: bool) -> None:
+    """The program gets its own modules, and the client unless its `peer` is a package that hides Atoll's."""
+    own = [*TWINS, *(f"{name}.mine" for name in NAMES), "tools.deep.mine"]
+    write(folder, *own, "peer.errors", *(f"{name}.__init__" for name in NAMES if with_init))
+    lines = [f"from {module} import MINE" for module in own]
+    if not with_init:
+        lines += ["from atoll import Client", "from peer.errors import Invalid", "import tools.launch"]
+    write(folder, "program", text="\n".join(lines))
+    run(folder, python, "program.py")
