@@ -13,7 +13,7 @@ CONDA  := micromamba create --yes --quiet --channel conda-forge --prefix
 # Where this is set, every peer and every command of the tests would compile all of Atoll anew, half of a start's work.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: run check test compiled test-slow test-changed test-outside test-soak test-figures test-full test-newest test-oldest test-pythons acceptance s3-tests test-deps clients containers guest lint types lock picture screens clean
+.PHONY: run check test compiled test-slow test-changed test-outside test-soak test-figures test-full test-newest test-oldest test-pythons acceptance s3-tests test-deps clients containers guest lint types lock dist picture screens clean
 
 run: $(STAMP)
 	$(BIN)/atoll dev
@@ -145,6 +145,20 @@ picture: $(DEV)
 screens: $(DEV)
 	$(BIN)/python -m tests.support.screens build/screens $(ONLY)
 
+# The files of a release. They reach dist/ only after the wheel has worked outside the checkout.
+dist: $(DEV) .venv-dist/.installed
+	rm -rf dist build/dist
+	$(BIN)/python -m deploy.release build/dist
+	TEST_DIST=build/dist $(BIN)/python -m pytest -m outside tests/repo/test_dist.py
+	mv build/dist dist
+	@cat dist/SHA256SUMS
+
+.venv-dist/.installed: Makefile
+	@command -v micromamba >/dev/null || { echo "make dist needs micromamba, to install Helm and actionlint"; exit 1; }
+	rm -rf .venv-dist
+	$(CONDA) ./.venv-dist kubernetes-helm actionlint shellcheck
+	@touch $@
+
 # Newer versions for everybody: resolve them, then commit the files once `make test` has passed.
 COMPILE := uv pip compile --universal --python-version 3.11 --generate-hashes \
   --no-annotate --custom-compile-command "make lock" --upgrade --quiet
@@ -194,4 +208,4 @@ $(FUZZ): requirements-fuzz.txt | $(DEV)
 	$(BIN)/uv pip install --quiet --python .venv-oldest --editable '.[dev,media]'
 
 clean:
-	rm -rf $(VENV) .venv-clients .venv-containers .venv-guest .venv-newest .venv-oldest .venv-pythons .venv-s3-tests .pytest_cache .mypy_cache .ruff_cache .hypothesis *.egg-info
+	rm -rf $(VENV) .venv-clients .venv-containers .venv-dist .venv-guest .venv-newest .venv-oldest .venv-pythons .venv-s3-tests .pytest_cache .mypy_cache .ruff_cache .hypothesis *.egg-info
