@@ -2,6 +2,7 @@
 # Installs the system packages that tests need. Idempotent; as root or with sudo.
 # With the argument `containers`, also those with which test-outside builds and runs the image, and tries the alerts.
 # With `guest`, also qemu.
+# With `processors`, also qemu-user.
 set -euo pipefail
 need=()
 command -v strace >/dev/null || need+=(strace)
@@ -37,6 +38,9 @@ if [ "${1:-}" = guest ]; then
   command -v qemu-system-x86_64 >/dev/null || need+=(qemu-system-x86)
 fi
 bare=()  # without what they recommend, which for gvfs is much of a desktop
+if [ "${1:-}" = processors ]; then  # what it recommends would register it with the kernel
+  command -v qemu-aarch64 >/dev/null || bare+=(qemu-user)
+fi
 command -v litmus >/dev/null || bare+=(litmus)
 PATH=$PATH:/usr/sbin command -v mount.davfs >/dev/null || bare+=(davfs2)
 [ -e /usr/libexec/gvfsd-dav ] || bare+=(gvfs-backends)
