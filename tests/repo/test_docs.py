@@ -27,6 +27,7 @@ LINK = re.compile(r"\]\(([^)\s]+)\)")
 
 STRANGERS = (
     "docker ",
+    "pip ",
     "systemctl ",
     "aws ",
     "AWS_CA_BUNDLE= rclone ",
