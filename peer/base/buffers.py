@@ -15,6 +15,7 @@ from __future__ import annotations
 import asyncio
 import ctypes
 import mmap
+import sys
 import threading
 from collections import deque
 from collections.abc import Callable
@@ -31,7 +32,7 @@ HEADER_BYTES = 64
 PAGE_BYTES = 4096
 """Records start and end at multiples of this, because O_DIRECT requires it of memory address, offset and length."""
 
-_malloc_trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
+_malloc_trim = getattr(ctypes.CDLL(None), "malloc_trim", None) if sys.platform == "linux" else None
 _NO_BYTES = memoryview(b"")
 T = TypeVar("T")
 F = TypeVar("F", bound=asyncio.Future[Any])

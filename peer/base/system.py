@@ -12,6 +12,7 @@ import os
 import signal
 import socket
 import stat
+import sys
 import tempfile
 import time
 from collections.abc import Callable
@@ -26,7 +27,10 @@ TCP_USER_TIMEOUT: int = getattr(socket, "TCP_USER_TIMEOUT", 18)
 _RWF_NOWAIT, _MFD_CLOEXEC, _PR_SET_PDEATHSIG = 8, 1, 1
 _PR_SET_SECCOMP, _PR_SET_NO_NEW_PRIVS, _SECCOMP_MODE_FILTER = 22, 38, 2
 
-_libc = ctypes.CDLL(None)
+if sys.platform == "win32":  # only commands run there
+    HANG_UP, _libc = signal.SIGBREAK, ctypes.CDLL("msvcrt")
+else:
+    HANG_UP, _libc = signal.SIGHUP, ctypes.CDLL(None)
 _preadv2 = getattr(_libc, "preadv64v2", None)
 _memfd_create = getattr(_libc, "memfd_create", None)
 

@@ -5,14 +5,14 @@ the fork stays locked for ever in the new process. So each object that has conne
 here that replaces them.
 
 The same happens with the import lock of a module that another thread was importing. This module therefore imports what the
-standard library would otherwise import at the first connection or download.
+standard library would otherwise import at the first connection.
 """
 
 from __future__ import annotations
 
-import encodings.ascii  # files.py opens a file with it
 import encodings.idna  # noqa: F401  # socket.getaddrinfo needs it for every host name and address
 import os
+import sys
 import weakref
 from collections.abc import Callable
 from typing import Any, TypeVar
@@ -35,4 +35,5 @@ def _forked() -> None:
         begin_anew(owner)
 
 
-os.register_at_fork(after_in_child=_forked)
+if sys.platform != "win32":
+    os.register_at_fork(after_in_child=_forked)

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import copy
 import inspect
+import io
 import os
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -21,7 +22,7 @@ from click.core import ParameterSource
 from peer.errors import AtollError
 from tools.clikit import common_options as shared
 from tools.clikit.config_file import check_tables, defaults_for, has_strangers, option_keys, read_config
-from tools.clikit.exits import INTERRUPTED, OTHER, USAGE, code_of, remedy, sentence
+from tools.clikit.exits import INTERRUPTED, OTHER, USAGE, code_of, need_linux, remedy, sentence
 from tools.clikit.output import JSON_FORMS, clean_lines, emit_done
 
 # name -> module:attribute. The docstring of `cli` describes them.
@@ -83,6 +84,8 @@ COMMANDS: dict[str, str] = {
     "completion": "tools.cli.misc:completion",
     "version": "tools.cli.misc:version",
 }
+LINUX_ONLY = ("serve", "peer", "init", "dev", "demo", "doctor", "recover", "apply", "bench", "sim", "chaos")
+"""They import the code of a peer, which does not load elsewhere."""
 _OWN_JSON = ("bucket policy", "bucket cors", "bucket setting")
 """They show JSON with or without `-o`."""
 _NO_JSON = ("cat", "completion", "serve", "top", "demo", "dev", "sim", "init")
@@ -136,7 +139,14 @@ class Root(LazyGroup):
             ctx.exit()
         if args[0] == "help":
             args = [*takewhile(lambda word: not word.startswith("-"), args[1:]), "--help"]
+        if args[0] in LINUX_ONLY and not ctx.resilient_parsing:
+            need_linux(f"`atoll {args[0]}`")
         return super().resolve_command(ctx, args)
+
+    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+        if cmd_name in LINUX_ONLY and sys.platform != "linux":
+            return click.Command(cmd_name, hidden=True)  # for completion and config files
+        return super().get_command(ctx, cmd_name)
 
     def format_help(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Write the docstring as it is. Each command's help lists the shared options."""
@@ -356,12 +366,15 @@ adopt(cli)
 
 def main(arguments: Sequence[str] | None = None) -> NoReturn:
     """The console script. Ends the process with an exit code of docs/troubleshoot.md."""
+    for stream in (sys.stdout, sys.stderr):
+        if sys.platform == "win32" and isinstance(stream, io.TextIOWrapper):
+            stream.reconfigure(encoding="utf-8", errors=stream.errors)  # pipes would use a code page
     code = run(arguments)
     try:
         sys.stdout.flush()
-    except BrokenPipeError:
+    except OSError as problem:  # on Windows a closed pipe is EINVAL
         _silence_stdout()
-        code = code or OTHER
+        code = code or (OTHER if isinstance(problem, BrokenPipeError) else tell(problem))
     sys.exit(code)
 
 
@@ -371,7 +384,13 @@ def run(arguments: Sequence[str] | None = None) -> int:
     if shared.COMPLETE in os.environ:
         import_module("tools.cli.completing")  # replaces click's own completion classes
     try:
-        result = cli.main(arguments, prog_name="atoll", complete_var=shared.COMPLETE, standalone_mode=False)
+        result = cli.main(
+            arguments,
+            prog_name="atoll",
+            complete_var=shared.COMPLETE,
+            standalone_mode=False,
+            windows_expand_args=False,  # click would replace *, ~ and %X% in keys and patterns, too
+        )
     except click.exceptions.Exit as ended:
         return ended.exit_code
     except click.UsageError as problem:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
@@ -30,7 +31,7 @@ class Entry:
     @property
     def place(self) -> bytes:
         """The name as bytes, by which both trees are sorted."""
-        return self.name.encode("utf-8", "surrogateescape")
+        return self.name.encode("utf-8", sys.getfilesystemencodeerrors())
 
 
 class Protected:
@@ -41,7 +42,7 @@ class Protected:
 
     def add(self, relative: str) -> None:
         """Keep this name and everything below it; "" keeps everything."""
-        self._names.append(relative.encode("utf-8", "surrogateescape"))
+        self._names.append(relative.encode("utf-8", sys.getfilesystemencodeerrors()))
 
     def covers(self, place: bytes) -> bool:
         """Whether the name `place` (an `Entry.place`) must be kept. Call it with names in ascending order: it forgets

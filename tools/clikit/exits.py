@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import sys
+
 from peer.errors import (
     AtollError,
     Conflict,
@@ -61,6 +63,12 @@ def code_of(error: BaseException) -> int:
     if isinstance(error, AtollError) and error.code in USAGE_CODES:
         return USAGE
     return next((code for kind, code in _CODES if isinstance(error, kind)), OTHER)
+
+
+def need_linux(what: str) -> None:
+    """Raise Invalid on other systems."""
+    if sys.platform != "linux":
+        raise Invalid(f"{what} needs Linux; run it on a Linux machine or in a container")
 
 
 def sentence(error: BaseException) -> str:

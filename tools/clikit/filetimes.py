@@ -21,8 +21,8 @@ def _unit(time_ns: int) -> int:
     return next(unit for unit in _UNITS if time_ns % unit == 0)
 
 
-def set_modified(handle: int, modified: int) -> None:
-    """Set the modification and access times of an open file (ns since 1970). Errors are ignored, as some file systems
-    cannot store it."""
+def set_modified(handle: int | str, modified: int) -> None:
+    """Set the modification and access times of a descriptor or path (ns since 1970). Errors are ignored, as some
+    file systems cannot store it."""
     with suppress(OSError, OverflowError):
         os.utime(handle, ns=(modified, modified))

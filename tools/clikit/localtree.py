@@ -2,7 +2,8 @@
 
 A key is any string, so it is not always a safe path: `..`, empty parts, a leading `/` or a symbolic link in the folder
 could all lead outside. Therefore every part of a path is opened relative to its parent, and links are not followed. A key
-that cannot be a path below the folder is refused with Unmappable; it is never changed to fit.
+that cannot be a path below the folder is refused with Unmappable; it is never changed to fit. Nor does it replace
+a file whose name the disk takes for the same (SPELLING-1).
 
 When a folder is read, links in it are followed by default; `walk` detects loops.
 """
@@ -14,6 +15,7 @@ import os
 import re
 import secrets
 import stat
+import sys
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -21,11 +23,14 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import BinaryIO, Self
 
+from peer.client.content.filenames import is_reserved
 from peer.errors import Invalid
 from tools.clikit.filetimes import set_modified
+from tools.clikit.folders import Folder, Spellings, is_link
 
 NAME_MAX = 255
-_FOLDER = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
+_RESERVED = "Windows allows no file called {!r}"
+_ALIAS = "this disk takes {!r} for a name that is there in another spelling"
 _PART = re.compile(r"\.atoll-\w+\.part")
 """The name of a temporary file that is still being written."""
 
@@ -79,8 +84,14 @@ def _walk(folder: Path, before: str, real: tuple[str, ...], links: str) -> Itera
         return
     for entry in entries:
         path, relative = folder / entry.name, before + entry.name
+        if is_reserved(entry.name):  # made through WSL or a share; the path of `a.` would lead to `a`
+            yield Unmappable(f"{folder}: {_RESERVED.format(entry.name)}", relative)
+            continue
         try:
-            if entry.is_symlink() and links != "follow":
+            linked = (
+                is_link(entry.stat(follow_symlinks=False)) if sys.platform == "win32" else entry.is_symlink()
+            )
+            if linked and links != "follow":
                 if links == "fail":
                     yield Unmappable(f"{path}: a symbolic link, not stored", relative)
                 continue
@@ -93,7 +104,7 @@ def _walk(folder: Path, before: str, real: tuple[str, ...], links: str) -> Itera
                 yield LocalFile(path, relative, status.st_size, status.st_mtime_ns)
         elif not stat.S_ISDIR(status.st_mode):
             yield Unmappable(f"{path}: neither file nor folder, not stored", relative)
-        elif not entry.is_symlink():
+        elif not linked:
             inner = (*real[:-1], os.path.join(real[-1], entry.name))
             yield from _walk(path, f"{before}{entry.name}/", inner, links)
         elif _contains(target := os.path.realpath(path), real):
@@ -126,7 +137,7 @@ def _why_not(entry: os.DirEntry[str], problem: OSError) -> str:
 
 def _contains(folder: str, paths: tuple[str, ...]) -> bool:
     """Whether any of `paths` is `folder` or is below it. All must be real paths."""
-    return any(os.path.commonpath((folder, path)) == folder for path in paths)
+    return any(Path(path).is_relative_to(folder) for path in paths)
 
 
 def parts_of(relative: str) -> list[str]:
@@ -141,7 +152,41 @@ def parts_of(relative: str) -> list[str]:
             raise Unmappable("it contains a NUL character")
         if len(os.fsencode(part)) > NAME_MAX:
             raise Unmappable(f"a name in it is longer than {NAME_MAX} bytes")
+        if is_reserved(part):
+            raise Unmappable(_RESERVED.format(part))
     return parts
+
+
+def clash(root: Path, relative: str, spellings: Spellings) -> str | None:
+    """Why this system or disk cannot have a path below `root` that others can; None if it can. Follows links."""
+    parts, folder = relative.removesuffix("/").split("/"), Folder(str(root))
+    for part in filter(is_reserved, parts):
+        return _RESERVED.format(part)
+    with suppress(Unmappable, OSError):
+        for part in parts_of("/".join(parts)):
+            if spellings.is_alias(folder, part):
+                return _ALIAS.format(part)
+            folder = Folder(folder.at(part))
+    return None
+
+
+@contextmanager
+def _creating(
+    folder: Folder, name: str, spellings: Spellings | None, *, is_folder: bool = False
+) -> Iterator[None]:
+    """Around the call that creates or replaces `name`: raise Unmappable, and leave nothing, if it breaks SPELLING-1."""
+    if spellings is None:
+        yield
+        return
+    with spellings.lock(folder):
+        if spellings.is_alias(folder, name):
+            raise Unmappable(_ALIAS.format(name))
+        yield
+        if spellings.was_altered(folder, name):
+            (os.rmdir if is_folder else os.unlink)(folder.at(name), dir_fd=folder.fd)
+            raise Unmappable(f"this disk would change the spelling of {name!r}")
+        if is_folder:
+            spellings.known(folder.path).add(name)
 
 
 class Shadows:
@@ -171,8 +216,11 @@ class LocalTree:
     check the names again. Thread-safe, as every call opens the path again from the folder itself.
     """
 
-    def __init__(self, root: Path) -> None:
-        """Remember the folder's path, without creating or opening it. `root` itself may be a link."""
+    def __init__(self, root: Path, *, exact: bool = True) -> None:
+        """Remember the folder's path, without creating or opening it. `root` itself may be a link. Without `exact`,
+        the user has chosen the names of the files, so SPELLING-1 does not apply to them."""
+        self._exact = exact
+        self._spellings = Spellings()
         self._path = root
         self._lock = threading.Lock()
         self._root: int | None = None
@@ -185,14 +233,15 @@ class LocalTree:
         if self._root is not None:
             os.close(self._root)
 
-    def make(self) -> int:
-        """Create the folder unless it exists, and return its descriptor, which the caller must not close. Raises
-        Invalid if something else has its name. Idempotent."""
+    def make(self) -> int | None:
+        """Create the folder unless it exists, and return its descriptor (None on Windows), which the caller must not
+        close. Raises Invalid if something else has its name. Idempotent."""
         with self._lock:
             if self._root is None:
                 try:
                     self._path.mkdir(parents=True, exist_ok=True)
-                    self._root = os.open(self._path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+                    if sys.platform != "win32":
+                        self._root = os.open(self._path, os.O_RDONLY | os.O_DIRECTORY)
                 except (FileExistsError, NotADirectoryError):
                     raise Invalid(f"{self._path} cannot be a folder: a file has that name") from None
             return self._root
@@ -202,30 +251,32 @@ class LocalTree:
         Unmappable if something else is in the way."""
         folder = self._open_folder(parts[:-1])
         try:
-            return PartFile(folder, parts[-1])
+            return PartFile(folder, parts[-1], self._spellings if self._exact else None)
         except OSError as problem:
-            os.close(folder)
+            folder.close()
             where = str(self._path.joinpath(*parts))  # not the temporary name
             raise OSError(problem.errno, problem.strerror, where) from None
         except BaseException:
-            os.close(folder)
+            folder.close()
             raise
 
     def make_folder(self, parts: list[str]) -> None:
         """Create the folder with the path `parts` and those above it, unless they exist. Raises Unmappable if a file or
         a link is in the way."""
-        os.close(self._open_folder(parts))
+        self._open_folder(parts).close()
 
     def remove(self, parts: list[str]) -> None:
         """Remove the file or link at `parts`. Raises Unmappable if the path leads through a link or a file. Raises
         FileNotFoundError if it does not exist."""
         with self._above(parts) as folder:
-            os.unlink(parts[-1], dir_fd=folder)
+            os.unlink(folder.at(parts[-1]), dir_fd=folder.fd)
+            self._spellings.forget()
 
     def remove_empty(self, parts: list[str]) -> bool:
         """Remove the folder at `parts` if it is empty. Returns whether it was removed."""
         with suppress(Unmappable, OSError), self._above(parts) as folder:
-            os.rmdir(parts[-1], dir_fd=folder)
+            os.rmdir(folder.at(parts[-1]), dir_fd=folder.fd)
+            self._spellings.forget()
             return True
         return False
 
@@ -237,34 +288,42 @@ class LocalTree:
             self._above(parts) as folder,
             suppress(OSError, OverflowError),
         ):  # some file systems cannot store it
-            os.utime(parts[-1], ns=(modified, modified), dir_fd=folder, follow_symlinks=False)
+            if folder.fd is not None:
+                os.utime(parts[-1], ns=(modified, modified), dir_fd=folder.fd, follow_symlinks=False)
+            elif not is_link(os.lstat(path := folder.at(parts[-1]))):
+                set_modified(path, modified)
 
     @contextmanager
-    def _above(self, parts: list[str]) -> Iterator[int]:
-        """The descriptor of the existing folder that has the file or folder at `parts`."""
+    def _above(self, parts: list[str]) -> Iterator[Folder]:
+        """The existing folder that has the file or folder at `parts`."""
         folder = self._open_folder(parts[:-1], make=False)
         try:
             yield folder
         finally:
-            os.close(folder)
+            folder.close()
 
-    def _open_folder(self, parts: list[str], *, make: bool = True) -> int:
-        """Open the folder at `parts` and return a descriptor that the caller must close. With `make`, missing
+    def _open_folder(self, parts: list[str], *, make: bool = True) -> Folder:
+        """Open the folder at `parts`, which the caller must close. With `make`, missing
         folders are created; the root is created in any case. Raises Unmappable if a file or a link is in the way."""
-        folder = os.dup(self.make())
+        root = self.make()
+        folder = Folder(str(self._path), None if root is None else os.dup(root))
         try:
             for part in parts:
                 if make:
-                    with suppress(FileExistsError):
-                        os.mkdir(part, dir_fd=folder)
-                inner = os.open(part, _FOLDER, dir_fd=folder)
-                os.close(folder)
+                    unchecked = None if part in self._spellings.known(folder.path) else self._spellings
+                    with _creating(folder, part, unchecked, is_folder=True), suppress(FileExistsError):
+                        os.mkdir(folder.at(part), dir_fd=folder.fd)
+                inner = folder.enter(part)
+                folder.close()
                 folder = inner
         except OSError as problem:
-            os.close(folder)
+            folder.close()
             if problem.errno in (errno.ENOTDIR, errno.ELOOP):
                 raise Unmappable("a file or a link is where a folder is needed") from None
             raise OSError(problem.errno, problem.strerror, str(self._path.joinpath(*parts))) from None
+        except Unmappable:
+            folder.close()
+            raise
         return folder
 
 
@@ -274,15 +333,21 @@ class PartFile:
     If it will replace a file, it gets that file's mode and, if permitted, its owner.
     """
 
-    def __init__(self, folder: int, name: str) -> None:
-        """Create the temporary file in the directory with the descriptor `folder`. Takes ownership of that descriptor,
-        but only if no error is raised. Raises Unmappable if `name` is a folder, a device, a pipe or a socket."""
+    def __init__(self, folder: Folder | int, name: str, spellings: Spellings | None = None) -> None:
+        """Create the temporary file in `folder`, which may be a descriptor. Takes ownership of it, but only if no error
+        is raised. Raises Unmappable if `name` is a folder, a device, a pipe, a socket, or by `spellings` an alias."""
+        folder = Folder("", folder) if isinstance(folder, int) else folder
         self._name = name
-        self._part = f".atoll-{secrets.token_hex(8)}.part"
+        self._spellings = spellings
+        self._part = folder.at(f".atoll-{secrets.token_hex(8)}.part")
         before = _file_before(folder, name)
-        flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
-        handle = os.open(self._part, flags, 0o666 if before is None else 0o600, dir_fd=folder)
-        if before is not None:
+        if before is not None and spellings is not None:
+            with spellings.lock(folder):  # saves the download; `commit` checks again
+                if spellings.is_alias(folder, name):
+                    raise Unmappable(_ALIAS.format(name))
+        flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL  # which follows no link
+        handle = os.open(self._part, flags, 0o666 if before is None else 0o600, dir_fd=folder.fd)
+        if sys.platform != "win32" and before is not None:
             with suppress(OSError):
                 os.fchown(handle, before.st_uid, before.st_gid)
             with suppress(OSError):  # some file systems have no modes
@@ -295,14 +360,21 @@ class PartFile:
         """Rename the file to its final name, and replace a file or link there. `modified_ns`: its modification time;
         None: now.
 
-        Raises Unmappable if a folder has that name. After a failure the temporary file is removed. Nothing is synced to
-        disk.
+        Raises Unmappable if a folder has that name, or by SPELLING-1. After a failure the temporary file is removed.
+        Nothing is synced to disk.
         """
+        folder = self._folder
         try:
+            if folder.fd is None:
+                self.file.close()  # Windows sets times only by path
             if modified_ns is not None:
-                set_modified(self.file.fileno(), modified_ns)
+                set_modified(self._part if self.file.closed else self.file.fileno(), modified_ns)
             self.file.close()
-            os.rename(self._part, self._name, src_dir_fd=self._folder, dst_dir_fd=self._folder)
+            with _creating(folder, self._name, self._spellings):
+                os.replace(self._part, folder.at(self._name), src_dir_fd=folder.fd, dst_dir_fd=folder.fd)
+        except Unmappable:
+            self.discard()
+            raise
         except OSError as problem:
             self.discard()
             if problem.errno in (errno.EISDIR, errno.ENOTEMPTY, errno.EEXIST):
@@ -316,21 +388,19 @@ class PartFile:
             with suppress(OSError):
                 self.file.close()
             with suppress(OSError):
-                os.unlink(self._part, dir_fd=self._folder)
+                os.unlink(self._part, dir_fd=self._folder.fd)
             self._close()
 
     def _close(self) -> None:
         """Close the folder's descriptor, and make later calls of `discard` do nothing."""
         self._open = False
-        os.close(self._folder)
+        self._folder.close()
 
 
-def _file_before(folder: int, name: str) -> os.stat_result | None:
-    """The status of the regular file `name` in the directory with the descriptor `folder`; None if there is none or it
-    is a link. Raises Unmappable for a folder, and for a device, a pipe or a socket, which a rename would destroy."""
-    try:
-        found = os.stat(name, dir_fd=folder, follow_symlinks=False)
-    except FileNotFoundError:
+def _file_before(folder: Folder, name: str) -> os.stat_result | None:
+    """The status of the regular file `name` in `folder`; None if there is none or it is a link.
+    Raises Unmappable for a folder, and for a device, a pipe or a socket, which a rename would destroy."""
+    if (found := folder.status(name)) is None:
         return None
     if stat.S_ISREG(found.st_mode):
         return found

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Any, Generic, TypeVar
 
+from peer.base.system import HANG_UP
 from peer.errors import AtollError, Unavailable
 from tools.clikit.exits import OTHER, PARTLY, code_of, remedy, sentence
 
@@ -53,7 +54,7 @@ def run_parallel(
                 pending[pool.submit(work, job)] = job
             if not pending:
                 return
-            done, _ = wait(pending, return_when=FIRST_COMPLETED)
+            done, _ = wait(pending, 1.0, FIRST_COMPLETED)  # on Windows, Ctrl-C does not interrupt a wait
             for future in done:
                 job = pending.pop(future)
                 try:
@@ -140,9 +141,9 @@ def terminable() -> Iterator[None]:
     if threading.current_thread() is not threading.main_thread():
         yield  # only the main thread can handle signals
         return
-    before = {number: signal.getsignal(number) for number in (signal.SIGTERM, signal.SIGHUP)}
-    if before[signal.SIGHUP] is signal.SIG_IGN:
-        del before[signal.SIGHUP]
+    before = {number: signal.getsignal(number) for number in (signal.SIGTERM, HANG_UP)}
+    if before[HANG_UP] is signal.SIG_IGN:
+        del before[HANG_UP]
     try:
         for number in before:
             signal.signal(number, interrupt)

@@ -252,7 +252,7 @@ def _text(keys: Any, name: str) -> str:
 def _warn_if_readable() -> None:
     """Print a warning if the profile file, which holds the keys, grants any permission to group or others."""
     with suppress(OSError):
-        if config_path().stat().st_mode & 0o077:
+        if sys.platform != "win32" and config_path().stat().st_mode & 0o077:  # Windows has no such modes
             note(f"warning: others can read the keys in {config_path()}; run: chmod 600 {config_path()}")
 
 

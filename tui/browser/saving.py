@@ -3,10 +3,12 @@ file."""
 
 from __future__ import annotations
 
+import os
 from dataclasses import dataclass
 from pathlib import Path
 
 from peer.base.system import is_dir
+from peer.client.content.filenames import RESERVED, is_reserved
 from tui.clean import clean
 from tui.model import age_words, size_words
 
@@ -15,12 +17,16 @@ NAMELESS = "object"
 
 
 def file_name(key: str) -> str:
-    """A file name for this key: its last part, with "_" for unprintable characters, cut to NAME_BYTES. NAMELESS if that
-    is empty, "." or ".."."""
+    """A file name for this key: its last part, with "_" for what is unprintable or reserved, cut to NAME_BYTES.
+    NAMELESS if that is empty, "." or ".."."""
     last = key.rstrip("/").rpartition("/")[2]
     name = "".join(char if char.isprintable() else "_" for char in last)
     name = name.encode("utf-8", "replace")[:NAME_BYTES].decode("utf-8", "ignore")
-    return NAMELESS if name in ("", ".", "..") else name
+    return NAMELESS if name in ("", ".", "..") else _allowed(name)
+
+
+def _allowed(name: str) -> str:
+    return RESERVED.sub("_", name) if is_reserved(name) else name
 
 
 def target_of(typed: str, key: str) -> Path:
@@ -28,7 +34,7 @@ def target_of(typed: str, key: str) -> Path:
     is a file in it, named after the key. Raises ValueError if `typed` is no valid path."""
     try:
         path = Path(typed).expanduser().absolute()
-        return path / file_name(key) if typed.endswith("/") or is_dir(path) else path
+        return path / file_name(key) if typed.endswith(("/", os.sep)) or is_dir(path) else path
     except (RuntimeError, OSError) as problem:  # no such user; a name too long
         raise ValueError(str(problem)) from None
 

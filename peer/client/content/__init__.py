@@ -3,4 +3,5 @@
 bodies         where the bytes of a put come from
 parts  pieces  the sizes of the parts of a large body; cutting it into them
 files          the file that a download is saved to
+filenames      the names that Windows reserves
 """

@@ -5,7 +5,7 @@ from __future__ import annotations
 import errno
 import os
 import stat
-import tempfile
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -30,12 +30,14 @@ def output_file(path: Path, *, overwrite: bool = True) -> Iterator[BinaryIO]:
             yield stream
         return
     target = through_links(path) if overwrite else path
-    handle, name = tempfile.mkstemp(prefix=".atoll-", suffix=".part", dir=target.parent)
-    part = Path(name)
+    part = target.absolute().parent / f".atoll-{os.urandom(8).hex()}.part"
+    handle = os.open(part, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600 if os.path.exists(target) else 0o666)
     try:
         with os.fdopen(handle, "wb", buffering=0) as file:
             yield file
-            os.fchmod(handle, _mode(target))
+            if sys.platform != "win32":
+                with suppress(FileNotFoundError):
+                    os.fchmod(handle, stat.S_IMODE(target.stat().st_mode))
         _publish(part, target, overwrite=overwrite)
     except BaseException:
         with suppress(OSError):
@@ -49,7 +51,7 @@ def open_stream(path: Path) -> BinaryIO | None:
     Returns None for any other path that leads to a regular file or to nothing. Raises OSError. Opening a pipe waits for
     its reader.
     """
-    descriptor = _descriptor(str(path))
+    descriptor = None if sys.platform == "win32" else _descriptor(str(path))
     if descriptor is not None:
         # A copy of the descriptor: if the file was opened again, it would be overwritten from its start.
         return os.fdopen(os.dup(descriptor), "wb", buffering=0)
@@ -58,7 +60,7 @@ def open_stream(path: Path) -> BinaryIO | None:
             return None
     except (FileNotFoundError, NotADirectoryError):
         return None
-    return os.fdopen(os.open(path, os.O_WRONLY | os.O_NOCTTY | os.O_CLOEXEC), "wb", buffering=0)
+    return os.fdopen(os.open(path, os.O_WRONLY | getattr(os, "O_NOCTTY", 0)), "wb", buffering=0)
 
 
 def through_links(path: Path) -> Path:
@@ -67,8 +69,8 @@ def through_links(path: Path) -> Path:
 
 
 def _descriptor(path: str) -> int | None:
-    """N if the path is /proc/self/fd/N or a link to it; else None."""
-    own = os.path.realpath("/proc/self/fd")
+    """N if the path is /proc/self/fd/N (on macOS /dev/fd/N) or a link to it; else None."""
+    own = os.path.realpath("/proc/self/fd" if sys.platform == "linux" else "/dev/fd")
     for _ in range(MOST_LINKS):
         folder, name = os.path.realpath(os.path.dirname(path)), os.path.basename(path)
         if folder == own and name.isdigit():
@@ -86,24 +88,19 @@ def write_all(file: BinaryIO, block: memoryview) -> None:
         block = block[file.write(block) :]
 
 
-def _mode(target: Path) -> int:
-    """The permissions for a downloaded file: those of the file that it replaces, or the usual ones of a new file."""
-    try:
-        return stat.S_IMODE(target.stat().st_mode)
-    except FileNotFoundError:
-        return 0o666 & ~_umask()
-
-
 def _publish(part: Path, target: Path, *, overwrite: bool) -> None:
     """Move a finished file to its path. Without `overwrite`, raises FileExistsError if the path is taken; `part` stays
     then."""
     if overwrite:
         part.replace(target)
         return
+    if sys.platform == "win32":
+        part.rename(target)  # which never replaces a file there
+        return
     try:
         os.link(part, target, follow_symlinks=False)  # unlike a rename it never replaces a file
     except OSError as problem:
-        if problem.errno not in (errno.EPERM, errno.EOPNOTSUPP):
+        if problem.errno not in (errno.EPERM, errno.EOPNOTSUPP, errno.ENOTSUP):
             raise
         # The file system has no hard links. A file that appears between these two lines is replaced.
         if os.path.lexists(target):
@@ -111,13 +108,3 @@ def _publish(part: Path, target: Path, *, overwrite: bool) -> None:
         part.replace(target)
     else:
         part.unlink()
-
-
-def _umask() -> int:
-    """The process's umask, from /proc, because os.umask can read it only by changing it. 0o022 if the kernel does not
-    show it. Raises OSError without /proc."""
-    with open("/proc/self/status", encoding="ascii", errors="replace") as status:
-        for line in status:
-            if line.startswith("Umask:"):
-                return int(line.split()[1], 8)
-    return 0o022

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
@@ -40,7 +39,7 @@ class Piece(NamedTuple):
 
 
 class SpanSource:
-    """Part of a file. It is read by position, so that several threads can read different parts of one file."""
+    """Part of a file. Each span opens it anew, so that several threads can read different parts of one file."""
 
     def __init__(self, path: Path, start: int, size: int) -> None:
         """The span has `size` bytes from the offset `start`. Only `blocks` opens the file."""
@@ -57,8 +56,9 @@ class SpanSource:
         room = memoryview(bytearray(min(BLOCK_BYTES, self.size or 1)))
         at, end = self._start, self._start + (self.size or 0)
         with self._path.open("rb", buffering=0) as file:
+            file.seek(at)
             while at < end:
-                got = os.preadv(file.fileno(), [room[: end - at]], at)
+                got = file.readinto(room[: end - at])
                 if not got:
                     raise Invalid(
                         f"{self._path} became {end - at} bytes shorter while it was sent", code=SHRANK

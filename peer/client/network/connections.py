@@ -381,6 +381,8 @@ def _readable(connection: http.client.HTTPConnection) -> bool:
     no socket. Does not wait."""
     if connection.sock is None:
         return True
+    if not hasattr(select, "poll"):
+        return bool(select.select([connection.sock], [], [], 0)[0])
     watch = select.poll()
     watch.register(connection.sock, select.POLLIN)
     return bool(watch.poll(0))

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import queue
-import resource
+import sys
 from contextlib import suppress
 
 from peer.client.protocol.pulse import Waiting
+
+if sys.platform != "win32":
+    import resource
 
 MOST = 1024
 """The most connections of one client."""
@@ -18,6 +21,8 @@ open as well as its connection, and the rest is left to the program."""
 def most_connections(most: int = MOST) -> int:
     """The most connections that a client in this process should have open: `most`, or fewer if the process may open few
     files."""
+    if sys.platform == "win32":
+        return most  # sockets do not count as files there
     files, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     return most if files == resource.RLIM_INFINITY else max(1, min(most, files // OF_FILES))
 

@@ -14,7 +14,7 @@ from peer.client.sync import Client
 from peer.errors import AtollError, Conflict, Denied, Invalid, NoPeerAnswers, Unavailable
 from tools.clikit import profiles
 from tools.clikit.common_options import confirms, connects, current, lists
-from tools.clikit.exits import PARTLY
+from tools.clikit.exits import PARTLY, need_linux
 from tools.clikit.output import count_text, emit_one
 from tools.clikit.rules import excludes
 from tools.clikit.session import client_of, confirm, note, resolve
@@ -74,6 +74,7 @@ def recover_root(data: Path) -> int:
     cluster cannot store a new key now, you get a temporary key that works with `atoll` commands for an hour, and exit
     code 7.
     """
+    need_linux("reading the directory of a peer")
     from peer.runtime import settings
     from tools.clikit.local_peer import local_client, local_url, machine_pass
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import socket
+import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
@@ -178,7 +179,7 @@ def add(
 
 def _place(client: Client, to: str) -> str:
     """The target as the peers need it. A folder is meant on this machine if that is one of the cluster's."""
-    if not to.startswith(("/", "~", "./", "../")) and not os.path.isdir(to):
+    if sys.platform != "linux" or not (to.startswith(("/", "~", "./", "../")) or os.path.isdir(to)):
         return to
     folder, here = os.path.abspath(os.path.expanduser(to)), socket.gethostname()
     if not current().endpoint and any(node.raw.get("zone") == here for node in client.nodes()):

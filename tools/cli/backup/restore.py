@@ -17,6 +17,7 @@ from click.core import ParameterSource
 from peer.base.textfile import read_text
 from peer.errors import Invalid
 from tools.clikit.common_options import confirms, connects, lists
+from tools.clikit.exits import need_linux
 from tools.clikit.moments import PastTime
 from tools.clikit.output import clean
 from tools.clikit.parallel import terminable
@@ -162,6 +163,8 @@ def _source(place: str, credentials: dict[str, str] | None, target_at: datetime 
     from tools.restoring.plan import us_of
     from tools.restoring.source import Source
 
+    if "://" not in place:
+        need_linux("reading a backup from a folder")
     if not os.path.isdir(place):
         if on := re.fullmatch(r"([^/]+):(/(?!/).*)", place):
             machine, place = on.groups()

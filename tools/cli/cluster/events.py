@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import sys
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import aclosing, nullcontext, suppress
@@ -64,7 +63,7 @@ async def tell(following: AsyncIterator[Event], line: Line, out: IO[str]) -> Non
     began_s = now()
     async with aclosing(following) as coming:  # type: ignore[type-var]
         async for event in coming:
-            out.write(line(now() - began_s, event) + os.linesep)
+            out.write(line(now() - began_s, event) + "\n")
             out.flush()
 
 

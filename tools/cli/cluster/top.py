@@ -13,13 +13,14 @@ from typing import TYPE_CHECKING
 
 import click
 
+from peer.base.system import HANG_UP
 from tools.clikit import common_options
 from tools.clikit.rules import overrides
 
 if TYPE_CHECKING:
     from tui.source import Source
 
-END_SIGNALS = (signal.SIGTERM, signal.SIGHUP)
+END_SIGNALS = (signal.SIGTERM, HANG_UP)
 LEAVE_S = 5
 LOOK_S = 1.0
 
@@ -90,7 +91,8 @@ def _ending(end: Callable[[], object]) -> Iterator[None]:
 
     def ended(*_: object) -> None:
         """Have the event loop call `end`, and set the alarm that ends the process after LEAVE_S."""
-        signal.alarm(LEAVE_S)
+        if sys.platform != "win32":
+            signal.alarm(LEAVE_S)
         loop.call_soon_threadsafe(end)
 
     async def look() -> None:
@@ -107,4 +109,5 @@ def _ending(end: Callable[[], object]) -> Iterator[None]:
         looking.cancel()
         for number, handler in before.items():
             signal.signal(number, handler)
-        signal.alarm(0)
+        if sys.platform != "win32":
+            signal.alarm(0)

@@ -97,6 +97,8 @@ def as_json(change: Change, moment: datetime) -> Iterable[str]:
 def _check_reader() -> None:
     """Raise BrokenPipeError if the reader of stdout is gone. Otherwise this would be noticed only at the next write, which
     may be much later."""
+    if sys.platform != "linux":
+        return
     try:
         output = sys.stdout.fileno()
     except (OSError, ValueError):

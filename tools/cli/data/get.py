@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import sys
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, contextmanager
@@ -15,6 +16,7 @@ import click
 
 from peer.base.filetimes import modified_ns
 from peer.base.system import is_dir
+from peer.client.content.filenames import is_reserved
 from peer.client.content.files import open_stream, through_links
 from peer.client.model import ObjectInfo, Prefix
 from peer.client.sync import Client
@@ -27,7 +29,8 @@ from tools.cli.data.places import below
 from tools.clikit.candidates import objects
 from tools.clikit.common_options import connects, lists
 from tools.clikit.exits import PARTLY
-from tools.clikit.localtree import LocalTree, Shadows, Unmappable, parts_of
+from tools.clikit.folders import Spellings
+from tools.clikit.localtree import LocalTree, Shadows, Unmappable, clash, parts_of
 from tools.clikit.output import Records
 from tools.clikit.parallel import Tally, run_parallel, terminable
 from tools.clikit.progress import Transfers, has_terminal
@@ -101,7 +104,7 @@ def _single(source: str, target: str | None, version: str | None, at: datetime |
     with (
         connect() as client,
         explain_folder(client, bucket, key),
-        LocalTree(path.parent) as tree,
+        LocalTree(path.parent, exact=False) as tree,
         Transfers("fetched") as transfers,
     ):
         client.on_trouble(transfers.say)
@@ -138,13 +141,19 @@ def _path_for(key: str, target: str | None) -> Path:
     """The file to which a single object is written. If `target` is a folder, ends in `/` or is None (the current
     folder), the file is in that folder and is named after the last part of the key. Otherwise it is `target`. Raises
     UsageError if that part is needed and cannot be a file name."""
-    if target is not None and not target.endswith("/") and not is_dir(Path(target)):
+    if target is not None and not target.endswith(("/", os.sep)) and not is_dir(Path(target)):
         return Path(target)
     name = key.rpartition("/")[2]
-    if name in ("", ".", "..") or "\0" in name:
+    if name in ("", ".", "..") or "\0" in name or is_reserved(name):
         what = "give a PATH, or -r for everything below it" if key.endswith("/") else "give a PATH"
         raise click.UsageError(f"the end of {key!r} cannot be a file name; {what}")
-    return Path(target or ".") / name
+    folder = Path(target or ".")
+    # The first condition saves the listing on most disks that tell case apart.
+    if (not name.isascii() or os.path.lexists(folder / name.swapcase())) and (
+        why := clash(folder, name, Spellings())
+    ):
+        raise click.UsageError(f"{why}; give a PATH")
+    return folder / name
 
 
 def _tree(source: str, target: str | None, jobs: int, at: datetime | None) -> int:

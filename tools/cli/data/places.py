@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+import re
+import sys
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cache
@@ -38,7 +40,10 @@ class Below:
 
 
 def is_path(name: str) -> bool:
-    """Whether a name can only be a local path: it begins with `/`, or its first part is `.`, `..` or `~`."""
+    """Whether a name can only be a local path: it begins with `/`, or its first part is `.`, `..` or `~`. On Windows
+    also if that part has a drive or a backslash."""
+    if sys.platform == "win32" and re.match(r"[A-Za-z]:|[^/]*\\", name):
+        return True
     return name in (".", "..", "~") or name.startswith(_PATHS)
 
 

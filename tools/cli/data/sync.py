@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import shlex
 from collections.abc import Callable, Iterator, Sequence
@@ -60,7 +61,7 @@ def _variants(pattern: str) -> tuple[str, ...]:
 
 def _warn_of_absolute(patterns: Sequence[str], folder: Path) -> None:
     """Print a warning for each pattern that looks like the absolute path of something in `folder`."""
-    tops = (f"{folder.absolute()}/", f"{folder.resolve()}/")
+    tops = (f"{folder.absolute().as_posix()}/", f"{folder.resolve().as_posix()}/")
     for pattern in patterns:
         if top := next(filter(pattern.startswith, tops), None):
             meant = shlex.quote("/" + pattern.removeprefix(top))
@@ -130,12 +131,12 @@ def sync(
     assumed to be the same. Run an interrupted sync again to continue it. Empty local folders are not stored. Nothing is
     ever written outside the folder: keys that cannot be files below it are listed, and the exit code is 7.
     """
-    manner = Manner(delete, dry_run, checksum, exclude)
+    manner = Manner(delete, dry_run, checksum, tuple(pattern.replace(os.sep, "/") for pattern in exclude))
     with terminable(), connect() as client:
         one, other = resolve(client, source, target)
         for side in (one, other):
             if isinstance(side, Path):
-                _warn_of_absolute(exclude, side)
+                _warn_of_absolute(manner.exclude, side)
         if isinstance(one, Path):
             assert not isinstance(other, Path)
             way: Way[Any, Any] = Up(client, one, other, links)
@@ -220,9 +221,9 @@ class _Sync:
         elif self._surplus:
             self._delete()
         if blocked and not self._tally.gave_up:  # what was in the way may be deleted by now
-            blocked = self._move(iter(blocked))
-        for step in blocked:
-            self._refuse(Unmappable(f"{step.name}: not written: a file or a folder is in its way"))
+            blocked = self._move(step for step, _ in blocked)
+        for step, why in blocked:
+            self._refuse(Unmappable(f"{step.name}: not written: {why}"))
         self._records.end()
         same = f", {self._transfers.same:,} unchanged" if self._transfers.same else ""
         deleted = f", deleted {self._deleted:,}" if self._deleted else ""
@@ -280,7 +281,10 @@ class _Sync:
         for new, old in pairs(chain(first, source), target):
             if new is None and old is not None:
                 if self._manner.delete and not protected.covers(old.place) and not self._way.has_folder(old):
-                    yield _Step(None, old)
+                    if why := self._way.why_kept(old):
+                        refused(Unmappable(f"{old.name}: not deleted: {why}; use `atoll rm`"))
+                    else:
+                        yield _Step(None, old)
             elif new is not None and old is None:
                 if self._way.has_folder(new):
                     unchanged()
@@ -300,16 +304,16 @@ class _Sync:
 
     # doing
 
-    def _move(self, steps: Iterator[_Step]) -> list[_Step]:
-        """Transfer what is new or changed. Returns the steps for which something at the target was in the way. Other
-        failures are counted in the tally; if it gives up, the remaining steps are skipped."""
-        blocked: list[_Step] = []
+    def _move(self, steps: Iterator[_Step]) -> list[tuple[_Step, str]]:
+        """Transfer what is new or changed. Returns the steps for which something at the target was in the way, and what.
+        Other failures are counted in the tally; if it gives up, the remaining steps are skipped."""
+        blocked: list[tuple[_Step, str]] = []
         moves = (step for step in steps if step.new is not None)
         with closing(run_parallel(moves, self._move_one, workers=self._jobs, stop=self._stop)) as outcomes:
             for outcome in outcomes:
                 step = outcome.job
                 if isinstance(outcome.error, Unmappable):
-                    blocked.append(step)
+                    blocked.append((step, str(outcome.error)))
                 elif not self._tally.count(step.name, outcome.error):
                     break
                 elif outcome.result:

@@ -20,7 +20,8 @@ from tools.cli.data.get import Fetch, fetch
 from tools.cli.data.places import Below
 from tools.cli.data.put import Manner, Upload, store
 from tools.clikit.differences import Entry
-from tools.clikit.localtree import LocalFile, LocalTree, Shadows, Unmappable, parts_of, walk
+from tools.clikit.folders import Spellings
+from tools.clikit.localtree import LocalFile, LocalTree, Shadows, Unmappable, clash, parts_of, walk
 from tools.clikit.progress import Transfers
 
 From = TypeVar("From", Path, Below)
@@ -45,6 +46,7 @@ class Way(ABC, Generic[From, To]):
         self.destination: To = destination
         self._client = client
         self._links = links
+        self._spellings = Spellings()
 
     def __enter__(self) -> Self:
         """Begin a run. Raises OSError if the source is a local folder that cannot be read."""
@@ -65,8 +67,16 @@ class Way(ABC, Generic[From, To]):
     def has_folder(self, mark: Entry) -> bool:
         """Whether the entry is an object that stands for a folder, and this folder exists on this machine. Always False
         between buckets."""
-        sides = self.origin, self.destination
-        return _is_mark(mark) and any(isinstance(side, Path) and is_dir(side / mark.name) for side in sides)
+        return _is_mark(mark) and any(
+            isinstance(side, Path)
+            and not clash(side, mark.name, self._spellings)
+            and is_dir(side / mark.name)
+            for side in (self.origin, self.destination)
+        )
+
+    def why_kept(self, old: Entry) -> str | None:
+        """Why an entry that the source lacks must not be deleted: the source is a folder that could not have it."""
+        return clash(self.origin, old.name, self._spellings) if isinstance(self.origin, Path) else None
 
     def same_bytes(self, new: Entry, old: Entry, *, download: bool = False) -> bool | None:
         """Whether both have the same content. If the ETag cannot tell, the result is None, or with `download` the object

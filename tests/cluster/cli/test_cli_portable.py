@@ -1,0 +1,154 @@
+"""Goal: the client and the commands work on Windows and macOS, and on no disk does one key replace another's file."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from functools import partial
+from pathlib import Path
+from unicodedata import normalize
+
+import pytest
+
+from tests import ROOT
+from tests.support.api.fake_api import FakeCluster, fake_cluster
+from tests.support.cli.foreign.disks import folding
+from tests.support.cli.foreign.tour import files
+from tests.support.cli.runner import Atoll
+from tests.support.cluster.world import ClusterWorld
+from tools.cli.data import sync
+from tools.clikit.folders import Folder
+from tools.clikit.localtree import LocalTree, Unmappable
+
+WINDOWS_PYTHON = ROOT / ".venv-windows" / "python" / "python.exe"
+decomposed = partial(normalize, "NFD")
+TWINS = [
+    (str.lower, "A", "a"),
+    (str.lower, "D/x", "d/y"),
+    (decomposed, "\u00e9", "e\u0301"),
+    (lambda name: name.lower().replace("longna~1", "longnames"), "LONGNA~1", "longnames"),
+]
+
+
+@pytest.fixture
+def cluster() -> Iterator[FakeCluster]:
+    with fake_cluster(bucket="box") as running:
+        yield running
+
+
+@pytest.fixture
+def atoll(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, cluster: FakeCluster) -> Atoll:
+    atoll = Atoll(tmp_path, monkeypatch)
+    atoll.use(cluster)
+    return atoll
+
+
+def put(atoll: Atoll, *keys: str) -> None:
+    for key in keys:
+        assert atoll("put", "-", f"box/{key}", stdin=key.encode()).code == 0
+
+
+def tour(*command: str | Path) -> None:
+    environment = os.environ | {"PYTHONPATH": str(ROOT)}
+    ran = subprocess.run(command, env=environment, input=b"", capture_output=True, timeout=900)
+    assert ran.stdout.split() == [b"toured"] and not ran.returncode, ran.stderr.decode(errors="replace")
+
+
+@pytest.mark.parametrize("platform", ["win32", pytest.param("darwin", marks=pytest.mark.slow)])
+def test_the_tour_passes_on_an_imitated_system(atoll: Atoll, platform: str) -> None:
+    tour(sys.executable, "-m", "tests.support.cli.foreign.imitation", platform)
+
+
+@pytest.mark.outside
+@pytest.mark.skipif(not (WINDOWS_PYTHON.exists() and shutil.which("wine")), reason="needs `make windows`")
+def test_the_tour_passes_with_windows_python_under_wine(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    atoll = Atoll(tmp_path, monkeypatch)
+    monkeypatch.setenv("WINEPREFIX", str(tmp_path / "wine"))
+    monkeypatch.setenv("WINEDEBUG", "-all")
+    monkeypatch.setenv("WINEDLLOVERRIDES", "mscoree,mshtml,winemenubuilder.exe=")  # no downloads, no menus
+    monkeypatch.setenv("LC_ALL", "C.UTF-8")
+    with ClusterWorld(tmp_path / "cluster", 1, replicas=1) as world:
+        atoll.use_real(world, 0)
+        assert atoll("mb", "box").code == 0
+        try:
+            tour("wine", WINDOWS_PYTHON, "-m", "tests.support.cli.foreign.tour")
+        finally:
+            subprocess.run(["wineserver", "--kill"], timeout=60)  # that of this prefix
+
+
+@pytest.mark.parametrize(("fold", "first", "second"), TWINS)
+def test_of_two_keys_that_the_disk_confuses_one_fails_and_neither_is_deleted(
+    atoll: Atoll,
+    cluster: FakeCluster,
+    monkeypatch: pytest.MonkeyPatch,
+    fold: Callable[[str], str],
+    first: str,
+    second: str,
+) -> None:
+    """Goal: SPELLING-1."""
+    folding(monkeypatch, atoll.home / "out", fold)
+    put(atoll, first, second)
+    assert atoll("get", "-r", "box", "out").code == 7
+    (written,) = files("out")
+    for line in ("get -r box out", "sync --delete box out", "sync --delete out box"):
+        ran = atoll(*line.split())
+        assert ran.code == 7 and ran.err.count("another spelling") == 1
+        assert files("out") == {written: written.encode()} and len(cluster.buckets["box"]) == 2
+    assert atoll("get", "-r", "box", "plain").code == 0 and len(files("plain")) == 2
+
+
+def test_a_single_get_replaces_another_spelling_only_if_that_path_is_given(
+    atoll: Atoll, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    folding(monkeypatch, atoll.home / "out", str.lower)
+    put(atoll, "A", "a")
+    assert [atoll("get", f"box/{key}", "out/").code for key in "AAa"] == [0, 0, 2]
+    assert files("out") == {"A": b"A"}
+    assert atoll("get", "box/a", "out/a").code == 0 and files("out") == {"A": b"a"}
+
+
+@pytest.mark.parametrize("most_kept", [0, 100])
+def test_sync_follows_a_change_of_case_and_keeps_what_it_has_fetched(
+    atoll: Atoll, monkeypatch: pytest.MonkeyPatch, most_kept: int
+) -> None:
+    monkeypatch.setattr(sync, "MOST_KEPT", most_kept)
+    folding(monkeypatch, atoll.home / "out", str.lower)
+    put(atoll, "old/a", "old/d/x", "new/A", "new/D/x")
+    for source in ("box/old", "box/new"):
+        assert atoll("sync", "--delete", source, "./out").code == 0
+    assert files("out") == {"A": b"new/A", "D/x": b"new/D/x"}
+
+
+@pytest.mark.parametrize(("store", "name"), [(decomposed, "\u00e9"), (lambda name: name.rstrip("."), "a.")])
+def test_a_name_that_the_disk_would_change_is_not_written(
+    atoll: Atoll, monkeypatch: pytest.MonkeyPatch, store: Callable[[str], str], name: str
+) -> None:
+    folding(monkeypatch, atoll.home / "out", store, store)
+    put(atoll, "\u00df", name, f"d{name}/x")
+    ran = atoll("sync", "--delete", "box", "./out")
+    assert ran.code == 7 and ran.err.count("would change") == 2 and os.listdir("out") == ["\u00df"]
+
+
+def test_of_two_downloads_at_once_the_later_fails(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    folding(monkeypatch, tmp_path / "out", str.lower)
+    with LocalTree(tmp_path / "out") as tree:
+        first, second = tree.create(["A"]), tree.create(["a"])
+        first.commit()
+        with pytest.raises(Unmappable):
+            second.commit()
+    assert os.listdir(tmp_path / "out") == ["A"]
+
+
+def test_listings_do_not_grow_with_the_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    listed, names = [], Folder.names
+    monkeypatch.setattr(Folder, "names", lambda folder: listed.append(folder) or names(folder))
+    for _ in range(2):
+        with LocalTree(tmp_path) as tree:
+            for number in range(50):
+                tree.create(["d", f"\u00e9{number}"]).commit()
+    assert len(listed) <= 4

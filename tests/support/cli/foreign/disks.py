@@ -1,0 +1,37 @@
+"""Makes the functions of `os` behave as on a disk that takes different names for the same."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+
+def folding(
+    patch: pytest.MonkeyPatch, root: Path, fold: Callable[[str], str], store: Callable[[str], str] = str
+) -> None:
+    """Below `root`, names with the same `fold` lead to one entry, and a new entry is called `store(name)`."""
+    listdir, replace = os.listdir, os.replace
+
+    def real(path: str | int, dir_fd: int | None) -> str | int:
+        if isinstance(path, int):
+            return path
+        full = Path(os.getcwd() if dir_fd is None else os.readlink(f"/proc/self/fd/{dir_fd}"), path)
+        if not full.is_relative_to(root):
+            return path
+        place = root
+        for part in full.relative_to(root).parts:
+            place /= next((name for name in listdir(place) if fold(name) == fold(part)), store(part))
+        return str(place)
+
+    def wrapped(call: Callable[..., object]) -> Callable[..., object]:
+        return lambda path, *more, **options: call(real(path, options.get("dir_fd")), *more, **options)
+
+    def replacing(old: str, new: str, src_dir_fd: int | None = None, dst_dir_fd: int | None = None) -> None:
+        replace(real(old, src_dir_fd), real(new, dst_dir_fd), src_dir_fd=src_dir_fd, dst_dir_fd=dst_dir_fd)
+
+    for name in ("stat", "lstat", "open", "mkdir", "rmdir", "unlink", "utime"):
+        patch.setattr(os, name, wrapped(getattr(os, name)))
+    patch.setattr(os, "replace", replacing)
