@@ -309,11 +309,7 @@ class LocalTree:
         folder = Folder(str(self._path), None if root is None else os.dup(root))
         try:
             for part in parts:
-                if make:
-                    unchecked = None if part in self._spellings.known(folder.path) else self._spellings
-                    with _creating(folder, part, unchecked, is_folder=True), suppress(FileExistsError):
-                        os.mkdir(folder.at(part), dir_fd=folder.fd)
-                inner = folder.enter(part)
+                inner = self._make_in(folder, part) if make else folder.enter(part)
                 folder.close()
                 folder = inner
         except OSError as problem:
@@ -325,6 +321,14 @@ class LocalTree:
             folder.close()
             raise
         return folder
+
+    def _make_in(self, folder: Folder, name: str) -> Folder:
+        if name in self._spellings.known(folder.path):
+            with suppress(FileNotFoundError):
+                return folder.enter(name)
+        with _creating(folder, name, self._spellings, is_folder=True), suppress(FileExistsError):
+            os.mkdir(folder.at(name), dir_fd=folder.fd)
+        return folder.enter(name)
 
 
 class PartFile:
