@@ -13,7 +13,7 @@ CONDA  := micromamba create --yes --quiet --channel conda-forge --prefix
 # Where this is set, every peer and every command of the tests would compile all of Atoll anew, half of a start's work.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: run check test compiled test-slow test-changed test-outside test-soak test-figures test-full test-newest test-oldest test-pythons acceptance s3-tests test-deps clients containers processors guest lint types lock dist picture screens clean
+.PHONY: run check test compiled test-slow test-changed test-outside test-soak test-figures test-full test-newest test-oldest test-pythons acceptance s3-tests test-deps clients containers processors guest windows lint types lock dist picture screens clean
 
 run: $(STAMP)
 	$(BIN)/atoll dev
@@ -42,7 +42,7 @@ test-changed: $(DEV)
 	echo "$$(echo $$files | wc -w) test files concern the changes since $(SINCE); only their slow tests run."; \
 	[ -z "$$files" ] || $(BIN)/python $(TESTS) -m slow $$files || [ $$? = 5 ]
 
-test-outside: $(DEV) clients containers processors
+test-outside: $(DEV) clients containers processors windows
 	$(BIN)/python -m pytest -m outside $(ONLY)
 
 # These two run at their full size, or with `SMALL=1` just far enough to show that they work.
@@ -57,7 +57,7 @@ test-figures: $(DEV) clients
 	$(SIZE) $(BIN)/python -m pytest -m figures $(ONLY)
 
 # All five kinds, one test at a time, each at its full size.
-test-full: $(DEV) $(FUZZ) lint types clients containers processors
+test-full: $(DEV) $(FUZZ) lint types clients containers processors windows
 	$(SIZE) $(BIN)/python -m pytest -m ""
 
 # The suite with the newest and the oldest versions that pyproject.toml allows, instead of the locked ones.
@@ -126,6 +126,13 @@ processors: .venv-arm64/.installed
 	set -e; . /etc/os-release; if [ "$$ID $$(uname -m)" = "debian x86_64" ]; then \
 	  command -v qemu-aarch64 >/dev/null || tests/install-deps.sh processors; \
 	  tests/support/guest/arm64.sh .venv-arm64 $(BIN)/uv; touch $@; fi
+
+# Wine, and Windows' Python with the locked wheels. Without Debian on x86-64, root or micromamba, that test is skipped.
+windows: .venv-windows/.installed
+.venv-windows/.installed: requirements.txt tests/support/cli/foreign/windows.sh | $(DEV)
+	rm -rf .venv-windows && mkdir .venv-windows
+	set -e; . /etc/os-release; if [ "$$ID $$(id -u) $$(uname -m)" = "debian 0 x86_64" ] && command -v micromamba >/dev/null; then \
+	  tests/install-deps.sh windows; tests/support/cli/foreign/windows.sh .venv-windows $(BIN)/uv; touch $@; fi
 
 # Where root, FUSE or loop devices are lacking, the tests on modelled disks run in qemu. They make its kernel's files on first use.
 guest:
@@ -215,4 +222,4 @@ $(FUZZ): requirements-fuzz.txt | $(DEV)
 	$(BIN)/uv pip install --quiet --python .venv-oldest --editable '.[dev,media]'
 
 clean:
-	rm -rf $(VENV) .venv-arm64 .venv-clients .venv-containers .venv-dist .venv-guest .venv-newest .venv-oldest .venv-pythons .venv-s3-tests .pytest_cache .mypy_cache .ruff_cache .hypothesis *.egg-info
+	rm -rf $(VENV) .venv-arm64 .venv-clients .venv-containers .venv-dist .venv-guest .venv-newest .venv-oldest .venv-pythons .venv-s3-tests .venv-windows .pytest_cache .mypy_cache .ruff_cache .hypothesis *.egg-info

@@ -3,6 +3,7 @@
 # With the argument `containers`, also those with which test-outside builds and runs the image, and tries the alerts.
 # With `guest`, also qemu.
 # With `processors`, also qemu-user.
+# With `windows`, also Wine.
 set -euo pipefail
 need=()
 command -v strace >/dev/null || need+=(strace)
@@ -41,6 +42,7 @@ bare=()  # without what they recommend, which for gvfs is much of a desktop
 if [ "${1:-}" = processors ]; then  # what it recommends would register it with the kernel
   command -v qemu-aarch64 >/dev/null || bare+=(qemu-user)
 fi
+[ "${1:-}" != windows ] || command -v wine >/dev/null || bare+=(wine wine64)
 command -v litmus >/dev/null || bare+=(litmus)
 PATH=$PATH:/usr/sbin command -v mount.davfs >/dev/null || bare+=(davfs2)
 [ -e /usr/libexec/gvfsd-dav ] || bare+=(gvfs-backends)
