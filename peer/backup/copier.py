@@ -14,18 +14,21 @@ COPIER-6  The content of a key's newest version sorts after its other contents, 
 COPIER-7  A change that is found after a claim is dated after it. If it bears an earlier time, or one before the last file of
     its slot, it is also dated after this peer took the backup up: users may have been told later claims than were stored.
     Only the replacement of a lost file keeps its time.
+
+A reading of a key comes in pages, and a listing in windows, so memory does not grow with the number of versions.
 """
 
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping
-from contextlib import suppress
+from pathlib import Path
 from typing import Final, NamedTuple
 
-from peer.backup.items import NOTHING_NOTED, Area, Changed, Item
+from peer.backup.items import NOTHING_NOTED, Area, Changed, Item, Page, items_of
 from peer.backup.target.batches import WRITER
 from peer.backup.target.ciphers import Cipher
-from peer.backup.target.folders import Folder, read_folder, summand_of
+from peer.backup.target.folders import Folder, summand_of
+from peer.backup.target.listings import Lister, Listing
 from peer.backup.target.marks import Pruning
 from peer.backup.target.names import (
     LAST_US,
@@ -134,6 +137,34 @@ class _Job:
         self.size += size
 
 
+class _Survey:
+    """What must be known of all versions of a key before one is copied."""
+
+    def __init__(self) -> None:
+        self.newest: Item | None = None
+        self.top: Item | None = None
+        """The newest with a content."""
+        self.others_us = -1
+        """When the last of the others with a content was modified."""
+        self.null_us = -1
+
+    def add(self, items: Iterable[Item]) -> None:
+        for item in items:
+            if self.newest is None or item.version > self.newest.version:
+                self.newest = item
+            if item.null:
+                self.null_us = item.modified_us
+            if item.size is not None:
+                other: Item | None = item
+                if self.top is None or item.version > self.top.version:
+                    other, self.top = self.top, item
+                self.others_us = max(self.others_us, other.modified_us if other else -1)
+
+
+class _Secret(Exception):
+    """A plain backup has met a version of an encrypted bucket."""
+
+
 class Copier:
     """It keeps no state, and any number of them may work on the same key."""
 
@@ -146,9 +177,11 @@ class Copier:
         pace: Pace | None = None,
         since_us: int = 0,
         doubt_us: Callable[[], int] = int,
+        spool: Path | None = None,
     ) -> None:
         """`salt` has 32 bytes. `since_us`: when this peer took the backup up. `doubt_us()`: how far its clock may be
-        behind; a claim that is further ahead was made by a wrong clock."""
+        behind; a claim that is further ahead was made by a wrong clock. `spool`: as for `Lister`."""
+        self.lister = Lister(store, spool)
         self._doubt_us = doubt_us
         self._since_us = since_us
         self._env = env
@@ -199,124 +232,155 @@ class Copier:
             if whole:
                 keys.append(key)
             else:
-                shortened[name] = await read_folder(self._store, name)  # COPIER-1
+                shortened[name] = await self.lister.read(name)  # COPIER-1
         keys += await self._keys_of(area, shortened)
-        orphaned = [
-            folder for folder in shortened.values() if deletions and (folder.at() or folder.unrecorded())
-        ]
-        for folder in orphaned:
-            for record in folder.at():
-                await self._remove(job, folder, record, self._env.wall_us(), deleted=True)
-            await self._give_up(job, folder, ())
-        keys += await self._keys_of(area, {folder.name: folder for folder in orphaned})  # COPIER-3
+        orphaned = {}
+        for name, listing in shortened.items() if deletions else ():
+            files = job.files
+            async for folder in listing.windows():
+                for record in folder.at():
+                    await self._remove(job, folder, record, self._env.wall_us(), deleted=True)
+            await self._give_up(job, listing, -1)
+            if job.files > files:
+                orphaned[name] = listing
+        keys += await self._keys_of(area, orphaned)  # COPIER-3
         settled = [await self._sync(job, key, NOTHING_NOTED) for key in keys]
         return Synced(job.files, job.size, all(settled), 0, job.witnesses)
 
-    async def prune(self, folder: Folder, pruning: Pruning) -> int:
+    async def prune(self, folder: Folder | Listing, pruning: Pruning) -> int:
         """Delete what has been superseded for long enough, and return how many files. `folder` may be an old listing."""
-        runs = folder.prunable(pruning.horizon)
-        if pruning.goes_on and (orphans := folder.orphans(pruning.horizon)):
-            still = (await read_folder(self._store, folder.name)).orphans(pruning.horizon)
-            runs += [[name] for name in orphans if name in still]
-        return sum([await pruning.delete(run) for run in runs])
+        listing, count = Listing(folder) if isinstance(folder, Folder) else folder, 0
+        orphans = await listing.orphans(pruning.horizon) if pruning.goes_on else []
+        again = await self.lister.read(listing.name) if orphans else listing
+        async for window in listing.windows():
+            count += sum([await pruning.delete(run) for run in window.prunable(pruning.horizon)])
+        after = ""
+        while orphans and (still := await again.orphans(pruning.horizon, after)):
+            count += sum([await pruning.delete([name]) for name in sorted({*orphans} & {*still})])
+            after = min(orphans[-1], still[-1])
+            orphans = await listing.orphans(pruning.horizon, after)
+        return count
 
-    async def verify(self, folder: Folder) -> Verified:
+    async def verify(self, folder: Folder | Listing) -> Verified:
         """Read a folder's records and contents back, and compare them with what was sent. Damage that a later record
         has made good, and files that were pruned meanwhile, are not reported."""
-        current = set(folder.at())
-        found: dict[str, tuple[Record, TargetError]] = {}
-        read: set[str] = set()
-        size = 0
-        for record in sorted(_unrepeated(folder), key=lambda one: one not in current):
-            for name in (record.name, *([record.content.name] if record.content else [])):
-                if name in read:
-                    continue
-                read.add(name)
+        listing = Listing(folder) if isinstance(folder, Folder) else folder
+        found: list[tuple[Record, Damage]] = []
+        files = size = 0
+        async for window in listing.windows():
+            current = set(window.at())
+            for name, record in _to_read(window, current).items():
+                files += 1
                 try:
                     size += await self._read_back(record, name)
                 except TargetError as error:
                     if error.cause not in ("missing", "damaged"):
                         raise
-                    found[name] = record, error
-        listed = (await read_folder(self._store, folder.name)).entries if found else {}
-        damaged = [
-            Damage(name, str(error), record in current)
-            for name, (record, error) in found.items()
-            if record in listed or record in current
-        ]
-        return Verified(len(read), size, damaged)
+                    found.append((record, Damage(name, str(error), record in current)))
+        if found:
+            again = await self.lister.read(listing.name)
+            listed = (await again.window(record.slot for record, one in found if not one.current)).entries
+            found = [(record, one) for record, one in found if one.current or record in listed]
+        return Verified(files, size, [one for _, one in found])
 
     async def _sync(self, job: _Job, key: bytes, noted: Mapping[bytes, bytes]) -> bool:
         """Return whether the key has settled."""
         name, copied = folder_of(job.area.name, key), False
         job.broken = 0
         for _ in range(PASSES):
-            folder = await read_folder(self._store, name)  # COPIER-1
-            files, job.listed = job.files, len(folder.entries)
-            with suppress(Changed):
-                items = self._by_digest(job.area, key, await job.area.read(key, noted))
-                if not self._cipher.suffix and any(map(_is_secret, items.values())):
-                    return True
-                if job.listed + len(items) > MAX_BATCHED:
-                    WRITER.set(None)
-                await self._write(job, key, folder, items)
+            listing = await self.lister.read(name)  # COPIER-1
+            files, job.listed = job.files, listing.files
+            try:
+                written = await self._write(job, key, listing, await job.area.page(key, noted), noted)
                 copied = True
                 if job.files == files:
-                    job.witnesses = job.witnesses or self._recent(folder)
+                    job.witnesses = job.witnesses or await self._recent(listing)
                     return True
-                if (
-                    self._by_digest(job.area, key, await job.area.read(key)).keys() == items.keys()
-                ):  # COPIER-3
+                if await self._sum(job.area, key) == written:  # COPIER-3
                     return True
+            except _Secret:
+                return True
+            except Changed:
+                pass
+            finally:
+                listing.close()
             if job.broken == BROKEN_MOST:
                 break
         if not copied:
             raise Outrun if job.broken == BROKEN_MOST else Changed
         return False
 
-    def _recent(self, folder: Folder) -> tuple[str, ...]:
-        newest = max(folder.entries.values(), key=lambda entry: entry.modified_us, default=None)
+    async def _sum(self, area: Area, key: bytes) -> int:
+        total = 0
+        async for item in items_of(area, key):
+            total += int(self._digest(area.name, key, item), 16)
+        return total
+
+    async def _recent(self, listing: Listing) -> tuple[str, ...]:
+        newest = await listing.newest()
         return (newest.name,) if newest and self._env.wall_us() - newest.modified_us < RECENT_US else ()
 
-    async def _write(self, job: _Job, key: bytes, folder: Folder, items: dict[str, Item]) -> None:
-        latest = {record.slot: record for record in folder.at()}
-        late = _late(job, folder)
-        for file in late.values():
-            folder.slots.setdefault(file.slot, []).append(file)  # so new files get later times
-            if isinstance(file, Record):
-                latest.setdefault(file.slot, file)
+    async def _write(
+        self, job: _Job, key: bytes, listing: Listing, page: Page, noted: Mapping[bytes, bytes]
+    ) -> int:
+        """Write what the listing lacks of the reading that begins with `page`. Return the sum of its digests."""
+        if job.listed + len(page.items) > MAX_BATCHED:
+            WRITER.set(None)
+        survey, late = await _survey(job.area, key, page), await _late(job, listing)
+        floors_us = {}
+        if top := survey.top:  # COPIER-6
+            last_us = await listing.last_content_us(top.version, top.modified_us)
+            floors_us[top.version] = max(survey.others_us, last_us) + 1
         unread: list[AtollError] = []
-        top, floor_us = _newest_content(folder, items.values())
-        for digest, item in sorted(items.items(), key=lambda one: one[1].version, reverse=True):
-            last = latest.pop(slot_of(item.version, item.null), None)
-            if last and last.digest == digest and last.slot not in late and _is_sound(job, folder, last):
-                continue
-            try:
-                await self._copy(job, key, folder, item, digest, last, floor_us if item is top else 0)
-            except (Corrupt, Unavailable) as error:
-                unread.append(error)
-                if isinstance(error, Changed) or len(unread) == UNREAD_MOST:
-                    raise
+        total = 0
+        while True:
+            if not self._cipher.suffix and any(map(_is_secret, page.items)):
+                raise _Secret
+            items = {slot_of(item.version, item.null): item for item in reversed(page.items)}
+            folder = await listing.window(items, latest=True)
+            for slot, item in items.items():
+                digest, last = self._digest(job.area.name, key, item), _latest(folder, slot, late)
+                total += int(digest, 16)
+                if last and last.digest == digest and slot not in late and _is_sound(job, folder, last):
+                    continue
+                try:
+                    await self._copy(job, key, folder, item, digest, last, floors_us.get(item.version, 0))
+                except (Corrupt, Unavailable) as error:
+                    unread.append(error)
+                    if isinstance(error, Changed) or len(unread) == UNREAD_MOST:
+                        raise
+            await listing.strike(items, {item.modified_us for item in page.items})
+            if page.next is None:
+                break
+            page = await job.area.page(key, noted, page.next)
         if unread:
             raise unread[0]
-        if job.deletions:  # COPIER-2
-            newest = max(items.values(), key=lambda item: item.version, default=None)
-            deleted = newest is None or (newest.size is None and bool(newest.version))
-            for record in latest.values():
+        if job.deletions and (listing.files or late):  # COPIER-2
+            await self._remove_unstruck(job, key, listing, late, survey.newest)
+            await self._give_up(job, listing, survey.null_us)
+        return total
+
+    async def _remove_unstruck(
+        self, job: _Job, key: bytes, listing: Listing, late: Collection[str], newest: Item | None
+    ) -> None:
+        deleted, after = newest is None or (newest.size is None and bool(newest.version)), ""
+        while slots := await listing.unstruck(after):
+            folder, after = await listing.window(slots, latest=True), slots[-1]
+            records = [record for slot in slots if (record := _latest(folder, slot, late))]
+            for record in sorted(records, key=lambda record: record.version):
                 gone_us = await job.area.gone_us(key, record.version, record.null)
-                if record.null and any(item.null for item in await job.area.read(key)):
+                if record.null and any(item.null for item in (await job.area.page(key)).items):
                     raise Changed  # the slot is taken again, and `gone_us` may lie after that
                 await self._remove(job, folder, record, gone_us, deleted=deleted)
-            await self._give_up(job, folder, items.values())
 
-    async def _give_up(self, job: _Job, folder: Folder, items: Collection[Item]) -> None:
-        """COPIER-5. `items`: what a reading after the listing has found."""
-        for content in folder.unrecorded():
-            at_us = content.modified_us
-            if not any(one.modified_us == at_us or (one.null and one.modified_us > at_us) for one in items):
-                slot = slot_for(content)
-                time_us = await self._time(job, folder, slot, self._env.wall_us())
-                await self._commit(job, Gone(folder.name, time_us, slot).name, b"")
+    async def _give_up(self, job: _Job, listing: Listing, null_us: int) -> None:
+        """COPIER-5, once all that a reading has found is struck. `null_us`: when its null version was modified."""
+        after = None
+        while contents := await listing.unrecorded(after):
+            after = contents[-1]
+            for slot in [slot_for(content) for content in contents if content.modified_us >= null_us]:
+                time_us = await self._time(job, Folder(listing.name), slot, self._env.wall_us())
+                await self._commit(job, Gone(listing.name, time_us, slot).name, b"")
 
     async def _copy(
         self,
@@ -411,7 +475,7 @@ class Copier:
                 time_us = max(time_us, job.after_us + 1)
         return max(time_us, _above(folder, slot))
 
-    async def _keys_of(self, area: Area, folders: dict[str, Folder]) -> list[bytes]:
+    async def _keys_of(self, area: Area, folders: dict[str, Listing]) -> list[bytes]:
         """Find the keys of shortened folders, and take those folders out of the dictionary."""
         keys: list[bytes] = []
         scanned = None
@@ -441,9 +505,6 @@ class Copier:
         if self._pace is not None:
             await self._pace(size)
 
-    def _by_digest(self, area: Area, key: bytes, items: list[Item]) -> dict[str, Item]:
-        return {self._digest(area.name, key, item): item for item in items}
-
     def _digest(self, area: str, key: bytes, item: Item) -> str:
         return digest_of(
             self._salt, Described(area, key, item.version, item.null, item.state, None, item.size)
@@ -455,18 +516,21 @@ def _above(folder: Folder, slot: str) -> int:
     return files[-1].time_us + 1 if files else 0
 
 
-def _newest_content(folder: Folder, items: Collection[Item]) -> tuple[Item | None, int]:
-    """The newest item with a content, and a time above those of the key's other contents (COPIER-6)."""
-    filled = sorted((item for item in items if item.size is not None), key=lambda item: item.version)
-    if not filled:
-        return None, 0
-    newest = filled.pop()
-    versions = {file.content: file.version for file in folder.entries if isinstance(file, Record)}
-    others = [item.modified_us for item in filled]
-    for content in folder.contents:
-        interrupted = newest.version if content.modified_us == newest.modified_us else ""
-        others += [content.modified_us] if versions.get(content, interrupted) != newest.version else []
-    return newest, max([-1, *others]) + 1
+async def _survey(area: Area, key: bytes, page: Page) -> _Survey:
+    survey = _Survey()
+    survey.add(page.items)
+    while page.next is not None:
+        page = await area.page(key, NOTHING_NOTED, page.next)
+        survey.add(page.items)
+    return survey
+
+
+def _latest(folder: Folder, slot: str, late: Collection[str]) -> Record | None:
+    """The slot's last listed file if that is a record, or else its late one."""
+    for file in folder.slots.get(slot, [])[-2 if slot in late else -1 :]:
+        if isinstance(file, Record):
+            return file
+    return None
 
 
 def _is_secret(item: Item) -> bool:
@@ -474,16 +538,23 @@ def _is_secret(item: Item) -> bool:
     return bool(item.version and item.state.get("encrypted"))
 
 
-def _late(job: _Job, folder: Folder) -> dict[str, Record | Gone]:
-    """By slot, the file that is not listed and would be the last one if it arrived (COPIER-4)."""
-    files = (file for file in map(parse, job.distrusted) if isinstance(file, Record | Gone))
-    return {
+async def _late(job: _Job, listing: Listing) -> Collection[str]:
+    """The slots with a file that is not listed and would be the last one if it arrived (COPIER-4). The listing then
+    expects these files, so new ones get later times."""
+    if not job.distrusted:
+        return ()
+    files = [file for file in map(parse, job.distrusted) if isinstance(file, Record | Gone)]
+    folder = await listing.window((file.slot for file in files), latest=True)
+    late = {
         file.slot: file
         for file in sorted(files, key=lambda file: file.time_us)
         if file.folder == folder.name
         and file not in folder.entries
         and file.time_us + 1 >= _above(folder, file.slot)
     }
+    for file in late.values():
+        await listing.expect(file)
+    return late
 
 
 def _is_sound(job: _Job, folder: Folder, record: Record) -> bool:
@@ -513,6 +584,16 @@ def lacks_an_earlier_state(folder: Folder) -> bool:
         record is not folder.slots[record.slot][-1] and not folder.holds(record)
         for record in _unrepeated(folder)
     )
+
+
+def _to_read(folder: Folder, current: Collection[Record]) -> dict[str, Record]:
+    """The files that a check reads, each with a record that names it: a current one if there is one."""
+    names: dict[str, Record] = {}
+    for record in sorted(_unrepeated(folder), key=lambda one: one not in current):
+        names[record.name] = record
+        if record.content:
+            names.setdefault(record.content.name, record)
+    return names
 
 
 def _unrepeated(folder: Folder) -> Iterable[Record]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from pathlib import Path
 from typing import Final
 
 from blake3 import blake3
@@ -14,7 +15,7 @@ from peer.accounts.sealing import Sealer
 from peer.backup.catalog.areas import Catalog
 from peer.backup.catalog.states import Reading
 from peer.backup.copier import MAY_BE_LOST, Copier, Synced
-from peer.backup.items import NOTHING_NOTED, Area, Item
+from peer.backup.items import NOTHING_NOTED, Area, Page
 from peer.backup.lineage import Lineage
 from peer.backup.objects import BucketArea
 from peer.backup.options import Options
@@ -67,9 +68,9 @@ def scope_of(backup: Backup) -> str:
 class Target:
     def __init__(
         self, replica: Replica, objects: Objects, sealer: Sealer, options: Options, backup: Backup, store: Store,
-        paused: Callable[[], bool], moved: Callable[[int], None], since_us: int = 0,
+        paused: Callable[[], bool], moved: Callable[[int], None], since_us: int = 0, spool: Path | None = None,
     ) -> None:  # fmt: skip
-        """`moved(bytes)` is told what is sent or read back. `since_us`: as for `Copier`."""
+        """`moved(bytes)` is told what is sent or read back. `since_us`, `spool`: as for `Copier`."""
         self._replica, self._env = replica, replica.env
         self._objects = objects
         self._options = options
@@ -86,6 +87,7 @@ class Target:
             self._pace,
             since_us,
             self._doubt_us,
+            spool,
         )
         self.lineage = Lineage(replica, backup, store)
         self.catalog = Catalog(replica, objects, sealer, plain=not backup.recipient, wanted=backup.buckets)
@@ -235,7 +237,9 @@ class _Covered:
         self._area = area
         self._check = check
 
-    async def read(self, key: bytes, noted: Mapping[bytes, bytes] = NOTHING_NOTED) -> list[Item]:
-        items = await self._area.read(key, noted)
-        await self._check(self.name, key, bool(items))
-        return items
+    async def page(
+        self, key: bytes, noted: Mapping[bytes, bytes] = NOTHING_NOTED, start: bytes = b""
+    ) -> Page:
+        page = await self._area.page(key, noted, start)
+        await self._check(self.name, key, bool(page.items))
+        return page

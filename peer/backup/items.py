@@ -30,6 +30,13 @@ class Item(NamedTuple):
     """When a restore brought it here. Before that the key did not have it, whatever `modified_us` says (BACKUP-2)."""
 
 
+class Page(NamedTuple):
+    """Some versions of a key, oldest first. The first page has the null version and the newest others."""
+
+    items: list[Item]
+    next: bytes | None = None
+
+
 class Changed(Unavailable):
     """The version was removed or replaced before its content was read. Read the key again."""
 
@@ -43,12 +50,25 @@ class Area(Protocol):
     @property
     def name(self) -> str: ...
 
-    async def read(self, key: bytes, noted: Mapping[bytes, bytes] = NOTHING_NOTED) -> list[Item]:
-        """Return the key's versions, oldest first; linearizable. `noted`: row key -> a ballot that some owner has
-        accepted. Afterwards no value of that row up to that ballot can still be chosen unseen."""
+    async def page(
+        self, key: bytes, noted: Mapping[bytes, bytes] = NOTHING_NOTED, start: bytes = b""
+    ) -> Page:
+        """Return the key's versions from `start`, a `Page.next`; linearizable. `noted`: row key -> a ballot that some
+        owner has accepted. Afterwards no value of that row up to that ballot can still be chosen unseen."""
 
     async def gone_us(self, key: bytes, version: str, null: bool) -> int:
-        """Return when a version that `read` did not find was removed, or a later time."""
+        """Return when a version that `page` did not find was removed, or a later time."""
 
     def scan(self, prefix: bytes = b"") -> AsyncIterator[tuple[bytes, Item]]:
         """Yield (key, version) as a listing does (P4). The versions of a key are adjacent."""
+
+
+async def items_of(
+    area: Area, key: bytes, noted: Mapping[bytes, bytes] = NOTHING_NOTED
+) -> AsyncIterator[Item]:
+    """All versions that exist throughout, each once."""
+    start: bytes | None = b""
+    while start is not None:
+        items, start = await area.page(key, noted, start)
+        for item in items:
+            yield item

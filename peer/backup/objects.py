@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from functools import partial
 from typing import Final, TypeVar
 
-from peer.backup.items import NOTHING_NOTED, Changed, Item
+from peer.backup.items import NOTHING_NOTED, Changed, Item, Page, items_of
 from peer.backup.states import state_of
 from peer.errors import Corrupt, NotFound, Unavailable
 from peer.objects import fields
@@ -24,6 +24,8 @@ from peer.replication.keys import HISTORY, OBJECT, escaped, key_in, prefix_end
 from peer.replication.replica import Replica
 
 PAGE: Final = 1000
+MAX_VERSIONS: Final = 5000
+"""About so many make a `Page`. That is enough to put their key into the last lane."""
 READINGS_MOST: Final = 3
 """How often a key is read because its head has changed meanwhile."""
 BLOCK_BYTES: Final = 1024 * 1024
@@ -45,10 +47,16 @@ class BucketArea:
         self._objects = objects
 
     async def read(self, key: bytes, noted: Mapping[bytes, bytes] = NOTHING_NOTED) -> list[Item]:
-        """One round in a bucket without versions; else three, and one for each noted row of history."""
-        return await self._in_bucket(partial(self._read, key=key, noted=noted)) or []
+        """All pages at once, oldest first."""
+        return sorted([item async for item in items_of(self, key, noted)], key=lambda item: item.version)
 
-    async def _read(self, known: Bucket, key: bytes, noted: Mapping[bytes, bytes]) -> list[Item]:
+    async def page(
+        self, key: bytes, noted: Mapping[bytes, bytes] = NOTHING_NOTED, start: bytes = b""
+    ) -> Page:
+        """One round in a bucket without versions; else three, and one for each noted row of history."""
+        return await self._in_bucket(partial(self._read, key=key, noted=noted, start=start)) or Page([])
+
+    async def _read(self, known: Bucket, key: bytes, noted: Mapping[bytes, bytes], start: bytes) -> Page:
         history = self._objects.history(known, key)
         ballots = {
             row: await self._chosen(known, row, ballot)
@@ -60,8 +68,9 @@ class BucketArea:
             await self._chosen(known, history.row, noted[history.row])
             current, ballot = await history.current(want_side=True), history.head_ballot
         rows: list[Head] = []
+        start, end = start or escaped(key), None
         for left in reversed(range(0 if known.versioning == NEVER else READINGS_MOST)):
-            rows = await self._rows(known, key)  # VERSION-8
+            rows, end = await self._rows(known, key, start)  # VERSION-8
             if not left:
                 break  # each version is as it was at some moment, as in a listing
             again = await history.current(want_side=True)
@@ -72,12 +81,15 @@ class BucketArea:
         items = []
         for head in reversed(newest_first(current and current.head, rows)):
             if current is not None and head is current.head:
+                position = escaped(key) + Row.of(head).column
+                if position < start or (end is not None and position >= end):
+                    continue
                 version, under = current, ballot
             else:  # a scan tells no ballots, so only those of noted rows are known
                 under, payload = ballots.get(history.row_of(Row.of(head)), (NONE, None))
                 version, under = Version(head, None), under if payload == head.encode() else NONE
             items.append(await self._item(known, key, version, min(now_us, counter_of(under) or now_us)))
-        return items
+        return Page(items, end)
 
     async def _chosen(self, known: Bucket, row: bytes, noted: bytes) -> tuple[bytes, bytes | None]:
         """Return ballot and payload of a row once no accept up to the ballot `noted` can change it any more."""
@@ -87,17 +99,16 @@ class BucketArea:
             read = await registers.settle(row, gate=known.generation, above=noted)
         return read.ballot, read.payload
 
-    async def _rows(self, known: Bucket, key: bytes) -> list[Head]:
+    async def _rows(self, known: Bucket, key: bytes, start: bytes | None) -> tuple[list[Head], bytes | None]:
         space, prefix = known.history(self._replica.epoch.partition_power), escaped(key)
         rows: list[Head] = []
-        start: bytes | None = prefix
-        while start is not None:
+        while start is not None and len(rows) < MAX_VERSIONS:
             page = await self._replica.scans.page(
                 space, start, prefix_end(prefix), PAGE, known.generation, shard=space.shard_of(key)
             )
             rows += [Head.decode(payload) for _, payload in page.entries]
             start = None if page.bound is None else page.bound + b"\0"
-        return rows
+        return rows, start
 
     async def gone_us(self, key: bytes, version: str, null: bool) -> int:
         """The time of the tombstone, or now if that was purged."""

@@ -26,6 +26,7 @@ from peer.backup.leader.rounds import Host
 from peer.backup.leader.troubles import failure_of
 from peer.backup.options import DEFAULT, Options
 from peer.backup.records import Backup, BackupTable, Progress, is_backup_row, unseal
+from peer.backup.target import listings
 from peer.backup.target.folder_store import FolderStore
 from peer.backup.target.store import Address, Credentials, Store
 from peer.backup.worker import BackupWorker
@@ -76,8 +77,12 @@ class Backups:
 
     def __init__(
         self, replica: Replica, rows: RowStore, objects: Objects, sealer: Sealer, open_store: OpenStore,
-        options: Options = DEFAULT, on_data_disk: Callable[[Path], bool] = lambda _: False,
+        options: Options = DEFAULT, on_data_disk: Callable[[Path], bool] = lambda _: False, spool: Path | None = None,
     ) -> None:  # fmt: skip
+        """`spool`: a directory of this peer alone, for long listings."""
+        if spool is not None:
+            listings.sweep(spool)
+        self._spool = spool
         self._replica, self._env = replica, replica.env
         self._rows = rows
         self._objects = objects
@@ -330,7 +335,7 @@ class Backups:
             store = self._open_store(Address.parse(backup.address), credentials, backup.local)
             part.target = Target(
                 self._replica, self._objects, self._sealer, self._options, backup, store,
-                self._is_paused, partial(self.worker.did, 0), part.since_us,
+                self._is_paused, partial(self.worker.did, 0), part.since_us, self._spool,
             )  # fmt: skip
         return part.target
 

@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 
 from peer.backup.copier import InDoubt
 from peer.backup.instance import LeftOut, Target, cause_of
-from peer.backup.items import NOTHING_NOTED, Area, Item
+from peer.backup.items import NOTHING_NOTED, Area, Page
 from peer.backup.options import Options
 from peer.backup.target.names import folder_of
 from peer.backup.target.records import close
@@ -271,13 +271,16 @@ class _InLane:
         self._reads = reads
         self._replica = replica
 
-    async def read(self, key: bytes, noted: Mapping[bytes, bytes] = NOTHING_NOTED) -> list[Item]:
-        items = await self._area.read(key, noted)
+    async def page(
+        self, key: bytes, noted: Mapping[bytes, bytes] = NOTHING_NOTED, start: bytes = b""
+    ) -> Page:
+        items, following = await self._area.page(key, noted, start)
         lane = lane_of(self._options, sum(item.size or 0 for item in items), len(items))
         if lane > self._lane:
             raise _Larger(lane)
         read = self._gently if self._lane else self._at_once
-        return [item._replace(content=item.content and partial(read, item.content)) for item in items]
+        items = [item._replace(content=item.content and partial(read, item.content)) for item in items]
+        return Page(items, following)
 
     async def _at_once(self, content: Callable[[], AsyncIterator[bytes]]) -> AsyncIterator[bytes]:
         async with self._reads:

@@ -415,7 +415,13 @@ class Assembly:
             shares_disk, directories=(self._directory.rows_path, self._directory.segments_path)
         )
         self.backups = Backups(
-            self.replica, self.rows, objects, self.accounts.sealer, open_store, on_data_disk=on_data_disk
+            self.replica,
+            self.rows,
+            objects,
+            self.accounts.sealer,
+            open_store,
+            on_data_disk=on_data_disk,
+            spool=config.data,
         )
         self.healing.workers.expect(*self.system_workers, self.backups.worker, self.accounts.counting)
         self.running.backups = self.backups.reports

@@ -3,10 +3,15 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 from click.testing import CliRunner
 
+from peer.backup.service import Backups
+from tests.support.backup.windows import tiny_windows
 from tests.support.effort import seeds
 from tests.support.replication.sim_repeats import digests_elsewhere
 from tools.lab.sim.backup.controls import BACKUP_CONTROLS, SCHEDULED, removal_overtaken
@@ -19,6 +24,15 @@ def test_a_short_run_under_faults() -> None:
     """Goal (BACKUP-1, BACKUP-2): claims are true, files are pruned but not too early, and the backup ends complete."""
     result = run_backup_seed(3, replace(BackupOptions(), peers=3, faulty_s=25.0, operations=0, keep_s=12))
     assert result.problems == [] and result.safeguards["claims"] and result.safeguards["pruned"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", seeds(3, 30))
+def test_runs_with_tiny_pages_and_windows(seed: int, tmp_path: Path) -> None:
+    """Goal (WINDOW-1): as above, if every key counts as one with very many versions."""
+    spooling = patch("tools.lab.sim.backup.world.Backups", partial(Backups, spool=tmp_path))
+    with tiny_windows(), spooling, patch("peer.backup.target.listings.sweep"):
+        assert run_backup_seed(seed).problems == []
 
 
 @pytest.mark.soak

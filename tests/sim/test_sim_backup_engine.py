@@ -79,7 +79,7 @@ def test_a_failing_target_is_asked_ever_more_rarely() -> None:
 
 @pytest.mark.slow
 def test_a_key_that_cannot_be_read_is_named_and_stalls_only_the_claim() -> None:
-    read = BucketArea.read
+    read = BucketArea.page
 
     async def failing(self: BucketArea, key: bytes, *noted: Any) -> Any:
         if key == b"0":
@@ -87,7 +87,7 @@ def test_a_key_that_cannot_be_read_is_named_and_stalls_only_the_claim() -> None:
         return await read(self, key, *noted)
 
     async def schedule(world: BackupWorld) -> None:
-        with patch.object(BucketArea, "read", failing):
+        with patch.object(BucketArea, "page", failing):
             await put(world, 0)
             await put(world, 1)
             assert not await world.until_complete(20.0) and contents(world, 1)

@@ -238,7 +238,7 @@ def test_a_failure_ends_although_nothing_is_left_to_write() -> None:
 
 
 def test_a_check_counts_the_keys_that_cannot_be_copied() -> None:
-    read = BucketArea.read
+    read = BucketArea.page
 
     async def failing(self: BucketArea, key: bytes, *noted: Any) -> Any:
         if key == b"0":
@@ -253,7 +253,7 @@ def test_a_check_counts_the_keys_that_cannot_be_copied() -> None:
         return check["uncopied"], check["found"]
 
     async def schedule(world: BackupWorld) -> None:
-        with patch.object(BucketArea, "read", failing):
+        with patch.object(BucketArea, "page", failing):
             await put(world, 0)
             assert await checked(world) == (1, 0)
         assert await checked(world) == (0, 0)

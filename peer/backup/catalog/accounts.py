@@ -35,7 +35,7 @@ from peer.accounts.tables import SHARDS, Table
 from peer.accounts.tenants import MADE_FOR
 from peer.accounts.users import WANTED
 from peer.backup.catalog.states import Reading, State, rows_in, to_json, without
-from peer.backup.items import NOTHING_NOTED, Item
+from peer.backup.items import NOTHING_NOTED, Item, Page
 from peer.backup.target.names import ACCOUNTS
 from peer.base.caches import remember
 from peer.notifications import targets
@@ -142,6 +142,11 @@ class AccountsArea:
         self._sealer = sealer
         self._plain = plain
         self._wanted = wanted
+
+    async def page(
+        self, key: bytes, noted: Mapping[bytes, bytes] = NOTHING_NOTED, start: bytes = b""
+    ) -> Page:
+        return Page(await self.read(key, noted))
 
     async def read(self, key: bytes, noted: Mapping[bytes, bytes] = NOTHING_NOTED) -> list[Item]:
         reading = Reading(self._replica)

@@ -10,7 +10,7 @@ from typing import Final
 
 from peer.access.rules import PRINCIPALS
 from peer.backup.catalog.states import Reading, State, rows_in, to_json, without
-from peer.backup.items import NOTHING_NOTED, Item
+from peer.backup.items import NOTHING_NOTED, Item, Page
 from peer.backup.target.names import BUCKETS
 from peer.bucketsettings.places import InRegister
 from peer.bucketsettings.table import SETTINGS
@@ -48,6 +48,11 @@ class BucketsArea:
         self._replica = replica
         self._rights = objects.rights
         self._covers = covers
+
+    async def page(
+        self, key: bytes, noted: Mapping[bytes, bytes] = NOTHING_NOTED, start: bytes = b""
+    ) -> Page:
+        return Page(await self.read(key, noted))
 
     async def read(self, key: bytes, noted: Mapping[bytes, bytes] = NOTHING_NOTED) -> list[Item]:
         reading, name = Reading(self._replica), key.decode(errors="replace")

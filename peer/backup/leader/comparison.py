@@ -22,8 +22,9 @@ from peer.backup.leader.stocktaking import Stocktaking
 from peer.backup.leader.unlisted import Copied, Unlisted
 from peer.backup.options import Options
 from peer.backup.records import Backup, Progress
-from peer.backup.target.folders import Folder, folders_in, read_folder
+from peer.backup.target.folders import Folder
 from peer.backup.target.interruptions import prune_interruptions
+from peer.backup.target.listings import MAX_FILES, Listing
 from peer.backup.target.marks import ROOT, Pruning, thin_claims
 from peer.backup.target.names import BUCKETS, Content, folder_of, key_of, parse
 from peer.backup.target.store import TargetError
@@ -285,8 +286,8 @@ class Comparison:
         if last is not None:
             yield last
 
-    async def _at_target(self, area: str) -> AsyncIterator[Folder]:
-        async for folder in folders_in(self._target.store, f"{area}/"):
+    async def _at_target(self, area: str) -> AsyncIterator[Listing]:
+        async for folder in self._target.copier.lister.of(self._target.store.list(f"{area}/")):
             if area != BUCKETS or self._covers(key_of(folder.name)[1].decode(errors="replace")):
                 yield folder
             await self._give_way()
@@ -304,20 +305,22 @@ class Comparison:
 
     async def _differs(self, area: str, sums: array[int], pruning: Pruning | None) -> bool:
         """Add an area's keys to the sums, and subtract its folders, which are pruned and read back on the way."""
-        total = keys = size = 0
-        batch: list[Folder] = []
+        total = keys = size = files = 0
+        batch: list[Listing] = []
         async for folder in self._at_target(area):
-            summand, group = folder.summand(), self._group(folder.name)
+            summand, group = await folder.total(Folder.summand), self._group(folder.name)
             sums[group] = (sums[group] - summand) & MASK
             total -= summand
-            if not (reads := self._must_read(folder)):
-                self._draw(folder)
-            if reads or (pruning is not None and _may_prune(folder, pruning)):
+            if not (reads := await self._must_read(folder)):
+                await self._draw(folder)
+            if reads or (pruning is not None and await _may_prune(folder, pruning)):
                 batch.append(folder)
+                files += folder.files
             else:
-                self._note_unrecorded(folder)
-            if len(batch) >= BATCH:
+                await self._note_unrecorded(folder)
+            if len(batch) >= BATCH or files > MAX_FILES:
                 await self._tend(batch, pruning)
+                files = 0
         await self._tend(batch, pruning)
         async for one in self._keys(area):
             group = self._group(one.folder)
@@ -333,24 +336,24 @@ class Comparison:
         self.report["done_keys"] = min(self.report["keys"], self.report["done_keys"] + keys)
         self.report["done_bytes"] = min(self.report["bytes"], self.report["done_bytes"] + size)
 
-    async def _tend(self, batch: list[Folder], pruning: Pruning | None) -> None:
-        async def tend(folder: Folder) -> None:
-            if self._must_read(folder):
+    async def _tend(self, batch: list[Listing], pruning: Pruning | None) -> None:
+        async def tend(folder: Listing) -> None:
+            if await self._must_read(folder):
                 await self._read_back(folder)
-            if pruning is not None and not self._target.held and _may_prune(folder, pruning):
+            if pruning is not None and not self._target.held and await _may_prune(folder, pruning):
                 await self._target.guard(self._options.guard_s)
-                if await self._target.copier.prune(folder, pruning) and folder.unused():
-                    folder = await read_folder(
-                        self._target.store, folder.name
+                if await self._target.copier.prune(folder, pruning) and await folder.has_unused():
+                    folder = await self._target.copier.lister.read(
+                        folder.name
                     )  # it has outlasted its removal
                     await self._target.copier.prune(folder, pruning)
-            self._note_unrecorded(folder)
+            await self._note_unrecorded(folder)
 
         await self._replica.throttle.each(batch, tend, AT_ONCE)
         batch.clear()
 
-    def _note_unrecorded(self, folder: Folder) -> None:
-        if len(self._unrecorded) < OPEN_MOST and not self._target.held and folder.unrecorded():
+    async def _note_unrecorded(self, folder: Listing) -> None:
+        if len(self._unrecorded) < OPEN_MOST and not self._target.held and await folder.unrecorded():
             self._unrecorded.append(folder.name)
 
     async def _mend(self, area: str, sums: array[int]) -> None:
@@ -359,7 +362,7 @@ class Comparison:
         batch: list[tuple[Order, int | None]] = []
         """With the key's size; None if the cluster may lack it."""
         async for folder in self._at_target(area):
-            if sums[self._group(folder.name)] and (summand := folder.summand()):
+            if sums[self._group(folder.name)] and (summand := await folder.total(Folder.summand)):
                 if len(there) < REMEMBERED_MOST:
                     there[folder.name] = summand
                 else:
@@ -458,15 +461,17 @@ class Comparison:
 
     # --- reading back
 
-    def _must_read(self, folder: Folder) -> bool:
+    async def _must_read(self, folder: Listing) -> bool:
         """The sums cover only the latest states, and the sample may miss what a listing shows of earlier ones."""
-        return self.plan.reads_all or (self.plan.why == "check" and lacks_an_earlier_state(folder))
+        return self.plan.reads_all or (
+            self.plan.why == "check" and await folder.total(lacks_an_earlier_state) > 0
+        )
 
-    def _draw(self, folder: Folder) -> None:
+    async def _draw(self, folder: Listing) -> None:
         """Keep an even sample of the folders that are not too large for it."""
         if self.plan.why != "check":
             return
-        if sum(entry.size for entry in folder.entries.values()) > self._options.sample_bytes:
+        if await folder.size() > self._options.sample_bytes:
             return
         self._folders += 1
         if len(self._sample) < self._options.sample:
@@ -477,11 +482,11 @@ class Comparison:
     async def _read_sample(self) -> None:
         async def read(name: str) -> None:
             if self.check["read_bytes"] < self._options.sample_bytes:
-                await self._read_back(await read_folder(self._target.store, name))
+                await self._read_back(await self._target.copier.lister.read(name))
 
         await self._replica.throttle.each(self._sample, read, AT_ONCE)
 
-    async def _read_back(self, folder: Folder) -> None:
+    async def _read_back(self, folder: Listing) -> None:
         await self._lead.may_read()
         try:
             verified = await self._target.copier.verify(folder)
@@ -505,8 +510,11 @@ class Comparison:
             await self._add(order, None, found=not lost)
 
 
-def _may_prune(folder: Folder, pruning: Pruning) -> bool:
-    return pruning.goes_on and bool(folder.prunable(pruning.horizon) or folder.orphans(pruning.horizon))
+async def _may_prune(folder: Listing, pruning: Pruning) -> bool:
+    return pruning.goes_on and bool(
+        await folder.total(lambda window: len(window.prunable(pruning.horizon)))
+        or await folder.orphans(pruning.horizon)
+    )
 
 
 def _order_of(area: str, folders: list[str]) -> Order:

@@ -11,6 +11,7 @@ import logging
 from collections.abc import AsyncIterator, Awaitable, Callable
 
 from peer.backup.instance import LeftOut, Target
+from peer.backup.items import items_of
 from peer.backup.options import Options
 from peer.backup.target import inventory
 from peer.backup.target.folders import Horizon
@@ -51,7 +52,7 @@ class Stocktaking:
             return
         time_us = min(self._env.wall_us(), await store.now_us())
         self._clock_us = time_us - round(self._env.now() * SECOND_US)
-        check = InventoryCheck(store, pause=self._pause, renews=True)
+        check = InventoryCheck(store, pause=self._pause, renews=True, lister=self._target.copier.lister)
         await check.open()
         for error in check.unreadable:
             if error.cause == "damaged":
@@ -93,6 +94,6 @@ class Stocktaking:
                 return False
             key = keys.pop()
         try:
-            return any(slot_of(item.version, item.null) == line.slot for item in await area.read(key))
+            return any({slot_of(item.version, item.null) == line.slot async for item in items_of(area, key)})
         except LeftOut:
             return False

@@ -7,7 +7,8 @@ from contextlib import suppress
 from typing import Final
 
 from peer.backup.instance import LeftOut, Target
-from peer.backup.target.folders import Folder
+from peer.backup.items import items_of
+from peer.backup.target.listings import Listing
 from peer.backup.target.store import TargetError
 from peer.backup.worker import Order
 
@@ -37,18 +38,23 @@ class Copied:
         if len(self._orders) < REMEMBERED_MOST:
             self._orders[order.folders()[0]] = order
 
-    async def unlisted(self, listing: Callable[[str], AsyncIterator[Folder]]) -> list[Order]:
+    async def unlisted(self, listing: Callable[[str], AsyncIterator[Listing]]) -> list[Order]:
         """Those that the listing of their area lacks. One that has changed meanwhile may just be under way."""
         for area in sorted({order.area for order in self._orders.values()}):
             async for folder in listing(area):
-                if (latest := folder.at()) and all(map(folder.holds, latest)):
+                if folder.name in self._orders and await _is_held(folder):
                     self._orders.pop(folder.name, None)
         return [order for order in list(self._orders.values()) if await self._is_unchanged(order)]
 
     async def _is_unchanged(self, order: Order) -> bool:
         with suppress(LeftOut):
-            items = await self._target.area(order.area).read(order.key)
-            return bool(items) and all(
-                max(item.modified_us, item.restored_us) < self._began_us for item in items
-            )
+            items = items_of(self._target.area(order.area), order.key)
+            return {max(item.modified_us, item.restored_us) < self._began_us async for item in items} == {
+                True
+            }
         return False
+
+
+async def _is_held(listing: Listing) -> bool:
+    """Whether it shows a version, and all of them completely."""
+    return {window.holds(record) async for window in listing.windows() for record in window.at()} == {True}

@@ -2,6 +2,7 @@
 
 names                the folder of a key, and the names of its files; start here
 folders              a key's versions at any time, and what may be pruned
+listings             the same in bounded memory, for a key with many files
 records              the bytes of records; reading records and contents with every check
 marks                whose backup it is, which cluster writes it, the keep, claims
 serials              how far that cluster has written it

@@ -127,7 +127,9 @@ class Folder:
 
         def is_needed(content: Content) -> bool:
             later = (file for file in files if file.time_us > content.modified_us)
-            following = min(later, key=lambda file: file.time_us, default=None)
+            following = min(
+                later, key=lambda file: (file.time_us, -self.entries[file].modified_us), default=None
+            )
             return following is not None and self._is_recent(following, horizon)
 
         old = (one for one in unused if self.entries[one].modified_us <= horizon.listed_us - ORPHAN_US)
@@ -160,9 +162,20 @@ def folders_in(store: Store, prefix: str = "") -> AsyncIterator[Folder]:
 
 
 async def folders_of(pages: AsyncIterator[list[Entry]]) -> AsyncIterator[Folder]:
-    name, other = "", ""
     entries: list[Entry] = []
+    async for name, run, ends in runs_of(pages):
+        entries += run
+        if ends:
+            if (folder := Folder(name, entries)).entries:
+                yield folder
+            entries = []
+
+
+async def runs_of(pages: AsyncIterator[list[Entry]]) -> AsyncIterator[tuple[str, list[Entry], bool]]:
+    """Yield a key's folder, its entries of one page, and whether they are its last."""
+    name, other = "", ""
     async for page in pages:
+        entries: list[Entry] = []
         for entry in page:
             above = entry.name[: entry.name.rfind("/") + 1]
             if above == other or not above:
@@ -171,12 +184,11 @@ async def folders_of(pages: AsyncIterator[list[Entry]]) -> AsyncIterator[Folder]
                 if not is_folder(above):
                     other = above
                     continue
-                if (folder := Folder(name, entries)).entries:
-                    yield folder
+                yield name, entries, True
                 name, entries = above, []
             entries.append(entry)
-    if (folder := Folder(name, entries)).entries:
-        yield folder
+        yield name, entries, False
+    yield name, [], True
 
 
 async def read_folder(store: Store, name: str) -> Folder:

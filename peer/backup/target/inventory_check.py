@@ -19,8 +19,9 @@ from zlib import crc32
 from blake3 import blake3
 
 from peer.backup.target import inventory
-from peer.backup.target.folders import Folder, folders_of, read_folder
+from peer.backup.target.folders import Folder
 from peer.backup.target.inventory import REMOVED, Inventory, Line, lines_of, state_of
+from peer.backup.target.listings import Lister
 from peer.backup.target.marks import read_pruned_us
 from peer.backup.target.names import is_area, is_folder
 from peer.backup.target.store import Entry, Store, TargetError
@@ -86,15 +87,17 @@ class _Expected:
 
 class InventoryCheck:
     """Call `open`, then `run`. `prefixes` are as for `Store.list`, and none lies in another; by default all areas.
-    `pause` is awaited between small steps. `renews`: the lines of `Listed` go into a new inventory."""
+    `pause` is awaited between small steps. `renews`: the lines of `Listed` go into a new inventory. With a
+    `lister`, a long folder is `Listed` window by window."""
 
     def __init__(
         self, store: Store, prefixes: Sequence[str] = (), pause: Callable[[], Awaitable[None]] | None = None,
-        *, renews: bool = False,
+        *, renews: bool = False, lister: Lister | None = None,
     ) -> None:  # fmt: skip
         self._store = store
         self._prefixes = tuple(prefixes)
         self._renews = renews
+        self._lister = lister or Lister(store)
         self._pause = pause or (lambda: asyncio.sleep(0))
         self.inventory: Inventory | None = None
         """The newest that can be read."""
@@ -173,20 +176,25 @@ class InventoryCheck:
                     split.add(page[-1].name[: page[-1].name.rfind("/") + 1])
                 yield page
 
-        async for folder in folders_of(pages()):
-            if _is_in(folder.name, share, shares):
-                still = await read_folder(self._store, folder.name) if folder.name in split else folder
-                lines = [line for file, line in lines_of(folder) if file in still.entries]
-                yield Listed(folder, list(filter(self._is_kept, lines)))
-            split.discard(folder.name)
+        async for listing in self._lister.of(pages()):
+            if _is_in(listing.name, share, shares):
+                again = await self._lister.read(listing.name) if listing.name in split else None
+                async for folder in listing.windows():
+                    still = await again.window(folder.slots) if again else folder
+                    lines = [line for file, line in lines_of(folder) if file in still.entries]
+                    yield Listed(folder, list(filter(self._is_kept, lines)))
+            split.discard(listing.name)
             await self._pause()
 
     async def _losses(self, missing: list[Line], expected: _Expected) -> list[Loss]:
         """Look at the folders of missing files again, and only then at how far they may have been pruned."""
         folders = {line.folder: Folder(line.folder) for line in missing if is_folder(line.folder)}
         shown = list(filter(expected.may_be_shown, folders))
+        slots = defaultdict(set)
+        for line in missing:
+            slots[line.folder].add(line.slot)
         for at in range(0, len(shown), AT_ONCE):
-            reads = (read_folder(self._store, name) for name in shown[at : at + AT_ONCE])
+            reads = (self._read_slots(name, slots[name]) for name in shown[at : at + AT_ONCE])
             for read in await asyncio.gather(*reads, return_exceptions=True):
                 if isinstance(read, BaseException):
                     raise read
@@ -196,6 +204,10 @@ class InventoryCheck:
             self.pruned_us = max(self.pruned_us, await read_pruned_us(self._store))
         losses = (self._loss(line, folders[line.folder]) for line in missing if line.folder in folders)
         return [loss for loss in losses if loss is not None]
+
+    async def _read_slots(self, name: str, slots: set[str]) -> Folder:
+        window = await (await self._lister.read(name)).window(slots)
+        return Folder(name, (window.entries[file] for slot in slots for file in window.slots.get(slot, ())))
 
     def _loss(self, line: Line, folder: Folder) -> Loss | None:
         files = folder.slots.get(line.slot, [])

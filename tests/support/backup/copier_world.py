@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import random
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from pathlib import Path
 from typing import Any, cast
 
 from peer.backup.copier import Copier, Synced
-from peer.backup.items import NOTHING_NOTED, Changed, Item
+from peer.backup.items import NOTHING_NOTED, Changed, Item, Page
 from peer.backup.target import marks
 from peer.backup.target.ciphers import PLAIN, Cipher
 from peer.backup.target.folders import Folder, folders_in, read_folder
@@ -38,6 +39,7 @@ class CopierWorld:
     """It is the area `photos` and the copier's `Env` as well."""
 
     name = "photos"
+    versions_a_page = 5000
 
     def __init__(self, cipher: Cipher = PLAIN, store: Store | None = None) -> None:
         self.now_us = START_US
@@ -53,11 +55,11 @@ class CopierWorld:
         """One of them runs in the middle of each content that is read."""
         self.copier = self.copier_with(SALT)
 
-    def copier_with(self, salt: bytes) -> Copier:
+    def copier_with(self, salt: bytes, spool: Path | None = None) -> Copier:
         async def pace(size: int) -> None:
             self.paced += size
 
-        return Copier(cast(Env, self), self.store, self.cipher, salt, pace)
+        return Copier(cast(Env, self), self.store, self.cipher, salt, pace, spool=spool)
 
     def wall_us(self) -> int:
         return self.now_us + self.ahead_us
@@ -94,6 +96,15 @@ class CopierWorld:
 
     async def read(self, key: bytes, noted: Mapping[bytes, bytes] = NOTHING_NOTED) -> list[Item]:
         return sorted(self.keys.get(key, {}).values(), key=lambda item: item.version)
+
+    async def page(
+        self, key: bytes, noted: Mapping[bytes, bytes] = NOTHING_NOTED, start: bytes = b""
+    ) -> Page:
+        items = self.keys.get(key, {})
+        slots = sorted((slot for slot in items if slot.encode() < (start or b"~")), reverse=True)
+        taken = slots[: self.versions_a_page]
+        following = taken[-1].encode() if taken != slots else None
+        return Page(sorted((items[slot] for slot in taken), key=lambda item: item.version), following)
 
     async def gone_us(self, key: bytes, version: str, null: bool) -> int:
         return self.wall_us()

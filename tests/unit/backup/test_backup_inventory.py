@@ -40,7 +40,8 @@ class World(CopierWorld):
         super().__init__(store=store)
         self.findings: list[str] = []
         self.target = SimpleNamespace(
-            store=self.store, held=False, guard=AsyncMock(), area=lambda _: self, backup=SimpleNamespace(name="offsite")
+            store=self.store, held=False, guard=AsyncMock(), area=lambda _: self, backup=SimpleNamespace(name="offsite"),
+            copier=self.copier,
         )  # fmt: skip
         self.stock = Stocktaking(
             cast(Any, self), DEFAULT, cast(Any, self.target), self._pause, lambda *what: self.findings.append(" ".join(what))

@@ -37,6 +37,7 @@ from peer.objects.versions.locks import COMPLIANCE, GOVERNANCE, UNLOCKED, Lock
 from peer.replication.chunks.rows import split_names
 from peer.replication.messages import ACCEPT, DROP, NO_GATE
 from tests.support.backup.copier_world import SALT, restored
+from tests.support.backup.windows import tiny_windows
 from tests.support.effort import few, only
 from tests.support.objects.encrypted import SECRET, Encrypted
 from tests.support.objects.told import ALL
@@ -660,6 +661,28 @@ def test_a_key_takes_few_reads_and_a_scan_none(versioning: int, reads: int) -> N
         assert await it.area("missing").read(b"a") == [one async for one in it.area("missing").scan()] == []
 
     simulate(scenario, versioning)
+
+
+@pytest.mark.parametrize("null_at", [0, 2, 5])
+def test_pages_have_each_version_once_also_if_it_becomes_current(null_at: int) -> None:
+    async def scenario(it: Site) -> None:
+        for number in range(6):
+            await it.a.buckets.set_versioning("bucket", SUSPENDED if number == null_at else ENABLED)
+            await it.store(b"%d" % number)
+        area, copies = it.area(), await it.backup()
+        with tiny_windows():
+            assert await it.backup() == copies
+            page = await area.page(KEY)
+            seen = page.items
+            assert [one.null for one in seen] in ([True], [False, True])
+            while page.next is not None:
+                for one in page.items:
+                    await it.a.delete("bucket", KEY, version=NULL if one.null else one.version)
+                page = await area.page(KEY, start=page.next)
+                seen = seen + page.items
+        assert sorted(one.version for one in seen) == [one.version for one in copies]
+
+    simulate(scenario)
 
 
 @pytest.mark.parametrize("old", [False, True], ids=["head", "history"])

@@ -14,7 +14,7 @@ from peer.backup.leader.backlog import Backlog, Job
 from peer.backup.leader.continuity import Continuity
 from peer.backup.leader.stocktaking import Stocktaking
 from peer.backup.objects import BucketArea
-from peer.backup.target.folders import Folder, Horizon, read_folder
+from peer.backup.target.folders import Folder, Horizon
 from peer.backup.target.inventory import INVENTORIES, Line
 from peer.backup.target.inventory_check import InventoryCheck, Loss
 from peer.backup.target.marks import Marks, Pruning
@@ -181,8 +181,8 @@ async def clocks_ahead(world: BackupWorld) -> None:
 
 
 async def _read_then_list(self: Any, job: Any, key: bytes, noted: Any) -> bool:
-    items = self._by_digest(job.area, key, await job.area.read(key, noted))
-    await self._write(job, key, await read_folder(self._store, folder_of(job.area.name, key)), items)
+    page = await job.area.page(key, noted)
+    await self._write(job, key, await self.lister.read(folder_of(job.area.name, key)), page, noted)
     return True
 
 

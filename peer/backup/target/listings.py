@@ -1,0 +1,308 @@
+"""One listing of a key's folder, in bounded memory. A long one lies in a scratch database, and is read in **windows**:
+each is a `Folder` with some of the slots, and the contents that their records name.
+
+WINDOW-1  A listing gives the same answers wherever it lies. Only records of one slot share a content, so all that `Folder`
+    says of a slot holds in a window. Only the listing knows of contents without a record.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+import sqlite3
+import weakref
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Final, TypeVar
+
+import msgspec
+
+from peer.backup.target.folders import ORPHAN_US, Folder, Horizon, runs_of
+from peer.backup.target.names import NULL, Content, Gone, Record, parse_in, slot_for
+from peer.backup.target.store import Entry, Store, TargetError
+
+MAX_FILES: Final = 10_000
+"""A longer listing leaves memory. A file takes about 1 KB there."""
+WINDOW: Final = 1000
+"""The records and removals of a window; more if its last slot has more."""
+DEADLINE_S: Final = 600.0
+"""For one query, which may read the whole database."""
+_SCRATCH: Final = "backup-listing-{}.tmp"
+_SCHEMA: Final = """
+    pragma journal_mode = off; pragma synchronous = off;
+    create table contents (name, size, listed_us, time_us, slot, struck);
+    create index contents_by_time on contents (time_us);
+    create index contents_by_slot on contents (slot);
+    create table changes (name, size, listed_us, time_us, slot, version, content, content_us, struck);
+    create index changes_by_slot on changes (slot, time_us);
+    create index changes_by_time on changes (time_us);
+    create index changes_by_content on changes (content_us);
+"""
+"""A `Gone` has no version. A file that is only expected has the size -1."""
+_RECORDS_OF_TIME: Final = "select 1 from changes where content_us = contents.time_us and size >= 0"
+_RECORDS: Final = f"{_RECORDS_OF_TIME} and content = contents.name"
+
+T = TypeVar("T")
+
+
+class Listing:
+    """One that is held in memory: its only window is the folder."""
+
+    def __init__(self, folder: Folder) -> None:
+        self._folder = folder
+        self.name = folder.name
+        self.files = len(folder.entries)
+        self._struck: set[str | int] = set()
+
+    def close(self) -> None:
+        """Free its room now. Otherwise that waits for the last reference, which an error's traceback may hold."""
+
+    async def size(self) -> int:
+        return sum(entry.size for entry in self._folder.entries.values())
+
+    async def newest(self) -> Entry | None:
+        """By the target's clock."""
+        return max(self._folder.entries.values(), key=lambda entry: entry.modified_us, default=None)
+
+    async def windows(self) -> AsyncIterator[Folder]:
+        """Each slot is in one, with all its files."""
+        yield self._folder
+
+    async def total(self, measure: Callable[[Folder], int]) -> int:
+        """The sum over all windows."""
+        return measure(self._folder)
+
+    async def window(self, slots: Iterable[str], *, latest: bool = False) -> Folder:
+        """One with at least these slots. With `latest` it may lack all but their last files."""
+        return self._folder
+
+    async def expect(self, file: Record | Gone) -> None:
+        """Put a file that may still arrive at the end of its slot. It gets no entry."""
+        self._folder.slots.setdefault(file.slot, []).append(file)
+
+    async def strike(self, slots: Collection[str], times_us: Collection[int]) -> None:
+        """Leave these slots out of `unstruck`, and the contents of these times out of `unrecorded`."""
+        self._struck.update(self._folder.slots.keys() & slots)
+        self._struck.update(one.modified_us for one in self._folder.contents if one.modified_us in times_us)
+
+    async def unstruck(self, after: str = "") -> list[str]:
+        """The next slots, in order; none at the end."""
+        return sorted(slot for slot in self._folder.slots if slot > after and slot not in self._struck)
+
+    async def unrecorded(self, after: Content | None = None) -> list[Content]:
+        """The next of `Folder.unrecorded`; none at the end."""
+        return (
+            [] if after else [one for one in self._folder.unrecorded() if one.modified_us not in self._struck]
+        )
+
+    async def orphans(self, horizon: Horizon, after: str = "") -> list[str]:
+        """The next of `Folder.orphans`, in order; none at the end."""
+        return sorted(name for name in self._folder.orphans(horizon) if name > after)
+
+    async def has_unused(self) -> bool:
+        return bool(self._folder.unused())
+
+    async def last_content_us(self, version: str, modified_us: int) -> int:
+        """The time of the last content that is not of this version, nor of an interrupted copy of it; or -1."""
+        versions = {file.content: file.version for file in self._folder.entries if isinstance(file, Record)}
+        others = (
+            content.modified_us
+            for content in self._folder.contents
+            if versions.get(content, version if content.modified_us == modified_us else "") != version
+        )
+        return max(others, default=-1)
+
+
+class _Spilled(Listing):
+    """One in a scratch database, which is deleted with this object. One task uses it at a time."""
+
+    def __init__(self, name: str, directory: Path) -> None:
+        super().__init__(Folder(name))
+        self._path = directory / _SCRATCH.format(secrets.token_hex(8))
+        self._db: sqlite3.Connection | None = None
+        self._discard: Callable[[], object] = tuple
+        self._busy = False
+
+    def close(self) -> None:
+        if not self._busy:  # else the thread of a cancelled query still uses it
+            self._discard()
+
+    async def add(self, entries: Iterable[Entry]) -> None:
+        contents, changes = [], []
+        for entry in entries:
+            row = self._short(entry.name), entry.size, entry.modified_us
+            file = parse_in(self.name, row[0])
+            if isinstance(file, Content):
+                contents.append((*row, file.modified_us, slot_for(file)))
+            elif file is not None:
+                version, content = (file.version, file.content) if isinstance(file, Record) else (None, None)
+                named = (self._short(content.name), content.modified_us) if content else (None, None)
+                changes.append((*row, file.time_us, file.slot, version, *named))
+        self.files += len(contents) + len(changes)
+        await self._each(object, "insert into contents values (?, ?, ?, ?, ?, 0)", contents)
+        await self._each(object, "insert into changes values (?, ?, ?, ?, ?, ?, ?, ?, 0)", changes)
+
+    async def size(self) -> int:
+        return await self._number(
+            "select sum(size) from (select size from contents union all select size from changes)"
+        )
+
+    async def newest(self) -> Entry | None:
+        files = (
+            "select name, size, listed_us from contents union all select name, size, listed_us from changes"
+        )
+        query = f"select min(name), size, listed_us from ({files}) where listed_us = (select max(listed_us) from ({files}))"
+        return (await self._entries(query, [()]))[0] if self.files else None
+
+    async def windows(self) -> AsyncIterator[Folder]:
+        query, after = "select slot from changes where slot > ? order by slot limit ?", ""
+        while slots := await self._texts(query, after, WINDOW):
+            yield await self.window(slots)
+            after = slots[-1]
+
+    async def total(self, measure: Callable[[Folder], int]) -> int:
+        return sum([measure(window) async for window in self.windows()])
+
+    async def window(self, slots: Iterable[str], *, latest: bool = False) -> Folder:
+        last = "select ifnull(max(time_us), 0) from changes where slot = ? and size >= 0 and ?"
+        wanted = f"changes.slot = ? and changes.time_us >= ({last})"
+        query = f"""select name, size, listed_us from changes where {wanted} union all
+            select c.name, c.size, c.listed_us from changes cross join contents c
+            where {wanted} and c.time_us = content_us and c.name = content"""
+        entries = await self._entries(query, [2 * (slot, slot, latest) for slot in sorted(set(slots))])
+        folder = Folder(self.name, (entry for entry in entries if entry.size >= 0))
+        for slot, files in Folder(self.name, (entry for entry in entries if entry.size < 0)).slots.items():
+            folder.slots.setdefault(slot, []).extend(files)
+        return folder
+
+    async def expect(self, file: Record | Gone) -> None:
+        await self.add([Entry(file.name, -1, 0)])
+
+    async def strike(self, slots: Collection[str], times_us: Collection[int]) -> None:
+        await self._each(object, "update changes set struck = 1 where slot = ?", list(zip(slots)))
+        await self._each(object, "update contents set struck = 1 where time_us = ?", list(zip(times_us)))
+
+    async def unstruck(self, after: str = "") -> list[str]:
+        query = "select distinct slot from changes where slot > ? and not struck order by slot limit ?"
+        return await self._texts(query, after, WINDOW)
+
+    async def unrecorded(self, after: Content | None = None) -> list[Content]:
+        replaced = f"""select ifnull(max(time_us), 0) from changes where slot = '{NULL}'
+            or version is null and not exists (select 1 from contents own where own.slot = changes.slot)"""
+        where = f"""not struck and not exists ({_RECORDS_OF_TIME}) and time_us > ({replaced})
+            and not exists (select 1 from changes where slot = contents.slot)"""
+        return await self._contents(after.name if after else "", where)
+
+    async def orphans(self, horizon: Horizon, after: str = "") -> list[str]:
+        following = "select min(time_us) from changes where time_us > contents.time_us"
+        where = f"""not exists (select 1 from changes where version is null) and listed_us <= ? and not exists ({_RECORDS})
+            and not exists (select 1 from changes where time_us = ({following}) and (time_us > ? or listed_us > ?))"""
+        return [
+            one.name for one in await self._contents(after, where, horizon.listed_us - ORPHAN_US, *horizon)
+        ]
+
+    async def has_unused(self) -> bool:
+        return bool(await self._contents("", f"not exists ({_RECORDS})"))
+
+    async def last_content_us(self, version: str, modified_us: int) -> int:
+        query = f"""select ifnull(max(time_us), -1) from contents
+            where not exists ({_RECORDS} and version = ?) and (time_us != ? or exists ({_RECORDS}))"""
+        return await self._number(query, version, modified_us)
+
+    def _short(self, name: str) -> str:
+        return name[len(self.name) :]
+
+    async def _contents(self, after: str, where: str, *values: object) -> list[Content]:
+        last = parse_in(self.name, self._short(after))
+        from_us = last.modified_us if isinstance(last, Content) else 0
+        query = f"select name from contents where time_us >= ? and name > ? and {where} order by time_us, name limit ?"
+        names = await self._texts(query, from_us, self._short(after), *values, WINDOW)
+        return Folder(self.name, (Entry(self.name + name, 0, 0) for name in names)).contents
+
+    async def _entries(self, query: str, values: Sequence[Sequence[object]]) -> list[Entry]:
+        rows = await self._each(list[tuple[str, int, int]], query, values)
+        return [Entry(self.name + name, size, listed_us) for name, size, listed_us in rows]
+
+    async def _texts(self, query: str, *values: object) -> list[str]:
+        return [text for (text,) in await self._each(list[tuple[str]], query, [values])]
+
+    async def _number(self, query: str, *values: object) -> int:
+        return (await self._each(list[tuple[int]], query, [values]))[0][0]
+
+    async def _each(self, shape: type[T], query: str, values: Sequence[Sequence[object]]) -> T:
+        """Run a statement once for each of `values`, and return all rows."""
+        self._busy = True
+        try:
+            async with asyncio.timeout(DEADLINE_S):
+                return msgspec.convert(await asyncio.to_thread(self._execute, query, values), shape)
+        except (sqlite3.Error, TimeoutError) as error:
+            self.close()
+            what = f"the long listing of {self.name} cannot be kept in {self._path.parent}"
+            raise TargetError(
+                f"{what}: {str(error) or 'no answer'}; check that disk, or make room there"
+            ) from None
+
+    def _execute(self, query: str, values: Sequence[Sequence[object]]) -> list[object]:
+        try:
+            if self._db is None:
+                self._db = sqlite3.connect(self._path, check_same_thread=False)
+                self._discard = weakref.finalize(self, _discard, self._db, self._path)
+                self._db.executescript(_SCHEMA)
+            rows = [row for one in values for row in self._db.execute(query, one)]
+            self._db.commit()
+            return rows
+        finally:
+            self._busy = False
+
+
+class Lister:
+    """Lists the folders of keys. Long listings go into `spool`; without one, all stay in memory."""
+
+    def __init__(self, store: Store, spool: Path | None = None) -> None:
+        self._store = store
+        self._spool = spool
+
+    async def read(self, name: str) -> Listing:
+        """As `read_folder`."""
+        spilled, entries = None, []
+        try:
+            async for page in self._store.list(name):
+                entries += page
+                spilled = await self._spill(name, entries, spilled)
+        except TargetError:
+            if spilled:
+                spilled.close()
+            raise
+        return spilled or Listing(Folder(name, entries))
+
+    async def of(self, pages: AsyncIterator[list[Entry]]) -> AsyncIterator[Listing]:
+        """As `folders_of`."""
+        spilled, entries = None, []
+        async for name, run, ends in runs_of(pages):
+            entries += run
+            spilled = await self._spill(name, entries, spilled)
+            if ends:
+                if (listing := spilled or Listing(Folder(name, entries))).files:
+                    yield listing
+                spilled, entries = None, []
+
+    async def _spill(self, name: str, entries: list[Entry], spilled: _Spilled | None) -> _Spilled | None:
+        if self._spool is not None and (spilled or len(entries) > MAX_FILES):
+            spilled = spilled or _Spilled(name, self._spool)
+            await spilled.add(entries)
+            entries.clear()
+        return spilled
+
+
+def sweep(spool: Path) -> None:
+    """Delete the listings that a killed process has left."""
+    with suppress(OSError):
+        for path in spool.glob(_SCRATCH.format("*")):
+            path.unlink()
+
+
+def _discard(db: sqlite3.Connection, path: Path) -> None:
+    db.close()
+    with suppress(OSError):
+        path.unlink()
