@@ -62,18 +62,26 @@ class Folder:
             os.close(self.fd)
 
 
+class _Known(set[str]):
+    """Names that a folder is known to list."""
+
+    complete = False
+    """Set at the first alias, or each further one would take a listing. A name that another program creates after that
+    counts as an alias."""
+
+
 class Spellings:
     """Checks SPELLING-1 with few listings. Threads hold `lock(folder)` from a check until they have created the name."""
 
     def __init__(self) -> None:
         self._locks = [threading.Lock() for _ in range(LOCKS)]
         self._kept_kinds: set[tuple[int, str, bool, bool]] = set()
-        self.forget()
+        self.known: Callable[[str], _Known] = lru_cache(MAX_LISTINGS)(lambda path: _Known())
 
-    def forget(self) -> None:
-        """Drop the listings, after something was removed."""
-        self.known: Callable[[str], set[str]] = lru_cache(MAX_LISTINGS)(lambda path: set())
-        """Names that the folder with this path is known to list."""
+    def forget(self, folder: Folder, name: str) -> None:
+        """Call it after the name was removed."""
+        with self.lock(folder):
+            self.known(folder.path).discard(name)
 
     def lock(self, folder: Folder) -> threading.Lock:
         return self._locks[hash(folder.path) % LOCKS]
@@ -83,8 +91,12 @@ class Spellings:
         known = self.known(folder.path)
         if name in known or folder.status(name) is None:
             return False
-        known.update(folder.names())
-        return name not in known
+        if not known.complete:
+            known.update(folder.names())
+            if name in known or folder.status(name) is None:  # it may have been deleted meanwhile
+                return False
+            known.complete = True
+        return True
 
     def was_altered(self, folder: Folder, name: str) -> bool:
         """Whether the disk lists a name that was just created in another form: HFS+ decomposes accents, and FAT drops

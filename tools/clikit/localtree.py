@@ -162,10 +162,11 @@ def clash(root: Path, relative: str, spellings: Spellings) -> str | None:
     parts, folder = relative.removesuffix("/").split("/"), Folder(str(root))
     for part in filter(is_reserved, parts):
         return _RESERVED.format(part)
-    with suppress(Unmappable, OSError):
+    with suppress(Unmappable, OSError, UnicodeEncodeError):
         for part in parts_of("/".join(parts)):
-            if spellings.is_alias(folder, part):
-                return _ALIAS.format(part)
+            with spellings.lock(folder):
+                if spellings.is_alias(folder, part):
+                    return _ALIAS.format(part)
             folder = Folder(folder.at(part))
     return None
 
@@ -185,8 +186,9 @@ def _creating(
         if spellings.was_altered(folder, name):
             (os.rmdir if is_folder else os.unlink)(folder.at(name), dir_fd=folder.fd)
             raise Unmappable(f"this disk would change the spelling of {name!r}")
-        if is_folder:
-            spellings.known(folder.path).add(name)
+        known = spellings.known(folder.path)
+        if is_folder or known.complete:
+            known.add(name)
 
 
 class Shadows:
@@ -220,7 +222,7 @@ class LocalTree:
         """Remember the folder's path, without creating or opening it. `root` itself may be a link. Without `exact`,
         the user has chosen the names of the files, so SPELLING-1 does not apply to them."""
         self._exact = exact
-        self._spellings = Spellings()
+        self.spellings = Spellings()
         self._path = root
         self._lock = threading.Lock()
         self._root: int | None = None
@@ -251,7 +253,7 @@ class LocalTree:
         Unmappable if something else is in the way."""
         folder = self._open_folder(parts[:-1])
         try:
-            return PartFile(folder, parts[-1], self._spellings if self._exact else None)
+            return PartFile(folder, parts[-1], self.spellings if self._exact else None)
         except OSError as problem:
             folder.close()
             where = str(self._path.joinpath(*parts))  # not the temporary name
@@ -270,13 +272,13 @@ class LocalTree:
         FileNotFoundError if it does not exist."""
         with self._above(parts) as folder:
             os.unlink(folder.at(parts[-1]), dir_fd=folder.fd)
-            self._spellings.forget()
+            self.spellings.forget(folder, parts[-1])
 
     def remove_empty(self, parts: list[str]) -> bool:
         """Remove the folder at `parts` if it is empty. Returns whether it was removed."""
         with suppress(Unmappable, OSError), self._above(parts) as folder:
             os.rmdir(folder.at(parts[-1]), dir_fd=folder.fd)
-            self._spellings.forget()
+            self.spellings.forget(folder, parts[-1])
             return True
         return False
 
@@ -323,10 +325,10 @@ class LocalTree:
         return folder
 
     def _make_in(self, folder: Folder, name: str) -> Folder:
-        if name in self._spellings.known(folder.path):
+        if name in self.spellings.known(folder.path):
             with suppress(FileNotFoundError):
                 return folder.enter(name)
-        with _creating(folder, name, self._spellings, is_folder=True), suppress(FileExistsError):
+        with _creating(folder, name, self.spellings, is_folder=True), suppress(FileExistsError):
             os.mkdir(folder.at(name), dir_fd=folder.fd)
         return folder.enter(name)
 

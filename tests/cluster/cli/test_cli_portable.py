@@ -152,3 +152,66 @@ def test_listings_do_not_grow_with_the_files(tmp_path: Path, monkeypatch: pytest
             for number in range(50):
                 tree.create(["d", f"\u00e9{number}"]).commit()
     assert len(listed) <= 4
+
+
+@pytest.fixture
+def listings(monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """The names of the folders that were read whole, other than by `walk`."""
+    listed, names, iterdir = [], Folder.names, Path.iterdir
+    monkeypatch.setattr(
+        Folder, "names", lambda folder: listed.append(Path(folder.path).name) or names(folder)
+    )
+    monkeypatch.setattr(Path, "iterdir", lambda path: listed.append(path.name) or iterdir(path))
+    return listed
+
+
+def test_listings_do_not_grow_with_the_refused_names(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, listings: list[str]
+) -> None:
+    folding(monkeypatch, tmp_path / "out", str.lower)
+    with LocalTree(tmp_path / "out") as tree:
+        for number in [*range(10), 9]:
+            tree.create([f"A{number}"]).commit()
+            with pytest.raises(Unmappable):
+                tree.create([f"a{number}"])
+        tree.remove(["A0"])
+        tree.create(["a0"]).commit()
+        with pytest.raises(Unmappable):
+            tree.create(["A0"])
+    assert listings == ["out"]
+
+
+def test_listings_do_not_grow_with_the_folders_and_deletions_of_a_long_sync(
+    atoll: Atoll, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, listings: list[str]
+) -> None:
+    monkeypatch.setattr(sync, "MOST_KEPT", 0)
+    Path("out/top").mkdir(parents=True)
+    box = cluster.buckets["box"]
+    assert atoll("put", "-", "box/mark", stdin=b"").code == 0
+    box |= dict.fromkeys(
+        (f"top/{number}/{name}/" for number in range(5) for name in "abcdef"), box.pop("mark")
+    )
+    for number in range(5):
+        Path(f"out/top/old{number}").touch()
+    assert atoll("sync", "--delete", "--jobs", "1", "box", "./out").code == 0
+    assert listings.count("top") <= 1 and sorted(os.listdir("out/top")) == list("01234")
+
+
+def test_a_file_that_another_program_deletes_is_no_alias(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "a").touch()
+    monkeypatch.setattr(Folder, "names", lambda _: (tmp_path / "a").unlink() or [])
+    with LocalTree(tmp_path) as tree:
+        tree.create(["a"]).commit()
+    assert os.listdir(tmp_path) == ["a"]
+
+
+def test_sync_deletes_a_key_that_the_locale_cannot_encode(
+    atoll: Atoll, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    put(atoll, "\u6d77")
+    Path("in").mkdir()
+    Path("in/a").touch()
+    monkeypatch.setattr(os, "fsencode", lambda name: os.fsdecode(name).encode("latin-1"))
+    assert atoll("sync", "--delete", "./in", "box").code == 0 and len(cluster.buckets["box"]) == 1

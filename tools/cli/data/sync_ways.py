@@ -194,6 +194,7 @@ class Down(Way[Below, Path]):
         """The folder is created only when something is written into it."""
         super().__init__(client, origin, destination, links)
         self._tree = LocalTree(destination)
+        self._spellings = self._tree.spellings  # it knows the new folders without a listing
 
     def __exit__(self, *_: object) -> None:
         """Close the target folder's descriptor, if it was opened."""
@@ -255,8 +256,9 @@ class Down(Way[Below, Path]):
 
     def _is_marked(self, parts: list[str]) -> bool:
         """Whether the folder must stay: it is not empty, or the source has an object that stands for it."""
-        if any((self.destination.joinpath(*parts)).iterdir()):
-            return True
+        with os.scandir(self.destination.joinpath(*parts)) as entries:  # `iterdir` would read them all
+            if any(entries):
+                return True
         try:
             self._client.stat(self.origin.bucket, f"{self.origin.prefix}{'/'.join(parts)}/")
         except NotFound:
