@@ -105,5 +105,8 @@ def test_at_an_earlier_peer_and_below_the_level_objects_move_one_by_one(tmp_path
         client.put("box", "a/file", b"x")
         assert atoll(*MV, "box/a", "box/b").code == 0
         replace_code(world, 0, None)
-        assert atoll(*MV, "box/b", "box/c").code == 0
+        access, secret = world.credentials
+        piped = ("--access-key", access, "--secret-key-file", "-")
+        ran = atoll(*MV, "box/b", "box/c", *piped, stdin=secret.encode())
+        assert ran.code == 0, ran.err
         assert keys(client, "box") == ["c/file"] and not client.moves()

@@ -27,7 +27,7 @@ from tools.clikit.output import Records, clean, size_text
 from tools.clikit.parallel import Tally, run_parallel, terminable
 from tools.clikit.progress import Steps, has_terminal
 from tools.clikit.rules import Case, excludes
-from tools.clikit.session import connect, explain_folder, need_key, note, split_target
+from tools.clikit.session import connect, explain_folder, need_key, note, resolve, split_target
 
 
 @dataclass(frozen=True, slots=True)
@@ -157,6 +157,7 @@ def mv(names: tuple[str, ...], recursive: bool, if_none_match: str | None, jobs:
     if rename and recursive and if_none_match in (None, "*") and current().output == "table":
         source, target = _folders(names)
         named = [Pair((source.bucket, source.prefix), (target.bucket, target.prefix))]
+        current().resolved = current().resolved or resolve(current())
         with connect() as client:
             if (code := move_folder(client, source, target, replace=not if_none_match)) is not None:
                 _tell_remaining(client, named, recursive)
