@@ -222,6 +222,16 @@ def test_named_tests_exist() -> None:
             assert list((ROOT / "tests").rglob(f"{name}.py")), span
 
 
+def test_each_guarantee_names_a_test() -> None:
+    """Goal: the README and the table agree. The next test finds the named functions."""
+    promises, table = (
+        (ROOT / page).read_text().partition("\n## Guarantees\n")[2].partition("\n## ")[0]
+        for page in ("README.md", "docs/internals/testing.md")
+    )
+    tested = re.findall(r"^\| ([^|]+) \| `test_\w+\.py::test_\w+` \|", table, re.MULTILINE)
+    assert tested and set(tested) == set(re.findall(r"^- \*\*(.+?)\.?\*\*", promises, re.MULTILINE))
+
+
 @pytest.mark.parametrize("page", ["asvs.md", "testing.md"])
 def test_the_test_functions_that_a_page_names_exist(page: str) -> None:
     named = re.findall(r"`(test_\w+)\.(?:py::)?(test_\w+)`", (ROOT / "docs" / "internals" / page).read_text())
