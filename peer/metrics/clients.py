@@ -45,7 +45,9 @@ def of_requests(apis: Sequence[Requests]) -> Families:
             ((api.api, name), one.took)
             for api in apis
             for name, one in api.operations.items()
-            if name != STREAMS and (one.codes or not name.startswith("dav_"))  # 200 series that few need
+            # Those of all WebDAV methods would be 200 series.
+            if name != STREAMS
+            and (not name.startswith("dav_") or (one.codes and name in ("dav_get", "dav_put")))
         ),
     )
     for family, name, text, field in (

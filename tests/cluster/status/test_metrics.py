@@ -197,9 +197,7 @@ def test_arbitrary_paths_methods_and_keys_add_no_series(cluster: ClusterWorld, b
         assert told.get("flag", FLAGS[0]) in FLAGS
         if name != "atoll_peer_info":
             assert not any(MEMBER.search(value) for value in told.values()), (name, told)
-    # WebDAV's series appear at their first use, which may have been by another test of this cluster.
-    of_dav = sum(dict(labels).get("operation", "").startswith("dav_") for _, labels in twice)
-    assert len(twice) - of_dav < 1500 and of_dav < 500
+    assert len(twice) < 1500
 
 
 def test_no_value_is_negative_or_unexpectedly_nan(cluster: ClusterWorld) -> None:
