@@ -6,6 +6,7 @@ documents     XML of requests and answers
 
 places        path -> bucket and key
 names         keys that are no file names
+spellings     refuses deletions that rest on a confusion of names
 visible       what the sender may know of
 properties    PROPFIND
 

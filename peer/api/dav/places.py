@@ -11,6 +11,7 @@ from unicodedata import normalize
 
 from peer.api.context import Call
 from peer.api.dav import names, visible
+from peer.api.dav.spellings import Spellings, ambiguous
 from peer.errors import Conflict, Denied, Invalid, NotFound
 from peer.http.urls import decode_name, decode_segment
 from peer.objects.buckets import no_such_bucket
@@ -89,6 +90,8 @@ async def resolve(call: Call, address: str) -> Place:
     segments = [names.segment_of(part) for part in parts]
     slash = not segments or path.endswith("/") or segments[-1].endswith(b"/")
     prefix = await _stored_prefix(call, bucket, parts, segments, slash)
+    if not is_finder(call):  # to macOS, both forms are one name
+        await _note_spelling(call, bucket, parts, prefix)
     spelled = "/".join(part if part.isascii() else names.quoted(decode_segment(part)) for part in raw)
     kind = _aliased_kind(parts[-1], prefix) if parts else None
     return Place(bucket, prefix[:-1], prefix, f"/{spelled}", slash or kind == "folder", kind)
@@ -115,6 +118,19 @@ async def find(call: Call, place: Place) -> Entry | None:
         return None
     folder = Entry(replace(place, slash=True), None)
     return folder if await visible.has_folder(call, place.bucket, place.prefix) else None
+
+
+async def spare_twins(call: Call, place: Place, entry: Entry) -> None:
+    """Call before the entry at a place is removed (DAVNAME-4)."""
+    spellings, bucket, folder = Spellings(call), place.bucket, place.parent.prefix
+    if entry.is_folder:
+        if not place.slash and await spellings.is_twin(bucket, place.key, place.prefix):
+            raise ambiguous(place.key, "is a folder, and this device has just removed a file of that name")
+    elif not place.alias_of and await visible.has_folder(call, bucket, place.prefix):
+        await spellings.note_twin(bucket, place.key, place.prefix)
+    for form in names.forms_of(place.key[len(folder) :])[1:]:
+        if await find(call, Place(bucket, folder + form, folder + form + b"/")):
+            await spellings.note_twin(bucket, place.key, folder + form)
 
 
 def missing(place: Place) -> NotFound:
@@ -221,16 +237,25 @@ async def _stored_prefix(
     return prefix
 
 
+async def _note_spelling(call: Call, bucket: str, parts: list[bytes], prefix: bytes) -> None:
+    spellings, start = Spellings(call), b""
+    await spellings.note_forms(b"/".join(parts))
+    for part, text in zip(parts, prefix.split(b"/"), strict=False):
+        start += text + b"/"
+        if part != text and part not in (names.alias_of(text), names.alias_of(text + b"/")):
+            await spellings.note_respelled(bucket, start)
+
+
 async def _stored_form(call: Call, bucket: str, folder: bytes, name: bytes, *, may_be_file: bool) -> bytes:
     """The first Unicode form of a name that exists. A new name stays as it is, unless Finder has decomposed it."""
     if len(forms := names.forms_of(name)) == 1:
         return name
     may_be_folder = not (may_be_file and _is_probe(call, name))
     for form in forms:
-        if may_be_file and await visible.file_at(call, bucket, folder + form):
-            return form
-        if may_be_folder and await visible.has_folder(call, bucket, folder + form + b"/"):
-            return form
+        is_file = may_be_file and await visible.file_at(call, bucket, folder + form)
+        if is_file or (may_be_folder and await visible.has_folder(call, bucket, folder + form + b"/")):
+            is_twin = form != name and await Spellings(call).is_twin(bucket, folder + name, folder + form)
+            return name if is_twin else form
     if not is_finder(call) or await visible.was_deleted(call, bucket, folder + name):
         return name  # a program that deletes and then saves continues the history
     return normalize("NFC", name.decode()).encode()

@@ -15,7 +15,8 @@ from peer.api.dav.files import FOLDER_METHODS
 from peer.api.dav.folders import VACANT, Folder
 from peer.api.dav.guard import Guard
 from peer.api.dav.moves import FolderMove, refuse_if_half_moved
-from peer.api.dav.places import Entry, Place, destination, find, missing, need_parent
+from peer.api.dav.places import Entry, Place, destination, find, missing, need_parent, spare_twins
+from peer.api.dav.spellings import Spellings
 from peer.errors import AtollError, Conflict, Denied, Invalid, invalid_argument
 from peer.http.conditions import write_conditions
 from peer.http.errors import MethodNotAllowed
@@ -54,6 +55,8 @@ async def delete(call: Call, place: Place) -> web.Response:
         _choice(call, "Depth", "infinity")
     guard = await Guard.of(call, place)
     await _check_removal(call, guard, entry)
+    await Spellings(call).refuse_if_seen_twice(place.bucket, place.prefix)
+    await spare_twins(call, place, entry)
     await _remove(call, guard, entry, write_conditions(call.request.headers))
     await folders.keep_parent(call, place)
     return web.Response(status=204)
@@ -86,6 +89,7 @@ async def copy_or_move(call: Call, place: Place) -> web.Response:
     if moves:
         await call.need(Action.DeleteObject, place.bucket, source.place.name)
         await guard.need(place, removes=True)
+        await spare_twins(call, place, source)
     target = replace(target, slash=source.is_folder)  # what is written, however it was spelled
     await guard.need(target, removes=source.is_folder)
     if other_kind := old if old and old.is_folder != source.is_folder else None:

@@ -131,3 +131,16 @@ def test_rclone_outlasts_the_death_of_its_own_peer(peers, original, tmp_path) ->
     with dying_half_way(peers, victim=0) as url, rclone(url, peers.credentials) as session:
         session.download("tree", tmp_path / "copy")
     assert digests(tmp_path / "copy") == digests(original)
+
+
+def test_a_program_that_finds_a_file_under_two_forms_does_not_delete_it(cluster, bucket) -> None:
+    """Goal: rclone under another name stands for any program that deletes the source if the destination is equal."""
+    path = f"/v1/buckets/{bucket}/objects/cafe%CC%81"
+    assert cluster.call("PUT", path, b"only copy").status == 200
+    url = f"{cluster.api_url(0)}/dav/{bucket}/"
+    with (
+        rclone(url, cluster.credentials, "--retries=1", "--user-agent=App/1") as session,
+        pytest.raises(AssertionError, match="409"),
+    ):
+        session.rename("cafe\u0301", "caf\u00e9")
+    assert cluster.call("GET", path).body == b"only copy"
