@@ -75,7 +75,7 @@ class Entry(NamedTuple):
 
 async def resolve(call: Call, address: str) -> Place:
     """The place of a raw path or URL. Scheme and host are ignored, because proxies change them. Reads nothing, unless a
-    name has several Unicode forms or is a shortened alias."""
+    name has several Unicode forms or is a shortened alias. Notes the spelling (DAVNAME-3)."""
     path = _ORIGIN.sub("", address).partition("?")[0]
     if not f"{path}/".startswith(ROOT):
         raise Invalid(f"{path[:80]!r} is not in a drive; give an address below {ROOT}", code="InvalidURI")
@@ -125,7 +125,9 @@ async def spare_twins(call: Call, place: Place, entry: Entry) -> None:
     spellings, bucket, folder = Spellings(call), place.bucket, place.parent.prefix
     if entry.is_folder:
         if not place.slash and await spellings.is_twin(bucket, place.key, place.prefix):
-            raise ambiguous(place.key, "is a folder, and this device has just removed a file of that name")
+            raise ambiguous(
+                place.key, "is a folder, and this device has recently removed a file of that name"
+            )
     elif not place.alias_of and await visible.has_folder(call, bucket, place.prefix):
         await spellings.note_twin(bucket, place.key, place.prefix)
     for form in names.forms_of(place.key[len(folder) :])[1:]:
@@ -154,9 +156,13 @@ async def children(call: Call, folder: Place) -> AsyncIterator[Entry]:
     """The entries of a folder in a drive. A file `a` and a folder `a/` both get aliases: if the file kept its name, a
     repeated DELETE of it would remove the folder."""
     bucket, prefix, windows = folder.bucket, folder.prefix, is_windows(call)
+    # Apple's apps decompose the names that they are shown, and take them for the same.
+    spellings = None if "Darwin/" in call.request.headers.get("User-Agent", "") else Spellings(call)
 
     async def entry(key: bytes, head: Head | None, *, has_twin: bool = False) -> Entry:
         segment, key = key[len(prefix) :], key if head else key[:-1]
+        if spellings and not segment.isascii():
+            await spellings.note_forms(segment)
         is_ambiguous = has_twin or await _full_segment(call, bucket, prefix, key[len(prefix) :])
         name = names.alias_of(segment) if is_ambiguous else names.name_of(segment, windows=windows)
         return Entry(Place(bucket, key, key + b"/", f"{folder.path}/{names.quoted(name)}", not head), head)

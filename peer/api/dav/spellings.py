@@ -1,7 +1,7 @@
 """Remembers how a device has spelled names, in registers, so that every peer can refuse a mistaken deletion.
 
 DAVNAME-3  A device that may take one file for two cannot delete it as a duplicate. That needs both Unicode forms in its
-    requests, and one request that found the file, or a folder above it, under a form that is not the stored one.
+    requests or listings, and one request that found the file, or a folder above it, under another form.
 DAVNAME-4  One address can lead to twins: both Unicode forms, or `a` and `a/`. When a device has removed one, neither
     its repeated request nor its save under that name hits the other.
 """
@@ -23,7 +23,8 @@ from peer.errors import AtollError, Conflict
 
 KEPT_US: Final = 86_400 * SECOND_US
 """A program that syncs may delete hours after it has compared."""
-RENEW_US: Final = KEPT_US // 24
+TWIN_KEPT_US: Final = 3600 * SECOND_US
+"""Short, because meanwhile Finder cannot reach a composed twin."""
 _FORMS: Final = ("NFC", "NFD")
 
 
@@ -31,18 +32,24 @@ class Spellings:
     """The notes on the request's access key. They are stored as counts of tries, which expire."""
 
     def __init__(self, call: Call) -> None:
-        self._device = call.principal.access_key
+        self._device, self._downloads = call.principal.access_key, call.method == "GET"
         self._table, self._env = call.context.accounts.tables.tries, call.context.replica.env
+        self._noted: set[str] = set()
 
     async def note_forms(self, spelled: bytes) -> None:
         for form in _FORMS:
-            if not is_normalized(form, spelled.decode()):
+            if form not in self._noted and not is_normalized(form, spelled.decode()):
+                self._noted.add(form)
                 with suppress(AtollError):  # exact names must work on full disks
                     await self._note("not", form)
 
     async def note_respelled(self, bucket: str, prefix: bytes) -> None:
         """The device has reached the last name of this prefix by another form."""
-        await self._note("respelled", bucket, prefix)
+        try:
+            await self._note("respelled", bucket, prefix)
+        except AtollError:
+            if not self._downloads:
+                raise
 
     async def refuse_if_seen_twice(self, bucket: str, prefix: bytes) -> None:
         """DAVNAME-3."""
@@ -53,15 +60,15 @@ class Spellings:
                 raise ambiguous(start[:-1], "exists only once, but this device knows it by two Unicode forms")
 
     async def note_twin(self, bucket: str, removed: bytes, twin: bytes) -> None:
-        await self._note("twin", bucket, removed, twin)
+        await self._note("twin", bucket, removed, twin, kept_us=TWIN_KEPT_US)
 
     async def is_twin(self, bucket: str, removed: bytes, twin: bytes) -> bool:
         """Whether `twin` existed beside a key when the device removed that (DAVNAME-4)."""
         return await self._has("twin", bucket, removed, twin)
 
-    async def _note(self, *fact: str | bytes) -> None:
-        if not await self._has(*fact, for_us=KEPT_US - RENEW_US):
-            note = Tries(1, self._now_us() + KEPT_US)
+    async def _note(self, *fact: str | bytes, kept_us: int = KEPT_US) -> None:
+        if not await self._has(*fact, for_us=kept_us * 9 // 10):
+            note = Tries(1, self._now_us() + kept_us)
             await self._table.change(self._row(fact), lambda _: note)
 
     async def _has(self, *fact: str | bytes, for_us: int = 0) -> bool:

@@ -94,6 +94,7 @@ async def copy_or_move(call: Call, place: Place) -> web.Response:
     await guard.need(target, removes=source.is_folder)
     if other_kind := old if old and old.is_folder != source.is_folder else None:
         await _check_removal(call, guard, other_kind)
+        await spare_twins(call, target, other_kind)
     if not source.is_folder:
         await _carry_file(call, guard, place, target, old.head if old else None, overwrite and not other_kind)
     elif moves:

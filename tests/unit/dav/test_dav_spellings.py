@@ -5,7 +5,7 @@ from contextlib import closing
 import pytest
 
 from peer.errors import Full
-from tests.support.dav.drives import FINDER, keys, store
+from tests.support.dav.drives import FINDER, keys, names_in, store
 from tests.support.dav.inside import InsideDav
 
 NFC, NFD = "caf\u00e9", "cafe\u0301"
@@ -73,11 +73,25 @@ def test_a_save_by_a_temporary_file_spares_the_twin(dav, method, agent):
     assert [dav.ask("GET", f"box/{name}").body.decode() for name in (NFC, NFD)] == [NFC, "new"]
 
 
-def test_without_room_for_notes_only_exact_names_work(dav, monkeypatch):
+def test_a_save_spares_the_folder_of_the_same_name(dav):
+    store(dav, "a", "a/x", "new")
+    assert dav.ask("DELETE", "box/a").status == 204
+    assert dav.ask("MOVE", "box/new", destination="/dav/box/a").status == 409
+    assert keys(dav) == ["a/x", "new"]
+
+
+@pytest.mark.parametrize(("agent", "status"), [("App/1", 409), ("App/1 CFNetwork/1 Darwin/24", 204)])
+def test_a_rename_does_not_delete_its_listed_source_as_the_destination(dav, agent, status):
+    store(dav, NFC)
+    assert names_in(dav, "box", user_agent=agent) == [NFC]
+    assert dav.ask("DELETE", f"box/{NFD}", user_agent=agent).status == status
+
+
+def test_without_room_for_notes_exact_names_and_downloads_work(dav, monkeypatch):
     async def full(*_):
         raise Full("no room")
 
     store(dav, NFC)
     monkeypatch.setattr(dav.accounts.tables.tries, "change", full)
-    assert dav.ask("GET", f"box/{NFD}").status == 507
+    assert [dav.ask(method, f"box/{NFD}").status for method in ("GET", "HEAD")] == [200, 507]
     assert [dav.ask(method, f"box/{NFC}").status for method in ("GET", "DELETE")] == [200, 204]

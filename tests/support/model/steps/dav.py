@@ -106,7 +106,9 @@ def dav_transfer(
     )
     headers = {"Destination": f"/dav/{target.name}/{to_name}", "Overwrite": overwrite}
     answer = run.cluster.dav(who, method, f"{bucket.name}/{name}", headers=headers)
-    if not allowed:
+    # A device that has lately removed the file of this name cannot replace the folder (DAVNAME-4).
+    is_spared = replaces_twin and not is_folder(to_name) and b"AmbiguousName" in answer.body
+    if not allowed or is_spared:
         is_done = judge(answer, False)
     elif method == "MOVE":
         shares = shares_within(run, bucket, name) if is_folder(name) else []
