@@ -10,10 +10,12 @@ from typing import Any
 
 import click
 
+from peer import __version__
 from peer.base.words import counted
 from peer.client.sync import Client
 from peer.errors import Conflict
 from peer.runtime.settings import parse_size
+from ring.levels import READS
 from tools.clikit.candidates import peers, peers_and_machines
 from tools.clikit.common_options import F, confirms, connects, current, lists
 from tools.clikit.exits import UnsafeRefusal
@@ -136,8 +138,26 @@ def upgrade(plan: bool) -> None:
     It is refused until all peers, even dead ones, are known to read the new format. After the upgrade, no peer can go
     back to the earlier version.
     """
-    ask: Ask = lambda client, only: client.upgrade_ring(plan=only)  # noqa: E731
+
+    def ask(client: Client, only: bool) -> Answer:
+        answer = client.upgrade_ring(plan=only)
+        if only and answer.get("change") in [f"format level {level}" for level in range(READS)]:
+            _check_versions(client)
+        return answer
+
     _change(ask, "Upgrade the ring? No peer can go back to an earlier version then.", plan)
+
+
+def _check_versions(client: Client) -> None:
+    """An earlier peer has answered. It knows only its own format level, so it takes a half-done upgrade for complete."""
+    nodes = client.nodes()
+    behind = [node.name for node in nodes if str(node.raw.get("version")).partition("+")[0] != __version__]
+    if len(behind) < len(nodes):
+        raise Conflict(
+            f"these peers do not run version {__version__} yet: {', '.join(behind)}; upgrade them, then try again",
+            code="OldVersion",
+        )
+    note(f"warning: no peer runs version {__version__} yet, so its format level {READS} stays unused")
 
 
 @click.command()

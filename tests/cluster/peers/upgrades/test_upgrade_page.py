@@ -29,7 +29,7 @@ from tests.support.cluster.world import FEW, PATIENCE_S, ClusterWorld
 from tests.support.documents import fences
 from tests.support.released.earlier import BEFORE_SERIALS, earlier_code, replace_code
 from tests.support.waiting import wait_until
-from tools.clikit.exits import DEGRADED
+from tools.clikit.exits import DEGRADED, REFUSED
 from tools.dev.layout import peer_environment
 
 pytestmark = pytest.mark.slow
@@ -197,7 +197,10 @@ def test_the_steps_upgrade_a_cluster_under_load(tmp_path: Path) -> None:
             for host in hosts:
                 host.follow(install)
             step(first, catch_up, "0.17.0")
+            assert first.shell("atoll ring upgrade --yes 2>&1 | grep 'warning: no peer runs'") == 0
             step(first, restart, __version__)
+            for host in hosts:
+                assert first.shell(f"atoll ring upgrade --yes --endpoint {host.url}") == REFUSED
             step(first, re.sub(r"/opt/atoll-[\d.]+", "/opt/atoll", restart), "0.17.0")
             for host in hosts:
                 step(host, restart, __version__)
