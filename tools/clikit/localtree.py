@@ -150,20 +150,24 @@ def parts_of(relative: str) -> list[str]:
             raise Unmappable(f"it contains {why}, which no file can have")
         if "\0" in part:
             raise Unmappable("it contains a NUL character")
-        if len(os.fsencode(part)) > NAME_MAX:
-            raise Unmappable(f"a name in it is longer than {NAME_MAX} bytes")
+        try:
+            if len(os.fsencode(part)) > NAME_MAX:
+                raise Unmappable(f"a name in it is longer than {NAME_MAX} bytes")
+        except UnicodeEncodeError:
+            raise Unmappable("this locale cannot encode it, but a UTF-8 locale can") from None
         if is_reserved(part):
             raise Unmappable(_RESERVED.format(part))
     return parts
 
 
 def clash(root: Path, relative: str, spellings: Spellings) -> str | None:
-    """Why this system or disk cannot have a path below `root` that others can; None if it can. Follows links."""
-    parts, folder = relative.removesuffix("/").split("/"), Folder(str(root))
-    for part in filter(is_reserved, parts):
-        return _RESERVED.format(part)
-    with suppress(Unmappable, OSError, UnicodeEncodeError):
-        for part in parts_of("/".join(parts)):
+    """Why this system or disk cannot have a path below `root`; None if it can. Follows links."""
+    try:
+        parts, folder = parts_of(relative.removesuffix("/")), Folder(str(root))
+    except Unmappable as why:
+        return str(why)
+    with suppress(OSError):
+        for part in parts:
             with spellings.lock(folder):
                 if spellings.is_alias(folder, part):
                     return _ALIAS.format(part)

@@ -207,11 +207,13 @@ def test_a_file_that_another_program_deletes_is_no_alias(
     assert os.listdir(tmp_path) == ["a"]
 
 
-def test_sync_deletes_a_key_that_the_locale_cannot_encode(
+def test_sync_keeps_a_key_that_the_locale_cannot_encode(
     atoll: Atoll, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     put(atoll, "\u6d77")
     Path("in").mkdir()
     Path("in/a").touch()
     monkeypatch.setattr(os, "fsencode", lambda name: os.fsdecode(name).encode("latin-1"))
-    assert atoll("sync", "--delete", "./in", "box").code == 0 and len(cluster.buckets["box"]) == 1
+    for sides in (("./in", "box"), ("box", "./in")):
+        ran = atoll("sync", "--delete", *sides)
+        assert ran.code == 7 and "UTF-8 locale" in ran.err and len(cluster.buckets["box"]) == 2

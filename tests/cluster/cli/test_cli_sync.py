@@ -208,6 +208,27 @@ def test_files_and_folders_of_one_name_replace_each_other_only_with_delete(
     assert atoll("sync", "--delete", "box/p", "back").code == 0 and tree(back) == tree(source)
 
 
+@pytest.mark.parametrize("local", ["d", "d/e"])
+def test_what_could_not_be_fetched_is_not_deleted(atoll: Atoll, cluster: FakeCluster, local: str) -> None:
+    """Goal: a round trip through a folder loses no key, though the folder cannot hold them all."""
+    odd = ["../x", "./h", "/lead", "f//g", "L" * 300, "写" * 90, "full/", "d", "d/e"]
+    atoll("put", "-", "box/p/gone", stdin=b"x")
+    cluster.buckets["box"] |= {f"p/{key}": cluster.buckets["box"]["p/gone"] for key in odd}
+    write(back := atoll.home / "back", {local: "x"})
+    assert atoll("sync", "box/p", "./back").code == 7
+    (back / "gone").unlink()
+    ran = atoll("sync", "--delete", "./back", "box/p")
+    assert ran.code == 7 and ran.err.count("not deleted") == len(odd) - 1
+    assert sorted(stored(cluster)) == sorted(odd)
+
+
+def test_a_second_comparison_still_replaces_a_folder_by_a_file(atoll, cluster, monkeypatch) -> None:
+    """Goal: the file that this run has stored does not protect the folder of its name."""
+    monkeypatch.setattr(sync, "MOST_KEPT", 0)
+    atoll("put", "-", "box/p/a/old", stdin=b"x")
+    assert atoll("sync", "--delete", "src", "box/p").code == 0 and stored(cluster) == tree(atoll.home / "src")
+
+
 def test_nothing_is_touched_outside_the_folder(atoll: Atoll, cluster: FakeCluster) -> None:
     """Goal: sync neither writes nor deletes through links that lead out of the folder."""
     outside, back = atoll.home / "outside", atoll.home / "back"

@@ -7,6 +7,7 @@ import os
 from abc import ABC, abstractmethod
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from itertools import accumulate
 from pathlib import Path
 from typing import Generic, Self, TypeVar
 
@@ -76,7 +77,7 @@ class Way(ABC, Generic[From, To]):
 
     def why_kept(self, old: Entry) -> str | None:
         """Why an entry that the source lacks must not be deleted: the source is a folder that could not have it."""
-        return clash(self.origin, old.name, self._spellings) if isinstance(self.origin, Path) else None
+        return None
 
     def same_bytes(self, new: Entry, old: Entry, *, download: bool = False) -> bool | None:
         """Whether both have the same content. If the ETag cannot tell, the result is None, or with `download` the object
@@ -147,6 +148,10 @@ class Up(_IntoBucket[Path]):
 
     action, verb = "store", "stored"
 
+    def __init__(self, client: Client, origin: Path, destination: Below, links: str) -> None:
+        super().__init__(client, origin, destination, links)
+        self._stored: dict[str, bool] = {}
+
     def __enter__(self) -> Self:
         """Check that the source folder can be read. Raises OSError otherwise."""
         with os.scandir(self.origin):  # raises OSError early if the folder cannot be read
@@ -162,6 +167,27 @@ class Up(_IntoBucket[Path]):
                     yield Unmappable(f"{self.origin / entry.name}: {why}", entry.name)
                     continue
             yield entry
+
+    def why_kept(self, old: Entry) -> str | None:
+        if why := clash(self.origin, old.name, self._spellings):
+            return why
+        if old.name.endswith("/") and old.size:
+            return "it has content, but the name of a folder"
+        above = accumulate(old.name.split("/")[:-1], "{}/{}".format)
+        twins = [name for name in above if os.path.isfile(self.origin / name)]
+        if not old.name.endswith("/") and os.path.isdir(self.origin / old.name):
+            twins.append(f"{old.name}/")
+        for twin in filter(self._was_stored, twins):
+            return f"the bucket also has {twin!r}, and no folder can hold both"
+        return None
+
+    def _was_stored(self, name: str) -> bool:
+        """Whether the target had this object, or this folder, before the run stored anything."""
+        if name not in self._stored:
+            key = self.destination.prefix + name
+            first = next(self._client.list(self.destination.bucket, key, page_limit=1), None)
+            self._stored[name] = isinstance(first, ObjectInfo) and (name.endswith("/") or first.key == key)
+        return self._stored[name]
 
     def adopt(self, new: Entry, old: Entry) -> None:
         """Copy the object `old` onto itself with the time of the file `new` in its metadata. The next run then need not
