@@ -57,7 +57,9 @@ class Spellings:
             return
         for start in accumulate(name + b"/" for name in prefix.split(b"/")[:-1]):
             if await self._has("respelled", bucket, start):
-                raise ambiguous(start[:-1], "exists only once, but this device knows it by two Unicode forms")
+                raise ambiguous(
+                    start[:-1], "exists only once, but this device may know it by two Unicode forms"
+                )
 
     async def note_twin(self, bucket: str, removed: bytes, twin: bytes) -> None:
         await self._note("twin", bucket, removed, twin, kept_us=TWIN_KEPT_US)
