@@ -235,6 +235,9 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         for name in ("wishes", "settings", "changes", "rights")
     },
     "tools.cli.admin.keys": ("tools", "peer.client", "peer.errors", "peer.access.actions"),
+    "tools.cli.cluster.ringchange": (
+        *("tools", "peer.client", "peer.errors", "peer.base.words", "peer.runtime.settings", "ring.levels"),
+    ),
     "tools.container": ("tools.container",),  # probes run often, so they import nothing large
     "tools.container.keys": ("tools.cli", "tools.clikit", "peer.errors", "peer.base", "peer.storage"),
     **dict.fromkeys(
