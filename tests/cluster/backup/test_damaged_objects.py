@@ -340,7 +340,12 @@ def test_objects_without_bytes_are_listed_after_an_override(tmp_path: Path) -> N
         admitted(world, len(found))
         succeed(world, *target.restore, "--damaged")
         assert all(world.call("GET", paths[one]).status == 200 for one in found)
-        healthy(world)
+        wait_until(lambda: told(world) == HEALTHY, "the cluster is healthy")
+        state = world.json_of("/v1/cluster")
+        # If the backup's own record was on the survivor, the override has put it on hold.
+        is_held = any(warning["code"] == "backup_held" for warning in state["warnings"])
+        assert state["summary"]["answers"][1]["answer"] == ("Perhaps" if is_held else "No")
+        assert not listed(world)
 
 
 @pytest.mark.slow
