@@ -100,27 +100,27 @@ def test_a_container_whose_buckets_cannot_be_made_yet_is_not_healthy(engine: Eng
     """Goal: without a majority, a container is healthy as before, unless it still has to make buckets."""
     engine.podman("network", "create", "pair")
     (key := engine.home / "key").write_text("5a" * 32)
-    both = {"ATOLL_JOIN": "a,b", "ATOLL_INSECURE": "true", "ATOLL_CLUSTER_KEY_FILE": "/key"}
+    both = {"ATOLL_JOIN": "left,right", "ATOLL_INSECURE": "true", "ATOLL_CLUSTER_KEY_FILE": "/key"}
 
     def start(name: str, **more: str) -> None:
         mounts = f"--volume={name}:/var/lib/atoll", f"--volume={key}:/key:ro"
         engine.run(name, both | more, "--replace", "--network=pair", f"--hostname={name}", *mounts, IMAGE)
 
-    start("a"), start("b")
-    engine.wait_healthy("a", "b")
-    assert engine.stop("b") == 0
-    wait_until(lambda: engine.attempt("exec", "a", "atoll", "health", "--ready").returncode, "no majority")
-    assert engine.is_healthy("a") and engine.stop("a") == 0
-    start("a")
-    engine.wait_healthy("a")
-    assert engine.stop("a") == 0
-    start("a", ATOLL_BUCKETS="photos")
+    start("left"), start("right")
+    engine.wait_healthy("left", "right")
+    assert engine.stop("right") == 0
+    wait_until(lambda: engine.attempt("exec", "left", "atoll", "health", "--ready").returncode, "no majority")
+    assert engine.is_healthy("left") and engine.stop("left") == 0
+    start("left")
+    engine.wait_healthy("left")
+    assert engine.stop("left") == 0
+    start("left", ATOLL_BUCKETS="photos")
     wait_until(
-        lambda: engine.attempt("exec", "a", "atoll", "health", "--alive").returncode == 0, "it answers"
+        lambda: engine.attempt("exec", "left", "atoll", "health", "--alive").returncode == 0, "it answers"
     )
-    assert not engine.is_healthy("a")
-    engine.podman("start", "b")
-    engine.wait_healthy("a")
+    assert not engine.is_healthy("left")
+    engine.podman("start", "right")
+    engine.wait_healthy("left")
 
 
 def test_the_default_command_founds_and_joins_as_released(engine: Engine, released: Path) -> None:
