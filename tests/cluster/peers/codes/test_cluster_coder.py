@@ -129,7 +129,10 @@ def test_data_is_coded_recoded_and_copied_again_although_coders_are_killed(tmp_p
             data.wait(times)
 
 
-def test_a_new_disk_is_sent_little_more_than_its_share_and_nothing_is_decoded(tmp_path: Path) -> None:
+@pytest.mark.parametrize("is_race", [False, True], ids=["in_turn", "racing"])
+def test_a_new_disk_is_sent_its_share_and_nothing_is_decoded(tmp_path: Path, is_race: bool) -> None:
+    """Goal: the coder sends nothing that repair has fetched before its step. What repair fetches during a step comes twice,
+    and here all fits into one or two steps."""
     with closing(ClusterWorld(tmp_path, 4)) as world:
         for peer in range(3):
             world.start(peer)
@@ -139,15 +142,21 @@ def test_a_new_disk_is_sent_little_more_than_its_share_and_nothing_is_decoded(tm
         data.fill(200)
         data.wait(1.5)
         encoded = data.count("encoded")  # of puts that fell back to copies
+        if not is_race:
+            command(world, "coder/pause")
         world.start(3)
         world.wait_ready(3)
         wait_until(lambda: storage(world, 3)["live_bytes"] > 40 * MIB, deadline_s=LONG_S)
+        if not is_race:
+            directories = [world.place(peer).directory for peer in range(4)]
+            wait_until(lambda: not audit(directories).lacking, deadline_s=LONG_S)
+            command(world, "coder/resume")
         data.wait(1.5, read=False)
         assert (
             data.count("encoded") == encoded and metric(world, 3, 'chunk_events_total{event="decoded"}') == 0
         )
         received = metric(world, 3, 'rpc_received_bytes_total{kind="bulk"}')
-        assert received <= 1.2 * storage(world, 3)["live_bytes"]
+        assert received <= (2 if is_race else 1.02) * storage(world, 3)["live_bytes"]
         data.check()
 
 
