@@ -34,7 +34,7 @@ from peer.objects.conditions import try_again
 from peer.objects.levels import need
 from peer.objects.store import Objects
 from peer.objects.versions.locks import Lock
-from peer.replication.env import RowStore
+from peer.replication.env import RowStore, warm_rows
 from peer.replication.keys import PREFIX_BYTES
 from peer.replication.ownrows import OwnRows
 from peer.replication.replica import Replica
@@ -234,6 +234,8 @@ class Mover:
     async def _look(self) -> None:
         prefix = self.records.running.row(b"")
         is_owner = self._replica.me in self._replica.owners_of_row(prefix).everyone
+        if is_owner:
+            await warm_rows(self._env, self._replica.rows, lambda: list(self._own.live(prefix)))
         rows = [row[PREFIX_BYTES:] for row, _ in self._own.live(prefix)] if is_owner else []
         self._beats = {row: self._beats[row] for row in rows if row in self._beats}
         for row in rows:
