@@ -193,6 +193,8 @@ def test_once_the_rows_are_known_to_be_cold_no_request_and_no_worker_reads_them_
                 command(world, f"{name}/resume")
                 command(world, f"{name}/start")
             come_to_rest(disks, 2.0)
+            command(world, "all/pause")  # else `chill` takes pages between a worker's fetch and its read
+            come_to_rest(disks, 2.0)
             reads[:] = (sofar + disk.counted.reads for sofar, disk in zip(reads, disks, strict=True))
             assert max(chill()) <= FINDS_OUT
             return min(reads) > 150
