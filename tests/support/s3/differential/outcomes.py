@@ -38,7 +38,7 @@ class Store:
             self._put(f"shared/{key}", content)
         self._upload("shared/a/1", CONTENT)
         self._owner = account.do("GET", "shared", {"acl": ""}).xml.findtext("Owner/ID", "")
-        self._account = replace(account, timeout_s=ANSWER_S)  # only now: the first put waits for the start
+        self._impatient = replace(account, timeout_s=ANSWER_S)  # only a varied request may hang
 
     def outcomes(self, operation: str) -> dict[str, Outcome]:
         """What was varied -> its outcome."""
@@ -53,7 +53,7 @@ class Store:
         headers = {name: value for name, value in members.items() if name[0] != "?"}
         path, body = _filled(request.path, names), _filled(request.body, names).encode()
         try:
-            outcome = _described(self._account.send(request.method, path, query, body, headers))
+            outcome = _described(self._impatient.send(request.method, path, query, body, headers))
             if request.method not in ("GET", "HEAD"):
                 effect = _described(self._read_back(request, names))
                 outcome |= {f"then {name}": value for name, value in effect.items() if "Error/" not in name}
