@@ -106,6 +106,8 @@ SHARDS_A_STEP: Final = 256
 BUCKETS_A_PAGE: Final = 100
 VERSIONS_A_PAGE: Final = 500
 PARTITIONS_A_STEP: Final = 64
+GATES_A_STEP: Final = 500
+"""A step begins no further partition after so many gates. Each closed one costs a scan of every table."""
 AT_ONCE: Final = 8
 KEY_AGE_S: Final = 3600.0
 """From this age on, a key without a bucket was left behind. A younger one may belong to a bucket that is being created."""
@@ -645,16 +647,20 @@ class Upkeep(PassWorker):
         this peer is responsible are added, up to STRAYS_MOST in all. Rows whose bucket exists are taken out again later
         (UPKEEP-3)."""
         partitions = range(self._partition, self._partition + PARTITIONS_A_STEP)
-        self._partition = partitions.stop
+        self._partition, examined = partitions.stop, 0
         if not partitions.start:
             self._note(self._settings(), STRAYS_MOST // 3)
             self._note(self._keys(), 2 * STRAYS_MOST // 3)
         for partition in partitions:
+            if examined >= GATES_A_STEP:
+                self._partition = partition
+                return
             place = bytes((GATE,)) + partition.to_bytes(2, "big")
             if partition < 1 << self._replica.epoch.partition_power and self._own.is_mine(place):
                 mark, before = self._digests.mark([partition]), len(self._strays)
                 if mark is None or self._no_strays.get(partition) != mark:
-                    self._note(self._behind_closed_gates(place), STRAYS_MOST)
+                    examined += len(gates := list(self._own.live(place)))
+                    self._note(self._behind_closed_gates(gates), STRAYS_MOST)
                     if mark is not None and len(self._strays) == before < STRAYS_MOST:
                         self._no_strays[partition] = mark
 
@@ -698,10 +704,10 @@ class Upkeep(PassWorker):
             if self._own.is_mine(prefix):
                 yield from self._own.live(prefix)
 
-    def _behind_closed_gates(self, place: bytes) -> Iterator[tuple[bytes, int]]:
+    def _behind_closed_gates(self, gates: list[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, int]]:
         """Yield the rows behind closed gates in a partition, each with the number that passes its gate
-        (`gates.BEHIND`). `place`: the prefix of the partition's gate rows."""
-        for gate, payload in self._own.live(place):
+        (`gates.BEHIND`). `gates`: the partition's gate rows."""
+        for gate, payload in gates:
             passes = gate_passed(payload)
             if passes < NO_GATE:  # it is closed
                 for table in KEY_TABLES:

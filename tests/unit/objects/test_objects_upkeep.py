@@ -399,6 +399,24 @@ def test_rows_of_a_bucket_that_is_gone_are_deleted() -> None:
     simulate(scenario)
 
 
+def test_many_closed_gates_take_several_steps_and_none_is_skipped(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(upkeep, "GATES_A_STEP", 1)
+
+    async def scenario(cluster: Cluster) -> None:
+        await cluster.a.buckets.create("gone", 64)
+        known = await cluster.a.buckets.find("gone")
+        await cluster.a.buckets.delete("gone")
+        for number in range(40):
+            row, passes = known.objects(POWER).row_key(b"%d" % number), -2 - (known.generation + 1)
+            await cluster.a._replica.registers.change(row, lambda _: Assign(b"late"), gate=passes)
+        await cluster.upkeep[0].step()
+        assert 0 < cluster.upkeep[0]._partition < upkeep.PARTITIONS_A_STEP
+        await cluster.run()
+        assert cluster.count("strays") == 40
+
+    simulate(scenario)
+
+
 # --- the walk
 
 
