@@ -57,8 +57,14 @@ class OwnWrites:
                 self._end(write)
                 raise
 
-        self._queue.append(write := OwnWrite(self._queue, deferred, lease.until(resume)))
-        self._advance()
+        write = OwnWrite(self._queue, deferred, written)
+        try:
+            self._queue.append(write)
+            write.resume = lease.until(resume)
+            self._advance()
+        except BaseException:
+            write.cancel()  # the caller cannot (BUF-1)
+            raise
         return write
 
     def _end(self, write: OwnWrite) -> None:
