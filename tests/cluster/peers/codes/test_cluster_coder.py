@@ -156,7 +156,7 @@ def test_a_new_disk_is_sent_its_share_and_nothing_is_decoded(tmp_path: Path, is_
             data.count("encoded") == encoded and metric(world, 3, 'chunk_events_total{event="decoded"}') == 0
         )
         received = metric(world, 3, 'rpc_received_bytes_total{kind="bulk"}')
-        assert received <= (2 if is_race else 1.02) * storage(world, 3)["live_bytes"]
+        assert received <= (1.2 if is_race else 1.02) * storage(world, 3)["live_bytes"]
         data.check()
 
 
