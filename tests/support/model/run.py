@@ -59,6 +59,8 @@ class Run:
         self.api, self.s3, self.cli = cluster.api, cluster.s3, cluster.cli
         self.contents: dict[int, Content] = {}
         self.keys_used: set[str] = set()
+        self.dav_removals: set[tuple[str, str]] = set()
+        """(bucket, name) of all that a WebDAV request may have removed."""
         self.ever_encrypted: set[int] = set()
         self.history: list[Moment] = []
         """The states to which a rewind can go."""

@@ -64,6 +64,7 @@ def dav_delete(run: Run, bucket: Bucket, name: str, who: Sender):
     need(bucket.objects(name))
     need(run.ref.allows(who, "list", bucket, name) or not run.ref.allows(who, "list", bucket, f"{name}/"))
     answer = run.cluster.dav(who, "DELETE", f"{bucket.name}/{name}")
+    run.dav_removals.add((bucket.name, name))
     if judge(answer, bool(name) and _may_remove(run, who, bucket, name)):
         _remove(run, bucket, name)
         _keep_parent(run, who, bucket, name)
@@ -107,7 +108,12 @@ def dav_transfer(
     headers = {"Destination": f"/dav/{target.name}/{to_name}", "Overwrite": overwrite}
     answer = run.cluster.dav(who, method, f"{bucket.name}/{name}", headers=headers)
     # A device that has lately removed the file of this name cannot replace the folder (DAVNAME-4).
-    is_spared = replaces_twin and not is_folder(to_name) and b"AmbiguousName" in answer.body
+    was_removed = not is_folder(to_name) and (target.name, to_name) in run.dav_removals
+    is_spared = replaces_twin and was_removed and b"AmbiguousName" in answer.body
+    if method == "MOVE":
+        run.dav_removals.add((bucket.name, name))
+    if replaces_twin:
+        run.dav_removals.add((target.name, _twin(to_name)))
     if not allowed or is_spared:
         is_done = judge(answer, False)
     elif method == "MOVE":
