@@ -181,7 +181,9 @@ def test_a_fragment_that_arrives_during_its_search_is_not_computed() -> None:
         [name], peer = await cluster.fill(1), cluster.peers[0]
         key, chunks = cluster.key(peer, name), cluster.store(peer).chunks
         dataset, reference = cluster.healing(peer).fragment_dataset, chunks.store.key_of(name) + b"other"
-        with patch.object(chunks.store.fragments, "holds_or_awaits", return_value=False):
+        store, at_first = chunks.store.fragments, iter([False])
+        really = store.holds_or_awaits
+        with patch.object(store, "holds_or_awaits", lambda name: next(at_first, really(name))):
             await cluster.on(peer, lambda _: dataset.fetch_reference(reference, b"back", Pulled()))
         assert key + b"other" in cluster.references(peer, key)
         assert not chunks.store.fragments.counts["duplicates"]

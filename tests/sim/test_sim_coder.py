@@ -120,6 +120,40 @@ def test_moved_seats_are_forwarded_and_nothing_is_decoded(change: str) -> None:
     coding(scenario, 6 if change == "2+3" else 5)
 
 
+async def seats_moved_unnoticed(c: Coding, chunks: int) -> list[bytes]:
+    names = await coded(c, "2+1", chunks)
+    await c.pause()
+    await c.pause(worker="anti-entropy")
+    await rotate(c)
+    return names
+
+
+def test_what_repair_fetches_during_a_step_is_not_forwarded() -> None:
+    async def scenario(c: Coding) -> None:
+        await seats_moved_unnoticed(c, 20)
+        with c.meddling(lambda sender, target, kind: 1.0 if kind == BULK_PUT else None):
+            await c.resume()
+            await c.until(lambda: c.count("forwarded"))
+            await c.resume(worker="anti-entropy")
+            await c.in_form()
+        twice = sum(c.store(peer).chunks.store.fragments.counts["duplicates"] for peer in c.peers)
+        assert twice <= worker.AT_ONCE * len(c.peers)  # those on their way
+
+    coding(scenario)
+
+
+def test_a_fragment_that_is_searched_all_the_time_is_forwarded_all_the_same() -> None:
+    async def scenario(c: Coding) -> None:
+        (name,) = await seats_moved_unnoticed(c, 1)
+        await c.resume()
+        for _ in range(60):
+            await c.on(c.peers[0], lambda store: store.chunks.fragments.locate(name))
+            await asyncio.sleep(1.0)
+        assert c.held() == c.wanted() and c.count("forwarded") == 3
+
+    coding(scenario)
+
+
 def test_copies_that_puts_left_on_owners_and_fallbacks_are_coded_when_the_holder_returns() -> None:
     async def scenario(c: Coding) -> None:
         await c.set_code("3+1")

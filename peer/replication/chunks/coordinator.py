@@ -81,7 +81,7 @@ class Chunks:
         ring.serve(messages.AddRefs, store.on_add_refs)
         ring.serve(messages.StoreChunk, store.on_store)
         ring.serve(messages.Confirm, partial(on_confirm, self._shared))
-        holder = Holder(store)
+        holder = Holder(store, self.fragments.note_located)
         ring.serve(messages.AddFragmentRefs, holder.on_add_refs)
         ring.serve(messages.Locate, holder.on_locate)
         for kind in (messages.AddRef, messages.StoreChunk):

@@ -7,10 +7,12 @@ receives replicas. So neither the requests of one peer nor peers that send to ea
 from __future__ import annotations
 
 import contextlib
+from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from functools import partial
 
 from peer.base.buffers import BufferPool, Lease
+from peer.base.caches import remember
 from peer.errors import AtollError
 from peer.replication.chunks.confirm import WRITE, WRITE_FRAGMENT, Written, confirm_writes
 from peer.replication.chunks.get import HEDGE_READ_S, TAKE_S
@@ -27,6 +29,7 @@ from peer.replication.fragments.seating import Seating
 from peer.storage.records import TRAILER_BYTES, pack_trailer, payload_name
 
 CODER_BUFFERS = 6
+LOCATED_KEPT = 4_096
 EPOCHS_MOST = 3
 """Under how many epochs in a row a client's chunk is offered to its holders."""
 
@@ -46,6 +49,7 @@ class Fragments:
         self._store = shared.store.fragments
         self._repair = repair
         self._checking = False
+        self._located: OrderedDict[bytes, float] = OrderedDict()
         self._pool = BufferPool(CODER_BUFFERS, name="coder", chunk_bytes=chunk_bytes)
         self.pools = (shared.parity_pool, shared.encoding_pool, self._pool)
         """They make no buffer before it is needed."""
@@ -106,6 +110,14 @@ class Fragments:
             self._shared.env.spawn(check(), "check of a fragment")
 
     # --- for the coder and repair
+
+    def note_located(self, name: bytes) -> None:
+        remember(self._located, name, self._shared.env.now(), LOCATED_KEPT)
+        self._located.move_to_end(name)
+
+    def was_located(self, name: bytes, since_s: float) -> bool:
+        """Whether a search has found a fragment of this chunk here since then. Each `rebuild` begins with one."""
+        return name in self._located and self._located[name] >= since_s
 
     async def confirm(self, references: Sequence[Reference]) -> Confirmed:
         """Send references to all their holders under the epoch in force, and wait for all that are not believed dead.
@@ -215,9 +227,10 @@ class Fragments:
         await survey.until(lambda: any((k, index) in held for held in survey.held.values()), HEDGE_READ_S * 4)
         for source in survey.sources():
             is_it = source[1:] == (k, index) and source.member != shared.me
-            if is_it and (size := await self._copy_here(fragment, source, keep)):
+            is_needed = is_it and not self._store.holds_or_awaits(fragment)
+            if is_needed and (size := await self._copy_here(fragment, source, keep)):
                 return size
-        if self._store.find(fragment) is not None:  # a former holder has sent it meanwhile
+        if self._store.holds_or_awaits(fragment):  # a former holder has sent it meanwhile
             return 0
         with (
             await self.read(name, self._pool, None, also).run(survey=survey) as lease,

@@ -6,6 +6,7 @@ FRAG-3  Every request names k and index. A holder answers for exactly that fragm
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Annotated, NamedTuple
 
 from peer.base.buffers import Lease
@@ -78,9 +79,10 @@ def strip(lease: Lease, size: int) -> PartOk:
 class Holder:
     """The handlers of ADD_FRAGMENT_REFS and LOCATE."""
 
-    def __init__(self, store: ChunkStore) -> None:
-        """`store` is that of the copies."""
+    def __init__(self, store: ChunkStore, located: Callable[[bytes], None] = lambda name: None) -> None:
+        """`store` is that of the copies. `located` gets each chunk of which a search finds a fragment here."""
         self._store = store
+        self._located = located
 
     def on_add_refs(self, message: messages.AddFragmentRefs, reply: Reply[Items[bool]]) -> None:
         """Add references to the fragments that this peer holds, and say for each whether it is durable."""
@@ -101,4 +103,6 @@ class Holder:
 
     def on_locate(self, message: messages.Locate, reply: Reply[Items[tuple[int, int]]]) -> None:
         copy = [] if self._store.find(message.name) is None else [COPY]
-        reply(Items(copy + self._store.fragments_of(message.name)))
+        if fragments := self._store.fragments_of(message.name):
+            self._located(message.name)
+        reply(Items(copy + fragments))

@@ -35,6 +35,7 @@ class Form(ABC):
 
     def __init__(self, replica: Replica, chunks: Chunks) -> None:
         self.epoch, self.tag = replica.epoch, replica.tag
+        self.made_s = replica.env.now()  # before any place is asked
         self._replica = replica
         self._fragments = chunks.fragments
 

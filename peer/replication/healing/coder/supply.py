@@ -13,6 +13,7 @@ from peer.errors import AtollError, Corrupt, NotFound
 from peer.replication.chunks.confirm import Written
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.chunks.rows import chunk_partition
+from peer.replication.chunks.unsynced import MAX_WAIT_S
 from peer.replication.fragments.coordinator import Failures
 from peer.replication.fragments.refer import Reference
 from peer.replication.healing.coder.forms import Form
@@ -24,6 +25,8 @@ from ring.code import tolerated_losses
 
 DOUBT_S = 10.0
 """If the pauses of a run that waits for repair have grown to this, its references may be dead."""
+UNSEEN_S = 2 * MAX_WAIT_S
+"""For so long after its search, a place may still say that it lacks what it fetches (WRITE-1)."""
 ASKED_MOST = 16
 
 IsMissed = Callable[[bytes, bytes, bytes], Awaitable[bool]]
@@ -94,7 +97,7 @@ class Supply:
         try:
             if not wanted or self._replica.tag != form.tag:
                 return
-            if moved and await self._forward(form, parcel):
+            if moved and (self._may_be_fetched(form, parcel) or await self._forward(form, parcel)):
                 return
             if moved or finishes or await self._is_endangered(form, parcel):  # CODER-2
                 await self._convert(form, parcel, wanted, by_coder=finishes)
@@ -133,6 +136,11 @@ class Supply:
                 if await self._is_missed(*reference):
                     parcel.turn.missing += 1
                     return
+
+    def _may_be_fetched(self, form: Form, parcel: Parcel) -> bool:
+        """Whether to leave a moved fragment to its new holder's repair. Reads search, too, so not if the run stalls."""
+        is_patient = parcel.turn.pause_s < DOUBT_S
+        return is_patient and self._chunks.fragments.was_located(parcel.name, form.made_s - UNSEEN_S)
 
     async def _forward(self, form: Form, parcel: Parcel) -> bool:
         """Send the fragment of a moved seat as it is. False if it is damaged here."""

@@ -131,8 +131,7 @@ def test_data_is_coded_recoded_and_copied_again_although_coders_are_killed(tmp_p
 
 @pytest.mark.parametrize("is_race", [False, True], ids=["in_turn", "racing"])
 def test_a_new_disk_is_sent_its_share_and_nothing_is_decoded(tmp_path: Path, is_race: bool) -> None:
-    """Goal: the coder sends nothing that repair has fetched before its step. What repair fetches during a step comes twice,
-    and here all fits into one or two steps."""
+    """Goal: coder and repair share the work. Only a fragment that is on its way when repair reaches it comes twice."""
     with closing(ClusterWorld(tmp_path, 4)) as world:
         for peer in range(3):
             world.start(peer)
