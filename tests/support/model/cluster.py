@@ -90,7 +90,7 @@ class Cluster(ClusterWorld):
         self.forget_connections()
         super().start_again()
         self.wait_all_alive()
-        wait_until(lambda: self.json_of("/v1/usage").get("complete"), "usage is counted")
+        wait_until(lambda: self.json_of("/v1/usage?all=true").get("complete"), "usage is counted")
 
     def save(self, name: str) -> None:
         self.close()
