@@ -172,7 +172,9 @@ def test_a_stopped_rewind_is_finished_by_repeating_it(cluster: ClusterWorld, bro
         page.get_by_role("button", name="Stop").click()
         held[0].continue_()
         until(page, "To do the rest, go back to", ".toasts")
-        assert 1 < len(owner.call("GET", f"{HOME}/objects").json["objects"]) < 1000
+        # A request ends after a page of keys, or sooner on a slow machine.
+        ends = [owner.call("GET", f"{HOME}/objects/Many%2F{number:04}").status for number in (0, 1099)]
+        assert ends == [404, 200]
 
         preview(page, second, "files go")
         confirm(page)
