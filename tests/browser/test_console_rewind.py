@@ -167,14 +167,19 @@ def test_a_stopped_rewind_is_finished_by_repeating_it(cluster: ClusterWorld, bro
         visit(page, owner, "", "Many")
         assert "And 1,050 more" in preview(page, second, "1,100 files go")
         held: list[Route] = []
-        page.route("**/rewind", lambda route: held.append(route), times=1)
+        page.route("**/rewind", lambda route: held.append(route))
         confirm(page)
-        page.get_by_role("button", name="Stop").click()
-        held[0].continue_()
+        stop, looked = page.get_by_role("button", name="Stop"), 0
+        while looked <= 101:  # on a slow machine one request covers fewer keys
+            wait_until(lambda: stop.is_visible() and held, "the page sends a request")
+            answer = (route := held.pop()).fetch()
+            looked += answer.json()["looked"]
+            if looked > 101:
+                stop.click()
+            route.fulfill(response=answer)
         until(page, "To do the rest, go back to", ".toasts")
-        # A request ends after a page of keys, or sooner on a slow machine.
-        ends = [owner.call("GET", f"{HOME}/objects/Many%2F{number:04}").status for number in (0, 1099)]
-        assert ends == [404, 200]
+        page.unroute("**/rewind")
+        assert 1 < len(owner.call("GET", f"{HOME}/objects").json["objects"]) < 1000
 
         preview(page, second, "files go")
         confirm(page)
