@@ -673,7 +673,8 @@ class ChunkFiles:
         process (`fatal`)."""
         while True:
             try:
-                ended = self._do(operation)
+                with self._monitor.watched():
+                    ended = self._do(operation)
             except OSError as error:
                 self._fatal(f"{operation} failed: {error}")
                 return

@@ -10,6 +10,9 @@ before it. So each read that the disk has served during an operation takes SEEK_
 SEEK_BYTES that other operations have written. A hard disk also stalls for earlier writes, while it empties its cache or
 the journal commits. So their time is added to RISE_S, unless the disk has been silent for SILENT_S.
 
+**Stalled.** Other work, such as a checkpoint or the creation of a segment, may rightly take long, so it is only `watched`.
+But if it hangs, the operations behind it never begin. After STALLED_S the small file is written, which tells the two apart.
+
 **Read-only.** The kernel refused a write before it changed anything (EROFS, EACCES, and EPERM for files made
 immutable). The disk has not failed: what was synced is durable, and reads work. The state ends with the next write that
 succeeds. A failed *sync* is different: it ends the process (`durable`).
@@ -26,7 +29,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from statistics import median_low
 from typing import NamedTuple
@@ -45,6 +48,8 @@ WINDOW_S = 10.0
 RISE_S = 2.0
 SILENT_S = 5.0
 """If operations are running and none has ended for this long, the disk hangs or its file system is frozen."""
+STALLED_S = 15.0
+"""Longer than a disk needs to spin up."""
 SEEK_S, SEEK_BYTES = 0.02, 1 << 20
 """The most that a healthy hard disk takes for a read of up to so many bytes."""
 MIN_SEEK_S = 0.001
@@ -61,7 +66,7 @@ TRY_BYTES = 8192
 PROBE = "try.tmp"
 BLOCK_DEVICES = Path("/sys/dev/block")
 OPERATIONS = ("commit", "fsync", "write")
-"""What is timed: a commit of the database with its sync, a sync of a segment, a write of a chunk to a segment."""
+"""What is timed: a commit of the database with its sync, a sync of a segment, a write of a chunk or of the test file."""
 SYNCS = ("commit", "fsync")
 REFUSES_WRITES = (errno.EROFS, errno.EPERM, errno.EACCES)
 
@@ -112,6 +117,7 @@ class DiskMonitor:
         self.rhythm = Rhythm()
         self._lock = threading.Lock()
         self._running: dict[object, _Running] = {}
+        self._watched: dict[object, float] = {}  # when each began
         self._seeks = 0  # reads that the disk has served, and their like in writes
         self._work = 0.0, now()  # `_work_s`, and when
         self._waited_s = float("-inf")
@@ -155,6 +161,20 @@ class DiskMonitor:
         if what in SYNCS:
             self.rhythm.measured(ended_s - begun_s)
 
+    @contextmanager
+    def watched(self) -> Iterator[None]:
+        """Mark work that may block on the disk, for `stalled`."""
+        self._watched[token := object()] = self._now()
+        try:
+            yield
+        finally:
+            del self._watched[token]
+
+    def stalled(self) -> bool:
+        """Whether work is under way, and no operation has ended during its last STALLED_S. Then `try_out` is due."""
+        since_s = min(list(self._watched.values()), default=math.inf)
+        return self._now() - max(since_s, self._ended_s) >= STALLED_S
+
     def _work_s(self, now: float) -> float:
         """How much of about the last WINDOW_S a hard disk may have needed for what it has written."""
         work_s, at_s = self._work
@@ -169,7 +189,8 @@ class DiskMonitor:
         """Count what this thread reads from the disk in the context, as one seek for each `seek_bytes`."""
         begun_s, before = self._now(), bytes_read()
         try:
-            yield
+            with self.watched():
+                yield
         finally:
             if seeks := -((before - bytes_read()) // seek_bytes):
                 took_s = self._now() - begun_s
@@ -265,13 +286,17 @@ class DiskMonitor:
         """
         probe = path / PROBE if is_dir(path) else path.with_name(PROBE)
         try:
-            if is_dir(path):
-                for segment in path.glob("*.open"):
-                    os.close(os.open(segment, os.O_WRONLY | os.O_CLOEXEC))
-            else:
-                _check_writable(path)
-            with _written(probe) as fd:
+            with ExitStack() as written:  # each step is timed, as any may hang
+                with self.timed("write"):
+                    if is_dir(path):
+                        for segment in path.glob("*.open"):
+                            os.close(os.open(segment, os.O_WRONLY | os.O_CLOEXEC))
+                    else:
+                        _check_writable(path)
+                    fd = written.enter_context(_written(probe))
                 self._sync(fd, probe, fatal)
+                with self.timed("write"):
+                    written.close()
         except OSError as error:
             if not self.refused(error) and error.errno not in NO_ROOM_ERRNOS:
                 log.warning("cannot write to %s: %s", probe, error)

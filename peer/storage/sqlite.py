@@ -298,13 +298,14 @@ class SqliteRows:
         """The writer thread: commit what is queued until `close` or a fatal error."""
         try:
             while self._wait_for_work() and not self._dead:
-                if not self._stalled and self._queue:
-                    with self._monitor.rhythm.turn("commit"):
-                        self._commit(self._take())
-                else:
-                    self._readers.renew()  # shows what another process has changed
-                self._shrink()
-                self._bound_log()
+                with self._monitor.watched():
+                    if not self._stalled and self._queue:
+                        with self._monitor.rhythm.turn("commit"):
+                            self._commit(self._take())
+                    else:
+                        self._readers.renew()  # shows what another process has changed
+                    self._shrink()
+                    self._bound_log()
         except Exception as error:  # noqa: BLE001 (without its writer a peer must not look alive)
             self._end_process(f"the writer of {self._path} failed: {error!r}")
 

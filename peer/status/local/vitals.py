@@ -31,7 +31,7 @@ before."""
 
 
 class _Disk:
-    """A disk that is watched. While it is slow or read-only, it is tested by writing a small file: beside `path` if
+    """A disk that is watched. While it is slow, stalled or read-only, it is tested by writing a small file: beside `path` if
     that is the database, in it if it is the directory of segments."""
 
     def __init__(self, monitor: DiskMonitor, path: Path) -> None:
@@ -43,14 +43,14 @@ class _Disk:
         self._tried_s = float("-inf")
 
     def check(self) -> None:
-        """Update `slow` from the monitor, and log when it begins or ends. While the disk is slow or read-only, start a
-        test write in a thread, every TRY_OUT_S at most, without waiting for it."""
+        """Update `slow` from the monitor, and log when it begins or ends. While the disk is slow, stalled or read-only,
+        start a test write in a thread, every TRY_OUT_S at most, without waiting for it."""
         before, self.slow = self.slow, self.monitor.slow()
         if self.slow is not None and before is None:
             log.warning("%s is slow: one %s took %.1f s", self.monitor, *self.slow)
         elif self.slow is None and before is not None:
             log.warning("%s is as fast as before", self.monitor)
-        ill = self.slow is not None or self.monitor.read_only
+        ill = self.slow is not None or self.monitor.read_only or self.monitor.stalled()
         trying = self._trial is not None and not self._trial.done()
         if ill and not trying and time.monotonic() - self._tried_s >= TRY_OUT_S:
             self._tried_s = time.monotonic()

@@ -3,11 +3,19 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
+from peer.base.buffers import Buffer
 from peer.errors import AtollError
+from peer.status.local.vitals import Vitals
+from peer.storage import monitor, rhythm
+from peer.storage.chunkfiles import ChunkFiles, ChunkOptions
+from peer.storage.segments import Limits
 from peer.storage.sqlite import SqliteRows
 from tests.support.faults.ailing_world import (
     HEALTHY_S,
@@ -19,16 +27,69 @@ from tests.support.faults.ailing_world import (
     world_on_a_small_disk,
 )
 from tests.support.faults.loop_disks import THAWS_S, frozen
-from tests.support.waiting import wait_until
+from tests.support.waiting import until, wait_until
 from tools.lab.chaos.ailments import NotAllowed, small_disk
 
 MIB = 1 << 20
 
 
-def test_the_event_loop_reads_rows_on_a_frozen_disk(tmp_path: Path) -> None:
+@pytest.fixture
+def mounted(tmp_path: Path) -> Iterator[Path]:
+    try:
+        with small_disk(tmp_path, 64 * MIB) as path:
+            yield path
+    except NotAllowed as why:
+        pytest.skip(f"cannot make a small disk here: {why}; mkfs.ext4 comes with: make test-deps")
+
+
+@pytest.fixture
+def vitals(mounted: Path, monkeypatch: pytest.MonkeyPatch) -> Vitals:
+    monkeypatch.setattr(monitor, "STALLED_S", 0.5)
+    monkeypatch.setattr(monitor, "SILENT_S", 0.5)
+    (mounted / "atoll.db").touch()
+    return Vitals(mounted / "atoll.db", mounted, Mock())
+
+
+def hangs(vitals: Vitals) -> bool:
+    vitals.check()
+    return "silent_s" in (vitals.info()["slow"] or {})
+
+
+def test_a_hard_disk_that_freezes_while_the_log_is_padded_is_noticed(mounted: Path, vitals: Vitals) -> None:
+    async def work() -> None:
+        ended: list[AtollError | None] = []
+        loop = asyncio.get_running_loop()
+        with closing(SqliteRows(mounted / "atoll.db", loop, monitor=vitals.rows)) as rows:
+            rows.commit([("rows", b"k", b"before")], ended.append)
+            await until(lambda: ended)
+            for _ in range(rhythm.SAMPLES):
+                vitals.rows.rhythm.measured(rhythm.SLOW_FLUSH_S)
+            with frozen(mounted):
+                rows.commit([("rows", b"k", b"after")], ended.append)
+                await until(lambda: hangs(vitals))
+            await until(lambda: ended == [None, None] and not hangs(vitals))
+
+    asyncio.run(work())
+
+
+def test_a_disk_that_freezes_before_a_new_segment_is_noticed(mounted: Path, vitals: Vitals) -> None:
+    async def work() -> None:
+        (segments := mounted / "segments").mkdir()
+        options = ChunkOptions(limits=Limits(floor=0))
+        with closing(ChunkFiles(segments, options=options, monitor=vitals.segments)) as files:
+            files.open([], Mock())
+            with frozen(mounted):
+                append = asyncio.ensure_future(asyncio.to_thread(files.append, Buffer(), 100, bytes(32)))
+                await until(lambda: hangs(vitals))
+            assert (await append).length == 100
+
+    asyncio.run(work())
+
+
+def test_the_event_loop_reads_rows_on_a_frozen_disk(mounted: Path) -> None:
     """Goal: while a commit waits for a frozen disk, committed rows can be read. The commit succeeds once the disk thaws."""
 
-    async def work(path: Path, mounted: Path) -> None:
+    async def work(path: Path) -> None:
         loop = asyncio.get_running_loop()
         rows = SqliteRows(path, loop)
 
@@ -53,11 +114,7 @@ def test_the_event_loop_reads_rows_on_a_frozen_disk(tmp_path: Path) -> None:
         finally:
             rows.close()
 
-    try:
-        with small_disk(tmp_path, 64 * MIB) as mounted:
-            asyncio.run(work(mounted / "atoll.db", mounted))
-    except NotAllowed as why:
-        pytest.skip(f"cannot make a small disk here: {why}; mkfs.ext4 comes with: make test-deps")
+    asyncio.run(work(mounted / "atoll.db"))
 
 
 def test_a_peer_on_a_frozen_disk_keeps_answering_reports_it_and_recovers(tmp_path: Path) -> None:

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from peer.storage import monitor as monitor_module
-from peer.storage.monitor import RISE_S, SILENT_S, SLOW_S, WINDOW_S, DiskMonitor, Watch
+from peer.storage.monitor import RISE_S, SILENT_S, SLOW_S, STALLED_S, WINDOW_S, DiskMonitor, Watch
 
 
 class Clock:
@@ -135,6 +135,19 @@ def test_a_disk_is_silent_if_none_of_its_running_operations_ends_in_time() -> No
         clock.now_s += 31.0
         assert monitor.silent() == pytest.approx(31.0)
     assert monitor.silent() == 0.0
+
+
+@pytest.mark.parametrize("work", [DiskMonitor.watched, DiskMonitor.reading])
+def test_long_work_has_the_disk_tested_but_is_no_fault(tmp_path: Path, work) -> None:
+    clock, monitor = measured()
+    with work(monitor):
+        for _ in range(10):
+            assert not monitor.stalled()
+            clock.now_s += STALLED_S
+            assert monitor.stalled() and not monitor.silent() and monitor.slow() is None
+            monitor.try_out(tmp_path)
+    clock.now_s += STALLED_S
+    assert not monitor.stalled(), "an idle disk may sleep"
 
 
 def test_a_disk_stays_slow_until_no_slow_operation_is_left_in_the_window() -> None:
