@@ -90,7 +90,7 @@ class Transition(Worker):
         self._unfinished: set[str] = set()  # members that had not finished at the last request
         self._misplaced = False  # whether one of those asked last has misplaced fragments
         self._since_s = self.env.now()
-        self._shunned: dict[str, float] = {}  # old owner that failed -> until when others are preferred
+        self._failed_s: dict[str, float] = {}  # when each old owner failed last
         self._unbalanced = False
         self._left_over: int | None = 0  # where the search for rows not owned continues; None: ended
         self._recovered = 0  # the last generation that all other members are known to have merged
@@ -164,7 +164,7 @@ class Transition(Worker):
         if epoch.kind == "joint" or epoch.unsettled:
             self._unbalanced = True  # the change may need another step
         self._left_over = 0
-        self._shunned.clear()
+        self._failed_s.clear()
         changing = differing(epoch.previous, epoch.table) if epoch.previous is not None else ()
         mine = [p for p in changing if self._replica.me in epoch.table.owners(p)]
         self._others = sorted({o for p in changing for o in epoch.table.owners(p)} - {self._replica.me})
@@ -244,7 +244,7 @@ class Transition(Worker):
 
     async def _merge(self, epoch: Epoch) -> bool:
         """Merge the next partitions. False if that failed: the worker then rests before it tries others. The error goes
-        to `last_error`, and a source that failed or refused is asked last: for SHUN_S, or for good if it leaves the ring."""
+        to `last_error`, and a source that failed or refused is asked last (`_rank`)."""
         assert epoch.previous is not None
         tag = self._tag
         first = self._sources(epoch, self._todo[0])
@@ -257,8 +257,7 @@ class Transition(Worker):
             self.last_error = str(error)
             self._todo.rotate(-1)
             if isinstance(error, CopyFailed):
-                stays = epoch.member(error.member) is not None  # gossip may never have told of a replaced one
-                self._shunned[error.member] = self.env.now() + SHUN_S if stays else math.inf
+                self._failed_s[error.member] = self.env.now()
             return False
         self.last_error = ""
         return True
@@ -322,9 +321,16 @@ class Transition(Worker):
         living = sorted(owner for owner in old if owner != me and self._replica.may_be_alive(owner))
         turn = partition % len(living) if living else 0
         turned = [*living[turn:], *living[:turn]]
-        turned.sort(key=lambda owner: self.env.now() < self._shunned.get(owner, 0.0))
+        turned.sort(key=partial(self._rank, epoch))
         order = [*([me] if me in old else []), *turned]
         return tuple(order[:need]) if len(order) >= need else ()
+
+    def _rank(self, epoch: Epoch, owner: str) -> float:
+        """The source that failed last comes last, so a dead one never keeps the place of one that was late once. A failure
+        counts for SHUN_S, or for good if the source leaves the ring: gossip may never have told of a replaced one."""
+        failed_s = self._failed_s.get(owner, -math.inf)
+        counts = self.env.now() < failed_s + SHUN_S or epoch.member(owner) is None
+        return failed_s if counts else -math.inf
 
     # --- the end
 

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+import pytest
+
 from peer.replication.copying.reconcile import CopyFailed
-from peer.replication.healing.transition import SHUN_S, Transition
+from peer.replication.healing.transition import RETRY_S, SHUN_S, Transition
 from tests.support.replication.world import Peer, World, member, ring_of, simulate
 
 
@@ -26,5 +28,32 @@ def test_a_source_that_failed_is_tried_again_only_if_it_stays_in_the_ring() -> N
             assert not await transition._merge(joint)
             await a.env.sleep(2 * SHUN_S)
             assert any(failing in transition._sources(joint, partition) for partition in range(3)) == again
+
+    simulate(scenario)
+
+
+@pytest.mark.parametrize("partition", range(3))
+@pytest.mark.parametrize("stays", [True, False])
+def test_a_source_that_failed_once_is_preferred_to_one_that_keeps_failing(
+    partition: int, stays: bool
+) -> None:
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+        late, dead = b.member if stays else member(8), member(9)
+        old = ring_of(late, c.member, dead)
+        joint = replace(a.replica.epoch, kind="joint", previous=old.table, previous_members=old.members)
+        transition, timeouts = Transition(a.replica, a.rows, lambda gone: 0), [late.id]
+
+        async def merge(tag, sources, partitions):
+            if dead.id in sources:
+                raise CopyFailed(dead.id, "refused")
+            if timeouts:
+                raise CopyFailed(timeouts.pop(), "no answer in time")
+
+        transition._merge_some = merge
+        transition._todo.append(partition)
+        for _ in range(3):
+            await transition._merge(joint)
+            await a.env.sleep(RETRY_S)
+        assert await transition._merge(joint)
 
     simulate(scenario)
