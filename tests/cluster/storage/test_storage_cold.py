@@ -80,12 +80,25 @@ def faults(world: ClusterWorld) -> list[str]:
 def test_cached_gets_are_answered_while_a_listing_and_other_gets_wait_for_the_disk(tmp_path: Path) -> None:
     objects = 20_000
     with filled(tmp_path, 1, objects) as (world, (disk,)), ThreadPoolExecutor(16) as clients:
+        unread = count(0, 450)
+
+        def stays_on_the_loop() -> bool:
+            before = metric(world, 0, "rows_fetches_total")
+            assert all(world.call("HEAD", OBJECT + "hot").status == 200 for _ in range(50))
+            return metric(world, 0, "rows_fetches_total") == before
+
+        def the_loop_finds_the_rows_cold() -> bool:
+            """It does not if an earlier read has, as at a start on a busy machine."""
+            wait_until(stays_on_the_loop, "the rows count as warm")
+            disk.chill()
+            assert world.call("HEAD", OBJECT + f"copy-{next(unread):09}").status == 200
+            assert world.call("GET", OBJECT + "hot").body == HOT
+            return disk.counted.on_loop > 0
+
         assert world.call("GET", OBJECT + "hot").body == HOT
         disk.limit(100)
-        disk.chill()
-        assert world.call("HEAD", OBJECT + "copy-000000000").status == 200  # finds the rows cold
-        assert world.call("GET", OBJECT + "hot").body == HOT
-        assert 0 < disk.counted.on_loop <= FINDS_OUT
+        wait_until(the_loop_finds_the_rows_cold, "the loop waits for the disk once")
+        assert disk.counted.on_loop <= FINDS_OUT
 
         disk.hold()
         disk.reset()
@@ -100,12 +113,6 @@ def test_cached_gets_are_answered_while_a_listing_and_other_gets_wait_for_the_di
         disk.limit(None)
         assert listing.result() == objects + 1
         assert {one.result().status for one in waiting} <= {200, 503}  # 503: held beyond their deadline
-
-        def stays_on_the_loop() -> bool:
-            before = metric(world, 0, "rows_fetches_total")
-            assert all(world.call("HEAD", OBJECT + "hot").status == 200 for _ in range(50))
-            return metric(world, 0, "rows_fetches_total") == before
-
         wait_until(stays_on_the_loop, "warm reads need no threads")
 
 
