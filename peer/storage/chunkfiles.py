@@ -304,7 +304,8 @@ class ChunkFiles:
             now = time.monotonic()
             if now - self._space_known_at > self._options.space_every_s:
                 self._space_known_at = now
-                machine.space(self._files.free_bytes())
+                with self._monitor.watched():
+                    machine.space(self._files.free_bytes())
             failures = machine.create_failures
             while not self._closing:
                 if self._monitor.read_only:
@@ -472,7 +473,7 @@ class ChunkFiles:
     def lent(self, extent: Extent) -> Iterator[tuple[int, int, int]]:
         """Lend (descriptor, offset, length) of a record's payload, which whoever reads it must verify. Raises NotFound
         as `read`, and OSError."""
-        with self._pinned(extent), self._files.readable(extent.segment) as fd:
+        with self._monitor.watched(), self._pinned(extent), self._files.readable(extent.segment) as fd:
             for at in range(
                 extent.offset, extent.end, _ADVICE_BYTES
             ):  # or sendfile would read 64 KiB at a time
@@ -522,7 +523,7 @@ class ChunkFiles:
         if size > len(buffer.record):
             raise Corrupt(f"{extent} is larger than a chunk")
         try:
-            with self._files.readable(extent.segment, direct) as fd:
+            with self._monitor.watched(), self._files.readable(extent.segment, direct) as fd:
                 if cached:
                     return system.read_cached(fd, buffer.record[:size], extent.offset) == size
                 with self._monitor.reading(SEEK_BYTES):

@@ -10,7 +10,7 @@ before it. So each read that the disk has served during an operation takes SEEK_
 SEEK_BYTES that other operations have written. A hard disk also stalls for earlier writes, while it empties its cache or
 the journal commits. So their time is added to RISE_S, unless the disk has been silent for SILENT_S.
 
-**Stalled.** Other work, such as a checkpoint or the creation of a segment, may rightly take long, so it is only `watched`.
+**Stalled.** Other work, such as padding the log or creating a segment, may rightly take long, so it is only `watched`.
 But if it hangs, the operations behind it never begin. After STALLED_S the small file is written, which tells the two apart.
 
 **Read-only.** The kernel refused a write before it changed anything (EROFS, EACCES, and EPERM for files made
@@ -123,7 +123,7 @@ class DiskMonitor:
         self._waited_s = float("-inf")
         self._slow: deque[tuple[str, float, float]] = deque(maxlen=KEPT)  # operation, begun, ended
         self._counts_as_slow = False
-        self._ended_s = now()  # when an operation ended last
+        self._ended_s = now()  # when an operation succeeded last
         self._read_only = ""
         self.took = {what: Durations(DISK_S) for what in OPERATIONS}
         self._synced: deque[float] = deque(maxlen=RECENT)
@@ -143,12 +143,12 @@ class DiskMonitor:
         self._running[token] = one
         try:
             yield
+            self._ended_s = self._now()  # a refusal may come at once while the disk hangs
         finally:
             del self._running[token]
             ended_s, own = self._now(), (bytes_read() - one.bytes_read) // PAGE_BYTES
             with self._lock:
                 self._seeks += own  # a commit reads the pages that it changes
-                self._ended_s = ended_s
                 self.took[what].observe(ended_s - begun_s)
                 if what in SYNCS:
                     self._synced.append(ended_s - begun_s)
@@ -284,11 +284,12 @@ class DiskMonitor:
         `path` is the database, or the directory of segments. Write access to the database, or to the open segments, is
         checked, too. `fatal` is called with the reason if the sync fails. A failed write raises no error.
         """
-        probe = path / PROBE if is_dir(path) else path.with_name(PROBE)
+        probe = path.with_name(PROBE)
         try:
             with ExitStack() as written:  # each step is timed, as any may hang
                 with self.timed("write"):
                     if is_dir(path):
+                        probe = path / PROBE
                         for segment in path.glob("*.open"):
                             os.close(os.open(segment, os.O_WRONLY | os.O_CLOEXEC))
                     else:

@@ -164,7 +164,8 @@ class Readers:
             try:
                 reader = self._spare.pop()  # the connection used last has its statements cached
             except IndexError:
-                reader = connections.reader(self._path, self._options)
+                with self._monitor.watched():
+                    reader = connections.reader(self._path, self._options)
             try:
                 with self._monitor.reading():
                     return reader.execute(sql, parameters).fetchall()

@@ -10,6 +10,7 @@ import asyncio
 import logging
 import time
 from collections.abc import Iterable
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import NoReturn, Protocol
 
@@ -39,6 +40,7 @@ class _Disk:
         self.monitor = monitor
         self.slow: tuple[str, float] | None = None
         self._path = path
+        self._thread = ThreadPoolExecutor(1, "disk-test")  # shared ones may all hang in this disk
         self._trial: asyncio.Future[None] | None = None
         self._tried_s = float("-inf")
 
@@ -54,7 +56,8 @@ class _Disk:
         trying = self._trial is not None and not self._trial.done()
         if ill and not trying and time.monotonic() - self._tried_s >= TRY_OUT_S:
             self._tried_s = time.monotonic()
-            self._trial = asyncio.ensure_future(asyncio.to_thread(self.monitor.try_out, self._path))
+            loop = asyncio.get_running_loop()
+            self._trial = loop.run_in_executor(self._thread, self.monitor.try_out, self._path)
 
 
 class Listener(Protocol):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
 from unittest.mock import Mock
@@ -43,11 +44,13 @@ def mounted(tmp_path: Path) -> Iterator[Path]:
 
 
 @pytest.fixture
-def vitals(mounted: Path, monkeypatch: pytest.MonkeyPatch) -> Vitals:
+def vitals(mounted: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Vitals]:
     monkeypatch.setattr(monitor, "STALLED_S", 0.5)
     monkeypatch.setattr(monitor, "SILENT_S", 0.5)
     (mounted / "atoll.db").touch()
-    return Vitals(mounted / "atoll.db", mounted, Mock())
+    made = Vitals(mounted / "atoll.db", mounted, Mock())
+    yield made
+    made._disks[0]._thread.shutdown()  # before the disk is unmounted
 
 
 def hangs(vitals: Vitals) -> bool:
@@ -74,6 +77,7 @@ def test_a_hard_disk_that_freezes_while_the_log_is_padded_is_noticed(mounted: Pa
 
 def test_a_disk_that_freezes_before_a_new_segment_is_noticed(mounted: Path, vitals: Vitals) -> None:
     async def work() -> None:
+        asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(1))  # the append takes it
         (segments := mounted / "segments").mkdir()
         options = ChunkOptions(limits=Limits(floor=0))
         with closing(ChunkFiles(segments, options=options, monitor=vitals.segments)) as files:

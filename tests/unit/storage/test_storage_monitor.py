@@ -150,6 +150,14 @@ def test_long_work_has_the_disk_tested_but_is_no_fault(tmp_path: Path, work) -> 
     assert not monitor.stalled(), "an idle disk may sleep"
 
 
+def test_a_test_write_that_fails_hides_no_hang(tmp_path: Path) -> None:
+    clock, monitor = measured()
+    with monitor.timed("commit"):
+        clock.now_s += SILENT_S
+        monitor.try_out(tmp_path / "missing.db")
+        assert monitor.silent() == SILENT_S
+
+
 def test_a_disk_stays_slow_until_no_slow_operation_is_left_in_the_window() -> None:
     """Goal: a slow disk stays slow until WINDOW_S have passed without a slow operation, although one such operation would
     not make it slow (hysteresis)."""
