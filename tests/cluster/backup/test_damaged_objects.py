@@ -485,7 +485,8 @@ def test_a_whole_disk_of_objects_is_listed_in_pages_and_mended(tmp_path: Path) -
             wait_until(lambda: listed() > before, f"more than {before} are listed")
         names = world.atoll("repair", "damaged", "-o", "name").stdout.splitlines()
         assert names == [f"many/{number:04}" for number in range(count)]
-        succeed(world, *target.restore, "--damaged")
+        mended = world.atoll(*target.restore, "--damaged", deadline_s=count)
+        assert mended.returncode == 0, mended.stderr
         assert client.get("many", "2099").read() == content(2099, 25_000)
         healthy(world)
 
