@@ -8,13 +8,16 @@ import os
 import tempfile
 import threading
 from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
 from peer.status.local import vitals as vitals_module
 from peer.status.local.looplag import Standstill
 from peer.status.local.vitals import BLOCKED, FULL, READ_ONLY, SLOW, Vitals
+from peer.storage.monitor import DiskMonitor
 
 
 class Seen:
@@ -50,6 +53,18 @@ async def look_until(seen: Seen, flags: set[str]) -> None:
             await asyncio.sleep(0.01)
 
 
+@contextmanager
+def refusing(monitor: DiskMonitor) -> Iterator[None]:
+    """Report a refused write. The real disk takes writes, so its test write waits for the end of the context."""
+    ended, try_out = threading.Event(), monitor.try_out
+    monitor.refused(OSError(errno.EROFS, "Read-only file system"))
+    with patch.object(monitor, "try_out", lambda path: ended.wait() and try_out(path)):
+        try:
+            yield
+        finally:
+            ended.set()
+
+
 def test_flags_are_reported_only_when_they_change(seen: Seen) -> None:
     """Goal: flags are reported only when one of them changes."""
     for full in (False, True, True, False):
@@ -67,11 +82,10 @@ def test_the_read_only_flag_is_cleared_by_a_successful_test_write(
     monkeypatch.setattr(vitals_module, "TRY_OUT_S", 0.02)
 
     async def main() -> None:
-        monitor = seen.vitals.rows
-        monitor.refused(OSError(errno.EROFS, "Read-only file system"))
-        seen.vitals.check()
-        assert seen.told == [{READ_ONLY}]
-        assert seen.vitals.info()["read_only"] == "Read-only file system"
+        with refusing(seen.vitals.rows):
+            seen.vitals.check()
+            assert seen.told == [{READ_ONLY}]
+            assert seen.vitals.info()["read_only"] == "Read-only file system"
         await look_until(seen, set())
 
     asyncio.run(main())
@@ -96,17 +110,17 @@ def test_of_two_disks_the_read_only_one_is_named(apart: Seen, monkeypatch: pytes
 
     async def main() -> None:
         vitals = apart.vitals
-        vitals.segments.refused(OSError(errno.EROFS, "Read-only file system"))
-        vitals.rows.wrote()
-        assert not vitals.rows.read_only
-        vitals.check()
-        assert apart.told == [{READ_ONLY}]
-        assert vitals.info()["read_only"] == "segments/: Read-only file system"
+        with refusing(vitals.segments):
+            vitals.rows.wrote()
+            assert not vitals.rows.read_only
+            vitals.check()
+            assert apart.told == [{READ_ONLY}]
+            assert vitals.info()["read_only"] == "segments/: Read-only file system"
         await look_until(apart, set())  # the first trial, in the segments' directory
         assert apart.writes == 1
-        vitals.rows.refused(OSError(errno.EROFS, "Read-only file system"))
-        vitals.check()
-        assert vitals.info()["read_only"] == "rows/: Read-only file system"
+        with refusing(vitals.rows):
+            vitals.check()
+            assert vitals.info()["read_only"] == "rows/: Read-only file system"
         await look_until(apart, set())
 
     asyncio.run(main())
