@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 from unittest.mock import AsyncMock
 
@@ -17,7 +18,7 @@ from tools.lab.sim.faults.zones import MACHINE_FAULTS
 from tools.lab.sim.judges import linear
 from tools.lab.sim.objects.controls import EXPIRING, OBJECT_CONTROLS
 from tools.lab.sim.objects.day import long_options
-from tools.lab.sim.objects.ending import Ending
+from tools.lab.sim.objects.ending import BUCKET, Ending
 from tools.lab.sim.objects.expected import EXPECTED_SAFEGUARDS, object_totals
 from tools.lab.sim.objects.world import ObjectOptions, ObjectWorld, run_object_seed
 
@@ -165,3 +166,23 @@ def test_a_cluster_that_does_not_become_clean_is_reported_although_its_rows_cann
     monkeypatch.setattr(Ending, "standing", AsyncMock(side_effect=Corrupt("a damaged row")))
     options = ObjectOptions(peers=3, versions=1.0, calm_s=1.0, schedule=AsyncMock())
     assert run_object_seed(1, options).problems == ["P7 not clean 1 s after the last fault: a damaged row"]
+
+
+def test_a_read_that_outlasts_the_grace_of_its_deleted_object_may_break_off() -> None:
+    """The control `no_grace` shows that a shorter one may not."""
+
+    async def schedule(world: ObjectWorld) -> None:
+        async def read_late(store) -> None:
+            found = await store.objects.find(BUCKET, b"k0")
+            await store.peer.env.sleep(3 * world.options.grace_s)
+            await world.read_whole(store, found)
+
+        peer = world.cluster.peers[0]
+        await world.operate("c1", peer, linear.PUT, "k0", chunks=3)
+        reading = world.loop.create_task(world.ask("c2", peer, "k0", read_late))
+        await asyncio.sleep(1.0)
+        await world.operate("c1", peer, linear.DELETE, "k0")
+        _, _, error = await reading
+        assert error.code == "ObjectReplaced"
+
+    assert run_object_seed(1, ObjectOptions(peers=3, schedule=schedule)).problems == []

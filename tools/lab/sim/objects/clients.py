@@ -14,7 +14,7 @@ from tools.lab.sim.judges import linear
 from tools.lab.sim.machine.loop import VirtualLoop
 from tools.lab.sim.machine.run import Run
 from tools.lab.sim.objects.expiry import Expiry
-from tools.lab.sim.objects.whole_peer import Body, Store
+from tools.lab.sim.objects.whole_peer import Body, Store, StoreOptions
 
 CHUNK_BYTES = 256
 CONTENTS = 8
@@ -23,9 +23,10 @@ T = TypeVar("T")
 
 
 class ObjectRun(Run):
-    """The base of `ObjectWorld`, which sets `cluster` and fills `stores`."""
+    """The base of `ObjectWorld`, which sets `cluster` and `options`, and fills `stores`."""
 
     cluster: Cluster
+    options: StoreOptions
 
     def __init__(self, seed: int, loop: VirtualLoop, story: bool) -> None:
         super().__init__(seed, loop, story)
@@ -98,22 +99,23 @@ class ObjectRun(Run):
         Errors that must not happen are added to `problems`, where `through` names the peers and `where` the key or
         bucket."""
         outcome, result, error = linear.OK, None, None
+        begun_s = self.loop.time()
         try:
             result = await request()
         except AtollError as caught:
-            outcome, error = self._meaning(client, through, where, caught), caught
+            outcome, error = self._meaning(client, through, where, caught, begun_s), caught
         self.outcomes[outcome] += 1
         return outcome, result, error
 
-    def _meaning(self, client: str, through: str, where: str, error: AtollError) -> str:
-        """The outcome that an error stands for. Adds a problem for Corrupt, for ObjectReplaced, and for a FAILED
-        request of the client "final", unless the error is a Conflict."""
+    def _meaning(self, client: str, through: str, where: str, error: AtollError, begun_s: float) -> str:
+        """The outcome that an error stands for. Adds a problem for Corrupt, for ObjectReplaced within the grace
+        period, and for a FAILED request of the client "final", unless the error is a Conflict."""
         if isinstance(error, UnknownOutcome | Gone | NotFound | Conflict):
             return outcome_of(error)
         what = f"at {where}, through {through}, {self.loop.time():.3f}: {error}"
         if isinstance(error, Corrupt):
             self.problems.append(f"P2 broken {what}")
-        elif error.code == "ObjectReplaced":
+        elif error.code == "ObjectReplaced" and self.loop.time() - begun_s < self.options.grace_s:
             self.problems.append(f"P5 broken: a read was cut short {what}")
         if client == "final":
             self.problems.append(f"not readable in a healed cluster {what}")

@@ -99,7 +99,7 @@ class ObjectWorld(ObjectRun):
             options = replace(
                 options, compares_clocks=True, climate=climate, day_s=options.day_s or 4 * DAY_S
             )
-        self.options = options
+        self.options: ObjectOptions = options
         limit_s = options.faulty_s + options.calm_s + 300
         super().__init__(seed, VirtualLoop(limit_s, max_turns=20_000_000 + int(2000 * limit_s)), story)
         peers = options.peers or self.stream("size").choice(PEERS if options.disks == 1 else MACHINES)
