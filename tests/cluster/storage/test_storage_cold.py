@@ -256,8 +256,7 @@ def test_a_disk_whose_commits_queue_behind_reads_is_not_slow(tmp_path: Path) -> 
         heads = [clients.submit(world.call, "HEAD", OBJECT + key) for key in keys]
         while not heads[-1].done():
             assert world.call("PUT", OBJECT + "small", b"x").status in (200, 503)
-            # One page that the kernel drops after its fetch blocks the loop for this whole queue.
-            assert [one for one in faults(world) if '"blocked"' not in one] == []
+            assert faults(world) == [], disk.counted
         assert disk.counted.on_loop < len(keys) // 10
         seconds = 'disk_operation_duration_seconds_bucket{disk="rows",le="%s",operation="commit"}'
         assert metric(world, 0, seconds % "+Inf") - metric(world, 0, seconds % "0.5") >= 3, "no commit waited"
