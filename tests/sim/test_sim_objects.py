@@ -168,9 +168,8 @@ def test_a_cluster_that_does_not_become_clean_is_reported_although_its_rows_cann
     assert run_object_seed(1, options).problems == ["P7 not clean 1 s after the last fault: a damaged row"]
 
 
-def test_a_read_that_outlasts_the_grace_of_its_deleted_object_may_break_off() -> None:
-    """The control `no_grace` shows that a shorter one may not."""
-
+@pytest.mark.parametrize("early", [False, True])
+def test_a_long_read_may_break_off_only_after_the_grace_of_its_deleted_object(early: bool) -> None:
     async def schedule(world: ObjectWorld) -> None:
         async def read_late(store) -> None:
             found = await store.objects.find(BUCKET, b"k0")
@@ -180,9 +179,13 @@ def test_a_read_that_outlasts_the_grace_of_its_deleted_object_may_break_off() ->
         peer = world.cluster.peers[0]
         await world.operate("c1", peer, linear.PUT, "k0", chunks=3)
         reading = world.loop.create_task(world.ask("c2", peer, "k0", read_late))
-        await asyncio.sleep(1.0)
+        await asyncio.sleep(2.1 * world.options.grace_s if early else 1.0)
+        if early:
+            for store in world.stores.values():
+                store.healing.garbage.grace_s = 0.0
         await world.operate("c1", peer, linear.DELETE, "k0")
         _, _, error = await reading
         assert error.code == "ObjectReplaced"
 
-    assert run_object_seed(1, ObjectOptions(peers=3, schedule=schedule)).problems == []
+    problems = run_object_seed(1, ObjectOptions(peers=3, schedule=schedule)).problems
+    assert [one.partition(":")[0] for one in problems] == (["P5 broken"] if early else [])

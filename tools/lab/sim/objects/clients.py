@@ -36,6 +36,7 @@ class ObjectRun(Run):
         self.contents = [self.rng.randbytes(CHUNK_BYTES) for _ in range(CONTENTS)]
         self.values: dict[str, bytes] = {}  # name of a value -> the object's bytes
         self.outcomes: Counter[str] = Counter()
+        self.history: list[linear.Op] = []
         self.stall_s = 0.0
         """Each body pauses for this long before its last bytes."""
 
@@ -115,8 +116,14 @@ class ObjectRun(Run):
         what = f"at {where}, through {through}, {self.loop.time():.3f}: {error}"
         if isinstance(error, Corrupt):
             self.problems.append(f"P2 broken {what}")
-        elif error.code == "ObjectReplaced" and self.loop.time() - begun_s < self.options.grace_s:
+        elif error.code == "ObjectReplaced" and not self._outlasted_grace(where, begun_s):
             self.problems.append(f"P5 broken: a read was cut short {what}")
         if client == "final":
             self.problems.append(f"not readable in a healed cluster {what}")
         return linear.FAILED
+
+    def _outlasted_grace(self, key: str, begun_s: float) -> bool:
+        """Whether a write of the key succeeded after `begun_s`, and a whole grace period ago."""
+        writes = (op for op in self.history if op.key == key and op.kind != linear.GET)
+        latest_s = self.loop.time() - self.options.grace_s
+        return any(op.outcome == linear.OK and begun_s < op.end <= latest_s for op in writes)

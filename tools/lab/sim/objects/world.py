@@ -125,7 +125,6 @@ class ObjectWorld(ObjectRun):
             self.receiver = Receiver(self.stream("receiver"))
         self.uploads = SimUploads(BUCKET, self.cluster, self.stores, self.stream("uploads"))
         self.keys = [f"k{number}" for number in range(options.keys)]
-        self.history: list[Op] = []
         self.versions: VersionClients | None = None
         if options.versions:
             switched = options.schedule is None and _drawn(f"versioning {seed}") < 0.5
