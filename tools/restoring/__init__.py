@@ -5,6 +5,7 @@ has it, and only the others' contents are read. That is how a second run resumes
 
 command    what is said and asked, and the exit code
 source     the target, which is only read; its failures as errors with the usual exit codes
+history    the files of one key, in bounded memory
 plan       which buckets and keys are meant, how much they hold, and what is doubtful about the time
 readers    says who can read the destination
 sending    the steps in their order: start reading here

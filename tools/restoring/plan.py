@@ -2,17 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta
+from functools import partial
+from itertools import chain, pairwise
+from typing import NamedTuple
 
 from peer.backup.target.folders import Folder
+from peer.backup.target.listings import Span, spans_of
 from peer.backup.target.marks import CLAIMED_US, Claim, Claims, encrypted_bucket
 from peer.backup.target.names import ACCOUNTS, BUCKETS, Record, folder_of, key_of, prefix_of
 from peer.backup.target.records import Described
 from peer.client.model import format_time
 from peer.errors import AtollError, Invalid, NotFound
 from tools.clikit.moments import moment_text
+from tools.restoring.history import History
 from tools.restoring.source import Damaged, Source
 
 TOO_LATE = "that time is after the one up to which the backup is complete; changes in between may be missing"
@@ -56,7 +61,7 @@ class Scope:
     def destination(self) -> str:
         return self.into or self.bucket
 
-    def may_hold(self, folder: Folder) -> bool:
+    def may_hold(self, folder: Folder | History) -> bool:
         """False if its key lies outside. A folder with a shortened name tells only the key's beginning."""
         _, key, whole = key_of(folder.name)
         name = self.name.encode()
@@ -74,6 +79,14 @@ class Scope:
         return replace(self, into="" if bucket == self.bucket else bucket, below=below)
 
 
+class Found(NamedTuple):
+    """A version as the names at the target show it."""
+
+    record: Record
+    current: bool
+    held: bool
+
+
 @dataclass(slots=True)
 class Amount:
     objects: int = 0
@@ -82,10 +95,11 @@ class Amount:
     size: int = 0
     """As at the target, where encryption adds a little."""
 
-    def add(self, versions: list[Record]) -> None:
-        self.objects += bool(versions) and not versions[-1].is_marker
-        self.versions += len(versions)
-        self.size += sum(map(size_of, versions))
+    def add(self, versions: Iterable[Found]) -> None:
+        for version in versions:
+            self.objects += version.current and not version.record.is_marker
+            self.versions += 1
+            self.size += size_of(version.record)
 
 
 @dataclass(slots=True)
@@ -170,7 +184,7 @@ class Plan:
         for name in sorted({*folders, *areas}):
             folder = folders.get(name) or Folder("")
             if folder.slots and not folder.at(self.at_us):
-                if _around(folder, self.at_us)[0]:
+                if around(partial(spans_of, folder), self.at_us)[0]:
                     self.deleted.append(name)
                 continue
             part = self._part(Scope(name), folder, counted)
@@ -186,7 +200,7 @@ class Plan:
         folder = self.source.folder(folder_of(BUCKETS, bucket.encode()))
         part = self._part(scope.moved_to(*into) if into else scope, folder, counted)
         if folder.slots and not folder.at(self.at_us):
-            ended_us, began_us = _around(folder, self.at_us)
+            ended_us, began_us = around(partial(spans_of, folder), self.at_us)
             emptied_us = min(ended_us, part.ended_us or ended_us)
             raise _lacking(f"the bucket {bucket}", ended_us, began_us, emptied_us)
         if not folder.slots and not part.amount.versions:
@@ -208,23 +222,30 @@ class Plan:
         if not name or name.endswith("/"):
             return [Scope(bucket, name)]
         key = Scope(bucket, name, folder=False)
-        is_key = self.source.folder(folder_of(bucket, name.encode())).entries
+        is_key = self.source.history(folder_of(bucket, name.encode())).files
         return [key] if is_key else [Scope(bucket, f"{name}/"), key]
 
-    def folders(self, scope: Scope) -> Iterable[Folder]:
+    def folders(self, scope: Scope) -> Iterable[History]:
         if not scope.folder:
-            return [self.source.folder(folder_of(scope.bucket, scope.name.encode()))]
-        return filter(scope.may_hold, self.source.folders(prefix_of(scope.bucket, scope.name.encode())))
+            return [self.source.history(folder_of(scope.bucket, scope.name.encode()))]
+        return filter(scope.may_hold, self.source.histories(prefix_of(scope.bucket, scope.name.encode())))
+
+    def versions(self, history: History) -> Iterator[Found]:
+        """The versions of a key that are restored, oldest first. Counting and sending both go by this."""
+        for version, following in pairwise(chain(history.at(self.at_us), [None])):
+            assert version is not None
+            record, span = version
+            yield Found(record, following is None, span.folder.holds_content(record))
 
     def _part(self, scope: Scope, bucket: Folder, counted: Callable[[], None]) -> Part:
         described = self.source.describe(bucket.at(self.at_us))
         part = Part(scope, described[0] if described else Damaged("the target has lost the bucket's record"))
         deletions: dict[int, int] = {}  # the first of each minute
-        for folder in self.folders(scope):
-            versions = folder.at(self.at_us)
-            part.amount.add(versions)
-            if not versions or versions[-1].is_marker:
-                ended_us, began_us = _around(folder, self.at_us)
+        for history in self.folders(scope):
+            objects = part.amount.objects
+            part.amount.add(self.versions(history))
+            if part.amount.objects == objects:
+                ended_us, began_us = around(history.spans, self.at_us)
                 if ended_us > self._first_us:  # else no --at reaches the state before
                     deletions[ended_us // MINUTE_US] = min(
                         ended_us, deletions.get(ended_us // MINUTE_US, ended_us)
@@ -237,7 +258,7 @@ class Plan:
         return part
 
 
-def unrecorded(folder: Folder, at_us: int | None, claimed_us: int) -> list[str]:
+def unrecorded(folder: Folder | History, at_us: int | None, claimed_us: int) -> list[str]:
     """The contents without a record that a restore to a time may lack. Those after the claim may be under way."""
     until_us = min(claimed_us, at_us or claimed_us)
     return [content.name for content in folder.unrecorded(at_us) if content.modified_us <= until_us]
@@ -252,14 +273,17 @@ def listed(names: list[str], most: int = 10) -> str:
     return ", ".join(names[:most]) + (f" and {len(names) - most:,} more" if len(names) > most else "")
 
 
-def _around(folder: Folder, at_us: int | None) -> tuple[int, int]:
+def around(spans: Callable[[], Iterable[Span]], at_us: int | None) -> tuple[int, int]:
     """For a key that is not there at a time: when it was deleted before, and when it is stored after; 0 for never."""
-    files = [one for slot in folder.slots.values() for one in slot]
-    stored = [one.time_us for one in files if isinstance(one, Record) and not one.is_marker]
-    earlier = [time_us for time_us in stored if at_us is None or time_us <= at_us]
-    ends = (one.time_us for one in files if earlier and one.time_us > max(earlier))
-    ended_us = min((time_us for time_us in ends if at_us is None or time_us <= at_us), default=0)
-    return ended_us, min(set(stored) - set(earlier), default=0)
+    stored_us = began_us = 0
+    for file, _, _ in spans():
+        if isinstance(file, Record) and not file.is_marker:
+            if at_us is None or file.time_us <= at_us:
+                stored_us = max(stored_us, file.time_us)
+            else:
+                began_us = min(began_us or file.time_us, file.time_us)
+    ends = (file.time_us for file, _, _ in spans() if 0 < stored_us < file.time_us)
+    return min((time_us for time_us in ends if at_us is None or time_us <= at_us), default=0), began_us
 
 
 def _lacking(what: str, ended_us: int, began_us: int, emptied_us: int) -> NotFound:

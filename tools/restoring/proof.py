@@ -12,17 +12,18 @@ from collections.abc import Iterator
 from contextlib import closing
 
 from peer.backup.target.ciphers import Cipher
-from peer.backup.target.folders import Folder
-from peer.backup.target.inventory import REMOVED, lines_of, state_of
+from peer.backup.target.inventory import state_of
 from peer.backup.target.inventory_check import Listed, Loss
-from peer.backup.target.names import Content, Record, is_area
+from peer.backup.target.listings import Span
+from peer.backup.target.names import Record, is_area
 from peer.backup.target.records import Described
 from peer.errors import AtollError, Unavailable
 from tools.clikit.exits import DEGRADED, DONE, PARTLY
 from tools.clikit.output import clean, count_text, emit_one, size_text
-from tools.clikit.parallel import Tally, run_parallel
+from tools.clikit.parallel import Tally, pages, run_parallel
 from tools.clikit.progress import Steps, Transfers
 from tools.clikit.session import note
+from tools.restoring.history import History
 from tools.restoring.plan import doubts_about, exactly, label_of, size_of, unrecorded, when
 from tools.restoring.shortfall import NAMED_MOST, limits_of, search, text_of
 from tools.restoring.source import Damaged, Source
@@ -44,6 +45,7 @@ class Proof:
     def _begin(self) -> None:
         self._keys = self._bytes = self._found = 0
         self._findings: list[str] = []
+        self._last_listed = ""
 
     def run(self, share: float | None) -> int:
         """Read this share of the keys, or a sample as the cluster's check does. Return the exit code."""
@@ -53,9 +55,11 @@ class Proof:
                 if isinstance(found, Loss):
                     self._find(text_of(found))
                 else:
-                    self._keys += 1
+                    is_new = found.folder.name != self._last_listed  # a long folder comes in pieces
+                    self._last_listed = found.folder.name
+                    self._keys += is_new
                     self._bytes += sum(entry.size for entry in found.folder.entries.values())
-                    steps.advance(1)
+                    steps.advance(is_new)
 
             self._say = steps.say
             check = search(self._source, (), take, self._begin)
@@ -75,33 +79,30 @@ class Proof:
         self._report(list(limits), doubts, check.inventory and check.inventory.time_us)
         return DEGRADED if self._found else PARTLY if doubts else DONE
 
-    def _look_at(self, folder: Folder) -> Folder:
+    def _look_at(self, history: History) -> History:
         """Note what the listing shows to be missing or cut short. It is no snapshot, so such a folder is listed again."""
-        if doubted := [record for record in self._needed(folder) if not folder.holds(record)]:
-            folder = self._source.folder(folder.name)
-        for record in doubted:
-            if record in folder.entries and not folder.holds(record):
-                self._find(f"{_label(record)}: the target has lost a file of it, or a part of one")
-        for name in unrecorded(folder, None, self._claimed_us):
+        if doubted := {record for record, span in self._needed(history) if not span.folder.holds(record)}:
+            history = self._source.history(history.name)
+            for file, _, folder in history.spans():
+                if isinstance(file, Record) and file in doubted and not folder.holds(file):
+                    self._find(f"{_label(file)}: the target has lost a file of it, or a part of one")
+        for name in unrecorded(history, None, self._claimed_us):
             self._unrecorded += 1
-            self._say(clean(f"atoll: {label_of(folder.name)}: {name} has no record"))
-        return folder
+            self._say(clean(f"atoll: {label_of(history.name)}: {name} has no record"))
+        return history
 
-    def _needed(self, folder: Folder) -> list[Record]:
+    def _needed(self, history: History) -> Iterator[tuple[Record, Span]]:
         """The records of all states that are kept, but for those that were written again."""
-        lines = list(lines_of(folder))
-        following = [state_of(file) for file, _ in lines[1:]] + [REMOVED]
-        return [
-            file
-            for (file, line), state in zip(lines, following, strict=True)
-            if isinstance(file, Record)
-            if not line.until_us or (line.until_us > self._pruned_us and state != line.state)
-        ]
+        for span in history.spans():
+            is_kept = span.until_us > self._pruned_us and state_of(span.following) != state_of(span.file)
+            if isinstance(span.file, Record) and (is_kept or span.following is None):
+                yield span.file, span
 
-    def _is_lost(self, folder: Folder, record: Record) -> bool:
-        """False if it was pruned after it was listed. Pruning deletes a record before its content."""
-        replaced_us = dict(lines_of(folder))[record].until_us or max(self._claimed_us, 1)
-        return record in self._source.folder(folder.name).entries or replaced_us > self._source.pruned_us()
+    def _lost(self, name: str, replaced_us: dict[Record, int]) -> set[Record]:
+        """Those that were not pruned after they were listed. Pruning deletes a record before its content."""
+        listed = {span.file for span in self._source.history(name).spans() if span.file in replaced_us}
+        pruned_us = self._source.pruned_us()
+        return {record for record, time_us in replaced_us.items() if record in listed or time_us > pruned_us}
 
     def _read(self, share: float) -> None:
         with Transfers("read", "key") as progress:
@@ -121,40 +122,44 @@ class Proof:
                         self._find(finding)
             self._read_keys, self._read_bytes, self._unread = tally.done, progress.moved, tally.failed
 
-    def _drawn(self, count: int) -> Iterator[Folder]:
+    def _drawn(self, count: int) -> Iterator[History]:
         """Look at all keys, and yield so many, each with the same chance; more if keys were added meanwhile."""
         left = self._keys
         for area in filter(is_area, self._source.areas()):
-            for listed in self._source.folders(f"{area}/"):
-                folder = self._look_at(listed)
+            for listed in self._source.histories(f"{area}/"):
+                history = self._look_at(listed)
                 if left <= 0 or random.random() * left < count:
                     count -= 1
-                    yield folder
+                    yield history
                 left -= 1
 
-    def _verify(self, folder: Folder, progress: Transfers) -> list[str]:
+    def _verify(self, history: History, progress: Transfers) -> list[str]:
         """Return what is damaged. Raises for a file that cannot be read now, unless damage was found."""
-        records = list(filter(folder.holds, self._needed(folder)))
-        item = progress.begin(label_of(folder.name), sum(map(size_of, records)))
+
+        def held() -> Iterator[tuple[Record, int]]:
+            return ((one, span.until_us) for one, span in self._needed(history) if span.folder.holds(one))
+
+        item = progress.begin(label_of(history.name), sum(size_of(record) for record, _ in held()))
         errors: list[tuple[Record, AtollError]] = []
-        contents: set[Content | None] = {None}
-        for record, described in zip(records, self._source.describe(records), strict=True):
-            try:
-                if not isinstance(described, Described):
-                    raise described
-                item.moved(record.sent.size)
-                if record.content not in contents:
-                    contents.add(record.content)
-                    for block in self._source.content(record, described):
-                        item.moved(len(block))
-            except AtollError as error:
-                errors.append((record, error))
+        damaged: dict[Record, int] = {}
+        content = None  # records that share one follow each other
+        for page in map(dict, pages(held())):
+            for record, described in zip(page, self._source.describe(list(page)), strict=True):
+                try:
+                    if not isinstance(described, Described):
+                        raise described
+                    item.moved(record.sent.size)
+                    if record.content not in (None, content):
+                        content = record.content
+                        for block in self._source.content(record, described):
+                            item.moved(len(block))
+                except AtollError as error:
+                    errors.append((record, error))
+                    if isinstance(error, Damaged):
+                        damaged[record] = page[record] or max(self._claimed_us, 1)
         item.end(worked=True)
-        found = [
-            f"{_label(one)}: {error}"
-            for one, error in errors
-            if isinstance(error, Damaged) and self._is_lost(folder, one)
-        ]
+        lost = self._lost(history.name, damaged) if damaged else set()
+        found = [f"{_label(record)}: {error}" for record, error in errors if record in lost]
         if not found and (others := [error for _, error in errors if not isinstance(error, Damaged)]):
             raise others[0]
         return found

@@ -7,9 +7,8 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
 from itertools import groupby
-from typing import Any, NamedTuple
+from typing import Any
 
-from peer.backup.target.folders import Folder
 from peer.backup.target.names import ACCOUNTS, BUCKETS, Record, prefix_of
 from peer.backup.target.records import Described
 from peer.client.methods.restoring import EntryResult
@@ -27,7 +26,8 @@ from peer.errors import (
 from ring.levels import SHARES_LEVEL
 from tools.clikit.parallel import Tally, run_parallel
 from tools.clikit.progress import Item, Transfers
-from tools.restoring.plan import Part, Plan, Scope, label_of, listed, size_of, unrecorded
+from tools.restoring.history import History
+from tools.restoring.plan import Found, Part, Plan, Scope, label_of, listed, size_of, unrecorded
 from tools.restoring.source import Damaged, Source
 
 BATCH, BATCH_BYTES = 200, 1 << 20
@@ -53,14 +53,6 @@ BEFORE_BUCKETS, AFTER_BUCKETS = (b"1", b"2", b"3"), (b"4",)
 
 class GaveUp(Unavailable):
     """The cluster or the target has not answered many times in a row."""
-
-
-class Found(NamedTuple):
-    """A version as the names at the target show it."""
-
-    record: Record
-    current: bool
-    held: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -176,7 +168,7 @@ class Restore:
 
     def _accounts(self, turns: Sequence[bytes], *, dry: bool = False) -> None:
         for turn in turns:
-            for batch in _batches(self._found(self._source.folders(prefix_of(ACCOUNTS, turn + b"/")))):
+            for batch in _batches(self._found(self._source.histories(prefix_of(ACCOUNTS, turn + b"/")))):
                 versions = [
                     Version(one, described, entry_of(described))
                     for one, described in self._described(batch, None)
@@ -373,19 +365,19 @@ class Restore:
                     progress.expect(-1, -size_of(found.record))
             yield versions
 
-    def _found(self, folders: Iterable[Folder]) -> Iterator[Found]:
-        for folder in folders:
-            records = folder.at(self._plan.at_us)
-            if lost := unrecorded(folder, self._plan.at_us, self._claimed_us):
-                newest = records[-1].content if records else None
+    def _found(self, histories: Iterable[History]) -> Iterator[Found]:
+        for history in histories:
+            newest = None
+            for version in self._plan.versions(history):
+                newest = version.record.content
+                yield version
+            if lost := unrecorded(history, self._plan.at_us, self._claimed_us):
                 is_older = newest is not None and newest.name < max(lost)  # names begin with their time
                 self._doubt(
-                    f"{label_of(folder.name)}: {listed(lost, 1)} has no record, and is not restored; either the target "
+                    f"{label_of(history.name)}: {listed(lost, 1)} has no record, and is not restored; either the target "
                     "has lost the record, or the object was deleted while it was being copied"
                     + ("; the key gets an older version in its place" if is_older else "")
                 )
-            for record in records:
-                yield Found(record, record is records[-1], folder.holds_content(record))
 
     def _described(self, batch: list[Found], progress: Transfers | None) -> Iterator[tuple[Found, Described]]:
         for found, read in zip(batch, self._source.describe([one.record for one in batch]), strict=True):

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import tempfile
 import threading
-from collections.abc import AsyncIterator, Awaitable, Generator, Iterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterator, Sequence
 from concurrent.futures import CancelledError
 from contextlib import contextmanager, suppress
+from pathlib import Path
 from typing import TypeVar
 
 from peer.backup.target import marks, records
@@ -14,15 +16,17 @@ from peer.backup.target.ciphers import PLAIN, Cipher
 from peer.backup.target.folders import Folder, folders_in, read_folder
 from peer.backup.target.interruptions import Interruption, interruption_at
 from peer.backup.target.inventory_check import InventoryCheck, Listed, Loss
+from peer.backup.target.listings import Lister
 from peer.backup.target.names import Record
 from peer.backup.target.opening import open_to_read
 from peer.backup.target.records import Described
 from peer.backup.target.store import Address, Credentials, TargetError
 from peer.errors import AtollError, Corrupt, Denied, Invalid, NotFound, Unavailable
+from tools.restoring.history import History
 
 T = TypeVar("T")
 RECORDS_AT_ONCE = 16
-FOLDERS_A_PAGE = 100
+FOLDERS_A_PAGE, FILES_A_PAGE = 100, 1000
 EARLIER = "the store keeps versions of its files, so give --target-at with a time before they were deleted or changed"
 _KINDS: dict[str, type[AtollError]] = {
     **dict.fromkeys(("keys", "forbidden"), Denied),
@@ -47,6 +51,7 @@ class Source:
         self.address, self.target_at_us = address, target_at_us
         self._credentials = credentials
         self._store = open_to_read(address, credentials, target_at_us)
+        self._lister = Lister(self._store, _spool())
         self._cipher = PLAIN
         self.stopped = threading.Event()
         self._loop = asyncio.new_event_loop()
@@ -135,16 +140,26 @@ class Source:
         return [name.removesuffix("/") for name in self._wait(self._store.folders(""))]
 
     def folder(self, name: str) -> Folder:
+        """All in memory: for an object, use `history`."""
         return self._wait(read_folder(self._store, name))
 
     def folders(self, prefix: str) -> Iterator[Folder]:
-        for page in self._each(_pages(folders_in(self._store, prefix))):
+        for page in self._each(_pages(folders_in(self._store, prefix), lambda folder: len(folder.entries))):
             yield from page
+
+    def history(self, name: str) -> History:
+        return History(self._wait(self._lister.read(name)), self._each)
+
+    def histories(self, prefix: str) -> Iterator[History]:
+        listings = self._lister.of(self._store.list(prefix))
+        for page in self._each(_pages(listings, lambda listing: listing.files)):
+            yield from (History(listing, self._each) for listing in page)
 
     def check_inventory(self, prefixes: Sequence[str]) -> tuple[InventoryCheck, Iterator[Listed | Loss]]:
         """A check that has chosen its inventory, and what it finds."""
-        self._wait((check := InventoryCheck(self._store, prefixes)).open())
-        return check, (one for page in self._each(_pages(check.run())) for one in page)
+        self._wait((check := InventoryCheck(self._store, prefixes, lister=self._lister)).open())
+        pages = _pages(check.run(), lambda one: len(one.folder.entries) if isinstance(one, Listed) else 1)
+        return check, (one for page in self._each(pages) for one in page)
 
     def describe(self, wanted: Sequence[Record]) -> list[Described | AtollError]:
         """Read records, several at a time; return for each what it says, or why it cannot be read."""
@@ -209,13 +224,21 @@ class Source:
             raise _usual(error) from error
 
 
-async def _pages(folders: AsyncIterator[T]) -> AsyncIterator[list[T]]:
-    page = []
+def _spool() -> Path | None:
+    try:
+        return Path(tempfile.gettempdir())
+    except FileNotFoundError:  # as in a read-only container
+        return None
+
+
+async def _pages(folders: AsyncIterator[T], files_of: Callable[[T], int]) -> AsyncIterator[list[T]]:
+    page, files = [], 0
     async for folder in folders:
         page.append(folder)
-        if len(page) == FOLDERS_A_PAGE:
+        files += files_of(folder)
+        if len(page) == FOLDERS_A_PAGE or files >= FILES_A_PAGE:
             yield page
-            page = []
+            page, files = [], 0
     yield page
 
 

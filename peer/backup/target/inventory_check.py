@@ -21,7 +21,7 @@ from blake3 import blake3
 from peer.backup.target import inventory
 from peer.backup.target.folders import Folder
 from peer.backup.target.inventory import REMOVED, Inventory, Line, lines_of, state_of
-from peer.backup.target.listings import Lister
+from peer.backup.target.listings import Lister, Span
 from peer.backup.target.marks import read_pruned_us
 from peer.backup.target.names import is_area, is_folder
 from peer.backup.target.store import Entry, Store, TargetError
@@ -88,7 +88,7 @@ class _Expected:
 class InventoryCheck:
     """Call `open`, then `run`. `prefixes` are as for `Store.list`, and none lies in another; by default all areas.
     `pause` is awaited between small steps. `renews`: the lines of `Listed` go into a new inventory. With a
-    `lister`, a long folder is `Listed` window by window."""
+    `lister`, a long folder is `Listed` in pieces, which are windows if it `renews`."""
 
     def __init__(
         self, store: Store, prefixes: Sequence[str] = (), pause: Callable[[], Awaitable[None]] | None = None,
@@ -177,7 +177,11 @@ class InventoryCheck:
                 yield page
 
         async for listing in self._lister.of(pages()):
-            if _is_in(listing.name, share, shares):
+            is_due = _is_in(listing.name, share, shares)
+            if is_due and listing.in_memory is None and not self._renews:
+                async for spans in listing.spans():
+                    yield Listed(spans[0].folder, list(filter(self._is_kept, map(_line_of, spans))))
+            elif is_due:
                 again = await self._lister.read(listing.name) if listing.name in split else None
                 async for folder in listing.windows():
                     still = await again.window(folder.slots) if again else folder
@@ -228,6 +232,10 @@ class InventoryCheck:
         assert self.inventory is not None
         is_first = before is None or before.modified_us >= self.inventory.time_us
         return is_first and line.time_us <= self.pruned_us and not line.lost
+
+
+def _line_of(span: Span) -> Line:
+    return Line(span.file.folder, span.file.slot, span.file.time_us, state_of(span.file), span.until_us)
 
 
 def _is_in(folder: str, share: int, shares: int) -> bool:

@@ -11,10 +11,10 @@ import asyncio
 import secrets
 import sqlite3
 import weakref
-from collections.abc import AsyncIterator, Callable, Collection, Iterable, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final, NamedTuple, TypeVar
 
 import msgspec
 
@@ -28,6 +28,7 @@ WINDOW: Final = 1000
 """The records and removals of a window; more if its last slot has more."""
 DEADLINE_S: Final = 600.0
 """For one query, which may read the whole database."""
+_NEVER_US: Final = 1 << 62
 _SCRATCH: Final = "backup-listing-{}.tmp"
 _SCHEMA: Final = """
     pragma journal_mode = off; pragma synchronous = off;
@@ -46,11 +47,39 @@ _RECORDS: Final = f"{_RECORDS_OF_TIME} and content = contents.name"
 T = TypeVar("T")
 
 
+class Span(NamedTuple):
+    """A record or removal. It is the state of its slot until the time of the `following` one."""
+
+    file: Record | Gone
+    following: Record | Gone | None
+    folder: Folder
+    """Has the entries of the file and of its content, but perhaps no others."""
+
+    @property
+    def until_us(self) -> int:
+        return self.following.time_us if self.following else 0
+
+    def covers(self, time_us: int | None) -> bool:
+        """Whether it is of the state at this time, or of the newest (FOLDER-1)."""
+        if time_us is None:
+            return self.following is None
+        return self.file.time_us <= time_us and (self.following is None or time_us < self.until_us)
+
+
+def spans_of(folder: Folder) -> Iterator[Span]:
+    """The null slot first, then the others from the oldest version on; each in the order of time."""
+    for slot in sorted(folder.slots, key=lambda slot: "" if slot == NULL else slot):
+        files = folder.slots[slot]
+        for file, following in zip(files, [*files[1:], None], strict=True):
+            yield Span(file, following, folder)
+
+
 class Listing:
     """One that is held in memory: its only window is the folder."""
 
     def __init__(self, folder: Folder) -> None:
         self._folder = folder
+        self.in_memory: Folder | None = folder
         self.name = folder.name
         self.files = len(folder.entries)
         self._struck: set[str | int] = set()
@@ -68,6 +97,10 @@ class Listing:
     async def windows(self) -> AsyncIterator[Folder]:
         """Each slot is in one, with all its files."""
         yield self._folder
+
+    async def spans(self) -> AsyncIterator[list[Span]]:
+        """`spans_of` in pages. Unlike a window, a page may end within a slot. Its spans share their `folder`."""
+        yield list(spans_of(self._folder))
 
     async def total(self, measure: Callable[[Folder], int]) -> int:
         """The sum over all windows."""
@@ -90,11 +123,10 @@ class Listing:
         """The next slots, in order; none at the end."""
         return sorted(slot for slot in self._folder.slots if slot > after and slot not in self._struck)
 
-    async def unrecorded(self, after: Content | None = None) -> list[Content]:
+    async def unrecorded(self, after: Content | None = None, time_us: int | None = None) -> list[Content]:
         """The next of `Folder.unrecorded`; none at the end."""
-        return (
-            [] if after else [one for one in self._folder.unrecorded() if one.modified_us not in self._struck]
-        )
+        contents = [] if after else self._folder.unrecorded(time_us)
+        return [content for content in contents if content.modified_us not in self._struck]
 
     async def orphans(self, horizon: Horizon, after: str = "") -> list[str]:
         """The next of `Folder.orphans`, in order; none at the end."""
@@ -119,6 +151,7 @@ class _Spilled(Listing):
 
     def __init__(self, name: str, directory: Path) -> None:
         super().__init__(Folder(name))
+        self.in_memory = None
         self._path = directory / _SCRATCH.format(secrets.token_hex(8))
         self._db: sqlite3.Connection | None = None
         self._discard: Callable[[], object] = tuple
@@ -161,16 +194,30 @@ class _Spilled(Listing):
             yield await self.window(slots)
             after = slots[-1]
 
+    async def spans(self) -> AsyncIterator[list[Span]]:
+        within = "(changes.slot, changes.time_us) > (?, ?) and (changes.slot, changes.time_us) <= (?, ?)"
+        query = f"select slot, time_us from changes where {within} order by slot, time_us limit {WINDOW}"
+        before_null, after_null = (NULL, -1), (NULL, _NEVER_US)
+        page: list[Span] = []
+        for after, end in ((before_null, after_null), (("", 0), before_null), (after_null, ("~", 0))):
+            while places := await self._each(list[tuple[str, int]], query, [(*after, *end)]):
+                entries = await self._with_contents(within, [(*after, *places[-1])])
+                following = list(spans_of(Folder(self.name, entries)))
+                if page:
+                    if page[-1].file.slot == following[0].file.slot:
+                        page[-1] = page[-1]._replace(following=following[0].file)
+                    yield page
+                page, after = following, places[-1]
+        if page:
+            yield page
+
     async def total(self, measure: Callable[[Folder], int]) -> int:
         return sum([measure(window) async for window in self.windows()])
 
     async def window(self, slots: Iterable[str], *, latest: bool = False) -> Folder:
         last = "select ifnull(max(time_us), 0) from changes where slot = ? and size >= 0 and ?"
         wanted = f"changes.slot = ? and changes.time_us >= ({last})"
-        query = f"""select name, size, listed_us from changes where {wanted} union all
-            select c.name, c.size, c.listed_us from changes cross join contents c
-            where {wanted} and c.time_us = content_us and c.name = content"""
-        entries = await self._entries(query, [2 * (slot, slot, latest) for slot in sorted(set(slots))])
+        entries = await self._with_contents(wanted, [(slot, slot, latest) for slot in sorted(set(slots))])
         folder = Folder(self.name, (entry for entry in entries if entry.size >= 0))
         for slot, files in Folder(self.name, (entry for entry in entries if entry.size < 0)).slots.items():
             folder.slots.setdefault(slot, []).extend(files)
@@ -187,12 +234,13 @@ class _Spilled(Listing):
         query = "select distinct slot from changes where slot > ? and not struck order by slot limit ?"
         return await self._texts(query, after, WINDOW)
 
-    async def unrecorded(self, after: Content | None = None) -> list[Content]:
-        replaced = f"""select ifnull(max(time_us), 0) from changes where slot = '{NULL}'
-            or version is null and not exists (select 1 from contents own where own.slot = changes.slot)"""
+    async def unrecorded(self, after: Content | None = None, time_us: int | None = None) -> list[Content]:
+        replaced = f"""select ifnull(max(time_us), 0) from changes where time_us <= ? and (slot = '{NULL}'
+            or version is null and not exists (select 1 from contents own where own.slot = changes.slot))"""
         where = f"""not struck and not exists ({_RECORDS_OF_TIME}) and time_us > ({replaced})
-            and not exists (select 1 from changes where slot = contents.slot)"""
-        return await self._contents(after.name if after else "", where)
+            and not exists (select 1 from changes where slot = contents.slot and time_us <= ?)"""
+        until_us = _NEVER_US if time_us is None else time_us
+        return await self._contents(after.name if after else "", where, until_us, until_us)
 
     async def orphans(self, horizon: Horizon, after: str = "") -> list[str]:
         following = "select min(time_us) from changes where time_us > contents.time_us"
@@ -219,6 +267,12 @@ class _Spilled(Listing):
         query = f"select name from contents where time_us >= ? and name > ? and {where} order by time_us, name limit ?"
         names = await self._texts(query, from_us, self._short(after), *values, WINDOW)
         return Folder(self.name, (Entry(self.name + name, 0, 0) for name in names)).contents
+
+    async def _with_contents(self, wanted: str, values: Sequence[tuple[object, ...]]) -> list[Entry]:
+        query = f"""select name, size, listed_us from changes where {wanted} union all
+            select c.name, c.size, c.listed_us from changes cross join contents c
+            where {wanted} and c.time_us = content_us and c.name = content"""
+        return await self._entries(query, [2 * one for one in values])
 
     async def _entries(self, query: str, values: Sequence[Sequence[object]]) -> list[Entry]:
         rows = await self._each(list[tuple[str, int, int]], query, values)
