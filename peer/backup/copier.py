@@ -85,6 +85,8 @@ class Synced(NamedTuple):
     witnesses: tuple[str, ...] = ()
     """The first and the last file that were written. Without any, the folder's newest if it is recent: its writer may
     have died, or got no answer."""
+    changed_us: int | None = None
+    """When the key got the first state that this call has copied or found copied; None if that is not known."""
 
 
 class Damage(NamedTuple):
@@ -130,6 +132,7 @@ class _Job:
         self.distrusted = distrusted
         self.files = self.size = self.listed = self.broken = 0
         self.witnesses: tuple[str, ...] = ()
+        self.changed_us: int | None = None
 
     def wrote(self, name: str, size: int) -> None:
         self.witnesses = (self.witnesses[0], name) if self.files else (name,)
@@ -212,7 +215,7 @@ class Copier:
         `distrusted`: names of files that count as missing, or that may still arrive (COPIER-4)."""
         job = _Job(area, deletions, after_us, distrusted)
         settled = await self._sync(job, key, noted)
-        return Synced(job.files, job.size, settled, job.listed, job.witnesses)
+        return Synced(job.files, job.size, settled, job.listed, job.witnesses, job.changed_us)
 
     async def sync_folders(
         self,
@@ -291,7 +294,12 @@ class Copier:
             listing = await self.lister.read(name)  # COPIER-1
             files, job.listed = job.files, listing.files
             try:
-                written = await self._write(job, key, listing, await job.area.page(key, noted), noted)
+                page = await job.area.page(key, noted)
+                written = await self._write(job, key, listing, page, noted)
+                if not copied:
+                    job.changed_us = page.changed_us or max(
+                        (item.changed_us for item in page.items), default=None
+                    )
                 copied = True
                 if job.files == files:
                     job.witnesses = job.witnesses or await self._recent(listing)

@@ -35,6 +35,8 @@ class Page(NamedTuple):
 
     items: list[Item]
     next: bytes | None = None
+    changed_us: int = 0
+    """When the key last changed, also by a removal; 0 if only its items tell."""
 
 
 class Changed(Unavailable):
@@ -69,6 +71,6 @@ async def items_of(
     """All versions that exist throughout, each once."""
     start: bytes | None = b""
     while start is not None:
-        items, start = await area.page(key, noted, start)
+        items, start, _ = await area.page(key, noted, start)
         for item in items:
             yield item

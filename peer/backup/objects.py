@@ -89,7 +89,8 @@ class BucketArea:
                 under, payload = ballots.get(history.row_of(Row.of(head)), (NONE, None))
                 version, under = Version(head, None), under if payload == head.encode() else NONE
             items.append(await self._item(known, key, version, min(now_us, counter_of(under) or now_us)))
-        return Page(items, end)
+        latest = max([ballot, *(under for under, _ in ballots.values())])
+        return Page(items, end, min(now_us, counter_of(latest)))
 
     async def _chosen(self, known: Bucket, row: bytes, noted: bytes) -> tuple[bytes, bytes | None]:
         """Return ballot and payload of a row once no accept up to the ballot `noted` can change it any more."""

@@ -35,6 +35,9 @@ class Options:
     """(bytes, number): a peer copies this number of keys at once that have up to so many bytes."""
     batched: tuple[int, ...] = (224, 62)
     """For the first lanes: how many more keys a peer is given if the target is a folder, to fill its batches."""
+    cover_waits: int = 30
+    cover_wait_s: float = 60.0
+    """How often the wait for an exact round begins again, and the least length of each (COVER-3)."""
 
 
 DEFAULT = Options()

@@ -54,6 +54,7 @@ class OrderDone(Record, code=DONE):
     settled: bool
     listed: int | None = None  # how many files its folder had
     witnesses: Sequence[str] | None = None
+    changed_us: int | None = None  # as in `Synced`
 
 
 class OrderLarger(Record, code=LARGER):
@@ -231,7 +232,9 @@ class BackupWorker(Worker):
                 synced = await target.sync(
                     area, order.key, order.by_folder, noted, order.distrusted, session.after_us
                 )
-            outcome = OrderDone(synced.files > 0, synced.settled, synced.listed, synced.witnesses)
+            outcome = OrderDone(
+                synced.files > 0, synced.settled, synced.listed, synced.witnesses, synced.changed_us
+            )
             self.did()
             self.last_error = ""
         except LeftOut:
@@ -274,13 +277,13 @@ class _InLane:
     async def page(
         self, key: bytes, noted: Mapping[bytes, bytes] = NOTHING_NOTED, start: bytes = b""
     ) -> Page:
-        items, following = await self._area.page(key, noted, start)
-        lane = lane_of(self._options, sum(item.size or 0 for item in items), len(items))
+        page = await self._area.page(key, noted, start)
+        lane = lane_of(self._options, sum(item.size or 0 for item in page.items), len(page.items))
         if lane > self._lane:
             raise _Larger(lane)
         read = self._gently if self._lane else self._at_once
-        items = [item._replace(content=item.content and partial(read, item.content)) for item in items]
-        return Page(items, following)
+        items = [item._replace(content=item.content and partial(read, item.content)) for item in page.items]
+        return page._replace(items=items)
 
     async def _at_once(self, content: Callable[[], AsyncIterator[bytes]]) -> AsyncIterator[bytes]:
         async with self._reads:

@@ -5,6 +5,7 @@ These decide:
 claims        when the backup is complete: the state machine
 events        its events and actions
 continuity    whether the journals have missed a change
+coverage      which removals a claim covers, and which times are exact
 pace          how often a claim is written and stored
 witnesses     the files by which a target shows that it has not gone back
 

@@ -31,6 +31,7 @@ from peer.backup.worker import (
 from peer.base.backoff import Backoff
 from peer.errors import AtollError
 from peer.replication import messages
+from peer.replication.ballot import counter_of
 from peer.replication.env import Cancellable
 from peer.replication.quorum import ask
 from peer.replication.record import Array
@@ -66,6 +67,8 @@ class Job:
     sent: Sequence[tuple[bytes, bytes]] = ()
     sent_watchers: int = 0
     """How much of `noted` and `watchers` the present run answers for."""
+    first_us: int = 0
+    """The time of the first change that needs it; 0 if that is not known."""
 
     def distrust(self, names: Sequence[str]) -> None:
         before = [name for name in self.order.distrusted if name not in names][-DISTRUSTED_MOST:]
@@ -100,10 +103,11 @@ class Backlog:
         self, replica: Replica, options: Options, name: str, setting: bytes,
         peers_for: Callable[[int | None], Sequence[str]], terms: Callable[[], tuple[int, int]],
         ended: Callable[[bool, Sequence[str]], None], batched: Callable[[int], int] = lambda _: 0,
+        copied: Callable[[Job, OrderDone], None] = lambda *_: None,
     ) -> None:  # fmt: skip
         """`peers_for(partition)`: who can sync its keys, the best first. `terms()`: the bytes a second that each busy
-        peer may send, and the claim. `ended(wrote, witnesses)` is called for each job that is done. `batched`: as
-        `Target.batched`."""
+        peer may send, and the claim. `ended(wrote, witnesses)` is called for each job that is done, and `copied` before
+        it. `batched`: as `Target.batched`."""
         self._replica = replica
         self._env = replica.env
         self._options = options
@@ -112,6 +116,7 @@ class Backlog:
         self._terms = terms
         self._ended = ended
         self._batched = batched
+        self._copied = copied
         self._jobs: dict[tuple[str, bytes, bool], Job] = {}
         self._resting: set[tuple[str, bytes, bool]] = set()
         self._peers: dict[str, _Peer] = {}
@@ -162,14 +167,17 @@ class Backlog:
         """Have a key synced by a reading that begins from now on. Keys with `noted` rows go first. Return False if there
         is no room."""
         job, self._latest = self._jobs.get(order[:3]), max(self._latest, round)
+        first_us = counter_of(min(noted.values())) if noted else 0
+        first_us = first_us if first_us <= self._env.wall_us() else 0
         if job is None:
             if len(self._jobs) >= self._options.backlog and watcher is None:
                 return False
-            job = self._jobs[order[:3]] = Job(order, partition, round, urgent=bool(noted))
+            job = self._jobs[order[:3]] = Job(order, partition, round, urgent=bool(noted), first_us=first_us)
             self.hold(round)
             self._queue(job)
         else:
             self._once_more(job, round)
+            job.first_us = min(job.first_us, first_us)
             job.distrust(order.distrusted)
         for row, ballot in (noted or {}).items():
             job.noted[row] = max(ballot, job.noted.get(row, b""))
@@ -292,6 +300,7 @@ class Backlog:
                     job.again = self._latest + 1
                 if done.wrote and done.listed is not None:
                     self._rest(job.order[:3], done.listed)
+                self._copied(job, done)
                 self._done(job, done.wrote, done.witnesses or ())
                 continue
             job.again = None
@@ -341,6 +350,7 @@ class Backlog:
                     del job.noted[row]
             order = job.order._replace(lane=0, distrusted=job.order.distrusted if job.watchers else ())
             again = Job(order, job.partition, job.again, job.noted, True, watchers=job.watchers)
+            again.first_us = job.first_us
             self._jobs[order[:3]] = again
             self.hold(again.round)
             self._queue(again)

@@ -25,7 +25,7 @@ from peer.backup.records import Backup, Progress
 from peer.backup.target.folders import Folder
 from peer.backup.target.interruptions import prune_interruptions
 from peer.backup.target.listings import MAX_FILES, Listing
-from peer.backup.target.marks import ROOT, Pruning, thin_claims
+from peer.backup.target.marks import ROOT, Pruning, read_cover, thin_claims
 from peer.backup.target.names import BUCKETS, Content, folder_of, key_of, parse
 from peer.backup.target.store import TargetError
 from peer.backup.worker import Order, lane_of
@@ -229,6 +229,7 @@ class Comparison:
                 target.store, cautious_us, target.backup.keep_s, one_clock=bool(target.backup.machine)
             )
             pruning.spared = self._lead.witnesses
+            await self._spare_uncovered(pruning)
             await self._stock.before_pruning(pruning.horizon)
         sums = array("Q", bytes(8 * self._options.groups))
         differing = [area for area in await self._areas() if await self._differs(area, sums, pruning)]
@@ -247,6 +248,16 @@ class Comparison:
         if unlisted := await self._copied.unlisted(self._at_target):
             await self._withdraw()
             raise Unlisted(label_of(unlisted[0]), len(unlisted) - 1)
+
+    async def _spare_uncovered(self, pruning: Pruning) -> None:
+        """BACKUP-7."""
+        covered_us = (await read_cover(self._target.store, self._env.wall_us())).covered_us
+        if covered_us < pruning.horizon.named_us:
+            pruning.horizon = pruning.horizon._replace(named_us=covered_us)
+            if order := self._lead.backlog.oldest():
+                self.pruning_refused = (
+                    f"deleted files may only have been renamed, and {label_of(order)} is not copied yet"
+                )
 
     async def _areas(self) -> list[str]:
         """The catalog, the buckets that are covered, and those at the target that are wanted and gone."""

@@ -12,10 +12,11 @@ from typing import Any, Final, Self, assert_never
 
 from peer.backup.instance import Target
 from peer.backup.leader import events
-from peer.backup.leader.backlog import Backlog
+from peer.backup.leader.backlog import Backlog, Job
 from peer.backup.leader.changes import Change, Changes
 from peer.backup.leader.claims import Claims, State
 from peer.backup.leader.comparison import Comparison, Plan, plan_due
+from peer.backup.leader.coverage import ALL_BUCKETS, Coverage
 from peer.backup.leader.interruptions import Interruptions
 from peer.backup.leader.register import Deposed, Register, take_lead
 from peer.backup.leader.rounds import Host, Rounds, lacking
@@ -24,10 +25,11 @@ from peer.backup.leader.unlisted import Unlisted
 from peer.backup.leader.watch import Watch
 from peer.backup.records import Progress
 from peer.backup.target import marks
-from peer.backup.target.names import key_of
-from peer.backup.worker import OF_ALL_KEYS, Order, paused_on
+from peer.backup.target.names import ACCOUNTS, BUCKETS, key_of
+from peer.backup.worker import OF_ALL_KEYS, Order, OrderDone, paused_on
 from peer.base.backoff import Backoff
 from peer.errors import AtollError
+from peer.replication.ballot import counter_of
 from peer.replication.keys import partition_in
 
 log = logging.getLogger(__name__)
@@ -51,8 +53,11 @@ class Leader:
         self.register = Register(host, stored, self._hurry)
         self.backlog = Backlog(
             host.replica, host.options, target.backup.name, target.setting, self._peers_for, self._terms, self._synced,
-            target.batched,
+            target.batched, self._copied,
         )  # fmt: skip
+        self._coverage = Coverage(host.options)
+        self._has_cover = False
+        self._round_us = 0
         self.troubles = Troubles(self._env, self.backlog, stored.failing)
         self._rounds = Rounds(host, target.scope, self.claims, changes, self._tell, self._order)
         self._watch = Watch(host.replica, host.options, target, stored.witnesses, self._tell)
@@ -128,6 +133,8 @@ class Leader:
             self.troubles.show("pause", "paused", paused_on(self._replica))
             return
         self.troubles.ended("pause")
+        self._round_us = self._env.wall_us()
+        self._coverage.begin(self.number + 1, self._round_us, self.claims.claimable(None))
         if ended := await self._rounds.read():
             if why := lacking(ended):
                 self.troubles.show("peers", "peers", why)
@@ -139,6 +146,7 @@ class Leader:
     def _order(self, change: Change) -> bool:
         for comparison in self.comparisons:
             comparison.touch(change.order)
+        self._coverage.noted(self.number, counter_of(change.ballot))
         return self.backlog.add(
             change.order, partition_in(change.row), self.number, {change.row: change.ballot}
         )
@@ -164,6 +172,14 @@ class Leader:
         busy = len(self.backlog.busy() | ({self._replica.me} if reads else set()))
         limit = self._target.backup.bytes_per_s
         return limit and max(1, limit // max(1, busy))
+
+    def _copied(self, job: Job, done: OrderDone) -> None:
+        area, changed_us = job.order.area, done.changed_us or self._env.wall_us()
+        if area != ACCOUNTS:
+            bucket = key_of(job.order.folders()[0])[1].decode(errors="replace") if area == BUCKETS else area
+            self._coverage.copied(bucket, job.round, job.first_us, changed_us)
+        if done.wrote and changed_us > self._round_us:
+            self.claims.pace.owe(self.number + 1)
 
     def _synced(self, wrote: bool, witnesses: Sequence[str]) -> None:
         self._watch.note(witnesses)
@@ -192,14 +208,28 @@ class Leader:
             await marks.try_writing(self._target.store)
             troubles.wrote()
         if not self._target.held:  # BACKUP-3
-            await self._interruptions.mark(self.backlog.first_round())
-            await self._tell(
-                events.KeysCopied(self.backlog.first_round(), self._env.now(), bool(troubles.lasting))
-            )
+            await self._claim_copied()
+
+    async def _claim_copied(self) -> None:
+        claims, coverage = self.claims, self._coverage
+        self._has_cover &= bool(claims.complete_us)  # the target may have gone back
+        if not self._has_cover and claims.claimable(self.backlog.first_round()):
+            coverage.cover = await marks.read_cover(self._target.store, self._env.wall_us())
+            self._has_cover = True
+        await self._interruptions.mark(self.backlog.first_round())
+        open_round = self.backlog.first_round()
+        done = claims.claimable(open_round)
+        if done and open_round is None and coverage.awaits_next(done[-1]):
+            return
+        coverage.advance(done, self._env.wall_us())
+        await self._tell(events.KeysCopied(open_round, self._env.now(), bool(self.troubles.lasting)))
 
     async def _write_claim(self, round: events.Round) -> None:
-        if not await self._watch.write_claim(round.time_us, self.changes.left_out):
+        cover = self._coverage.cover
+        if not await self._watch.write_claim(round.time_us, self.changes.left_out, cover):
             return
+        if cover.covered_us < round.time_us:
+            self.claims.pace.owe(round.number + 1)
         self.troubles.wrote()
         await self._tell(events.Written(round, now_s := self._env.now()))
         if now_s - self._thinned_s >= THIN_S:
@@ -262,9 +292,11 @@ class Leader:
         areas = ", ".join(sorted(plan.areas)) or "everything"
         log.info("backup %s: comparing %s with its target (%s)", self._target.backup.name, areas, plan.why)
         comparison = Comparison(self._replica, self._options, self._target, self, plan)
-        self.comparisons[comparison] = self._env.spawn(self._compare(comparison), "backup comparison")
+        self.comparisons[comparison] = self._env.spawn(
+            self._compare(comparison, self.number), "backup comparison"
+        )
 
-    async def _compare(self, comparison: Comparison) -> None:
+    async def _compare(self, comparison: Comparison, began_in: int) -> None:
         """Run a comparison to its end; after a failure, from its start."""
         what, pause_s = comparison.plan.why, 0.0
         while True:
@@ -276,6 +308,8 @@ class Leader:
                     await self._watch.has_witnesses()
                 await comparison.run()
                 if comparison.plan.fills:
+                    if comparison.plan.areas != {ACCOUNTS}:  # COVER-1
+                        self._coverage.copied(ALL_BUCKETS, began_in, 0, self._env.wall_us())
                     # The claim is to lie after the deletions without a tombstone, which bear the present time.
                     await self.next_round()
                 await comparison.abort_uploads(alone=lambda: len(self.comparisons) == 1)

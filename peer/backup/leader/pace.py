@@ -30,7 +30,7 @@ class Pace:
         """This leader's last claim at the target."""
         self._idle_s = options.compare_s
         self._stored_in, self._stored = 0, _trust(stored._asdict())
-        self.written_in = self._wanted_in = -1
+        self.written_in = self._wanted_in = self._owed_in = -1
         self._written_s = -math.inf
         self._early_s = 0.0
         """By how much the latest claims together came sooner than one in CLAIM_S."""
@@ -40,12 +40,18 @@ class Pace:
         if self._wanted_in <= self.written_in:
             self._wanted_in = round
 
+    def owe(self, round: int) -> None:
+        """Have this round or a later one written, as if a file had been copied in it."""
+        self._owed_in = max(self._owed_in, round)
+
     def wants_written(self, round: Round, now_s: float) -> bool:
         if self.written_in < self._wanted_in <= round.number:
             return True
         age_s = now_s - self._written_s
         is_quiet = round.number > self.changed_in and self._early_s < (QUIET_CLAIMS - 1) * CLAIM_S
-        is_owed = self.written_in < self.copied_in and age_s >= (QUIET_CLAIM_S if is_quiet else CLAIM_S)
+        is_owed = self.written_in < max(self.copied_in, self._owed_in) and age_s >= (
+            QUIET_CLAIM_S if is_quiet else CLAIM_S
+        )
         return is_owed or age_s >= self._idle_s
 
     def written(self, round: Round, now_s: float) -> None:

@@ -43,7 +43,9 @@ class Watch:
             self.witnesses.note(name, self._env.now())
             self._new_witness_s = min(self._new_witness_s, self._env.now())
 
-    async def write_claim(self, time_us: int, left_out: Sequence[str]) -> bool:
+    async def write_claim(
+        self, time_us: int, left_out: Sequence[str], cover: marks.Cover | None = None
+    ) -> bool:
         """Return False if the target has gone back."""
         target = self._target
         await target.guard(self._options.guard_s)
@@ -51,7 +53,7 @@ class Watch:
             return False
         earlier = self.witnesses.names()
         await target.lineage.advance(time_us)
-        name = await marks.claim(target.store, time_us, target.backup.buckets, left_out)
+        name = await marks.claim(target.store, time_us, target.backup.buckets, left_out, cover)
         if not await self.has_witnesses():  # it went back just now, and may have got the claim afterwards
             with suppress(AtollError):
                 await target.store.delete(name)

@@ -35,6 +35,9 @@ CLAIMED_US: Final = 3 * DAY_US
 """While a backup is complete, each time has a claim less than this before it, also after thinning."""
 REFUSALS_MOST: Final = 100
 """After so many refused deletes in a row, one pruning tries no more."""
+MAX_BUSY: Final = 8
+COVER_BYTES: Final = 768
+"""A cover is padded to this size, because `thin_claims` tells claims of other buckets by their sizes."""
 
 _WRITERS, _KEEP, _SALTS = f"{ROOT}writers/", f"{ROOT}keep/", f"{ROOT}salts/"
 CLAIMS, _PRUNED = f"{ROOT}complete/", f"{ROOT}pruned/"
@@ -69,6 +72,21 @@ def encrypted_bucket(name: str) -> str:
     return f"the encrypted bucket {name}"
 
 
+class Cover(NamedTuple):
+    """What a claim says of removals (BACKUP-7). A time of 0 is unknown."""
+
+    covered_us: int = 0
+    """A content that lost its name later may have been moved to one that is not copied yet."""
+    exact_us: int = 0
+    """The last time of which the target has every key as it was just then."""
+    others_us: int = 0
+    """The same for the buckets that are not in `busy`, which has their own times."""
+    busy: tuple[tuple[str, int], ...] = ()
+
+    def exact_for(self, bucket: str) -> int:
+        return dict(self.busy).get(bucket, self.others_us)
+
+
 class Claim(NamedTuple):
     """The backup was complete up to `time_us` (BACKUP-1)."""
 
@@ -92,6 +110,7 @@ class _Salt(Formatted):
 class _Claim(Formatted):
     buckets: tuple[str, ...]
     left_out: tuple[str, ...]
+    cover: Cover | msgspec.UnsetType = msgspec.UNSET
 
 
 class Marks(NamedTuple):
@@ -330,9 +349,17 @@ async def take_over(store: Store, cipher: Cipher, *, salt: bytes, cluster: str, 
     return marks
 
 
-async def claim(store: Store, time_us: int, buckets: Iterable[str] = (), left_out: Iterable[str] = ()) -> str:
+async def claim(
+    store: Store,
+    time_us: int,
+    buckets: Iterable[str] = (),
+    left_out: Iterable[str] = (),
+    cover: Cover | None = None,
+) -> str:
     """Say at the target that the backup is complete up to a time. Return the file's name."""
-    data = msgspec.json.encode(_Claim(FORMAT, tuple(buckets), tuple(left_out)))
+    data = msgspec.json.encode(_Claim(FORMAT, tuple(buckets), tuple(left_out), cover or msgspec.UNSET))
+    if cover:
+        data += b" " * (COVER_BYTES - len(msgspec.json.encode(cover)))
     await store.put(_claim_name(time_us), data + b"\n")
     return _claim_name(time_us)
 
@@ -349,6 +376,21 @@ async def try_writing(store: Store) -> None:
 
 async def read_claims(store: Store, at_us: int | None = None) -> Claims | None:
     """None if the first copy has never been complete."""
+    return (await _read_claims(store, at_us))[0]
+
+
+async def read_cover(store: Store, now_us: int) -> Cover:
+    """That of the last claim, but for those that a wrong clock has dated in the future. A claim of a version before 0.21.0
+    counts as covering its time; a damaged one covers nothing."""
+    try:
+        return (await _read_claims(store, now_us))[1]
+    except TargetError as error:
+        if error.cause not in ("damaged", "archived"):
+            raise
+        return Cover()
+
+
+async def _read_claims(store: Store, at_us: int | None) -> tuple[Claims | None, Cover]:
     for attempts_left in (2, 1, 0):
         first_us, last_us, best_us = -1, -1, -1
         async for time_us, _, _ in _timed(store, CLAIMS, r"\.json"):
@@ -365,8 +407,9 @@ async def read_claims(store: Store, at_us: int | None = None) -> Claims | None:
             if error.cause != "missing" or not attempts_left:  # else it was thinned out just now
                 raise
         else:
-            return Claims(first_us, last_us, Claim(best_us, said.buckets, said.left_out))
-    return None
+            cover = said.cover if isinstance(said.cover, Cover) else Cover(best_us)
+            return Claims(first_us, last_us, Claim(best_us, said.buckets, said.left_out)), cover
+    return None, Cover()
 
 
 async def thin_claims(store: Store, pruned_us: int = 0, spared: Callable[[], Sequence[str]] = tuple) -> None:

@@ -46,7 +46,7 @@ RELEASED: dict[type[Record], tuple[str, str, str]] = {
     m.Missing: ("08", "", ""),
     m.Failed: ("09", "code text", ""),
     m.NoRoom: ("", "cause", "for_good"),
-    OrderDone: ("02", "wrote settled", "listed witnesses"),
+    OrderDone: ("02", "wrote settled", "listed witnesses changed_us"),
     OrderLarger: ("03", "lane", ""),
     OrderFailed: ("04", "cause text", "in_doubt"),
 }
