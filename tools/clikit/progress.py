@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self
 
-from peer.base.pace import STEADY, Pace
+from peer.base.pace import STEADY, Forecast, Pace
 from peer.base.words import rate_text, seconds_text
 from tools.clikit.output import clean, count_text, size_text, write
 from tools.clikit.session import note
@@ -130,10 +130,12 @@ class Transfers(_Screen):
 
     in_bytes = True
 
-    def __init__(self, verb: str, thing: str = "object") -> None:
-        """`verb`: what is done to each `thing`, in the past tense, as in "stored"."""
+    def __init__(self, verb: str, thing: str = "object", *, counted: bool = False) -> None:
+        """`verb`: what is done to each `thing`, in the past tense, as in "stored". `counted`: the totals will not grow,
+        so the time left is shown for any mixture of sizes."""
         super().__init__(verb, description="total")
         self._thing = thing
+        self._forecast = Forecast() if counted else None
         self._files = 0
         self._bytes = 0
         self.moved = 0
@@ -192,6 +194,14 @@ class Transfers(_Screen):
         tail = more + (f", {failed} failed" if failed else "")
         files = count_text(self.done, self._thing) if self.done else "nothing"
         self.say(f"{self.verb} {files}, {size_text(self.moved)} in {self.took_s:.1f} s ({rate}){tail}")
+
+    def _left(self, size: int, files: int) -> str:
+        if self._forecast is not None:
+            with self._lock:
+                left_s = self._forecast.left_s(time.monotonic(), (self.moved, self.done), (size, files))
+            if left_s:
+                return f"about {seconds_text(left_s)} left"
+        return super()._left(size, files)
 
     def _count(self) -> None:
         """Show how many files are done: in the bar of the total, or without bars in a line if one is due."""

@@ -44,21 +44,12 @@ BRIEF_VERSIONS, BRIEF_BYTES = 100, 100_000_000
 """Up to this much is restored so soon that a warning at the end is enough."""
 
 
-class Command:
-    """One restore: says what the backup is, asks, restores, and says what is left to do."""
+class Survey:
+    """Says what a backup has of a time, and collects the doubts about it. `restore`, `ls` and `get` begin with this."""
 
-    def __init__(
-        self, source: Source, identities: Cipher | None, at: datetime | None, files: list[str]
-    ) -> None:
-        """`files`: the options that give `atoll backup add` the keys and authorities of the source."""
+    def __init__(self, source: Source, identities: Cipher | None, at: datetime | None) -> None:
         self._source = source
         self._marks = source.open(identities)
-        how = (
-            ["--encrypt-to", identities.opens[self._marks.marker.fingerprint]] if identities else ["--plain"]
-        )
-        reach = ["--to", str(source.address), *(() if source.address.folder else files)]
-        reach += ["--local"] if is_local(source.address.endpoint) else []
-        self._take_over = shlex.join(["atoll", "backup", "add", "NAME", *reach, *how, "--confirm"])
         at_us = None if at is None else us_of(at)
         self._claims = source.claims(at_us)
         self._plan = Plan(source, at_us, self._claims)
@@ -75,15 +66,7 @@ class Command:
     def look(self, named: tuple[str, str] | None, into: tuple[str, str] | None, tenant: str = "") -> None:
         """Count what is to be restored, and print it."""
         self._plan.tenant = tenant
-        with Steps("listed") as steps:
-            scopes = self._plan.scopes_of(*named) if named else []
-            claimed_us = self._claims.last_us if self._claims else 0
-            shortfall = Shortfall(
-                self._source, scopes, self._plan.at_us, claimed_us, lambda: steps.advance(1)
-            )
-        _tell(shortfall.lines())
-        self._lost = shortfall.count
-        self._doubts += shortfall.doubts()
+        self._doubt_losses(named)
         with Steps("counted") as steps:
             if named is None:
                 self._plan.take_everything(lambda: steps.advance(1))
@@ -100,6 +83,87 @@ class Command:
         if self._claims is not None:
             self._doubts += not_copied(self._claims.at, (part.scope.bucket for part in self._plan.parts))
         _tell(self._amounts())
+
+    def _doubt_losses(self, named: tuple[str, str] | None) -> None:
+        with Steps("listed") as steps:
+            scopes = self._plan.scopes_of(*named) if named else []
+            claimed_us = self._claims.last_us if self._claims else 0
+            shortfall = Shortfall(
+                self._source, scopes, self._plan.at_us, claimed_us, lambda: steps.advance(1)
+            )
+        _tell(shortfall.lines())
+        self._lost = shortfall.count
+        self._doubts += shortfall.doubts()
+
+    def _doubt_pruning(self) -> None:
+        """Call it at the end: pruning may have overtaken the command."""
+        at_us = self._plan.at_us
+        if at_us is not None and self._marks.pruned_us <= at_us < (pruned_us := self._source.pruned_us()):
+            self._doubts += doubts_about(at_us, self._claims, pruned_us)
+
+    def _warnings(self) -> list[str]:
+        return [f"warning: {doubt}" for doubt in self._doubts]
+
+    def _about(self) -> Iterator[str]:
+        how = "not encrypted" if self._marks.marker.fingerprint == "plain" else "encrypted"
+        yield f"backup at {self._source.address}, {how}"
+        if self._source.target_at_us is not None:
+            yield f"  as the target was on {when(self._source.target_at_us)}"
+        if self._claims is not None:
+            yield f"  complete up to {when(self._claims.last_us)}"
+            first_us = max(self._claims.first_us, self._marks.pruned_us)
+            yield (
+                f"  goes back to {when(first_us)}"
+                if first_us <= self._claims.last_us
+                else "  has no earlier state"
+            )
+            if self._claims.at.buckets:
+                yield f"  covers only the buckets {listed(list(self._claims.at.buckets))}"
+            yield from (f"  leaves out {what}" for what in self._claims.at.left_out)
+        if self._plan.at_us is not None:
+            yield f"as of {when(self._plan.at_us)}:"
+
+    def _amounts(self) -> Iterator[str]:
+        def text(amount: Amount) -> str:
+            versions = (
+                f" in {count_text(amount.versions, 'version')}" if amount.versions != amount.objects else ""
+            )
+            return f"{count_text(amount.objects, 'object')}{versions}, {size_text(amount.size)} at the target"
+
+        plan, total = self._plan, Amount()
+        for number, part in enumerate(plan.parts):
+            scope, amount = part.scope, part.amount
+            total = Amount(
+                total.objects + amount.objects, total.versions + amount.versions, total.size + amount.size
+            )
+            where = (
+                f", into {scope.destination}/{scope.below or scope.name}" if scope.into or scope.below else ""
+            )
+            if number < BUCKETS_SHOWN:
+                yield f"{scope}: {text(amount)}{where}"
+            if part.ended_us and not amount.objects:
+                yield f"  its objects were deleted; for the state before that, give {at_option(part.ended_us - 1)}"
+        if plan.everything:
+            accounts = count_text(plan.accounts, "record")
+            yield f"in all: {count_text(len(plan.parts), 'bucket')}, {text(total)}; {accounts} of accounts"
+        if plan.deleted:
+            yield f"deleted, and so not restored: {listed(plan.deleted)}; name one to learn the --at that has it"
+
+
+class Command(Survey):
+    """One restore: says what the backup is, asks, restores, and says what is left to do."""
+
+    def __init__(
+        self, source: Source, identities: Cipher | None, at: datetime | None, files: list[str]
+    ) -> None:
+        """`files`: the options that give `atoll backup add` the keys and authorities of the source."""
+        super().__init__(source, identities, at)
+        how = (
+            ["--encrypt-to", identities.opens[self._marks.marker.fingerprint]] if identities else ["--plain"]
+        )
+        reach = ["--to", str(source.address), *(() if source.address.folder else files)]
+        reach += ["--local"] if is_local(source.address.endpoint) else []
+        self._take_over = shlex.join(["atoll", "backup", "add", "NAME", *reach, *how, "--confirm"])
 
     def run(self, client: Client, jobs: int, dry_run: bool) -> int:
         """Restore, or only list; return the exit code."""
@@ -148,7 +212,7 @@ class Command:
                 confirm(f"Replace {count_text(due.counts['replace'], 'object')}?")
         if is_wider:
             confirm("Restore for the new readers?")
-        with Transfers("restored", "version") as progress, Records(progress.write) as records:
+        with Transfers("restored", "version", counted=True) as progress, Records(progress.write) as records:
             client.on_trouble(progress.say)
             work = Restore(plan, client, jobs, progress.say, claimed_us)
             work.on_restored = lambda version: records.add(_row(version), version.name)
@@ -164,16 +228,10 @@ class Command:
                 raise
             progress.summary(work.tally.failed, f", {progress.same:,} there already" if progress.same else "")
         _tell(work.take_notes())
-        if plan.at_us is not None and self._marks.pruned_us <= plan.at_us < (
-            pruned_us := self._source.pruned_us()
-        ):
-            self._doubts += doubts_about(plan.at_us, self._claims, pruned_us)  # it has overtaken this restore
+        self._doubt_pruning()
         _tell(self._ending(work))
         partly = plan.everything or bool(work.damaged or only_current)
         return work.tally.exit_code(partly=partly) or (PARTLY if work.doubts or self._doubts else DONE)
-
-    def _warnings(self) -> list[str]:
-        return [f"warning: {doubt}" for doubt in self._doubts]
 
     def _ask_writer(self, client: Client) -> None:
         """If this cluster writes the backup, go by what it knows: how far it has written the target, and up to when
@@ -200,51 +258,6 @@ class Command:
             )
         elif self._at is not None and backup.copied_up_to is not None and backup.copied_up_to >= self._at:
             self._doubts.remove(TOO_LATE)
-
-    def _about(self) -> Iterator[str]:
-        how = "not encrypted" if self._marks.marker.fingerprint == "plain" else "encrypted"
-        yield f"backup at {self._source.address}, {how}"
-        if self._source.target_at_us is not None:
-            yield f"  as the target was on {when(self._source.target_at_us)}"
-        if self._claims is not None:
-            yield f"  complete up to {when(self._claims.last_us)}"
-            first_us = max(self._claims.first_us, self._marks.pruned_us)
-            yield (
-                f"  goes back to {when(first_us)}"
-                if first_us <= self._claims.last_us
-                else "  has no earlier state"
-            )
-            if self._claims.at.buckets:
-                yield f"  covers only the buckets {listed(list(self._claims.at.buckets))}"
-            yield from (f"  leaves out {what}" for what in self._claims.at.left_out)
-        if self._plan.at_us is not None:
-            yield f"as of {when(self._plan.at_us)}:"
-
-    def _amounts(self) -> Iterator[str]:
-        def text(amount: Amount) -> str:
-            versions = (
-                f" in {count_text(amount.versions, 'version')}" if amount.versions != amount.objects else ""
-            )
-            return f"{count_text(amount.objects, 'object')}{versions}, {size_text(amount.size)} at the target"
-
-        plan, total = self._plan, Amount()
-        for number, part in enumerate(plan.parts):
-            scope, amount = part.scope, part.amount
-            total = Amount(
-                total.objects + amount.objects, total.versions + amount.versions, total.size + amount.size
-            )
-            where = (
-                f", into {scope.destination}/{scope.below or scope.name}" if scope.into or scope.below else ""
-            )
-            if number < BUCKETS_SHOWN:
-                yield f"{scope}: {text(amount)}{where}"
-            if part.ended_us and not amount.objects:
-                yield f"  its objects were deleted; for the state before that, give {at_option(part.ended_us - 1)}"
-        if plan.everything:
-            accounts = count_text(plan.accounts, "record")
-            yield f"in all: {count_text(len(plan.parts), 'bucket')}, {text(total)}; {accounts} of accounts"
-        if plan.deleted:
-            yield f"deleted, and so not restored: {listed(plan.deleted)}; name one to learn the --at that has it"
 
     def _again(self) -> str:
         same = "" if self._plan.at_us is None else f", with {at_option(self._plan.at_us)}"

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import random
 from collections.abc import Callable
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.base.pace import LONG_S, Pace
+from peer.base.pace import LONG_S, Forecast, Pace
 from tools.clikit import progress
 
 
@@ -64,3 +65,43 @@ def test_a_stall_after_hours_ends_the_estimate_within_a_few_steps() -> None:
 def test_what_was_done_before_a_restart_is_soon_left_out_of_the_rate() -> None:
     told = estimates(lambda at: 100 - at if at else 4096, 100)
     assert min(told) < 15 and all(left_s == pytest.approx(100 - at) for at, left_s in told.items())
+
+
+SMALL, LARGE = [1000] * 10_000, [50_000_000] * 40
+
+
+@pytest.mark.parametrize(("bytes_a_s", "files_a_s"), [(100e6, 200), (5e6, 80)])
+@pytest.mark.parametrize(
+    "sizes", [SMALL, [0] * 9000, LARGE, SMALL + LARGE, LARGE + SMALL, 2 * (SMALL + LARGE)]
+)
+def test_a_forecast_comes_soon_and_learns_what_files_and_bytes_cost(
+    sizes: list[int], bytes_a_s: float, files_a_s: float
+) -> None:
+    forecast, rng, now_s, moved, total = Forecast(), random.Random(1), 0.0, 0, sum(sizes)
+    ratios = []
+    for done, size in enumerate(sizes[:-1], 1):
+        now_s += (size / bytes_a_s + 1 / files_a_s) * rng.uniform(0.8, 1.2)
+        moved += size
+        left_s = forecast.left_s(now_s, (moved, done), (total - moved, len(sizes) - done))
+        assert left_s or now_s < 20
+        if left_s and (true_s := (total - moved) / bytes_a_s + (len(sizes) - done) / files_a_s) > 5:
+            ratios.append(left_s / true_s)
+    assert 1 / 5 < min(ratios) <= max(ratios) < 5 and 0.7 < ratios[-1] < 1.4
+
+
+@pytest.mark.parametrize("terminal", [False, True])
+def test_a_counted_transfer_of_small_files_before_a_large_one_shows_its_end(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], terminal: bool
+) -> None:
+    now = [0.0]
+    monkeypatch.setattr(progress.time, "monotonic", lambda: now[0])
+    monkeypatch.setenv("TERM", "xterm")
+    monkeypatch.setenv("COLUMNS", "80")
+    monkeypatch.setattr("sys.stderr.isatty", lambda: terminal)
+    with progress.Transfers("restored", counted=True) as transfers:
+        transfers.expect(60_000, 10**8)
+        for _ in range(1100):
+            now[0] += 0.01
+            with transfers.begin("small", 10) as item:
+                item.moved(10)
+    assert "about 10 min left" in capsys.readouterr().err
