@@ -44,6 +44,21 @@ class History:
         if null:
             yield null
 
+    def current(self, time_us: int | None) -> tuple[Record, Span] | None:
+        """The last of `at`, unless that is a delete marker."""
+        last = max(self.at(time_us), key=lambda version: version[0].version, default=None)
+        return None if last is None or last[0].is_marker else last
+
+    def copy_of(self, version: str) -> Record | None:
+        """The newest record of exactly this version, of whatever time; if possible one whose content the target holds."""
+        copies = (
+            (folder.holds(file), file.time_us, file)
+            for file, _, folder in self.spans()
+            if isinstance(file, Record) and file.version == version
+        )
+        best = max(copies, key=lambda copy: copy[:2], default=None)
+        return best[2] if best else None
+
     def unrecorded(self, time_us: int | None) -> list[Content]:
         """As `Folder.unrecorded`."""
         if (folder := self._listing.in_memory) is not None:

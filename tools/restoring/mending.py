@@ -105,15 +105,9 @@ def _mend(source: Source, client: Client, one: Row, progress: Transfers, dry_run
 
 
 def _copy_of(source: Source, one: Row) -> tuple[Record, Described]:
-    """The newest record of exactly this version whose content the target holds, of whatever time."""
-    copies = (
-        (file, folder.holds(file))
-        for file, _, folder in source.history(folder_of(one["bucket"], one["key"].encode())).spans()
-        if isinstance(file, Record) and file.version == one["place"]
-    )
-    if (best := max(copies, key=lambda copy: (copy[1], copy[0].time_us), default=None)) is None:
+    record = source.history(folder_of(one["bucket"], one["key"].encode())).copy_of(one["place"])
+    if record is None:
         raise NotFound("the backup does not have this version")
-    record = best[0]
     (described,) = source.describe([record])
     if isinstance(described, AtollError):
         raise described

@@ -94,11 +94,13 @@ class Amount:
     versions: int = 0
     size: int = 0
     """As at the target, where encryption adds a little."""
+    current_size: int = 0
 
     def add(self, versions: Iterable[Found]) -> None:
         for version in versions:
             self.objects += version.current and not version.record.is_marker
             self.versions += 1
+            self.current_size += size_of(version.record) if version.current else 0
             self.size += size_of(version.record)
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import tempfile
 import threading
+import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterator, Sequence
 from concurrent.futures import CancelledError
 from contextlib import contextmanager, suppress
@@ -96,6 +97,9 @@ class Source:
         with self._hinting():
             return self._wait(marks.read_claims(self._store, at_us))
 
+    def cover(self) -> marks.Cover:
+        return self._wait(marks.read_cover(self._store, time.time_ns() // 1000))
+
     def interruption_at(self, at_us: int) -> Interruption | None:
         return self._wait(interruption_at(self._store, at_us))
 
@@ -138,6 +142,9 @@ class Source:
 
     def areas(self) -> list[str]:
         return [name.removesuffix("/") for name in self._wait(self._store.folders(""))]
+
+    def subfolders(self, prefix: str) -> list[str]:
+        return self._wait(self._store.folders(prefix))
 
     def folder(self, name: str) -> Folder:
         """All in memory: for an object, use `history`."""
