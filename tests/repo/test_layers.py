@@ -242,7 +242,15 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     "tools.container.keys": ("tools.cli", "tools.clikit", "peer.errors", "peer.base", "peer.storage"),
     **dict.fromkeys(
         ("tools.restoring", "tools.cli.backup.restore"),
-        ("tools", "peer.client", "peer.backup.target", "peer.errors", "peer.base.textfile", "ring.levels"),
+        (
+            "tools",
+            "peer.client",
+            "peer.backup.target",
+            "peer.errors",
+            "peer.base.filetimes",
+            "peer.base.textfile",
+            "ring.levels",
+        ),
     ),
     **dict.fromkeys(  # a dry run says which names and policies the peers would refuse
         ("tools.importing.users", "tools.importing.minio_accounts", "tools.importing.minio_policies"),

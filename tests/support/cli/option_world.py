@@ -123,6 +123,13 @@ HANDED_TO: dict[str, dict[str, Any]] = {
             look=print, run=lambda client, *given: print(given, client.backups())
         ),
     },
+    **{name: {
+        "tools.cli.backup.restore._source": SimpleNamespace(close=int), "tools.cli.backup.restore._identities": "identities",
+        "tools.restoring.browsing.Browsing": SimpleNamespace(buckets=print, objects=lambda *given, **how: print(given, how)),
+        "tools.restoring.fetching.Fetching": SimpleNamespace(
+            choose=lambda *given: SimpleNamespace(folder=given), folder=print
+        ),
+    } for name in ("backup ls", "backup get")},
     "backup check": {
         "tools.cli.backup.restore._source": SimpleNamespace(close=int), "tools.cli.backup.restore._identities": "identities",
         "tools.restoring.proof.Proof": SimpleNamespace(run=print),

@@ -53,6 +53,8 @@ LINES = {
     "sim founding": " | --story", "login": "ann | --sso", "logout": "--profile in", "audit": " | --since 30d",
     "key root": "! | --replace | --off", "recover root": "--data tree",
     "backup restore": "--from /disk | box --from /disk",
+    "backup ls": "--from /disk | box --from /disk",
+    "backup get": "box/a out --from /disk",
     "backup check": "box | --from /disk | !",
     "backup add": "box | box box", "backup status": " | box --wait",
     "profile add": "new --endpoint http://new.invalid", "bucket setting": "box tagging",
@@ -87,6 +89,7 @@ UNSEEN = (
     r"node remove.* --plan.* --confirm",  # only permits
     r"bucket lock (locked|.*--mode).* --enable|bucket lock box.* --no-default",  # it is so already
     r"backup restore.* --(yes|no-input|output)",  # need a backup: test_backup_restore_command.py
+    r"backup (ls|get).* --output",  # need a backup: test_backup_reading.py
     r"backup check --from.* --output",  # needs a backup: test_backup_inventory.py
     r"sim ring --space --seed",  # draws nothing, but was released as accepted
     r"sim registers .* joiners_vote --messages",  # only one peer runs, so there are none

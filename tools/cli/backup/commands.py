@@ -1,4 +1,4 @@
-"""`atoll backup`: copies that the cluster keeps elsewhere. `restore` has a module of its own."""
+"""`atoll backup`: copies that the cluster keeps elsewhere. `restore`, `ls` and `get` are in other modules."""
 
 from __future__ import annotations
 
@@ -19,6 +19,7 @@ from peer.client.methods.backups import BackupInfo
 from peer.client.sync import Client
 from peer.errors import AtollError, Invalid, NotFound
 from tools.cli.backup import text as backup_text
+from tools.cli.backup.reading import get, ls
 from tools.cli.backup.restore import opened, reads_target, restore
 from tools.clikit import candidates
 from tools.clikit.common_options import LIFETIME, Seconds, confirms, connects, current, lists
@@ -89,6 +90,8 @@ def backup() -> None:
 
 
 backup.add_command(restore)
+backup.add_command(ls)
+backup.add_command(get)
 
 
 @backup.command()
@@ -191,7 +194,7 @@ def _place(client: Client, to: str) -> str:
 @lists
 @connects
 def list_backups() -> None:
-    """List the backups."""
+    """List the backups of the cluster. `atoll backup ls` lists the files in one."""
     with _connected() as client:
         every = client.backups()
     emit((one.raw for one in every), backup_text.COLUMNS, lambda row: str(row["name"]))

@@ -118,15 +118,15 @@ def restore(
     from tools.restoring.command import Command
     from tools.restoring.mending import mend
 
-    named = None if wanted is None else split_target(_text(wanted))
-    elsewhere = None if into is None else split_target(_text(into))
+    named = None if wanted is None else split_target(utf8_name(wanted))
+    elsewhere = None if into is None else split_target(utf8_name(into))
     with opened(place, keys, ca, identity, target_at) as (source, identities):
         if damaged:
             source.open(identities)
             with connect() as client:
                 return mend(source, client, named, jobs, dry_run)
         work = Command(source, identities, at, _options_of_add(keys, ca))
-        work.look(named, elsewhere, _text(tenant or ""))
+        work.look(named, elsewhere, utf8_name(tenant or ""))
         with connect() as client:
             return work.run(client, jobs, dry_run)
 
@@ -141,7 +141,7 @@ def _options_of_add(keys: Path | None, ca: str | None) -> list[str]:
     return words
 
 
-def _text(name: str) -> str:
+def utf8_name(name: str) -> str:
     if name != name.encode(errors="replace").decode():
         raise Invalid(f"{clean(name)} is not UTF-8, as the names of all buckets and objects are")
     return name

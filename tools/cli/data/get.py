@@ -93,12 +93,12 @@ def _single(source: str, target: str | None, version: str | None, at: datetime |
         return then.now or (bucket, key), then.version
 
     if target == "-":
-        with connect() as client, explain_folder(client, bucket, key), _explain_broken_pipe(source):
+        with connect() as client, explain_folder(client, bucket, key), explain_broken_pipe(source):
             name, wanted = locate(client)
             client.get(*name, prefer_owner=True, version=wanted).write_to(sys.stdout.buffer)
             sys.stdout.buffer.flush()
         return 0
-    path = _path_for(key, target)
+    path = path_for(key, target)
     stream = open_stream(path)
     path = through_links(path)
     with (
@@ -113,7 +113,7 @@ def _single(source: str, target: str | None, version: str | None, at: datetime |
             fetch(client, bucket, Fetch(key, [path.name], None, version=wanted, now=name), tree, transfers)
         else:
             download = client.get(*name, prefer_owner=True, version=wanted)
-            with _explain_broken_pipe(source), stream, download:
+            with explain_broken_pipe(source), stream, download:
                 _receive(download, stream, key, transfers)
     if stream is not None:  # which may be stdout, so no record is printed
         transfers.summary()
@@ -129,7 +129,7 @@ def _record(records: Records, bucket: str, key: str, path: Path) -> None:
 
 
 @contextmanager
-def _explain_broken_pipe(source: str) -> Iterator[None]:
+def explain_broken_pipe(source: str) -> Iterator[None]:
     """While an object is written to a pipe: raise an error that says so if the reader closes it too early."""
     try:
         yield
@@ -137,7 +137,7 @@ def _explain_broken_pipe(source: str) -> Iterator[None]:
         raise AtollError(f"{source}: the reader closed the pipe before the end of the object") from None
 
 
-def _path_for(key: str, target: str | None) -> Path:
+def path_for(key: str, target: str | None) -> Path:
     """The file to which a single object is written. If `target` is a folder, ends in `/` or is None (the current
     folder), the file is in that folder and is named after the last part of the key. Otherwise it is `target`. Raises
     UsageError if that part is needed and cannot be a file name."""

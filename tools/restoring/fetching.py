@@ -1,0 +1,188 @@
+"""`atoll backup get`: writes objects of a backup to a local disk, without a cluster."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable, Iterator
+from contextlib import closing
+from pathlib import Path
+from typing import BinaryIO
+
+from peer.backup.target.names import Record, folder_of
+from peer.backup.target.records import Described
+from peer.base.filetimes import modified_ns
+from peer.client.content.files import write_all
+from peer.errors import Invalid, NotFound
+from tools.clikit.exits import PARTLY
+from tools.clikit.localtree import LocalTree, Unmappable, parts_of
+from tools.clikit.output import Records, count_text
+from tools.clikit.parallel import Tally, run_parallel
+from tools.clikit.progress import Transfers
+from tools.restoring.browsing import JOBS, Reading, belongs_to
+from tools.restoring.history import History
+from tools.restoring.plan import Scope, at_option, label_of, listed, size_of, unrecorded, when
+from tools.restoring.source import Damaged
+
+NEEDS_KEY = (
+    "it is encrypted with a key of its client (SSE-C); use `atoll backup restore`, and then that client"
+)
+
+
+class Fetching(Reading):
+    """Call `choose`, then `file` or `folder`. They return the exit code."""
+
+    _version: str | None = None
+
+    def choose(self, bucket: str, name: str, version: str | None) -> Scope:
+        """Say what the name means, and how much that is. Raises NotFound if that is nothing."""
+        self._version = version
+        if version is not None:
+            return Scope(bucket, name, folder=False)
+        self.look((bucket, name), None)
+        if not self._plan.parts:
+            self._end(damaged=True)
+            raise Damaged(f"the target has lost {bucket}/{name}; try an earlier --at, or another backup")
+        part = self._plan.parts[0]
+        if not isinstance(part.bucket, Described):
+            self._doubts.append(
+                f"{part.bucket}, so files of an earlier bucket of this name may be among these"
+            )
+        return part.scope
+
+    def file(self, scope: Scope, target: Path | BinaryIO) -> int:
+        history = self._source.history(folder_of(scope.bucket, scope.name.encode()))
+        record = (
+            history.copy_of(self._version)
+            if self._version is not None
+            else next(self._current([history]), None)
+        )
+        if record is None or record.is_marker or not (described := self._read(scope, record)):
+            raise NotFound(f"the backup has no such file; `atoll backup ls` lists the versions of {scope}")
+        with Transfers("fetched", counted=True) as progress:
+            progress.expect(1, described.size or 0)
+            if isinstance(target, Path):
+                self._refuse_in_backup(target)
+                with LocalTree(target.parent, exact=False) as tree, Records(progress.write) as records:
+                    self._save(record, described, tree, [target.name], progress)
+                    _tell_written(records, scope.bucket, scope.name, target)
+            else:
+                self._write(record, described, target, progress)
+                target.flush()
+        progress.summary(more=f" to the local file {target.absolute()}" if isinstance(target, Path) else "")
+        return self._end()
+
+    def folder(self, scope: Scope, root: Path) -> int:
+        def fetch(record: Record) -> str:
+            """Return the key, or "" if there is nothing to write."""
+            described = self._read(scope, record)
+            if described is None or (described.key.decode() == scope.name and not described.size):
+                return ""
+            relative = (key := described.key.decode()).removeprefix(scope.name)
+            is_folder = not described.size and key.endswith("/")  # how S3 tools mark one
+            parts = parts_of(relative.removesuffix("/") if is_folder else relative)
+            self._refuse_in_backup(root.joinpath(*parts))
+            if is_folder:
+                tree.make_folder(parts)
+                progress.end(None, worked=True)
+            else:
+                self._save(record, described, tree, parts, progress)
+            progress.expect(0, (described.size or 0) - size_of(record))
+            return key
+
+        self._refuse_in_backup(root)
+        amount, damaged = self._plan.parts[0].amount, False
+        with LocalTree(root) as tree, Transfers("fetched", counted=True) as progress:
+            tree.make()
+            progress.expect(amount.objects, amount.current_size)
+            tally = Tally(JOBS, progress.say)
+            wanted = self._current(self._doubting_removals(self._plan.folders(scope)))
+            jobs = run_parallel(wanted, fetch, workers=JOBS, stop=self._source.stop)
+            with closing(jobs), Records(progress.write) as records:
+                for done in jobs:
+                    if key := done.result:
+                        _tell_written(records, scope.bucket, key, root / key.removeprefix(scope.name))
+                    else:
+                        progress.expect(-1, -size_of(done.job))
+                    damaged |= isinstance(done.error, Damaged)
+                    if not tally.count(f"{label_of(done.job.folder)}: not written", done.error):
+                        break
+        progress.summary(tally.failed, f" to the local folder {root.absolute()}")
+        if tally.gave_up:
+            return tally.exit_code()
+        return self._end(damaged=damaged) or (tally.failed and PARTLY)
+
+    def _current(self, histories: Iterable[History]) -> Iterator[Record]:
+        for history in histories:
+            if lost := unrecorded(history, self._plan.at_us, self._claimed_us):
+                self._doubt_record(history, lost)
+            if current := history.current(self._plan.at_us):
+                yield current[0]
+
+    def _doubting_removals(self, histories: Iterable[History]) -> Iterator[History]:
+        """Pass them on, and note those whose content may have moved to a name that the backup lacks (BACKUP-7)."""
+        since_us = max(self._source.cover().covered_us, self._claims.first_us if self._claims else 0)
+        count, named = 0, list[str]()
+        for history in histories:
+            if self._claims and _loses_content(history, since_us, self._plan.at_us):
+                count, named = count + 1, [*named, label_of(history.name)][:3]
+            yield history
+        if count:
+            self._doubts.append(
+                f"the backup may lack the new names of files that were renamed after {when(since_us)}. Deleted or replaced"
+                f" since: {count_text(count, 'file')}, such as {listed(named)};"
+                f" for the state before, give {at_option(since_us)}"
+            )
+
+    def _read(self, scope: Scope, record: Record) -> Described | None:
+        """None if its key lies outside, or in an earlier bucket of that name."""
+        (described,) = self._source.describe([record])
+        if not isinstance(described, Described):
+            raise described
+        if not described.key.startswith(scope.name.encode()):
+            return None
+        if self._version is None and not belongs_to(described, self._plan.parts[0].bucket):
+            return None
+        if described.state.get("envelope"):
+            raise Invalid(NEEDS_KEY)
+        return described
+
+    def _refuse_in_backup(self, path: Path) -> None:
+        folder = self._source.address.folder
+        if folder and Path(os.path.realpath(path)).is_relative_to(os.path.realpath(folder)):
+            raise Unmappable(f"{path} lies in the backup itself; write to another folder")
+
+    def _save(
+        self, record: Record, described: Described, tree: LocalTree, parts: list[str], progress: Transfers
+    ) -> None:
+        part = tree.create(parts)
+        try:
+            self._write(record, described, part.file, progress)
+            stored_s = described.state.get("modified_us", record.time_us) // 10**6
+            part.commit(modified_ns(described.state.get("metadata", {}), stored_s * 10**9))
+        finally:
+            part.discard()
+
+    def _write(self, record: Record, described: Described, file: BinaryIO, progress: Transfers) -> None:
+        with (
+            progress.begin(described.key.decode(), described.size) as item,
+            closing(self._source.content(record, described)) as blocks,
+        ):
+            for block in blocks:
+                write_all(file, memoryview(block))
+                item.moved(len(block))
+
+
+def _loses_content(history: History, since_us: int, at_us: int | None) -> bool:
+    """Whether the key had a content between these times that it has no longer."""
+    if at_us is not None and at_us <= since_us:
+        return False
+    before, now = (current and current[0].version for current in map(history.current, (since_us, at_us)))
+    return before not in (None, now) or any(
+        isinstance(file, Record) and file.content and file.version != now
+        for file, _, _ in history.spans()
+        if since_us < file.time_us <= (at_us or file.time_us)
+    )
+
+
+def _tell_written(records: Records, bucket: str, key: str, path: Path) -> None:
+    records.add({"bucket": bucket, "key": key, "path": str(path.absolute())}, str(path))
