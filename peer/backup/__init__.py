@@ -13,6 +13,7 @@
     instance      one backup on one peer: what it covers, its limit, its right to write
     lineage       notices that the cluster is older than its backup
     copier        syncs, prunes and verifies one key
+    renames       reuses the content that a renamed version has at the target
     items         what is copied: versions of keys in areas
     objects       a bucket as an area
     states        the state of an object's version

@@ -25,6 +25,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from peer.backup.items import NOTHING_NOTED, Area, Changed, Item, Page, items_of
+from peer.backup.renames import RenamedContents
 from peer.backup.target.batches import WRITER
 from peer.backup.target.ciphers import Cipher
 from peer.backup.target.folders import Folder, summand_of
@@ -181,10 +182,13 @@ class Copier:
         since_us: int = 0,
         doubt_us: Callable[[], int] = int,
         spool: Path | None = None,
+        is_damaged: Callable[[], Awaitable[bool]] | None = None,
     ) -> None:
         """`salt` has 32 bytes. `since_us`: when this peer took the backup up. `doubt_us()`: how far its clock may be
-        behind; a claim that is further ahead was made by a wrong clock. `spool`: as for `Lister`."""
+        behind; a claim that is further ahead was made by a wrong clock. `spool`: as for `Lister`. `is_damaged()`:
+        whether a check has found damage at the target (RENAMED-1)."""
         self.lister = Lister(store, spool)
+        self._renamed = RenamedContents(store, self._read_back, is_damaged)
         self._doubt_us = doubt_us
         self._since_us = since_us
         self._env = env
@@ -413,6 +417,8 @@ class Copier:
         if item.size is not None:
             if last is not None and _shares_content(job, folder, last, item):
                 content, sent, plain = last.content, last.content_sent, None
+            elif reused := await self._reuse(job, folder.name, item, last, floor_us):
+                (content, sent), plain = reused, None
             else:
                 content, sent, plain = await self._send(job, folder.name, item, floor_us)
             described = described._replace(hash=plain)
@@ -431,11 +437,28 @@ class Copier:
             raise InDoubt(error, name) from None
         job.wrote(name, len(data))
 
+    def _new_content(self, folder: str, item: Item, floor_us: int) -> Content:
+        nonce = f"{self._env.rng.getrandbits(64):016x}"
+        return Content(folder, min(max(item.modified_us, floor_us), LAST_US), nonce, self._cipher.suffix)
+
+    async def _reuse(
+        self, job: _Job, folder: str, item: Item, last: Record | None, floor_us: int
+    ) -> tuple[Content, Sent] | None:
+        """Write the content of a renamed item without sending it, if that is possible."""
+        is_repair = MAY_BE_LOST in job.distrusted or (last is not None and last.version == item.version)
+        if is_repair or (source := await self._renamed.source_of(item)) is None:  # RENAMED-2
+            return None
+        await self._wait_for(0)  # while the backup is paused
+        content = self._new_content(folder, item, floor_us)
+        if (sent := await self._renamed.duplicate(source, content)) is None:
+            return None
+        job.wrote(content.name, 0)
+        return content, sent
+
     async def _send(self, job: _Job, folder: str, item: Item, floor_us: int) -> tuple[Content, Sent, str]:
         """Write an item's content. Return its name, what was sent, and the hash of the plain bytes."""
         assert item.size is not None
-        nonce = f"{self._env.rng.getrandbits(64):016x}"
-        content = Content(folder, min(max(item.modified_us, floor_us), LAST_US), nonce, self._cipher.suffix)
+        content = self._new_content(folder, item, floor_us)
         plain = sent = Tally()
         blocks = read = plain.through(self._paced(item))
         if self._cipher.suffix:

@@ -19,7 +19,7 @@ from peer.backup.items import NOTHING_NOTED, Area, Page
 from peer.backup.lineage import Lineage
 from peer.backup.objects import BucketArea
 from peer.backup.options import Options
-from peer.backup.records import Backup, unseal
+from peer.backup.records import Backup, BackupTable, unseal
 from peer.backup.target import ciphers
 from peer.backup.target.marks import MARK_BYTES, MARKER, Marks, Writer, read_claimed_us, read_writer
 from peer.backup.target.names import BUCKETS
@@ -88,6 +88,7 @@ class Target:
             since_us,
             self._doubt_us,
             spool,
+            self._is_damaged,
         )
         self.lineage = Lineage(replica, backup, store)
         self.catalog = Catalog(replica, objects, sealer, plain=not backup.recipient, wanted=backup.buckets)
@@ -197,6 +198,10 @@ class Target:
             claimed_us = await read_claimed_us(self.store, now_us + doubt_us)
             self._claimed_us = max(claimed_us, min(self.lineage.confirmed_us, now_us))
             self._offset_s = offset_s
+
+    async def _is_damaged(self) -> bool:
+        progress = await BackupTable(self._replica).progress(self.backup.name)
+        return progress.mending or bool(progress.checked and progress.checked["found"])
 
     def _doubt_us(self) -> int:
         """CLOCK-6, which does not notice a small step."""

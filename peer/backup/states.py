@@ -98,6 +98,12 @@ def state_of(bucket: Bucket, head: Head, parts: list[Part], chunk_bytes: int) ->
     return _without_defaults(msgspec.json.decode(msgspec.json.encode(state)))  # lists for tuples
 
 
+def former_of(state: dict[str, Any]) -> list[Former]:
+    """The former names in the JSON of a state, the latest first."""
+    names = state["origin"][3] if "origin" in state else ()
+    return [Former(bucket, key.encode(), version, older) for bucket, key, version, older in names]
+
+
 def _without_defaults(fields: dict[str, Any]) -> dict[str, Any]:
     """msgspec omits a default by identity, so two peers could differ."""
     return {

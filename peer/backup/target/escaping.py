@@ -49,6 +49,9 @@ class EscapingStore:
     async def put_stream(self, name: str, blocks: AsyncIterator[bytes], size_about: int) -> None:
         await self._store.put_stream(await self._stored(name), blocks, size_about)
 
+    async def duplicate(self, source: str, name: str, size: int) -> None:
+        await self._store.duplicate(await self._stored(source), await self._stored(name), size)
+
     async def get(self, name: str) -> AsyncGenerator[bytes, None]:
         blocks = self._store.get(await self._stored(name))
         try:

@@ -180,9 +180,7 @@ class FolderStore:
         await self.put_stream(name, blocks(), len(data))
 
     async def put_stream(self, name: str, blocks: AsyncIterator[bytes], size_about: int) -> None:
-        # Marks are written under locks, for which all other keys of a lane may be waiting.
-        may_wait = _parts(name)[0] != OWN and os.sysconf("SC_OPEN_MAX") >= BATCH_OPEN_FILES
-        writer = WRITER.get() if may_wait else None
+        writer = _writer_of(name)
         block, ended = await gather(blocks, BLOCK_BYTES)
         async with self._errand("write", name) as errand:
             if ended and writer is None:
@@ -200,6 +198,18 @@ class FolderStore:
             await self._batches.wait_for_room()
             draft.held, errand.holds = errand.held.pop_all(), False
             self._batches.add(draft, unsynced, writer)
+        await self._wait_for_batch(draft, name, writer)
+
+    async def duplicate(self, source: str, name: str, size: int) -> None:
+        """Makes a hard link."""
+        writer = _writer_of(name)
+        async with self._errand("link", name) as errand:
+            draft = await errand.do(self._begin_link, errand.held, source, name, size)
+            if writer is None:
+                await errand.do(self._commit, draft)
+                return
+            draft.held, errand.holds = errand.held.pop_all(), False
+            self._batches.add(draft, 0, writer)
         await self._wait_for_batch(draft, name, writer)
 
     async def _wait_for_batch(self, draft: _Draft, name: str, writer: Writer) -> None:
@@ -386,20 +396,38 @@ class FolderStore:
             return False
         return True
 
-    def _begin(self, held: ExitStack, name: str, block: bytes) -> _Draft:
-        parts = _parts(name)
+    def _incoming(self, held: ExitStack) -> int:
         try:
             incoming = self._descend(held, [OWN])
             _move(incoming, INCOMING, create=True)
         except FileNotFoundError:
             raise self._absent("holds no backup") from None
         self._sweep(incoming)
+        return incoming
+
+    def _begin(self, held: ExitStack, name: str, block: bytes) -> _Draft:
+        parts, incoming = _parts(name), self._incoming(held)
         temporary = secrets.token_hex(16).encode()
         file = os.fdopen(_create(incoming, temporary), "wb")
         held.callback(_unlink, incoming, temporary)
         draft = _Draft(parts, held.enter_context(file), incoming, temporary, held)
         _append(draft, block)
         return draft
+
+    def _begin_link(self, held: ExitStack, source: str, name: str, size: int) -> _Draft:
+        incoming, temporary = self._incoming(held), secrets.token_hex(16).encode()
+        *above, last = _parts(source)
+        with ExitStack() as briefly:
+            file, source_size = self._open(briefly, source)
+            if source_size != size:
+                raise TargetError(f"{self._shown}/{source} has changed its size", "damaged")
+            # With the source's time, pruning and `_sweep` would take the link for an old leftover.
+            os.utime(file.fileno())
+            folder = self._descend(briefly, above)
+            os.link(last, temporary, src_dir_fd=folder, dst_dir_fd=incoming, follow_symlinks=False)
+            held.callback(_unlink, incoming, temporary)
+            file = held.enter_context(os.fdopen(os.dup(file.fileno()), "rb"))
+        return _Draft(_parts(name), file, incoming, temporary, held)
 
     def _commit(self, draft: _Draft) -> None:
         _sync_and_close(draft)
@@ -539,6 +567,12 @@ class FolderStore:
 
 def _parts(name: str) -> list[bytes]:
     return [part.encode() for part in parts_of(name)]
+
+
+def _writer_of(name: str) -> Writer | None:
+    # Marks are written under locks, for which all other keys of a lane may be waiting.
+    may_wait = _parts(name)[0] != OWN and os.sysconf("SC_OPEN_MAX") >= BATCH_OPEN_FILES
+    return WRITER.get() if may_wait else None
 
 
 def _move(folder: int, name: bytes, *, create: bool = False) -> None:

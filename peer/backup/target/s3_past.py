@@ -57,6 +57,9 @@ class PastStore(S3Store):
     async def put_stream(self, name: str, blocks: AsyncIterator[bytes], size_about: int) -> None:
         _refuse()
 
+    async def duplicate(self, source: str, name: str, size: int) -> None:
+        _refuse()
+
     async def delete(self, name: str) -> None:
         _refuse()
 

@@ -45,6 +45,8 @@ HELD_BYTES: Final = 16 << 20
 """A larger body waits in a file."""
 ANSWER_BYTES: Final = 16 << 20
 ERROR_BYTES: Final = 64 << 10
+COPY_SOURCE: Final = "x-amz-copy-source"
+_SIGNED: Final = ("content-md5", "x-amz-")
 
 
 class Body:
@@ -194,7 +196,8 @@ class Bucket:
                     body = await self._all(request, answer, ANSWER_BYTES)
                     if len(body) >= ANSWER_BYTES:
                         raise Fault("the store's answer has no end")
-                    if request.method == "POST" and re.search(rb"<Error[ >]", body):  # after the status 200
+                    may_fail_late = request.method == "POST" or COPY_SOURCE in request.headers
+                    if may_fail_late and re.search(rb"<Error[ >]", body):  # after the status 200
                         raise Refusal.read(answer.status, answer.headers, body).fault(self._now_s())
                     return Answer(answer.headers, body)
             except Fault as fault:
@@ -227,6 +230,10 @@ class Bucket:
                     found.append(data)
                     size += len(data)
         return b"".join(found)
+
+    def path_of(self, name: str) -> str:
+        """The encoded path of a file, or for "" that of the bucket."""
+        return f"/{self._address.bucket}{name and quote(f'/{self._address.prefix}{name}')}"
 
     def failed(self, verb: str, name: str, fault: Fault) -> TargetError:
         """The error for a caller. A store may quote the request, so the keys are taken out of its words."""
@@ -265,14 +272,12 @@ class Bucket:
                 )
 
     def _signed(self, request: Request, region: str) -> tuple[URL, dict[str, str]]:
-        path = f"/{self._address.bucket}"
-        if request.name:
-            path += quote(f"/{self._address.prefix}{request.name}")
+        path = self.path_of(request.name)
         query = "&".join(f"{name}={quote(value, safe='')}" for name, value in sorted(request.query.items()))
         date = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime(self._now_s()))
         signed = {"host": self._host, "x-amz-content-sha256": UNSIGNED, "x-amz-date": date}
-        if "content-md5" in request.headers:
-            signed = {"content-md5": request.headers["content-md5"]} | signed
+        signed |= {name: value for name, value in request.headers.items() if name.startswith(_SIGNED)}
+        signed = dict(sorted(signed.items()))
         names, lines = ";".join(signed), "".join(f"{name}:{value}\n" for name, value in signed.items())
         scope = f"{date[:8]}/{region}/s3/aws4_request"
         text = text_to_sign(date, scope, f"{request.method}\n{path}\n{query}\n{lines}\n{names}\n{UNSIGNED}")

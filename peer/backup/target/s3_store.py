@@ -17,12 +17,17 @@ from xml.etree.ElementTree import Element
 
 from peer.backup.target import s3_requests
 from peer.backup.target.s3_faults import NOT_S3, Fault, time_of
-from peer.backup.target.s3_requests import SLICE_BYTES, Answer, Body, Bucket, Request, pause
+from peer.backup.target.s3_requests import COPY_SOURCE, SLICE_BYTES, Answer, Body, Bucket, Request, pause
 from peer.backup.target.store import Entry, parts_of, whole
 
 PART_BYTES: Final = 8 << 20
 PARTS: Final = 9000
 """How many parts an object of the announced size has at most. S3 allows 10,000."""
+MAX_COPY_BYTES: Final = 5 * 10**9
+"""S3 copies no more in one request."""
+COPY_PART_BYTES: Final = 1 << 30
+SLOW_COPY_BYTES: Final = 256 << 20
+"""What a slow store copies in STALL_S. It may be silent meanwhile."""
 ABORT_S: Final = 5.0
 PAGE: Final = 1000
 EMPTY_PAGES_MOST: Final = 10_000
@@ -69,9 +74,22 @@ class S3Store:
                 await self._complete(name, upload, etags, size)
             except BaseException:
                 if upload:
-                    with suppress(Fault, TimeoutError):
-                        async with asyncio.timeout(ABORT_S):
-                            await self._bucket.ask(Request("DELETE", name, {"uploadId": upload}))
+                    await self._discard(name, uploadId=upload)
+                raise
+
+    async def duplicate(self, source: str, name: str, size: int) -> None:
+        parts_of(source)
+        headers = {COPY_SOURCE: self._bucket.path_of(source)}
+        with self._doing("copy to", name):
+            try:
+                if size <= MAX_COPY_BYTES:
+                    await self._copy(name, headers, size)
+                else:
+                    await self._copy_in_parts(name, headers, size)
+                if not await self._is_listed(name, size):
+                    raise Fault("the store's copy does not have the size of its source", "damaged")
+            except Fault:
+                await self._discard(name)  # a store that ignores the headers has made an empty file
                 raise
 
     async def get(self, name: str) -> AsyncGenerator[bytes, None]:
@@ -184,6 +202,33 @@ class S3Store:
             raise Fault(NOT_S3)
         return etag
 
+    async def _copy(self, name: str, headers: dict[str, str], size: int, **query: str) -> str:
+        """Return the ETag."""
+        request = Request("PUT", name, query, headers=headers, patience=1 + size // SLOW_COPY_BYTES)
+        answer = await self._bucket.ask(request)
+        root, space = await _xml(answer, "CopyPartResult" if query else "CopyObjectResult")
+        return root.findtext(f"{space}ETag", "")
+
+    async def _copy_in_parts(self, name: str, headers: dict[str, str], size: int) -> None:
+        step = max(COPY_PART_BYTES, part_bytes(size, 1))
+        upload, etags = await self._begin_upload(name), []
+        try:
+            for number, start in enumerate(range(0, size, step), 1):
+                ranged = headers | {f"{COPY_SOURCE}-range": f"bytes={start}-{min(start + step, size) - 1}"}
+                etags.append(await self._copy(name, ranged, step, partNumber=str(number), uploadId=upload))
+            await self._complete(name, upload, etags, size)
+        except BaseException:
+            await self._discard(name, uploadId=upload)
+            raise
+
+    async def _discard(self, name: str, **query: str) -> None:
+        with suppress(Fault, TimeoutError):
+            async with asyncio.timeout(ABORT_S):
+                await self._bucket.ask(Request("DELETE", name, query))
+
+    async def _is_listed(self, name: str, size: int) -> bool:
+        return (name, size) in [one[:2] async for files, _ in self._pages(name) for one in files]
+
     async def _parts(
         self, blocks: AsyncIterator[bytes], size_about: int
     ) -> AsyncGenerator[tuple[Body, bool], None]:
@@ -227,7 +272,7 @@ class S3Store:
                 if fault.code != "NoSuchUpload":
                     raise
                 # An earlier attempt may have succeeded, and its answer been lost.
-                if (name, size) not in [one[:2] async for files, _ in self._pages(name) for one in files]:
+                if not await self._is_listed(name, size):
                     raise
 
     async def _look(self) -> Answer:

@@ -52,6 +52,10 @@ class Store(Protocol):
     async def put_stream(self, name: str, blocks: AsyncIterator[bytes], size_about: int) -> None:
         """As `put`, in flat memory. What `blocks` raises is passed on, and nothing is left behind."""
 
+    async def duplicate(self, source: str, name: str, size: int) -> None:
+        """As `put`, with the `size` bytes of the file `source`, which are not sent. The new file is listed with the present
+        time, and outlasts the deletion of its source. Not every target can do this."""
+
     def get(self, name: str) -> AsyncIterator[bytes]:
         """The bytes of a file. It raises if they end early."""
 

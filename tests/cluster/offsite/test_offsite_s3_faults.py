@@ -399,3 +399,28 @@ def test_the_text_of_an_address_reads_as_the_same_address(start: str, rest: str)
     except Invalid:
         return
     assert Address.parse(str(address)) == address
+
+
+def test_a_duplicate_above_five_gigabytes_is_made_in_parts(run: Run) -> None:
+    size, part = (5 << 30) + 1, reply(200, "<CopyPartResult><ETag>e</ETag></CopyPartResult>")
+    steps = BEGUN, refusal(200, "InternalError"), *[part] * 6, COMPLETED, listing("b", size=size)
+
+    async def main() -> None:
+        async with scripted(*steps) as (store, heard):
+            await store.duplicate("a +", "b", size)
+        ranges = [request.headers["x-amz-copy-source-range"] for request in heard[2:8]]
+        assert ranges == [f"bytes={n << 30}-{min(size, (n + 1) << 30) - 1}" for n in range(6)]
+        assert heard[2].headers["x-amz-copy-source"] == "/bucket/a%20%2B"
+        assert "x-amz-copy-source;x-amz-copy-source-range;" in heard[2].headers["authorization"]
+
+    run(main())
+
+
+def test_a_store_that_takes_a_copy_for_an_empty_put_keeps_no_file(run: Run) -> None:
+    async def main() -> None:
+        async with scripted(OK) as (store, heard):
+            with pytest.raises(TargetError):
+                await store.duplicate("a", "b", 5)
+        assert (heard[-1].method, heard[-1].target) == ("DELETE", "/bucket/b")
+
+    run(main())

@@ -123,6 +123,15 @@ async def conforms(store: Store, *, reads_folders: bool = False) -> None:
         await store.put_stream("streams/failed", blocks_of(LARGE, then=ConnectionError("of the source")), 0)
     assert await sizes(store, "streams/") == {"streams/one": len(LARGE)}
 
+    originals = {name: data for name, data in files.items() if data} | {"streams/one": LARGE}
+    for name, data in originals.items():
+        await store.duplicate(name, f"{name}-again", len(data))
+        assert await store.read(f"{name}-again", len(data)) == data
+        await store.delete(f"{name}-again")
+    for name, size in (("never/there", 1), ("never/there", len(LARGE)), ("streams/one", 1)):
+        with pytest.raises(TargetError):
+            await store.duplicate(name, "streams/failed", size)
+
     for name, most, cause in [
         ("streams/one", 10, "damaged"),
         ("streams/failed", 10, "missing"),
@@ -163,6 +172,8 @@ def test_an_s3_store_conforms(
     kind: str, locked: bool, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(s3_store, "PAGE", 7)
+    monkeypatch.setattr(s3_store, "MAX_COPY_BYTES", len(LARGE) - 1)
+    monkeypatch.setattr(s3_store, "COPY_PART_BYTES", 0)
     account = request.getfixturevalue(kind)
     bucket = new_bucket(account, locked=locked)
     assert account.send("PUT", f"{bucket}/beside", body=b"theirs").status == 200

@@ -60,7 +60,7 @@ class MemoryStore:
         self.watchers: builtins.list[Callable[[Change], None]] = []
         """Each is called before a change takes effect."""
         self.requests: Counter[str] = Counter()
-        """By kind: put, get, list, delete, now."""
+        """By kind: put, get, list, delete, now, duplicate. The last is a put, too."""
         self.struck: Counter[str] = Counter()
         """How often each fault has met a request."""
         self._clock_us = clock_us or (lambda: time.time_ns() // 1000)
@@ -79,6 +79,12 @@ class MemoryStore:
 
     async def put_stream(self, name: str, blocks: AsyncIterator[bytes], size_about: int) -> None:
         await self.put(name, b"".join([bytes(block) async for block in blocks]))
+
+    async def duplicate(self, source: str, name: str, size: int) -> None:
+        await self._arrive("duplicate")
+        if source not in self.files:
+            raise TargetError(f"{source} is not at the target", "missing")
+        await self.put(name, self.files[source].data)
 
     async def get(self, name: str) -> AsyncGenerator[bytes, None]:
         await self._arrive("get")

@@ -1,0 +1,129 @@
+"""Goal: renaming a folder sends under 1 % of it to a backup, and takes no more than that on the backup's disk."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from tests.support.backup.drills import Target, backed_up, s3_of, site, succeed
+from tests.support.cluster.tools import MIB, content
+from tests.support.cluster.world import ClusterWorld
+from tests.support.dav.client import basic
+from tests.support.s3.comparison import Account
+from tests.support.s3.customer_keys import OBJECTS, put_objects, seen
+from tests.support.s3.world import boto
+from tests.support.waiting import wait_until
+
+
+def by_page(world: ClusterWorld, old: str, new: str) -> None:
+    (bucket, key), (to_bucket, to_key) = old.split("/", 1), new.split("/", 1)
+    with world.client() as client:
+        client.start_move(bucket, {key: to_key}, to_bucket=to_bucket)
+        wait_until(lambda: all(move.state == "done" for move in client.moves()), "the move is done", 300)
+
+
+def by_webdav(world: ClusterWorld, old: str, new: str) -> None:
+    headers = {"Destination": f"/dav/{new}", "Authorization": basic(":".join(world.credentials))}
+    answer = world.call("MOVE", f"/dav/{old}", headers=headers, timeout_s=300, authorised=False)
+    assert answer.status == 201, answer
+
+
+def by_command(world: ClusterWorld, old: str, new: str) -> None:
+    succeed(world, "mv", "-r", "--rename", old, new)
+
+
+def fill(world: ClusterWorld, target: Target, files: int, size: int) -> None:
+    """The bucket `plain` gets the folder `a/`. The bucket `kept` has versions, and is encrypted."""
+    with world.client() as client:
+        client.create_bucket("plain", shards=1)
+        client.create_bucket("kept", shards=1)
+        client.encrypt_bucket("kept")
+        s3_of(world).put_bucket_versioning(Bucket="kept", VersioningConfiguration={"Status": "Enabled"})
+        for number in range(files):
+            client.put("plain", f"a/{number}", content(number, size))
+    succeed(world, *target.add)
+
+
+def cost(world: ClusterWorld, target: Target, act: Callable[..., object], *names: str) -> tuple[int, int]:
+    """The bytes that are sent, and those that are added to a disk."""
+
+    def so_far() -> tuple[int, int]:
+        backed_up(world)
+        on_disk = int(subprocess.check_output(["du", "-sB1", "--exclude=.atoll", target.home]).split()[0])
+        return world.json_of("/v1/backups")["backups"][0]["sent_bytes"], on_disk
+
+    before = so_far()
+    act(world, *names)
+    after = so_far()
+    return after[0] - before[0], after[1] - before[1]
+
+
+def verify(world: ClusterWorld, target: Target) -> None:
+    succeed(world, "backup", "check", *target.restore[2:], "--all")
+
+
+@pytest.mark.parametrize(
+    ("files", "size"), [(2, 4 * MIB), pytest.param(300, 3_333_334, marks=pytest.mark.figures)]
+)
+def test_each_way_to_rename_costs_under_one_percent(tmp_path: Path, files: int, size: int) -> None:
+    target = Target.folder(tmp_path / "target")
+    with site(tmp_path / "site") as world:
+        fill(world, target, files, size)
+        for way, old, new in (
+            (by_page, "plain/a/", "plain/b/"),
+            (by_webdav, "plain/b/", "kept/c/"),
+            (by_command, "kept/c/", "kept/d/"),
+        ):
+            sent, stored = cost(world, target, way, old, new)
+            print(f"{way.__name__}: {sent:,} bytes sent, {stored:,} on the disk")
+            assert 0 < sent < files * size / 100 and stored < files * size / 100
+        succeed(world, *target.restore, "kept/d/1", "--into", "again")
+        assert world.call("GET", "/v1/buckets/again/objects/d/1").body == content(1, size)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", ["folder", "store"])
+def test_a_lagging_backup_with_a_limit_follows_several_renames(tmp_path: Path, kind: str) -> None:
+    def there_and_back(world: ClusterWorld) -> None:
+        succeed(world, "repair", "pause", "backup")
+        by_page(world, "plain/a/", "kept/b/")
+        by_webdav(world, "kept/b/", "plain/a/")
+        with world.client() as client:
+            for key in OBJECTS:
+                client.move("plain", key, "kept", key, rename=True)
+        succeed(world, "repair", "resume", "backup")
+
+    with site(tmp_path / "store") as store, site(tmp_path / "site") as world:
+        home, account = tmp_path / "target", Account(store.place(0).s3_url, *store.credentials)
+        target = Target.folder(home) if kind == "folder" else Target.bucket(home, account)
+        fill(world, target, 2, 4 * MIB)
+        put_objects(boto(world), "plain")
+        backed_up(world)
+        succeed(world, "backup", "add", "offsite", "--limit", "100KB")
+        assert cost(world, target, there_and_back)[0] < 20_000
+        verify(world, target)
+        succeed(world, *target.restore, "kept", "--into", "again")
+        assert seen(boto(world), "again") == seen(boto(world), "kept")
+
+
+@pytest.mark.slow
+def test_at_a_damaged_target_only_sound_contents_are_reused(tmp_path: Path) -> None:
+    """Goal (RENAMED-1)."""
+    target = Target.folder(tmp_path / "target")
+
+    def rot(key: str) -> None:
+        with next(Path(target.address).glob(f"plain/{key}@/*_content_*")).open("r+b") as file:
+            file.write(os.urandom(100))
+
+    with site(tmp_path / "site") as world:
+        fill(world, target, 3, MIB)
+        backed_up(world)
+        rot("a/0")
+        assert world.atoll("backup", "check", "offsite", "--all").returncode == 10
+        rot("a/1")
+        assert MIB < cost(world, target, by_page, "plain/a/", "plain/b/")[0] < 2 * MIB
+        succeed(world, *target.restore, "plain/b/", "--into", "again")
