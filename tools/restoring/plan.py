@@ -288,11 +288,18 @@ def around(spans: Callable[[], Iterable[Span]], at_us: int | None) -> tuple[int,
     return min((time_us for time_us in ends if at_us is None or time_us <= at_us), default=0), began_us
 
 
+class Deleted(NotFound):
+    """What was named is deleted. It was still there at `before`."""
+
+    def __init__(self, what: str, ended_us: int, before_us: int) -> None:
+        self.fact = f"{what} was deleted on {when(ended_us)}"
+        self.before = _1970 + before_us * _MICROSECOND
+        super().__init__(f"{self.fact}; to get it as it was before, give {at_option(before_us)}")
+
+
 def _lacking(what: str, ended_us: int, began_us: int, emptied_us: int) -> NotFound:
     if ended_us:
-        return NotFound(
-            f"{what} was deleted on {when(ended_us)}; to get it as it was before, give {at_option(emptied_us - 1)}"
-        )
+        return Deleted(what, ended_us, emptied_us - 1)
     if began_us:
         return NotFound(
             f"the backup has {what} only from {when(began_us)}; give {at_option(began_us)} or a later time"

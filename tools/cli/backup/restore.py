@@ -22,7 +22,7 @@ from tools.clikit.moments import PastTime
 from tools.clikit.output import clean
 from tools.clikit.parallel import terminable
 from tools.clikit.rules import Case, excludes, needs
-from tools.clikit.session import connect, split_target, store_credentials
+from tools.clikit.session import connect, note, split_target, store_credentials
 
 if TYPE_CHECKING:
     from peer.backup.target.ciphers import Cipher
@@ -76,12 +76,16 @@ def _only_if_typed(context: click.Context, option: click.Parameter, tenant: str 
 
 
 @click.command()
-@excludes("--damaged", "--at", "--into", "--tenant")
+@excludes("--damaged", "--at", "--into", "--tenant", "--undelete")
+@needs("--undelete", Case("BUCKET", lambda given: given["wanted"]))
 @needs("--into", Case("BUCKET", lambda given: given["wanted"]))
 @needs("--tenant", Case("BUCKET", lambda given: given["wanted"]))
 @click.argument("wanted", metavar="[BUCKET[/FOLDER or KEY]]", required=False)
 @reads_target(required=True)
 @click.option("--at", type=PastTime(), help="Restore the state of this time, not the newest.")
+@click.option(
+    "--undelete", is_flag=True, help="If what you name was deleted, restore it as it was just before."
+)
 @click.option("--into", metavar="BUCKET[/FOLDER]", help="Restore to another place.")
 @click.option(
     "--tenant",
@@ -98,6 +102,7 @@ def _only_if_typed(context: click.Context, option: click.Parameter, tenant: str 
 def restore(
     wanted: str | None, place: str, keys: Path | None, ca: str | None, identity: str | None, at: datetime | None,
     target_at: datetime | None, into: str | None, damaged: bool, dry_run: bool, jobs: int, tenant: str | None = None,
+    undelete: bool = False,
 ) -> int:  # fmt: skip
     """Restore everything into an empty cluster, or one bucket, folder or object into any cluster.
 
@@ -117,6 +122,7 @@ def restore(
     """
     from tools.restoring.command import Command
     from tools.restoring.mending import mend
+    from tools.restoring.plan import Deleted
 
     named = None if wanted is None else split_target(utf8_name(wanted))
     elsewhere = None if into is None else split_target(utf8_name(into))
@@ -126,7 +132,14 @@ def restore(
             with connect() as client:
                 return mend(source, client, named, jobs, dry_run)
         work = Command(source, identities, at, _options_of_add(keys, ca))
-        work.look(named, elsewhere, utf8_name(tenant or ""))
+        try:
+            work.look(named, elsewhere, utf8_name(tenant or ""))
+        except Deleted as deleted:
+            if not undelete:
+                raise
+            note(clean(f"{deleted.fact}; taking the state before that"))
+            work = Command(source, identities, deleted.before, _options_of_add(keys, ca))
+            work.look(named, elsewhere, tenant or "")
         with connect() as client:
             return work.run(client, jobs, dry_run)
 
