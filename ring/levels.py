@@ -80,6 +80,9 @@ MOVES_LEVEL = DAV_LOCKS_LEVEL = _level(13, since="0.20.0", database=15, wire=15)
 """Moves that the cluster finishes, and WebDAV locks. Earlier software neither takes moves over nor says which writes
 preceded them, and removes no expired locks."""
 
+CLOSED_LEVEL = _level(14, since="0.21.0", database=16, wire=16)
+"""Buckets that are closed while they are restored. Earlier software serves them half filled."""
+
 READS: Final = max(NEEDS)
 """The highest level that this software reads. New clusters have it."""
 

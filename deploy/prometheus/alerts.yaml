@@ -318,6 +318,14 @@ groups:
           summary: "A backup waits for an operator, because the cluster may have lost data"
           description: "Restore what the cluster has lost, then run `atoll backup add NAME --confirm`."
           runbook: docs/backup.md#watch
+      - alert: AtollRestoreStopped
+        expr: max by (job) (atoll_cluster_conditions{code="restore_stopped"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A restore has stopped, and its unfinished buckets are closed"
+          description: "Run the same `atoll backup restore` again."
+          runbook: docs/backup.md#recover-from-the-loss-of-everything
       - alert: AtollBackupDamaged
         expr: max by (job) (atoll_cluster_conditions{code="backup_damaged"}) > 0
         labels: {severity: critical}

@@ -34,7 +34,7 @@ from peer.access.shares import LISTING, WRITING, Share, SharesOf
 from peer.accounts.principal import READ, STRANGER, WRITE, Principal
 from peer.errors import AtollError, Denied, NotFound
 from peer.objects import fields
-from peer.objects.buckets import no_such_bucket, rights_id
+from peer.objects.buckets import BucketClosed, no_such_bucket, rights_id
 from peer.objects.callers import CALLER, JUDGED, PAYER, Judged, acting_for, as_system
 from peer.objects.conditions import Conditions
 from peer.objects.deletions import Deletion, Deletions
@@ -388,6 +388,8 @@ class Gate:
         known = self._objects.rights.known(ask.bucket)
         if known is None or known[0].tenant != ask.principal.caller.tenant or POLICY in known[1]:
             return None
+        if known[0].more and known[0].is_closed:
+            return None
         if ask.principal.limits and (ask.version == NULL or layers_of(ask.principal).asks_store):
             return None
         permit = Permit(self, ask, known[0].tenant, known[0], known[1])
@@ -398,6 +400,10 @@ class Gate:
             bucket, rights = await self.look(ask.bucket, fresh=fresh)
         else:
             bucket, rights = await self.reach(ask.principal, ask.bucket, ask.facts, fresh=fresh)
+        if bucket.is_closed:  # BUCKET-5; before its rights, which allow nothing yet
+            if fresh:
+                raise BucketClosed
+            return await self._judged(ask, fresh=True)
         permit = Permit(self, ask, bucket.tenant, bucket, rights)
         if not await permit.judged_by(bucket, rights, alone=permit.follows()):
             return None

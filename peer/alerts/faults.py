@@ -27,6 +27,7 @@ WORDS: Final = {
     "disk_full": "a disk is full",
     "nearly_full": "a disk is nearly full",
     "filling": "a disk is filling up",
+    "restore_stopped": "a restore has stopped",
     "backup_failing": "the backup {} is failing",
     "backup_damaged": "the backup {} is damaged",
     "backup_held": "the backup {} is held",
@@ -63,6 +64,7 @@ def faults_in(cluster: Cluster, snapshot: Snapshot, told: Collection[str]) -> se
         return found | {fault for fault in told if fault.partition(" ")[0] not in ("down", "disk")}
     found |= OF_REASONS.intersection(one["code"] for one in cluster["reasons"])
     found |= {f"{one['code']} {backup.name}" for backup in snapshot.backups for one in backup.troubles()}
+    found |= {"restore_stopped"}.intersection(one["code"] for one in cluster["warnings"])
     # Status does not call a backup late while it stands still, but it has not caught up.
     stopped = (backup for backup in snapshot.backups if backup.state in ("failing", "held"))
     found |= {f"backup_late {backup.name}" for backup in stopped}.intersection(told)

@@ -92,7 +92,8 @@ ERRORS: Final = {
     500: "Corrupt: no owner has an intact copy now. InternalError: the peer's log has more under the request's id.",
     501: "NotImplemented: If-Unmodified-Since on a write without If-Match; or the cluster needs `atoll ring upgrade`"
     " first.",
-    503: "ServiceUnavailable: no majority of the owners answered. DiskReadOnly: none of those that can write. SlowDown:"
+    503: "BucketRestoring: the bucket is closed until its restore is complete."
+    " ServiceUnavailable: no majority of the owners answered. DiskReadOnly: none of those that can write. SlowDown:"
     " too much at once. OutcomeUnknown: a write may or may not happen. EncryptionKeyMissing: the peer was not given the"
     " master key of encrypted buckets.",
     507: "InsufficientStorage: too many owners have a full disk. Nothing changed.",

@@ -2,6 +2,7 @@
 
 | key | record |
 | `b`, name | Backup |
+| `c` | Pulse |
 | `p`, name | Progress |
 | `p~`, id of a target | Ledger |
 | `r` | Restored |
@@ -29,6 +30,7 @@ ROWS_MOST: Final = 1000
 WAS_COMPLETE, WITNESSES, FAILING, LEFT = "was_complete_us", "witnesses", "failing", "left"
 _SPACE_ID: Final = SPACE.to_bytes(8, "big")
 BACKUP, _PROGRESS, RESTORED = b"b", b"p", b"r"
+_PULSE: Final = b"c"
 _LEDGER: Final = b"p~"
 
 
@@ -168,6 +170,21 @@ class Restored(NamedTuple):
         return list((self.more or {}).get(LEFT, ()))
 
 
+class Pulse(NamedTuple):
+    """What a restore that closes buckets has last said of itself."""
+
+    percent: int = 0
+    runs: bool = False
+    number: int = 0
+    """Makes each pulse a change."""
+    more: dict[str, Any] | None = None
+
+
+def is_pulse_row(row: bytes) -> bool:
+    """Whether a row of the table SYSTEM holds the `Pulse`."""
+    return row.startswith(_SPACE_ID, 3) and row.startswith(_PULSE, PREFIX_BYTES)
+
+
 def is_backup_row(row: bytes) -> bool:
     """Whether a row of the table SYSTEM holds a `Backup`."""
     return row.startswith(_SPACE_ID, 3) and row.startswith(BACKUP, PREFIX_BYTES)
@@ -181,6 +198,7 @@ class BackupTable:
         self._progress = Table(replica, SPACE, Progress, 1, LEVEL)
         self._ledgers = Table(replica, SPACE, Ledger, 1, LEVEL)
         self._restored = Table(replica, SPACE, Restored, 1, LEVEL)
+        self._pulses = Table(replica, SPACE, Pulse, 1, LEVEL)
 
     @property
     def prefix(self) -> bytes:
@@ -221,6 +239,16 @@ class BackupTable:
     async def change_ledger(self, backup_id: str, change: Callable[[Ledger], Ledger | None]) -> Ledger:
         key = _LEDGER + backup_id.encode()
         return await self._ledgers.change(key, lambda now: change(now or Ledger())) or Ledger()
+
+    @property
+    def pulse_row(self) -> bytes:
+        return self._pulses.space.row_key(_PULSE)
+
+    async def pulse(self) -> Pulse | None:
+        return await self._pulses.get(_PULSE)
+
+    async def set_pulse(self, percent: int, runs: bool) -> None:
+        await self._pulses.change(_PULSE, lambda now: Pulse(percent, runs, now.number + 1 if now else 0))
 
     async def restored(self) -> Restored | None:
         return await self._restored.get(RESTORED)

@@ -25,7 +25,8 @@ from peer.backup.leader.driver import Leader
 from peer.backup.leader.rounds import Host
 from peer.backup.leader.troubles import failure_of
 from peer.backup.options import DEFAULT, Options
-from peer.backup.records import Backup, BackupTable, Progress, is_backup_row, unseal
+from peer.backup.records import Backup, BackupTable, Progress, is_backup_row, is_pulse_row, unseal
+from peer.backup.restore.watch import RestoreWatch
 from peer.backup.target import listings
 from peer.backup.target.folder_store import FolderStore
 from peer.backup.target.store import Address, Credentials, Store
@@ -93,6 +94,7 @@ class Backups:
         self.table = BackupTable(replica)
         self.known: dict[str, Backup] = {}
         self.worker = BackupWorker(replica, options, self._waiting)
+        self.restores = RestoreWatch(replica, rows, objects.buckets)
         self._journal = Journal(replica.env, options.journal_bytes)
         self._parts: dict[str, _Part] = {}
         self._older: set[str] = set()
@@ -108,6 +110,7 @@ class Backups:
     def begin(self) -> None:
         self._begun = True
         self._env.spawn_loop(self._run, "backups")
+        self._env.spawn_loop(self.restores.run, "restores")
 
     async def close(self) -> None:
         """Close the stores, after the peer's tasks have ended."""
@@ -206,6 +209,8 @@ class Backups:
         table = row[0]
         if table == SYSTEM and is_backup_row(row):
             self._outdated.set()
+        elif table == SYSTEM and is_pulse_row(row):
+            self.restores.pulsed()
         elif self._journal.id and (table in (OBJECT, HISTORY) or catalog.key_of_row(row) is not None):
             self._journal.note(row, ballot)
 

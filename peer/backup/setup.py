@@ -19,6 +19,7 @@ from msgspec import Struct
 
 from peer.accounts.sealing import Sealer
 from peer.backup import trial
+from peer.backup.catalog.buckets import closed_buckets
 from peer.backup.instance import cipher_of
 from peer.backup.lineage import CONFIRMED, BackupIsNewer, Lineage
 from peer.backup.reaching import guarded_store, need_allowed
@@ -119,6 +120,8 @@ class Setup:
         await self._need_buckets(set(draft.buckets) - set(old.buckets if old else ()))
         if old is None:
             await self._need_room(draft)
+        elif old.buckets:
+            await self._need_open(draft, but=old.buckets)
         if old is not None and not _concerns_target(wish):
             await self._commit(row, draft)
         elif draft.machine in ("", self._zone()):
@@ -198,6 +201,16 @@ class Setup:
             for name in sorted(wanted):
                 await self._objects.buckets.find(name, fresh=True)
 
+    async def _need_open(self, draft: Backup, but: tuple[str, ...] = ()) -> None:
+        """For a target that may have more of a bucket than the cluster."""
+        for name in await closed_buckets(self._replica):
+            if name not in but and (not draft.buckets or name in draft.buckets):
+                raise _conflict(
+                    f"bucket {name!r} is not completely restored, and the backup would count the rest as deleted;"
+                    " finish `atoll backup restore` first",
+                    "InvalidBucketState",
+                )
+
     async def _need_room(self, draft: Backup) -> None:
         others = await self._table.all()
         if len(others) >= BACKUPS_MOST:
@@ -275,6 +288,8 @@ class Setup:
         elif marks.writer is not None or await self._table.get(_SALT_ROW + marks.marker.id) is None:
             await self._need_restore(marks, draft, confirm)
         marks.require_cipher(cipher_of(draft))
+        if confirm or not draft.id:
+            await self._need_open(draft)
         return marks
 
     async def _need_restore(self, marks: Marks, draft: Backup, confirm: bool) -> None:

@@ -32,6 +32,8 @@ REMEDIES: Final[Mapping[str, str]] = {
     "seats_vacant": "Add a disk or a machine, or choose a code that fits: `atoll ring set-code auto`.",
     "software_failing": "Restart {peers}. If it fails again, downgrade Atoll and report the traceback in its log.",
     "silent": "If this lasts, check the process, disk and network of {peers}.",
+    "restore_stopped": "Repeat the `atoll backup restore`. Or use a bucket as it is: `atoll bucket set NAME --open`.",
+    "restoring": "Keep `atoll backup restore` running. It opens each bucket when that is complete.",
     "backup_failing": "`atoll backup status` shows what the target answers.",
     "backup_held": "Restore what the cluster has lost, then run `atoll backup add NAME --confirm`.",
     "backup_damaged": "Check the target, then run `atoll backup check NAME --all`.",

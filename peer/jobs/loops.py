@@ -10,7 +10,7 @@ The peer cannot serve or stay a member without them, so they must not be paused:
     identity, boot reports, clocks, own address, ring notes, gossip contacts, master keys, certificates, peer port,
     tls port, stalled clients, housekeeping, cycles, twin
 They report on the peer, also while its workers are paused or have not started:
-    vitals, journal, health journal, history, growth, events, supervisor, alerts, old seals, links
+    vitals, journal, health journal, history, growth, events, supervisor, alerts, old seals, links, restores
 They end when their one task is done:
     census, count misplaced bytes, widened denies, first user, encryption, leave, damaged database, cluster key
 The worker `backup` shows the queue of this loop and of the leaders that it starts, and its pause holds back their copying:

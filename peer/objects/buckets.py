@@ -11,6 +11,8 @@ BUCKET-3  A setting that every request must obey, such as whether versions are k
     peer that reads the new record raises all gates to it before it acts by the new setting. So no shard takes writes by
     both settings.
 BUCKET-4  A bucket belongs to one tenant, and no other tenant finds it. Its tenant is a setting as in BUCKET-3.
+BUCKET-5  No client uses the objects or settings of a bucket that a restore has created **closed**: it would take what is
+    missing for deleted. An open bucket is never closed, so only a cached record that says "closed" can be wrong.
 
 The buckets of a tenant are listed by an index, with one row for each bucket. The row is written before the bucket's own
 record and deleted after it, and counts only if that record names the tenant. The operators' tenant has no index: its buckets
@@ -69,6 +71,18 @@ class BucketChanged(Unavailable):
     """The bucket's record has changed since the request read it. The request has changed nothing."""
 
 
+class BucketClosed(Unavailable):
+    """BUCKET-5. Guests of links get it too, so it names no bucket."""
+
+    code = "BucketRestoring"
+
+    def __init__(self) -> None:
+        super().__init__(
+            "these files are being restored from a backup, and are unavailable until that is complete;"
+            " try again later, or ask your operator"
+        )
+
+
 class Buckets:
     """Creates, finds, lists and deletes buckets; one for each peer."""
 
@@ -109,6 +123,8 @@ class Buckets:
         bucket = None if fresh else self._cache.get(name)
         if bucket is None or (tenant != bucket.tenant and tenant is not None):
             bucket = await self._present(name, tenant)
+        if judged is not None and bucket.more and bucket.is_closed and judged.rights_id is not None:
+            raise BucketClosed  # the request was allowed in a former bucket of this name
         if (
             judged is not None
             and judged.rights_id != (id := rights_id(bucket))

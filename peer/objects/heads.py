@@ -56,6 +56,8 @@ SUMS, USER, HOLDER, MOVED, WENT, ORIGIN = "sums", "user", "attempt", "moved", "w
 PAIRED, BATCH, FOREIGN, RESTORED, CUSTOMER = "paired", "batch", "foreign", "restored", "customer"
 LIMITS = "limits"
 """The optional field of a bucket that says what it may hold: bytes and objects, 0 for no limit."""
+CLOSED_FOR_RESTORE = "closed"
+"""The optional field of a bucket that clients must not use yet (BUCKET-5): true."""
 COMPRESS = "compress"
 """The optional field of a bucket whose new chunks are compressed: true."""
 NULL = "null"
@@ -361,6 +363,11 @@ class Bucket:
     def compresses(self) -> bool:
         """Whether its owner wants new chunks compressed."""
         return COMPRESS in (self.more or ())
+
+    @property
+    def is_closed(self) -> bool:
+        """Whether a restore has yet to complete it."""
+        return CLOSED_FOR_RESTORE in (self.more or ())
 
     def objects(self, partition_power: int) -> Space:
         """The key space of its objects."""

@@ -1,6 +1,18 @@
 """What a peer knows of a backup. The report of its leader is fresh; the others repeat what was last stored."""
 
-from typing import NotRequired, TypedDict
+from typing import Final, NotRequired, TypedDict
+
+BEING_RESTORED: Final = "what is not yet restored of the bucket "
+"""Precedes the name of a closed bucket in `left_out`."""
+
+
+class RestoreReport(TypedDict):
+    closed: int
+    """How many buckets are closed."""
+    names: list[str]
+    """The first of them."""
+    percent: int
+    runs: bool
 
 
 class CheckReport(TypedDict):

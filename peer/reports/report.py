@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NotRequired, TypedDict
 
-from peer.reports.backups import BackupReport
+from peer.reports.backups import BackupReport, RestoreReport
 from peer.reports.records import Certificate, Condition, Doubt, Named, Network, Pool, Process, WorkerFigures
 
 Sample = tuple[int, int]
@@ -195,6 +195,8 @@ class Report(TypedDict, total=False):
     notifications: dict[str, Backlog]
     alerts: dict[str, AlertReport]
     """By the ids of its receivers."""
+    restore: RestoreReport | None
+    """An unfinished restore, if this peer watches it."""
     backups: list[BackupReport]
     """Absent if its version cannot take part in backups."""
     damage: str

@@ -425,6 +425,7 @@ class Assembly:
         )
         self.healing.workers.expect(*self.system_workers, self.backups.worker, self.accounts.counting)
         self.running.backups = self.backups.reports
+        self.running.restore = lambda: self.backups.restores.report
         note = partial(self.reporter.process, "client_hidden", level=WARNING)
         proxies = Proxies(parse_networks(config.trusted_proxies), note, self.env.now)
         self.rotation = Rotation(self.replica, self.cluster_keys, self.cluster.lives)

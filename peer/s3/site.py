@@ -27,7 +27,7 @@ from peer.http.headers import object_headers
 from peer.http.sending import answer_object, send_object
 from peer.http.sites import forwarded_hosts
 from peer.http.urls import decode_segment
-from peer.objects.buckets import BucketChanged
+from peer.objects.buckets import BucketChanged, BucketClosed
 from peer.objects.heads import Found
 from peer.objects.metadata import REDIRECT
 from peer.objects.names import check_key
@@ -123,7 +123,9 @@ def _headers(found: Found) -> dict[str, str]:
 
 
 async def _site(call: S3Call, *, fresh: bool) -> Website | None:
-    _, rights = await call.context.gate.look(call.bucket, fresh=fresh)
+    bucket, rights = await call.context.gate.look(call.bucket, fresh=fresh)
+    if fresh and bucket.is_closed:
+        raise BucketClosed
     # A restore can bring a website into a ring whose page is not yet guarded against it.
     is_served = NAME in rights and call.context.replica.epoch.format_level >= CONTENT_LEVEL
     return load(rights[NAME]) if is_served else None

@@ -11,7 +11,7 @@ from typing import Final
 from peer.base.remedies import remedy
 from peer.base.times import SECOND_US, iso_time
 from peer.base.words import counted
-from peer.reports.backups import BackupReport
+from peer.reports.backups import BEING_RESTORED, BackupReport
 from peer.reports.records import BackupState, BackupSummary, Look, Reason
 from peer.reports.report import Report
 from peer.status.standing import ACT, FINE, MIND
@@ -195,6 +195,8 @@ class Standing:
         checked_us = report["checked"]["ended_us"] if report["checked"] else 0
         look: Look = FINE if state == "complete" and not self.same_disk else ACT if self.troubles() else MIND
         told = self._faults[state][0] if self._faults else _WELL[state]
+        if state == "partial" and report["left_out"][-1].startswith(BEING_RESTORED):
+            told = "a bucket is not completely restored yet"
         ago = f"up to {_age(self.behind_s)} ago"
         message = {
             "complete": f"complete {ago}",

@@ -14,7 +14,7 @@ from peer.replication import messages
 from peer.replication.replica import Replica
 from peer.reports import records
 from peer.reports.report import Report
-from peer.status import standing
+from peer.status import restores, standing
 from peer.status.capacity import room
 from peer.status.infos import Infos
 from peer.status.members import Snapshot, flags_of, in_order
@@ -340,6 +340,7 @@ class ClusterView:
         """What operators should know, although it is no fault. It names buckets of all tenants."""
         snapshot = self.snapshot()
         notes = room.unused(snapshot.epoch, room.free_bytes(snapshot.epoch, snapshot.infos))
+        notes += restores.notes(snapshot)
         if not (buckets := self.widened()):
             return notes
         message = (

@@ -34,6 +34,7 @@ from peer.http.bodies import Body
 from peer.http.conditions import parse_etags, write_conditions
 from peer.http.digests import md5_in, sha256_in
 from peer.http.headers import content_type_of, metadata_of
+from peer.objects.buckets import BucketClosed
 from peer.objects.heads import Attributes
 from peer.objects.metadata import split
 from peer.objects.multipart import parts
@@ -160,7 +161,7 @@ async def list_own_uploads(
                 name, after_key=after, after_upload=after_upload, limit=limit - len(found),
                 user=call.principal.caller.user, shows=partial(shows, name),
             )  # fmt: skip
-        except (NotFound, Forbidden):  # the former: deleted meanwhile
+        except (NotFound, Forbidden, BucketClosed):  # the first: deleted meanwhile
             continue
         finally:
             after, after_upload = b"", ""

@@ -60,6 +60,9 @@ def _audit(call: Call, step: Step) -> None:
         return
     if step.step == "begin":
         call.audit("backup.restore", step.note.about[:200])
+    elif step.step == "open":
+        call.audit("bucket.change", step.note.into[:200])
+        call.audit_detail = "opened before its restore was complete"
     elif step.step == "bucket" and step.entries and not step.note.everything:
         call.audit("backup.restore", (step.note.into or step.entries[0].key)[:200])
 

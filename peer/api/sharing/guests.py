@@ -68,6 +68,7 @@ from peer.http.errors import MethodNotAllowed
 from peer.http.headers import UNTRUSTED, object_headers
 from peer.http.sending import answer_object
 from peer.objects import listing
+from peer.objects.buckets import BucketClosed
 from peer.objects.encryption.customer import STORED as AS_STORED
 from peer.objects.heads import Found, Head
 from peer.objects.metadata import split
@@ -238,6 +239,8 @@ async def for_people(call: Call, answer: Awaitable[web.StreamResponse]) -> web.S
         call.error = error
         if isinstance(error, PasswordNeeded):
             page = password_page(error.code == "WrongPassword")
+        elif isinstance(error, BucketClosed):
+            page = ended_page("These files are being restored", "Keep this link, and try again later.")
         elif isinstance(error, Unavailable):
             page = ended_page("Not reachable at the moment", "Try again in a minute.")
         else:
@@ -326,6 +329,8 @@ async def _receiving(call: Call, link: Link, name: bytes) -> web.Response:
         raise no_link() from None
     if now is None or (bucket.id, bucket.tenant) != (link.bucket_id, call.principal.caller.tenant):
         raise no_link()
+    if bucket.is_closed:
+        raise BucketClosed
     if left := Intake.of(now).left:
         return _page(receiving_page(left, _sender(call, link)))
     return _page(

@@ -8,7 +8,7 @@ from typing import Final
 from peer.accounts.sealing import Sealer
 from peer.backup.catalog import accounts
 from peer.backup.catalog.accounts import KINDS, AccountsArea
-from peer.backup.catalog.buckets import OF_RIGHTS, BucketsArea
+from peer.backup.catalog.buckets import OF_RIGHTS, BucketsArea, closed_buckets
 from peer.backup.catalog.states import rows_in
 from peer.backup.items import Area
 from peer.backup.target.marks import encrypted_bucket
@@ -19,6 +19,7 @@ from peer.objects.settings import SETTINGS_ID
 from peer.objects.store import Objects
 from peer.replication.keys import PREFIX_BYTES, SYSTEM
 from peer.replication.replica import Replica
+from peer.reports.backups import BEING_RESTORED
 
 _RECORDS_ID: Final = bucket_names(0).bucket
 CARRIED: Final = {*(kind.space for kind in KINDS), *map(int.from_bytes, (_RECORDS_ID, SETTINGS_ID, KEYS_ID))}
@@ -69,7 +70,12 @@ class Catalog:
         return names.get(touched[1:])
 
     async def left_out(self) -> list[str]:
-        """What is missing because the backup is plain, in words."""
+        """What is missing, in words."""
+        closed = list(filter(self.wants, await closed_buckets(self._replica)))
+        unfinished = [BEING_RESTORED + name for name in closed[:NAMED_MOST]]
+        return await self._left_out_if_plain() + unfinished
+
+    async def _left_out_if_plain(self) -> list[str]:
         if not self._plain:
             return []
         names = [

@@ -16,7 +16,7 @@ from peer.bucketsettings.places import InRegister
 from peer.bucketsettings.table import SETTINGS
 from peer.errors import Unavailable
 from peer.objects.buckets import RIGHTS
-from peer.objects.heads import Bucket, bucket_names
+from peer.objects.heads import CLOSED_FOR_RESTORE, Bucket, bucket_names
 from peer.objects.lifecycle import rules
 from peer.objects.rights import TRIES
 from peer.objects.settings import settings_space
@@ -26,7 +26,10 @@ from peer.replication.replica import Replica
 LOCAL: Final = ("id", "name", "generation", "state", "deleting_us", "gates", "key_number")
 """The fields of a bucket's record that a restore sets anew."""
 RESTORING: Final = "restoring"
-"""The optional field of a bucket that a restore has made, until it has all its settings."""
+"""The optional field of a bucket that a restore has made, until it has all its settings. A state has it if the
+bucket was closed, and so lacked objects."""
+RESTORED: Final = "restored"
+"""The optional field of a bucket that a restore of everything has completed: the backup's claim at that time."""
 FORMER: Final = "former principals"
 """Among the rights of a restored bucket, as JSON: [its principals, the cluster and principals that they were made of]."""
 CLUSTER: Final = "principals of"
@@ -37,6 +40,11 @@ _USUAL: Final = {
     *(one.place.name for one in SETTINGS if isinstance(one.place, InRegister)),
 }
 """Read even if they are not listed: a tombstone says when the setting was removed."""
+
+
+async def closed_buckets(replica: Replica) -> list[str]:
+    rows = rows_in(replica, bucket_names(replica.epoch.partition_power))
+    return [name.decode() async for name, payload in rows if Bucket.decode(payload).is_closed]
 
 
 class BucketsArea:
@@ -97,9 +105,10 @@ class BucketsArea:
                 if is_restored
                 else {CLUSTER: self._replica.epoch.cluster_id}
             )
+        more = without(bucket.more, RIGHTS, RESTORED, CLOSED_FOR_RESTORE if bucket.is_closed else RESTORING)
         state: State = to_json(
             without(dataclasses.asdict(bucket), *LOCAL)
             | {"tenant": bucket.tenant.hex(), "encrypted": bucket.key_number != 0}
-            | {"more": without(bucket.more, RIGHTS, RESTORING), "rights": texts, "settings": settings}
+            | {"more": more, "rights": texts, "settings": settings}
         )
         return state

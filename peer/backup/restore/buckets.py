@@ -13,13 +13,15 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequen
 from dataclasses import replace
 from typing import Any, Final, NamedTuple
 
+from msgspec import UNSET
+
 from peer.access.identity import need_level
 from peer.access.places import Place
 from peer.access.policy import denials_of
 from peer.access.rules import BLOCK, OWNERSHIP, POLICY, PRINCIPALS, owner_of, policy_in
 from peer.accounts.records import Limits, limits_of
 from peer.accounts.tenants import Tenants
-from peer.backup.catalog.buckets import CLUSTER, FORMER, RESTORING
+from peer.backup.catalog.buckets import CLUSTER, FORMER, RESTORED, RESTORING
 from peer.backup.catalog.states import State, from_json, typed, understanding, without
 from peer.backup.restore.readers import Side
 from peer.backup.restore.steps import Note, Outcome
@@ -30,7 +32,7 @@ from peer.objects import notifications
 from peer.objects.buckets import MAX_SHARDS, RIGHTS
 from peer.objects.callers import OPERATORS
 from peer.objects.encryption.masters import MissingMaster
-from peer.objects.heads import ACL, COMPRESS, ENABLED, NEVER, SUSPENDED, Bucket
+from peer.objects.heads import ACL, CLOSED_FOR_RESTORE, COMPRESS, ENABLED, NEVER, SUSPENDED, Bucket
 from peer.objects.levels import need
 from peer.objects.lifecycle import rules as lifecycle
 from peer.objects.names import check_bucket_name
@@ -38,7 +40,7 @@ from peer.objects.store import Objects
 from peer.objects.versions.from_backup import destination_of
 from peer.objects.versions.locks import LOCK, Default
 from peer.replication.replica import Replica
-from ring.levels import RESTORE_LEVEL
+from ring.levels import CLOSED_LEVEL, RESTORE_LEVEL
 
 LEVEL: Final = RESTORE_LEVEL  # released name
 NOT_FOR_OTHERS: Final = "without its policy, ACL, lifecycle rules and notifications"
@@ -107,6 +109,8 @@ class BucketsRestore:
         everything: bool,
         prefix: str = "",
         tenant: str = "",
+        close: bool = False,
+        claimed_us: int = 0,
     ) -> Outcome:
         """Make the bucket if it is missing. Refuse one that must not take these objects. The cluster's policy for
         encryption applies unless `everything` is restored."""
@@ -115,18 +119,22 @@ class BucketsRestore:
         bucket = await self._find(wanted.record.name)
         is_new = bucket is None
         if bucket is None:
-            need(self._replica.epoch, RESTORE_LEVEL)
+            need(self._replica.epoch, CLOSED_LEVEL if close else RESTORE_LEVEL)
             if policy := policy_in(wanted.rights, wanted.record.name):  # NAMES-2
                 need(self._replica.epoch, policy.level)
                 need_level(self._replica.epoch, wanted.rights[POLICY])
             if dry:
                 return Outcome("missing", wanted.note)
             encrypted = wanted.encrypted or (not everything and await self._encrypts_new())
-            bucket = await self._create(wanted, encrypted)
+            bucket = await self._create(wanted, encrypted, close)
+        if claimed_us and (bucket.more or {}).get(RESTORED) == claimed_us:
+            return Outcome("there", is_complete=True)
         await self._check_fit(bucket, wanted, name, tenant)
         if not wanted.has_made(bucket):
             why = EXPIRES if await self._expires(bucket, prefix.encode()) else ""
-            return Outcome("there", why, destination=destination_of(bucket))
+            return Outcome(
+                "there", why, destination=destination_of(bucket), is_closed=bucket.is_closed or UNSET
+            )
         if not dry:
             await self._set_rights(bucket, _restricting(wanted.rights))
         notes = [wanted.note] if wanted.note else []
@@ -135,13 +143,25 @@ class BucketsRestore:
                 f"bucket {bucket.name!r} is plain, as in the backup; see `atoll bucket set --encrypt`"
             )
         return Outcome(
-            "restored" if is_new else "there", "; ".join(notes), destination=destination_of(bucket)
+            "restored" if is_new else "there",
+            "; ".join(notes),
+            destination=destination_of(bucket),
+            is_closed=bucket.is_closed or UNSET,
         )
 
     async def after(
-        self, name: str, state: State, *, into: str, dry: bool, tenant: str = "", destination: str = ""
+        self,
+        name: str,
+        state: State,
+        *,
+        into: str,
+        dry: bool,
+        tenant: str = "",
+        destination: str = "",
+        prefix: str = "",
+        claimed_us: int = 0,
     ) -> Outcome:
-        """Give a bucket that `before` has made the rest of its settings."""
+        """Give a bucket that `before` has made the rest of its settings. Open it, unless only a `prefix` was restored."""
         wanted = await self._wanted(name, state, into, tenant)
         if dry:
             bucket = await self._find(wanted.record.name)
@@ -149,19 +169,28 @@ class BucketsRestore:
         bucket = await self._buckets.find(wanted.record.name, fresh=True)
         if destination not in ("", destination_of(bucket)):
             raise destination_changed(bucket.name)
-        if not wanted.has_made(bucket):
-            return Outcome("there")
+        if not wanted.has_made(bucket) or (bucket.is_closed and prefix):
+            return Outcome("there", is_closed=bucket.is_closed or UNSET)
+        if bucket.is_closed and RESTORING in state["more"]:
+            return Outcome("left", "this state of the backup is itself half restored; give an earlier --at")
         for setting, content in wanted.settings.items():
             await self._objects.settings.set(bucket.name, setting, content)
         await self._set_rights(bucket, wanted.rights)
 
         def finished(now: Bucket) -> Bucket:
-            more = without(now.more, RESTORING) | (wanted.record.more or {})
+            more = without(now.more, RESTORING, CLOSED_FOR_RESTORE) | (wanted.record.more or {})
+            more |= {RESTORED: claimed_us} if claimed_us else {}
             suspends = wanted.record.versioning == SUSPENDED and LOCK not in more  # LOCK-2
             return replace(now, more=more or None, versioning=SUSPENDED if suspends else now.versioning)
 
         await self._buckets.reconfigure(await self._buckets.find(bucket.name, fresh=True), finished)
         return Outcome("restored")
+
+    async def open(self, name: str) -> Outcome:
+        """Open a closed bucket as it is. A restore can still complete it."""
+        bucket = await self._buckets.find(name, fresh=True)
+        await self._buckets.set_more(bucket, CLOSED_FOR_RESTORE, None, obeyed=True)
+        return Outcome("restored" if bucket.is_closed else "there")
 
     async def sides(self, name: str, state: State, note: Note) -> tuple[list[Side], Side]:
         """The sources and the destination, as `Readers` takes them. Refuses what `before` would."""
@@ -256,11 +285,12 @@ class BucketsRestore:
         except NotFound:
             return None
 
-    async def _create(self, wanted: Wanted, encrypted: bool) -> Bucket:
+    async def _create(self, wanted: Wanted, encrypted: bool, close: bool) -> Bucket:
         record = wanted.record
         more: dict[str, object] = {RESTORING: wanted.mark}
         more |= {LOCK: list(Default())} if LOCK in (record.more or {}) else {}
         more |= {COMPRESS: True} if record.compresses else {}
+        more |= {CLOSED_FOR_RESTORE: True} if close else {}
         if encrypted:
             await self._objects.keys.set_up()
         first = replace(record, more=more, versioning=record.versioning and ENABLED)

@@ -1,6 +1,7 @@
 """The steps of a restore that concern no object. Each may be repeated, and must run as the system.
 
-Everything:  `begin`; `account` for turns 1 to 3; the buckets; `account` for turn 4; `end`.
+Everything:  `begin`; `account` for tenants; `bucket` for all, closed; the other accounts; the buckets; `end`.
+             If buckets are not closed: `begin`; `account` for turns 1 to 3; the buckets; `account` for turn 4; `end`.
 A bucket:    `readers`; `bucket`; its versions; `bucket-done`.
 
 CATALOG-1  Accounts are written only between `begin` and `end`, and `begin` needs an empty cluster. So no restore brings
@@ -18,6 +19,7 @@ from typing import Final
 from peer.accounts.records import OPERATOR
 from peer.accounts.service import Accounts
 from peer.backup.catalog.accounts import TENANTS, USERS
+from peer.backup.catalog.buckets import closed_buckets
 from peer.backup.catalog.states import State, rows_in
 from peer.backup.records import LEFT, BackupTable, Restored, Secrets, seal
 from peer.backup.restore.accounts import AccountsRestore
@@ -66,17 +68,31 @@ class CatalogRestore:
             return [Outcome("missing") if step.dry else await self._end(note.backup)]
         if step.step == "readers":
             return [await self._readers(step)]
+        if step.step in ("running", "stopped", "open") and step.dry:
+            return [Outcome("missing")]
+        if step.step in ("running", "stopped"):
+            await self._table.set_pulse(note.percent, step.step == "running")
+            return [Outcome("restored")]
+        if step.step == "open":
+            return [await self._buckets.open(note.into)]
+        return await self._entries(step)
+
+    async def _entries(self, step: Step) -> list[Outcome]:
+        note = step.note
         take: Callable[[str, State], Awaitable[Outcome]]
         begun = await self._begun() if step.step == "account" and not step.dry else None
         if step.step == "account":
             take = partial(self._account, begun=begun)
         elif step.step == "bucket":
+            restored = await self._table.restored() if note.claimed_us else None
             take = partial(
                 self._buckets.before,
                 into=note.into,
                 prefix=note.prefix,
                 dry=step.dry,
                 everything=note.everything,
+                close=note.close,
+                claimed_us=note.claimed_us if restored and not restored.complete else 0,
                 tenant=note.tenant,
             )
         else:
@@ -86,6 +102,8 @@ class CatalogRestore:
                 dry=step.dry,
                 tenant=note.tenant,
                 destination=note.destination,
+                prefix=note.prefix,
+                claimed_us=note.claimed_us,
             )
         outcomes: list[Outcome] = []
         for at in range(0, len(step.entries), AT_ONCE):
@@ -97,7 +115,10 @@ class CatalogRestore:
         if begun is not None:
             await self._note_left(begun, step.entries, outcomes)
         if step.dry and note.everything:  # the tenants are not there yet
-            outcomes = [Outcome(one.outcome) if step.step == "bucket" else one for one in outcomes]
+            outcomes = [
+                Outcome(one.outcome, is_complete=one.is_complete) if step.step == "bucket" else one
+                for one in outcomes
+            ]
         return outcomes
 
     async def _readers(self, step: Step) -> Outcome:
@@ -176,6 +197,13 @@ class CatalogRestore:
 
     async def _end(self, backup_id: str) -> Outcome:
         """Note that everything is restored, so that this cluster may take the target over."""
+        if closed := await closed_buckets(self._replica):
+            raise Conflict(
+                f"bucket {closed[0]!r} is still closed; restore it by its name, or open it with"
+                f" `atoll bucket set {closed[0]} --open`. Then run this again",
+                code="InvalidBucketState",
+                status=409,
+            )
         await self._table.change_restored(
             lambda now: (
                 now._replace(complete=True, used=False)

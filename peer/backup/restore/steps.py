@@ -54,14 +54,33 @@ class Note(Struct):
     destination: Annotated[str, Meta(max_length=200)] = ""
     """version, bucket-done: that of an earlier outcome. The step is refused with DestinationChanged if the bucket was
     given to another tenant since, or created anew."""
+    close: bool = False
+    """bucket: if it is created, it answers 503 until its bucket-done. Needs format level 14."""
+    claimed_us: Annotated[int, Meta(ge=0, le=2**62)] = 0
+    """The backup's last claim. bucket-done: the bucket lacks nothing of it. bucket: see `is_complete`."""
+    percent: Annotated[int, Meta(ge=0, le=100)] = 0
+    """running: how much is done."""
 
 
 class Step(Struct):
     """A step of a restore."""
 
-    step: Literal["begin", "account", "bucket", "version", "mend", "bucket-done", "end", "readers"]
+    step: Literal[
+        "begin",
+        "account",
+        "bucket",
+        "version",
+        "mend",
+        "bucket-done",
+        "end",
+        "readers",
+        "running",
+        "stopped",
+        "open",
+    ]
     """mend: as version, but it only stores the bytes of a version that is there anew. readers: changes nothing, and
-    has one outcome; its entries are a bucket, with an empty state if that is lost, and links."""
+    has one outcome; its entries are a bucket, with an empty state if that is lost, and links. running, stopped: tell status
+    of the restore, at least once a minute. open: opens the closed bucket `into` as it is."""
     entries: Annotated[list[Entry], Meta(max_length=ENTRIES_MOST)] = []
     dry: bool = False
     """Only say what it would do."""
@@ -93,6 +112,10 @@ class Outcome(Struct):
     """readers, bucket: stands for the bucket and the tenant that were checked, if the bucket exists."""
     is_older: bool | UnsetType = UNSET
     """With `replaces`, while it is missing: the key's object was stored after this version."""
+    is_closed: bool | UnsetType = UNSET
+    """bucket, bucket-done: it answers 503 to clients."""
+    is_complete: bool | UnsetType = UNSET
+    """bucket: an earlier run of this unfinished restore of everything has completed it, with the same `claimed_us`."""
 
 
 class Outcomes(Struct):

@@ -36,6 +36,10 @@ class EntryResult:
     """For the notes of later steps, which then go only into this bucket of this tenant."""
     is_older: bool = False
     """Whether it would replace an object that was stored after it."""
+    is_closed: bool = False
+    """Whether the bucket answers 503 to clients."""
+    is_complete: bool = False
+    """Whether an earlier run has completed the bucket."""
 
 
 def _outcomes(answer: Mapping[str, Any]) -> list[EntryResult]:
@@ -48,6 +52,8 @@ def _outcomes(answer: Mapping[str, Any]) -> list[EntryResult]:
             tuple(Reader(each["who"], each["is_new"], each["link"]) for each in one.get("readers", ())),
             one.get("destination", ""),
             one.get("is_older", False),
+            one.get("is_closed", False),
+            one.get("is_complete", False),
         )
         for one in answer["outcomes"]
     ]

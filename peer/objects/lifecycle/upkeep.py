@@ -358,7 +358,7 @@ class Upkeep(PassWorker):
             return
         if bucket.key_number:
             self._encrypted.add(bucket.id)
-        content = await self._objects.settings.of(bucket, SETTING)
+        content = None if bucket.is_closed else await self._objects.settings.of(bucket, SETTING)
         rules = Lifecycle(()) if content is None else Lifecycle.decode(content, self._day_s)
         rules.corrected_us = self.env.clocks.setbacks.corrected_us
         visit, mark = ExaminedBucket(bucket, rules), self._mark_of(bucket, content)

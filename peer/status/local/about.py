@@ -68,6 +68,7 @@ def about(sources: Sources) -> Report:
         "notifications": running.notifications(),
         "alerts": running.alerts(),
         "backups": running.backups(),
+        "restore": running.restore(),
         "losses": running.losses(),
         "old_seals": running.old_seals(),
         "damage": running.damage,

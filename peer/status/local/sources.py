@@ -15,7 +15,7 @@ from peer.objects.encryption.bucketkeys import BucketKeys
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.healing.service import Healing
 from peer.replication.replica import Replica
-from peer.reports.backups import BackupReport
+from peer.reports.backups import BackupReport, RestoreReport
 from peer.reports.report import AlertReport, Backlog, LossReport, Sample
 from peer.status.local.vitals import Vitals
 from peer.status.timeline.journal import Journal
@@ -59,6 +59,7 @@ class Running:
     """Returns, by target of notifications, how many events wait here and since when the target refuses them."""
     alerts: Callable[[], dict[str, AlertReport]] = dict
     backups: Callable[[], list[BackupReport]] = list
+    restore: Callable[[], RestoreReport | None] = lambda: None
     losses: Callable[[], LossReport] = LossReport
     growth: Callable[[], list[Sample]] = list
     old_seals: Callable[[], bool] = bool

@@ -36,6 +36,11 @@ MOVING: Final = frozenset(
     {"ring_changing", "chunks_moving", "catching_up", "changes_missed", "hints_dropped", "fragments_moving"}
 )
 """Health codes of a cluster that is repairing or moving data by itself."""
+RESTORES: Final[dict[str, tuple[str, Look]]] = {
+    "restoring": ("Restoring from a backup", MIND),
+    "restore_stopped": ("A restore has stopped", ACT),
+}
+"""The titles for an unfinished restore, by health code."""
 TOO_FEW: Final = frozenset({"too_few_peers", "seats_vacant"})
 OF_DISKS: Final = tuple(standing.DISK_CODES.values())
 NO_WRITES: Final = frozenset({"full", "read-only"})
@@ -274,6 +279,10 @@ def _failing(cluster: ClusterFacts) -> list[Reason]:
     return [reason for reason in cluster["reasons"] if reason["code"] == "requests_failing"]
 
 
+def _restore(cluster: ClusterFacts) -> Reason | None:
+    return next((one for one in cluster.get("warnings", []) if one["code"] in RESTORES), None)
+
+
 def _said(cluster: ClusterFacts, code: str) -> str:
     """The message of the first reason with this code; "" if there is none."""
     return next((reason["message"] for reason in cluster["reasons"] if reason["code"] == code), "")
@@ -296,6 +305,8 @@ def _title(cluster: ClusterFacts, work: Look, hangs: Sequence[Reason], refused: 
         return _outage(cluster, refused), ACT
     if "objects_damaged" in codes:
         return "Some data is lost", ACT
+    if restore := _restore(cluster):
+        return RESTORES[restore["code"]]
     if "rolled_back" in codes and codes.isdisjoint(("peer_down", *OF_DISKS)):
         return "Working, after a rollback", MIND
     if down:
@@ -419,6 +430,8 @@ def _work(cluster: ClusterFacts, refused: Refused) -> Answer:
     if failing := _failing(cluster):
         at = names([reason["node"] for reason in failing])
         return _answer(question, "Partly", f"requests keep failing because of {at}", ACT)
+    if restore := _restore(cluster):
+        return _answer(question, "Partly", restore["message"], MIND)
     return _answer(question, "Yes", f"all {total:,} partitions answer", FINE)
 
 

@@ -17,6 +17,7 @@ from peer.replication.quorum import Owners
 from peer.reports import records
 from peer.reports.records import Health, Reason, Verdict
 from peer.reports.report import HealingReport
+from peer.status import restores
 from peer.status.members import Snapshot
 from peer.status.reasons import reasons_of, warnings_of
 from peer.status.standing import DOWN, LIVING, is_skewed
@@ -132,7 +133,8 @@ def verdict(snapshot: Snapshot, partitions: Partitions, not_ready: Iterable[str]
         reasons = links.cut_links(snapshot) + links.stranded(snapshot, stranded if majority else ()) + reasons
     reasons += [{"code": "not_ready", "message": f"this peer is not ready: {why}"} for why in not_ready]
     word: Verdict = "unavailable" if counts["unavailable"] else "degraded" if reasons else "healthy"
-    warnings = [] if _lacks_peers(snapshot) else snapshot.disks.warnings()
+    warnings = restores.warnings(snapshot)
+    warnings += [] if _lacks_peers(snapshot) else snapshot.disks.warnings()
     warnings += warnings_of(snapshot.reports) + _clocks(snapshot) + links.lossy_links(snapshot)
     warnings += [one for backup in snapshot.backups for one in backup.warnings()]
     if coded is not None:

@@ -38,6 +38,8 @@ ELSEWHERE = {
     "link_lossy": "the tests of links follow its advice",
     "cut_off": "the tests of links follow its advice",
     "backup_same_disk": "the tests of the backup follow its advice",
+    "restoring": "the tests of closed buckets follow its advice",
+    "restore_stopped": "the tests of closed buckets follow its advice",
     "cluster_key": "the tests of the cluster key follow its advice",
     "chunks_missing": "the tests of damage follow its advice",
     "objects_damaged": "the tests of damage follow its advice",

@@ -16,12 +16,13 @@ from peer.base.textfile import MAX_BYTES
 from peer.client.profile import Profile
 from peer.client.sync import Client
 from peer.errors import AtollError, Denied, Invalid, NotFound
+from ring.levels import CLOSED_LEVEL
 from tools.cli.admin.policy_files import policy_in
 from tools.cli.data.aws_forms import Json, cors_from_aws, cors_to_aws, lifecycle_from_aws
 from tools.cli.data.lifecycle_words import conditions, deletions
 from tools.cli.env_command import s3_access, s3_addresses
 from tools.clikit.candidates import buckets, targets, tenants
-from tools.clikit.common_options import connects, current, lists
+from tools.clikit.common_options import confirms, connects, current, lists
 from tools.clikit.limits import LIMITS, limits, limits_text
 from tools.clikit.output import (
     Column,
@@ -34,7 +35,7 @@ from tools.clikit.output import (
     write,
 )
 from tools.clikit.rules import COMMAND, excludes, needs
-from tools.clikit.session import BucketName, client_of, connect, note, resolve
+from tools.clikit.session import BucketName, client_of, confirm, connect, note, resolve
 
 
 @click.group()
@@ -514,7 +515,7 @@ def public_policy(name: str, prefix: str | None) -> Json:
 
 
 @bucket.command("set")
-@needs(COMMAND, "--title", "--tenant", *LIMITS, "--encrypt", "--compress")
+@needs(COMMAND, "--title", "--tenant", *LIMITS, "--encrypt", "--compress", "--open")
 @click.argument("name", metavar="BUCKET", type=BucketName(), shell_complete=buckets)
 @click.option("--title", metavar="TEXT", help='The name that the browser shows for the bucket; "" for none.')
 @click.option(
@@ -532,11 +533,13 @@ def public_policy(name: str, prefix: str | None) -> Json:
     default=None,
     help="Compress new objects on the disks, where that saves space.",
 )
+@click.option("--open", "opens", is_flag=True, help="Open the bucket although its restore is not complete.")
+@confirms
 @lists
 @connects
 def set_(
     name: str, title: str | None, tenant: str | None, max_bytes: int | None, max_objects: int | None, encrypt: bool,
-    compress: bool | None,
+    compress: bool | None, opens: bool = False,
 ) -> None:  # fmt: skip
     """Change a bucket's title, or encrypt or compress it. Operators can also change its tenant and its limits.
 
@@ -544,6 +547,9 @@ def set_(
     """
     limited = not (tenant is None and max_bytes is None and max_objects is None)
     with connect() as client:
+        if opens:
+            _open(client, name)
+            info = client.bucket(name)
         if title is not None:
             info = client.rename_bucket(name, title)
         if compress is not None:
@@ -571,6 +577,18 @@ def set_(
         ),
     ]
     emit_one(info.to_json(), info.name, lines)
+
+
+def _open(client: Client, name: str) -> None:
+    if client.ring().get("format_level", 0) < CLOSED_LEVEL:
+        note(f"{name} is open already")
+        return
+    note("clients take files that are not restored for deleted, and `sync --delete` deletes their own copies")
+    confirm(f"Open {name} as it is?")
+    if client.restore_step("open", [], note={"into": name})[0].outcome == "there":
+        note(f"{name} is open already")
+    else:
+        note(f"{name} is open; for its missing files, policy, quota and other settings, finish the restore")
 
 
 def _read(source: str, example: str) -> Json:

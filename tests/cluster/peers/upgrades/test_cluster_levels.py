@@ -19,6 +19,7 @@ from tests.support.backup.drills import s3_of
 from tests.support.cluster.steps import is_refused
 from tests.support.cluster.world import ClusterWorld
 from tests.support.released.earlier import (
+    BEFORE_CLOSED,
     BEFORE_CODES,
     BEFORE_CONTENT,
     BEFORE_IDENTITY,
@@ -76,6 +77,7 @@ def refuses_new_content(world: ClusterWorld) -> None:
         pytest.param(BEFORE_SERIALS, 10, marks=pytest.mark.slow),
         pytest.param(BEFORE_TLS_VERSION, 11, marks=pytest.mark.slow),
         pytest.param(BEFORE_MOVES, 12, marks=pytest.mark.slow),
+        pytest.param(BEFORE_CLOSED, 13, marks=pytest.mark.slow),
     ],
     ids=[
         "0.2.0",
@@ -90,6 +92,7 @@ def refuses_new_content(world: ClusterWorld) -> None:
         "0.17.0",
         "0.18.0",
         "0.19.0",
+        "0.20.2",
     ],
 )
 def test_an_earlier_version_can_join_only_until_the_ring_is_upgraded(

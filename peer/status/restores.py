@@ -1,0 +1,31 @@
+"""What status says of an unfinished restore. Viewers see the warnings, so only the note names buckets."""
+
+from __future__ import annotations
+
+from peer.base.words import counted
+from peer.reports.backups import RestoreReport
+from peer.reports.records import Reason
+from peer.status.members import Snapshot
+
+
+def warnings(snapshot: Snapshot) -> list[Reason]:
+    if (report := _report(snapshot)) is None:
+        return []
+    closed = f"{counted(report['closed'], 'bucket')} closed" if report["closed"] else "no bucket yet"
+    if report["runs"]:
+        return [{"code": "restoring", "message": f"a restore is {report['percent']} % done, with {closed}"}]
+    return [{"code": "restore_stopped", "message": f"a restore has stopped, with {closed}"}]
+
+
+def notes(snapshot: Snapshot) -> list[Reason]:
+    if (report := _report(snapshot)) is None or not report["closed"]:
+        return []
+    more = report["closed"] - len(report["names"])
+    names = ", ".join(report["names"]) + (f" and {more:,} more" if more else "")
+    return [{"code": "buckets_closed", "message": f"Closed until they are restored: {names}."}]
+
+
+def _report(snapshot: Snapshot) -> RestoreReport | None:
+    """A peer that has just started has seen no pulse, so one that has seen one counts."""
+    reports = (snapshot.info(member.id).get("restore") for member in snapshot.answering)
+    return max(filter(None, reports), key=lambda report: (report["runs"], report["closed"]), default=None)
