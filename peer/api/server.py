@@ -20,6 +20,7 @@ from peer.errors import AtollError, Invalid, Unavailable
 from peer.http.errors import error_headers
 from peer.http.server import Server
 from peer.http.urls import parse_query
+from peer.objects.buckets import BucketClosed
 
 CUSTOMER_KEY = "x-amz-server-side-encryption-customer-key"
 
@@ -128,7 +129,7 @@ class ApiServer(Server[ApiContext]):
         if error.status == 401:
             # Basic is accepted too, but not offered (BASIC-1).
             headers.setdefault("WWW-Authenticate", 'Bearer realm="atoll"')
-        if method == "HEAD" and error.status == 403:
+        if method == "HEAD" and (error.status == 403 or isinstance(error, BucketClosed)):
             headers[REFUSAL.name] = refusal_header(str(error))
         body = b"" if method == "HEAD" else error_body(error, request_id, member_names(self.context.replica))
         return web.Response(status=error.status, body=body, headers=headers)

@@ -28,6 +28,7 @@ LEVEL: Final = FIRST_LEVEL
 """No format level is needed: an earlier peer stores these rows, and never looks at them."""
 ROWS_MOST: Final = 1000
 WAS_COMPLETE, WITNESSES, FAILING, LEFT = "was_complete_us", "witnesses", "failing", "left"
+ACCOUNTS_DONE: Final = "accounts done"
 _SPACE_ID: Final = SPACE.to_bytes(8, "big")
 BACKUP, _PROGRESS, RESTORED = b"b", b"p", b"r"
 _PULSE: Final = b"c"
@@ -163,6 +164,10 @@ class Restored(NamedTuple):
     used: bool = False
     """Whether the target was taken over since it last ended."""
     more: dict[str, Any] | None = None
+
+    @property
+    def has_accounts(self) -> bool:
+        return self.complete or ACCOUNTS_DONE in (self.more or ())
 
     @property
     def left(self) -> list[str]:

@@ -8,6 +8,7 @@ source     the target, which is only read; its failures as errors with the usual
 history    the files of one key, in bounded memory
 plan       which buckets and keys are meant, how much they hold, and what is doubtful about the time
 readers    says who can read the destination
+pulse      tells the cluster's status how far it is
 sending    the steps in their order: start reading here
 mending    stores the bytes of the objects that the cluster lists as damaged: `--damaged`
 shortfall  what the target has lost of its inventory

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass
+from functools import cached_property
 from itertools import groupby
 from typing import Any
 
@@ -23,11 +24,12 @@ from peer.errors import (
     UnknownArgument,
     destination_changed,
 )
-from ring.levels import SHARES_LEVEL
+from ring.levels import CLOSED_LEVEL, SHARES_LEVEL
 from tools.clikit.parallel import Tally, run_parallel
 from tools.clikit.progress import Item, Transfers
 from tools.restoring.history import History
 from tools.restoring.plan import Found, Part, Plan, Scope, label_of, listed, size_of, unrecorded
+from tools.restoring.pulse import Pulse
 from tools.restoring.source import Damaged, Source
 
 BATCH, BATCH_BYTES = 200, 1 << 20
@@ -49,6 +51,14 @@ ALL_ACCOUNTS_LEVEL = SHARES_LEVEL
 """From this format level on, a ring takes every kind of account."""
 BEFORE_BUCKETS, AFTER_BUCKETS = (b"1", b"2", b"3"), (b"4",)
 """The first bytes of the keys of `.accounts`, in the order in which they must be restored."""
+BEFORE_CLOSING, AFTER_CLOSING = (b"2",), (b"1", b"3", b"4")
+"""The same if buckets are closed: only tenants precede them, so that nobody signs in and misses one."""
+VERSION_BYTES = 200_000
+"""For the progress in status, a version counts like so many bytes."""
+NOT_CLOSED = (
+    "warning: this cluster cannot close buckets before `atoll ring upgrade`, so clients take what is not yet restored for"
+    " deleted; stop every sync until the restore is finished"
+)
 
 
 class GaveUp(Unavailable):
@@ -103,6 +113,19 @@ class Restore:
         self._jobs = jobs
         self._say = say
         self._claimed_us = claimed_us
+        self._closed: set[str] = set()
+        self._pulse = Pulse(client, self._percent)
+        self._done = 0
+        """In bytes, with VERSION_BYTES for each version."""
+        self._lacks_files = False
+        """Whether the target has lost files of its inventory, which may be of any bucket."""
+
+    @cached_property
+    def _can_close(self) -> bool:
+        return bool(self._client.ring().get("format_level", 0) >= CLOSED_LEVEL)
+
+    def _percent(self) -> int:
+        return min(99, 100 * self._done // max(1, sum(map(_weight, self._plan.parts))))
 
     def begin(self, backup_id: str, salt: bytes, *, dry: bool) -> None:
         """Raises unless everything may be restored into this cluster."""
@@ -146,18 +169,53 @@ class Restore:
         """Restore all that can be. After any failure it is not noted as finished (BACKUP-3)."""
         for part in self._plan.parts:
             progress.expect(part.amount.versions, part.amount.size)
-        if self._plan.everything:
-            self._accounts(BEFORE_BUCKETS)
-            for line in self.take_notes():  # a second run would not know that a user was renamed
-                self._say(line)
-            if self.tally.failed > self.damaged:  # buckets would lose their tenants
+        self._lacks_files = bool(self.damaged)
+        whole = [part.scope.bucket for part in self._plan.parts if _is_whole(part.scope)]
+        if self._can_close and (whole or self._plan.everything):
+            self._step("running", [])  # before anything is closed, so that the peers watch
+            self._pulse.start()
+        elif not all(map(self._exists, whole)):
+            self._say(NOT_CLOSED)
+        try:
+            if self._plan.everything and not self._prepare():
                 return
-        for part in self._plan.parts:
-            self._bucket(part, progress, may_replace)
-        if self._plan.everything:
-            self._accounts(AFTER_BUCKETS)
-            if not self.tally.failed:
+            for part in sorted(self._plan.parts, key=_weight):
+                done = self._done + _weight(part)
+                self._bucket(part, progress, may_replace)
+                self._done = done
+            if self._plan.everything and not self._can_close:
+                self._accounts(AFTER_BUCKETS)
+            if self._plan.everything and not self.tally.failed:
                 self._step("end", [], note={"backup": backup_id})
+        finally:
+            self._pulse.end()
+            if self._closed:
+                self._say(
+                    f"closed to clients until completely restored: {listed(sorted(self._closed))};"
+                    " to use a bucket as it is: atoll bucket set NAME --open"
+                )
+
+    def _prepare(self) -> bool:
+        """Restore what precedes the objects. Return False if buckets would lose their tenants, or users miss buckets."""
+        if not self._can_close:
+            return self._all_accounts(BEFORE_BUCKETS)
+        if not self._all_accounts(BEFORE_CLOSING):
+            return False
+        for part in self._plan.parts:
+            if isinstance(part.bucket, Described):
+                with suppress(Invalid):  # it is refused again in its turn, and named then
+                    self._ask_bucket("bucket", part.scope, part.bucket)
+        if not self._all_accounts(AFTER_CLOSING):
+            return False
+        if not self.tally.failed:
+            self._step("accounts-done", [])
+        return True
+
+    def _all_accounts(self, turns: Sequence[bytes]) -> bool:
+        self._accounts(turns)
+        for line in self.take_notes():  # a second run would not know that a user was renamed
+            self._say(line)
+        return self.tally.failed == self.damaged
 
     def take_notes(self) -> list[str]:
         """What the cluster has remarked since the last call."""
@@ -181,18 +239,21 @@ class Restore:
                         self._note(outcome.why)
 
     def _bucket(self, part: Part, progress: Transfers, may_replace: bool) -> None:
-        """Its last settings wait for another run if that may bring more versions."""
-        passing = self.tally.failed - self.damaged
+        """It stays closed, and without its last settings, if another run may bring more versions."""
+        passing, flaws = self.tally.failed - self.damaged, self.tally.failed + self.doubts
         if not self._open(part, dry=False):
             progress.expect(-part.amount.versions, -part.amount.size)
             return
         self._opened = self._client.bucket(part.scope.destination)
+        if isinstance(part.bucket, Described) and "restoring" in part.bucket.state.get("more", ()):
+            self._doubt(f"{part.scope.bucket} was itself being restored at that time, and may lack anything")
 
         def send(versions: list[Version]) -> list[EntryResult | AtollError]:
             return [self._send(one, progress) for one in versions]
 
         def stop() -> None:
             self._source.stop()
+            self._pulse.end()
             self._client.close()
 
         keys = self._wanting(part, progress, may_replace)
@@ -203,7 +264,8 @@ class Restore:
                 for version, outcome in zip(key.job, key.result or (), strict=True):
                     self._count(version, outcome, progress)
         if isinstance(part.bucket, Described) and self.tally.failed - self.damaged == passing:
-            self._bucket_step("bucket-done", part.scope, part.bucket, dry=False)
+            is_flawed = self._lacks_files or self.tally.failed + self.doubts > flaws
+            self._bucket_step("bucket-done", part.scope, part.bucket, dry=False, is_flawed=is_flawed)
 
     def _open(self, part: Part, *, dry: bool) -> bool:
         """Make the bucket ready for its versions; return whether it is."""
@@ -246,12 +308,26 @@ class Restore:
             return False
         return True
 
-    def _bucket_step(self, step: str, scope: Scope, bucket: Described, *, dry: bool) -> bool:
+    def _ask_bucket(
+        self, step: str, scope: Scope, bucket: Described, *, dry: bool = False, is_flawed: bool = False
+    ) -> EntryResult:
         note = {"into": scope.into, "prefix": scope.below or scope.name, "everything": self._plan.everything}
         if self._plan.tenant:  # earlier peers refuse the field
             note["tenant"] = self._plan.tenant
+        if _is_whole(scope) and self._can_close:
+            note["close"] = True
+            note["claimed_us"] = self._claimed_us if self._plan.everything and not is_flawed else 0
+        (outcome,) = self._step(step, [entry_of(bucket)], dry=dry, note=note)
+        if outcome.is_closed != (scope.destination in self._closed):
+            self._closed ^= {scope.destination}
+            self._pulse.hurry()
+        return outcome
+
+    def _bucket_step(
+        self, step: str, scope: Scope, bucket: Described, *, dry: bool, is_flawed: bool = False
+    ) -> bool:
         try:
-            (outcome,) = self._step(step, [entry_of(bucket)], dry=dry, note=note)
+            outcome = self._ask_bucket(step, scope, bucket, dry=dry, is_flawed=is_flawed)
         except AtollError as error:
             if not self._plan.everything:
                 raise
@@ -260,9 +336,12 @@ class Restore:
         if outcome.outcome == "left":
             self._fail(scope.destination, Conflict(outcome.why))
             return False
+        if outcome.is_complete:  # its users may have replaced or deleted files since
+            self._note("a bucket that an earlier run has completed is left as it is now")
+            return False
         self._destination = outcome.destination
         remark = outcome.why and f"{scope.destination}: {outcome.why}"
-        if outcome.outcome == "there" and not dry:
+        if outcome.outcome == "there" and not dry and not outcome.is_closed:
             self._if_restored = remark
         else:
             self._note(remark)
@@ -307,6 +386,7 @@ class Restore:
         self, version: Version, outcome: EntryResult | AtollError, progress: Transfers, *, sent: bool = True
     ) -> None:
         is_restored = isinstance(outcome, EntryResult) and outcome.outcome == "restored"
+        self._done += VERSION_BYTES + size_of(version.found.record)
         moved = version.size if is_restored and sent else 0
         progress.expect(is_restored - 1, moved - size_of(version.found.record))
         if isinstance(outcome, AtollError) or outcome.outcome not in ("restored", "there"):
@@ -451,6 +531,15 @@ class Restore:
     def _note(self, text: str) -> None:
         if text and (text in self._notes or len(self._notes) < NOTES_MOST):
             self._notes[text] += 1
+
+
+def _is_whole(scope: Scope) -> bool:
+    """Whether a bucket comes back as its clients know it."""
+    return not (scope.name or scope.into or scope.below)
+
+
+def _weight(part: Part) -> int:
+    return part.amount.size + VERSION_BYTES * part.amount.versions
 
 
 def _batches(found: Iterable[Found]) -> Iterator[list[Found]]:

@@ -172,7 +172,11 @@ class BucketsRestore:
         if not wanted.has_made(bucket) or (bucket.is_closed and prefix):
             return Outcome("there", is_closed=bucket.is_closed or UNSET)
         if bucket.is_closed and RESTORING in state["more"]:
-            return Outcome("left", "this state of the backup is itself half restored; give an earlier --at")
+            return Outcome(
+                "left",
+                "this state of the backup is itself half restored; give an earlier --at",
+                is_closed=True,
+            )
         for setting, content in wanted.settings.items():
             await self._objects.settings.set(bucket.name, setting, content)
         await self._set_rights(bucket, wanted.rights)

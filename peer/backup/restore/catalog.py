@@ -1,12 +1,12 @@
 """The steps of a restore that concern no object. Each may be repeated, and must run as the system.
 
-Everything:  `begin`; `account` for tenants; `bucket` for all, closed; the other accounts; the buckets; `end`.
+Everything:  `begin`; `account` for tenants; `bucket` for all, closed; other accounts; `accounts-done`; the buckets; `end`.
              If buckets are not closed: `begin`; `account` for turns 1 to 3; the buckets; `account` for turn 4; `end`.
 A bucket:    `readers`; `bucket`; its versions; `bucket-done`.
 
 CATALOG-1  Accounts are written only between `begin` and `end`, and `begin` needs an empty cluster. So no restore brings
     a revoked key or a deleted user back into a cluster that is in use. Only one that was refused, and so never was here,
-    may still come after `end`.
+    may still come after `end`. `accounts-done` acts as an early `end`, as people work while the buckets are filled.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from peer.accounts.service import Accounts
 from peer.backup.catalog.accounts import TENANTS, USERS
 from peer.backup.catalog.buckets import closed_buckets
 from peer.backup.catalog.states import State, rows_in
-from peer.backup.records import LEFT, BackupTable, Restored, Secrets, seal
+from peer.backup.records import ACCOUNTS_DONE, LEFT, BackupTable, Restored, Secrets, seal
 from peer.backup.restore.accounts import AccountsRestore
 from peer.backup.restore.buckets import BucketsRestore
 from peer.backup.restore.readers import Readers
@@ -34,7 +34,7 @@ from peer.objects.levels import need
 from peer.objects.store import Objects
 from peer.objects.versions.from_backup import destination_of
 from peer.replication.replica import Replica
-from ring.levels import GIVEN_LEVEL
+from ring.levels import CLOSED_LEVEL, GIVEN_LEVEL
 
 AT_ONCE: Final = 8
 LEFT_MOST: Final = 100
@@ -68,10 +68,17 @@ class CatalogRestore:
             return [Outcome("missing") if step.dry else await self._end(note.backup)]
         if step.step == "readers":
             return [await self._readers(step)]
-        if step.step in ("running", "stopped", "open") and step.dry:
+        if step.step in ("running", "stopped", "open", "accounts-done") and step.dry:
             return [Outcome("missing")]
         if step.step in ("running", "stopped"):
             await self._table.set_pulse(note.percent, step.step == "running")
+            return [Outcome("restored")]
+        if step.step == "accounts-done":
+            await self._table.change_restored(
+                lambda now: (
+                    now._replace(more=(now.more or {}) | {ACCOUNTS_DONE: True}) if now else _not_begun()
+                )
+            )
             return [Outcome("restored")]
         if step.step == "open":
             return [await self._buckets.open(note.into)]
@@ -159,6 +166,8 @@ class CatalogRestore:
             return note if now is None or now == before or now[:2] == note[:2] else other
 
         await self._table.change_restored(judge)
+        if self._replica.epoch.format_level >= CLOSED_LEVEL:
+            await self._table.set_pulse(0, runs=True)
         return Outcome("restored")
 
     async def _begun(self) -> Restored:
@@ -167,10 +176,11 @@ class CatalogRestore:
         return note
 
     async def _account(self, key: str, state: State, begun: Restored | None) -> Outcome:
-        dry = begun is None or (begun.complete and (key not in begun.left or not _is_single(state)))
+        dry = begun is None or (begun.has_accounts and (key not in begun.left or not _is_single(state)))
         outcome = await self._accounts.put(key.encode(), state, dry=dry)
         if outcome.outcome == "missing" and begun is not None:
-            return Outcome("left", "it was removed after this restore had ended")
+            since = "had ended" if begun.complete else "had brought the accounts"
+            return Outcome("left", f"it was removed after this restore {since}")
         return outcome
 
     async def _note_left(
@@ -182,7 +192,7 @@ class CatalogRestore:
             for entry, one in zip(entries, outcomes, strict=True)
             if one.outcome == "left"
             and _is_single(entry.state)
-            and (not begun.complete or entry.key in begun.left)
+            and (not begun.has_accounts or entry.key in begun.left)
         }
         brought = {entry.key for entry in entries} - refused
 

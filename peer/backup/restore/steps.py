@@ -76,11 +76,13 @@ class Step(Struct):
         "readers",
         "running",
         "stopped",
+        "accounts-done",
         "open",
     ]
     """mend: as version, but it only stores the bytes of a version that is there anew. readers: changes nothing, and
     has one outcome; its entries are a bucket, with an empty state if that is lost, and links. running, stopped: tell status
-    of the restore, at least once a minute. open: opens the closed bucket `into` as it is."""
+    of the restore, at least once a minute. open: opens the closed bucket `into` as it is. accounts-done: a further run
+    brings back no account or link that is removed from now on."""
     entries: Annotated[list[Entry], Meta(max_length=ENTRIES_MOST)] = []
     dry: bool = False
     """Only say what it would do."""
