@@ -36,6 +36,8 @@ BACKUP-5  A restore notices the loss of any file that it needs, if the target ha
     It never takes a pruned file for a lost one.
 BACKUP-6  A cluster that is older than its target writes nothing there until an operator confirms. No change is dated at or
     before a claim, also after that.
+BACKUP-7  A content that the target once had, and that the cluster has held ever since under some name, comes back by a
+    restore of everything. Removals are written at once, but restores and pruning disregard those that no claim covers.
 
 A put costs a backup one entry in memory on each owner. The cluster keeps no list of what it has copied: the names at the
 target (`peer.backup.target`) say it. Start at `leader.claims`.

@@ -145,6 +145,12 @@ CLUSTER = ("--endpoint", "--profile", *KEYS, "--ca-file", "--patience")
 """The options that `connects` adds."""
 
 
+def cluster_options() -> list[str]:
+    """Those that have a value now, so that a printed command reaches the same cluster."""
+    values = {option: getattr(current(), option[2:].replace("-", "_")) for option in CLUSTER}
+    return [word for option, value in values.items() if value is not None for word in (option, str(value))]
+
+
 def connects(command: F) -> F:
     """Add the options that say which cluster a command uses, and with which keys."""
     command = excludes("--credentials-file", "--access-key", "--secret-key-file")(command)

@@ -7,6 +7,9 @@ command    what is said and asked, and the exit code
 source     the target, which is only read; its failures as errors with the usual exit codes
 history    the files of one key, in bounded memory
 plan       which buckets and keys are meant, how much they hold, and what is doubtful about the time
+removals   the versions of one key that are sent, with those that may only have been renamed
+grants     leaves out the access that may have overtaken a removal
+lag        what is said and asked about these two
 readers    says who can read the destination
 pulse      tells the cluster's status how far it is
 sending    the steps in their order: start reading here

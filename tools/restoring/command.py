@@ -6,7 +6,7 @@ import ipaddress
 import shlex
 import sys
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
 from urllib.parse import urlsplit
 
@@ -21,6 +21,7 @@ from tools.clikit.exits import DONE, PARTLY
 from tools.clikit.output import Records, clean, count_text, size_text
 from tools.clikit.progress import Steps, Transfers
 from tools.clikit.session import confirm, note
+from tools.restoring.lag import Lag, missing_renames
 from tools.restoring.plan import (
     TOO_LATE,
     Amount,
@@ -52,20 +53,30 @@ class Survey:
         self._marks = source.open(identities)
         at_us = None if at is None else us_of(at)
         self._claims = source.claims(at_us)
-        self._plan = Plan(source, at_us, self._claims)
+        self._plan = Plan(
+            source, at_us, self._claims, us_of(datetime.fromisoformat(self._marks.marker.created))
+        )
         _tell(self._about())
         self._doubts = doubts_about(self._plan.at_us, self._claims, self._marks.pruned_us)
-        if self._plan.at_us is not None and (span := self._source.interruption_at(self._plan.at_us)):
-            self._doubts.append(
+        self._interruption = ""
+        if (
+            at_us is not None
+            and at_us != self._plan.cover.exact_us
+            and (span := source.interruption_at(at_us))
+        ):
+            self._interruption = (
                 f"the backup was interrupted or behind from {when(span.after_us)}, to {when(span.before_us)}, so changes"
                 f" in between may be missing; the state before is {at_option(span.after_us)}"
             )
+            self._doubts.append(self._interruption)
         self._at = at
         self._lost = 0
 
     def look(self, named: tuple[str, str] | None, into: tuple[str, str] | None, tenant: str = "") -> None:
         """Count what is to be restored, and print it."""
         self._plan.tenant = tenant
+        if self._interruption and named and self._plan.at_us == self._plan.cover.exact_for(named[0]):
+            self._doubts.remove(self._interruption)
         self._doubt_losses(named)
         with Steps("counted") as steps:
             if named is None:
@@ -154,9 +165,17 @@ class Command(Survey):
     """One restore: says what the backup is, asks, restores, and says what is left to do."""
 
     def __init__(
-        self, source: Source, identities: Cipher | None, at: datetime | None, files: list[str]
+        self,
+        source: Source,
+        identities: Cipher | None,
+        at: datetime | None,
+        files: list[str],
+        reading: Sequence[str] = (),
     ) -> None:
-        """`files`: the options that give `atoll backup add` the keys and authorities of the source."""
+        """`files`: the options that give `atoll backup add` the keys and authorities of the source. `reading`: those that
+        open it here."""
+        self._reading = reading
+        self._lag: Lag | None = None
         super().__init__(source, identities, at)
         how = (
             ["--encrypt-to", identities.opens[self._marks.marker.fingerprint]] if identities else ["--plain"]
@@ -173,6 +192,12 @@ class Command(Survey):
         if self._source.target_at_us is None and (self._at is None or TOO_LATE in self._doubts):
             self._ask_writer(client)
         plan, backup_id = self._plan, self._marks.marker.id
+        if plan.everything and plan.at_us is None:
+            first_us = max(self._claims.first_us, self._marks.pruned_us) if self._claims else plan.covered_us
+            self._lag = Lag(plan, first_us, self._reading)
+            _tell(self._lag.names())
+        else:
+            _tell(missing_renames(plan))
         if is_warned := dry_run or not _is_brief(plan):
             _tell(self._warnings())
         if only_current := _only_current(plan, client):
@@ -203,7 +228,7 @@ class Command(Survey):
                     note(clean(f"an empty cluster would get this; a real run is refused: {refusal}"))
                 return (
                     PARTLY
-                    if preview.tally.failed or preview.doubts or due.counts["stays"] or self._doubts
+                    if preview.tally.failed or preview.doubts or due.counts["stays"] or self._warnings()
                     else DONE
                 )
             if may_replace := bool(due.counts["replace"]):
@@ -212,6 +237,8 @@ class Command(Survey):
                 confirm(f"Replace {count_text(due.counts['replace'], 'object')}?")
         if is_wider:
             confirm("Restore for the new readers?")
+        if self._lag:
+            self._lag.ask()
         with Transfers("restored", "version", counted=True) as progress, Records(progress.write) as records:
             client.on_trouble(progress.say)
             work = Restore(plan, client, jobs, progress.say, claimed_us)
@@ -231,7 +258,12 @@ class Command(Survey):
         self._doubt_pruning()
         _tell(self._ending(work))
         partly = plan.everything or bool(work.damaged or only_current)
-        return work.tally.exit_code(partly=partly) or (PARTLY if work.doubts or self._doubts else DONE)
+        return work.tally.exit_code(partly=partly) or (PARTLY if work.doubts or self._warnings() else DONE)
+
+    def _warnings(self) -> list[str]:
+        return super()._warnings() + [
+            f"warning: {doubt}" for doubt in (self._lag.doubts() if self._lag else ())
+        ]
 
     def _ask_writer(self, client: Client) -> None:
         """If this cluster writes the backup, go by what it knows: how far it has written the target, and up to when
@@ -267,6 +299,8 @@ class Command(Survey):
 
     def _ending(self, work: Restore) -> Iterator[str]:
         yield from self._warnings()
+        if self._lag:
+            yield from self._lag.ways_back()
         if work.damaged:
             yield (
                 f"the backup is damaged in {count_text(work.damaged, 'place')}, as told above; "
@@ -403,6 +437,7 @@ def _compare(outcomes: Iterator[tuple[Version, EntryResult]], steps: Steps, dry_
             record = version.found.record
             size = "deleted" if record.is_marker else size_text(version.size)
             old = "" if version.found.current else "  (old version)"
+            old += "  (recovered)" * version.found.recovered
             line = clean(f"{change:7}  {size:>10}  {version.name}{old}{why and f'  ({why})'}")
             records.add(_row(version) | {"change": change, "why": why or None}, version.name, line)
     if dry_run:

@@ -6,8 +6,6 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta
 from functools import partial
-from itertools import chain, pairwise
-from typing import NamedTuple
 
 from peer.backup.target.folders import Folder
 from peer.backup.target.listings import Span, spans_of
@@ -18,9 +16,11 @@ from peer.client.model import format_time
 from peer.errors import AtollError, Invalid, NotFound
 from tools.clikit.moments import moment_text
 from tools.restoring.history import History
+from tools.restoring.removals import Found, last_change_us, versions_at, versions_since
 from tools.restoring.source import Damaged, Source
 
 TOO_LATE = "that time is after the one up to which the backup is complete; changes in between may be missing"
+MAX_NAMED = 20
 MINUTE_US = 60_000_000
 _1970, _MICROSECOND = datetime.fromtimestamp(0, UTC), timedelta(microseconds=1)
 
@@ -79,14 +79,6 @@ class Scope:
         return replace(self, into="" if bucket == self.bucket else bucket, below=below)
 
 
-class Found(NamedTuple):
-    """A version as the names at the target show it."""
-
-    record: Record
-    current: bool
-    held: bool
-
-
 @dataclass(slots=True)
 class Amount:
     objects: int = 0
@@ -116,6 +108,14 @@ class Part:
     """Of its objects that are not there at the time of the restore: when the last run of deletions began."""
     began_us: int = 0
     """The first later time at which one is stored."""
+    changed_us: int = 0
+    removed: int = 0
+    removed_names: list[str] = field(default_factory=list)
+    """Only for the newest state: its last change, and the keys with removals that are not covered."""
+
+    @property
+    def created_us(self) -> int:
+        return self.bucket.state.get("created_us", 0) if isinstance(self.bucket, Described) else 0
 
 
 def size_of(record: Record) -> int:
@@ -161,7 +161,8 @@ def not_copied(claim: Claim, buckets: Iterable[str]) -> list[str]:
 class Plan:
     """`at_us` None: the newest state. `counted` is called for each key that has been looked at."""
 
-    def __init__(self, source: Source, at_us: int | None, claims: Claims | None) -> None:
+    def __init__(self, source: Source, at_us: int | None, claims: Claims | None, added_us: int = 0) -> None:
+        """`added_us`: when the backup was added."""
         self._first_us = claims.first_us if claims else 0
         self._claim = claims.at if claims else None
         self.source = source
@@ -175,6 +176,13 @@ class Plan:
         self.accounts = 0
         self.deleted: list[str] = []
         """Buckets that were deleted before the time."""
+        self.cover = source.cover()
+        self.covered_us = self.cover.covered_us or added_us
+        self.undeleted: list[str] = []
+        """Buckets that come back although they were deleted, by their new names."""
+        self.withheld: set[str] = set()
+        """The folders of links that are not restored."""
+        self._recovering: set[str] = set()
 
     def take_everything(self, counted: Callable[[], None]) -> None:
         self.everything = True
@@ -185,11 +193,13 @@ class Plan:
         areas = (name for name in self.source.areas() if not name.startswith(".") and "/" not in name)
         for name in sorted({*folders, *areas}):
             folder = folders.get(name) or Folder("")
+            if self.at_us is None:
+                self._take_removed(name, folder, counted)
             if folder.slots and not folder.at(self.at_us):
-                if around(partial(spans_of, folder), self.at_us)[0]:
+                if around(partial(spans_of, folder), self.at_us)[0] and name not in self.undeleted:
                     self.deleted.append(name)
                 continue
-            part = self._part(Scope(name), folder, counted)
+            part = self._part(Scope(name), folder.at(self.at_us), counted)
             if folder.slots or part.amount.versions:
                 self.parts.append(part)
 
@@ -200,7 +210,7 @@ class Plan:
         Raises NotFound if there is nothing at the time."""
         scope = self.scopes_of(bucket, name)[0]
         folder = self.source.folder(folder_of(BUCKETS, bucket.encode()))
-        part = self._part(scope.moved_to(*into) if into else scope, folder, counted)
+        part = self._part(scope.moved_to(*into) if into else scope, folder.at(self.at_us), counted)
         if folder.slots and not folder.at(self.at_us):
             ended_us, began_us = around(partial(spans_of, folder), self.at_us)
             emptied_us = min(ended_us, part.ended_us or ended_us)
@@ -234,16 +244,55 @@ class Plan:
 
     def versions(self, history: History) -> Iterator[Found]:
         """The versions of a key that are restored, oldest first. Counting and sending both go by this."""
-        for version, following in pairwise(chain(history.at(self.at_us), [None])):
-            assert version is not None
-            record, span = version
-            yield Found(record, following is None, span.folder.holds_content(record))
+        if history.name in self.withheld:
+            return iter(())
+        if history.name.partition("/")[0] in self._recovering and last_change_us(history) > self.covered_us:
+            return versions_since(history, self.covered_us)
+        return versions_at(history, self.at_us)
 
-    def _part(self, scope: Scope, bucket: Folder, counted: Callable[[], None]) -> Part:
-        described = self.source.describe(bucket.at(self.at_us))
+    def apply_removals(self, part: Part) -> None:
+        """Recover nothing in this bucket."""
+        self._recovering.discard(part.scope.bucket)
+        part.amount, part.removed = Amount(), 0
+        for history in self.folders(part.scope):
+            part.amount.add(self.versions(history))
+
+    def _note_changes(self, part: Part, history: History) -> None:
+        part.changed_us = max(part.changed_us, changed_us := last_change_us(history))
+        if changed_us <= self.covered_us:
+            return
+        if self.everything:
+            self._recovering.add(part.scope.bucket)
+        if any(version.recovered for version in versions_since(history, self.covered_us)):
+            part.removed += 1
+            if len(part.removed_names) < MAX_NAMED:
+                part.removed_names.append(label_of(history.name))
+
+    def _take_removed(self, name: str, folder: Folder, counted: Callable[[], None]) -> None:
+        """Add the buckets of this name whose removal is not covered. One whose name is taken gets another."""
+        spans = (span for span in spans_of(folder) if span.until_us > self.covered_us)
+        if not (records := [span.file for span in spans if isinstance(span.file, Record)]):
+            return
+        records += (present := folder.at())
+        buckets = {
+            described.state["created_us"]: record
+            for record, described in zip(records, self.source.describe(records), strict=True)
+            if isinstance(described, Described)
+        }
+        former = [record for record in reversed(buckets.values()) if record not in present]
+        for number, record in enumerate(former, len(present)):
+            scope = Scope(name, into=sibling_of(name, f"recovered-{number}") if number else "")
+            if (part := self._part(scope, [record], counted)).amount.versions:
+                self.parts.append(part)
+                self.undeleted.append(scope.destination)
+
+    def _part(self, scope: Scope, bucket: list[Record], counted: Callable[[], None]) -> Part:
+        described = self.source.describe(bucket)
         part = Part(scope, described[0] if described else Damaged("the target has lost the bucket's record"))
         deletions: dict[int, int] = {}  # the first of each minute
         for history in self.folders(scope):
+            if self.at_us is None:
+                self._note_changes(part, history)
             objects = part.amount.objects
             part.amount.add(self.versions(history))
             if part.amount.objects == objects:
@@ -269,6 +318,11 @@ def unrecorded(folder: Folder | History, at_us: int | None, claimed_us: int) -> 
 def label_of(folder: str) -> str:
     area, key, whole = key_of(folder)
     return f"{area}/{key.decode(errors='replace')}{'' if whole else '...'}"
+
+
+def sibling_of(bucket: str, word: str) -> str:
+    """The name for another bucket that holds something of this one."""
+    return f"{bucket[: 62 - len(word)].rstrip('.-')}-{word}"
 
 
 def listed(names: list[str], most: int = 10) -> str:

@@ -28,8 +28,9 @@ from ring.levels import CLOSED_LEVEL, SHARES_LEVEL
 from tools.clikit.parallel import Tally, run_parallel
 from tools.clikit.progress import Item, Transfers
 from tools.restoring.history import History
-from tools.restoring.plan import Found, Part, Plan, Scope, label_of, listed, size_of, unrecorded
+from tools.restoring.plan import Part, Plan, Scope, label_of, listed, size_of, unrecorded
 from tools.restoring.pulse import Pulse
+from tools.restoring.removals import Found, key_aside
 from tools.restoring.source import Damaged, Source
 
 BATCH, BATCH_BYTES = 200, 1 << 20
@@ -439,10 +440,19 @@ class Restore:
                     described.state.get("bucket_created_us"),
                 ):
                     where = {"area": scope.destination, "key": scope.key_for(key), "current": found.current}
-                    where["elsewhere"] = (where["area"], where["key"]) != (scope.bucket, key)
+                    if found.aside and found.record.content:
+                        where["key"] = key_aside(key, found.record.content)
+                    where["elsewhere"] = found.recovered or (where["area"], where["key"]) != (
+                        scope.bucket,
+                        key,
+                    )
                     versions.append(Version(found, described, entry_of(described) | where))
                 elif progress is not None:
                     progress.expect(-1, -size_of(found.record))
+                    if not scope.into and described.state.get("bucket_created_us", 0) > part.created_us > 0:
+                        self._doubt(
+                            f"{scope.bucket}/{key} is not restored: its bucket was created anew, and is not copied"
+                        )
             yield versions
 
     def _found(self, histories: Iterable[History]) -> Iterator[Found]:

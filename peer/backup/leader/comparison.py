@@ -25,7 +25,7 @@ from peer.backup.records import Backup, Progress
 from peer.backup.target.folders import Folder
 from peer.backup.target.interruptions import prune_interruptions
 from peer.backup.target.listings import MAX_FILES, Listing
-from peer.backup.target.marks import ROOT, Pruning, read_cover, thin_claims
+from peer.backup.target.marks import ROOT, Cover, Pruning, thin_claims
 from peer.backup.target.names import BUCKETS, Content, folder_of, key_of, parse
 from peer.backup.target.store import TargetError
 from peer.backup.worker import Order, lane_of
@@ -97,6 +97,8 @@ class Lead(Protocol):
 
     async def may_read(self) -> None:
         """Wait while the worker is paused."""
+
+    async def cover(self) -> Cover: ...
 
     def witnesses(self) -> list[str]:
         """Files that this leader or the next one will look for."""
@@ -251,7 +253,7 @@ class Comparison:
 
     async def _spare_uncovered(self, pruning: Pruning) -> None:
         """BACKUP-7."""
-        covered_us = (await read_cover(self._target.store, self._env.wall_us())).covered_us
+        covered_us = (await self._lead.cover()).covered_us
         if covered_us < pruning.horizon.named_us:
             pruning.horizon = pruning.horizon._replace(named_us=covered_us)
             if order := self._lead.backlog.oldest():

@@ -120,6 +120,7 @@ class Leader:
                 case events.StoreClaim(round):
                     await self._store_claim(round)
                 case events.StoreWithdrawal():
+                    self._has_cover = False
                     with suppress(AtollError):  # `_claim` tries again
                         await self._store_setbacks()
                 case _:
@@ -212,10 +213,8 @@ class Leader:
 
     async def _claim_copied(self) -> None:
         claims, coverage = self.claims, self._coverage
-        self._has_cover &= bool(claims.complete_us)  # the target may have gone back
-        if not self._has_cover and claims.claimable(self.backlog.first_round()):
-            coverage.cover = await marks.read_cover(self._target.store, self._env.wall_us())
-            self._has_cover = True
+        if claims.claimable(self.backlog.first_round()):
+            await self.cover()
         await self._interruptions.mark(self.backlog.first_round())
         open_round = self.backlog.first_round()
         done = claims.claimable(open_round)
@@ -270,6 +269,13 @@ class Leader:
     @property
     def mending(self) -> bool:
         return self.claims.mending
+
+    async def cover(self) -> marks.Cover:
+        """It is read from the target at first, and after a withdrawal."""
+        if not self._has_cover:
+            self._coverage.cover = await marks.read_cover(self._target.store, self._env.wall_us())
+            self._has_cover = True
+        return self._coverage.cover
 
     def witnesses(self) -> list[str]:
         return self._watch.witnesses.names() + self.register.progress.witnesses

@@ -131,23 +131,28 @@ def restore(
             source.open(identities)
             with connect() as client:
                 return mend(source, client, named, jobs, dry_run)
-        work = Command(source, identities, at, _options_of_add(keys, ca))
+        reading = _file_options(
+            {"--from-credentials-file": keys, "--from-ca-file": ca, "--identity": identity}
+        )
+        reading += ["--target-at", target_at.isoformat()] if target_at else []
+        adding = _file_options({"--to-credentials-file": keys, "--to-ca-file": ca})
+        work = Command(source, identities, at, adding, ["--from", str(source.address), *reading])
         try:
             work.look(named, elsewhere, utf8_name(tenant or ""))
         except Deleted as deleted:
             if not undelete:
                 raise
             note(clean(f"{deleted.fact}; taking the state before that"))
-            work = Command(source, identities, deleted.before, _options_of_add(keys, ca))
+            work = Command(source, identities, deleted.before, adding)
             work.look(named, elsewhere, tenant or "")
         with connect() as client:
             return work.run(client, jobs, dry_run)
 
 
-def _options_of_add(keys: Path | None, ca: str | None) -> list[str]:
-    """The same files as `add` takes them. A pipe cannot be read again."""
+def _file_options(files: dict[str, Path | str | None]) -> list[str]:
+    """For a command that is printed. A pipe cannot be read again."""
     words = []
-    for option, name in (("--to-credentials-file", keys), ("--to-ca-file", ca)):
+    for option, name in files.items():
         if name is not None:
             file = Path(name).expanduser()
             words += [option, str(file) if file.is_file() else "FILE"]

@@ -35,7 +35,14 @@ def details(backup: Backup) -> Lines:
         lines.append(("copying", copying(backup)))
     lines += _many("left out", backup["left_out"])
     if why := backup["pruning_refused"]:
-        lines.append(("old files", f"stay, as the target does not delete them: {why}"))
+        lines.append(("old files", f"stay, as {why}"))
+    if backup["waiting"] and backup["state"] in ("late", "failing"):
+        lines.append(
+            (
+                "deletions",
+                "wait: until the backup has caught up, a full restore undoes them, and lacks new shares",
+            )
+        )
     if (check := backup["check"]) and not check["ended"]:
         lines.append(("checking", checking(backup)))
     return lines + _wrong(backup)

@@ -1,0 +1,134 @@
+"""Keeps a grant from overtaking an earlier removal: somebody deletes a secret, and then shares its folder.
+
+Both are copied at once, so the target may have only the grant. A restore of everything therefore applies all revocations,
+but no share, link, bucket policy or ACL from after the time up to which removals are covered.
+"""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+from peer.backup.target.names import ACCOUNTS, BUCKETS, folder_of, key_of, prefix_of
+from peer.backup.target.records import Described
+from tools.restoring.history import History
+from tools.restoring.plan import Part, Plan
+from tools.restoring.removals import last_change_us
+from tools.restoring.source import Damaged
+
+Fields = dict[str, Any]
+LINKS = b"4/"
+_KINDS = {b"1/user": "user", b"3/key": "access key", b"3/group": "group", b"3/policy": "policy"}
+_NO_GRANTS = (
+    "used",
+    "moving",
+    "receive",
+    "revoked",
+    "email",
+    "phone",
+    "generation",
+    "factors",
+    "seen",
+    "limits",
+)
+"""The fields of accounts and links whose changes let nobody read more."""
+
+
+class LateGrants:
+    """Takes them out of a plan."""
+
+    def __init__(self, plan: Plan) -> None:
+        self.withheld: list[str] = []
+        self.kept: list[str] = []
+        """Changes that may grant and revoke at once."""
+        self.shared: set[str] = set()
+        """The buckets that are restored with a share, a link, a policy or an ACL."""
+        self._plan, self._source = plan, plan.source
+        for part in plan.parts:
+            self._narrow_bucket(part)
+        for history in self._source.histories(prefix_of(ACCOUNTS)):
+            key = key_of(history.name)[1]
+            if key.startswith(LINKS):
+                self._judge_link(history)
+            elif (kind := _KINDS.get(key.partition(b"-")[0])) and (rows := self._changed_rows(history)):
+                self.kept += [
+                    f"{kind} {row.get('name') or row.get('label') or 'without a label'}" for row in rows
+                ]
+
+    def _judge_link(self, history: History) -> None:
+        for link in self._state(history, None).get("rows", {}).values():
+            if self._changed_rows(history) or link["bucket"] in self._plan.undeleted:
+                key = bytes.fromhex(link["key"]["$hex"]).decode(errors="replace")
+                self.withheld.append(
+                    f"a {'share of' if 'to' in _grant(link) else 'link to'} {link['bucket']}/{key}"
+                )
+                self._plan.withheld.add(history.name)
+            else:
+                self.shared.add(link["bucket"])
+
+    def _changed_rows(self, history: History) -> list[Fields]:
+        if last_change_us(history) <= self._plan.covered_us:
+            return []
+        before, now = (self._state(history, at_us).get("rows", {}) for at_us in (self._plan.covered_us, None))
+        return [row for id, row in now.items() if _grant(row) != _grant(before.get(id, {}))]
+
+    def _narrow_bucket(self, part: Part) -> None:
+        if not isinstance(part.bucket, Described) or part.scope.into:
+            return
+        name, state = part.scope.bucket, part.bucket.state
+        before = self._state(self._source.history(folder_of(BUCKETS, name.encode())), self._plan.covered_us)
+        if before.get("created_us") != state["created_us"] or name in self._plan.undeleted:
+            before = state | {"rights": {}}
+        rights = narrowed(before["rights"], state["rights"])
+        if rights != state["rights"]:
+            self.withheld.append(f"what the policy, ACL or public access of the bucket {name} allows")
+            part.bucket = part.bucket._replace(state=state | {"rights": rights})
+        if before["tenant"] != state["tenant"] or _lifts_denials(before["rights"], rights):
+            self.kept.append(f"bucket {name}")
+        if "policy" in rights or rights.get("acl", "private") != "private":
+            self.shared.add(name)
+
+    def _state(self, history: History, at_us: int | None) -> Fields:
+        """Empty if there is none, or if it is damaged."""
+        for described in self._source.describe([record for record, _ in history.at(at_us)]):
+            if isinstance(described, Described):
+                return described.state
+            if not isinstance(described, Damaged):
+                raise described
+        return {}
+
+
+def narrowed(before: dict[str, str], now: dict[str, str]) -> dict[str, str]:
+    """A bucket's rights, which allow outsiders no more than both of these."""
+    rights = dict(now)
+    allowed = [] if _lifts_denials(before, now) else _statements(before)
+    statements = [rule for rule in _statements(now) if rule["Effect"] == "Deny" or rule in allowed]
+    if statements != _statements(now):
+        policy = json.loads(rights.pop("policy"))
+        if statements:
+            rights["policy"] = json.dumps(
+                policy | {"Statement": statements}, ensure_ascii=False, separators=(",", ":")
+            )
+    if now.get("acl", "private") not in ("private", before.get("acl")):
+        del rights["acl"]
+    blocks = now.get("block", "").split()
+    if lifted := [block for block in before.get("block", "").split() if block not in blocks]:
+        rights["block"] = " ".join(blocks + lifted)
+    if before.get("ownership") == "BucketOwnerEnforced":
+        rights["ownership"] = before["ownership"]
+    return rights
+
+
+def _lifts_denials(before: dict[str, str], now: dict[str, str]) -> bool:
+    statements = _statements(now)
+    return any(rule["Effect"] == "Deny" and rule not in statements for rule in _statements(before))
+
+
+def _statements(rights: dict[str, str]) -> list[Fields]:
+    statements = json.loads(rights.get("policy", "{}")).get("Statement", [])
+    return statements if isinstance(statements, list) else [statements]
+
+
+def _grant(row: Fields) -> Fields:
+    fields = row | (row.get("more") or {})
+    return {name: value for name, value in fields.items() if name not in ("more", *_NO_GRANTS)}

@@ -1,0 +1,113 @@
+"""What a restore of everything says and asks if the backup was still catching up when it ended (BACKUP-7)."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator, Sequence
+
+from tools.clikit.common_options import cluster_options
+from tools.clikit.exits import UnsafeRefusal
+from tools.clikit.output import count_text
+from tools.clikit.session import can_ask, confirm, confirm_or_warn
+from tools.restoring.grants import LateGrants
+from tools.restoring.plan import Part, Plan, at_option, listed, sibling_of, when
+
+MAX_BUCKETS = 10
+MAX_GRANTS = 100
+
+
+class Lag:
+    def __init__(self, plan: Plan, first_us: int, reading: Sequence[str]) -> None:
+        """`first_us`: the earliest --at. `reading`: the options that open the backup."""
+        self._plan, self._first_us = plan, first_us
+        self._reading, self._cluster = reading, cluster_options()
+        self._declined: list[str] = []
+        self._grants = LateGrants(plan)
+        self._unsure = [part for part in plan.parts if self._is_unsure(part)]
+        self._recovering = [part for part in plan.parts if part.removed and not part.scope.into]
+
+    def _is_unsure(self, part: Part) -> bool:
+        covered_us = self._plan.covered_us
+        return part.changed_us > min(covered_us, self._plan.cover.exact_for(part.scope.bucket) or covered_us)
+
+    def names(self) -> Iterator[str]:
+        for part in self._recovering:
+            yield from (f"  recovered: {name}" for name in part.removed_names)
+            if more := part.removed - len(part.removed_names):
+                yield f"  and {more:,} more in {part.scope.bucket}; --dry-run lists all"
+
+    def doubts(self) -> Iterator[str]:
+        cover, since = self._plan.cover, when(self._plan.covered_us)
+        if self._unsure:
+            buckets = listed(sorted({part.scope.bucket for part in self._unsure}), MAX_GRANTS)
+            way = "no time is known at which everything fits"
+            if cover.exact_us >= self._first_us:
+                way = f"the last state in which everything fits is {at_option(cover.exact_us)}"
+            yield (
+                f"the backup was still copying changes of {buckets}, so files that belong together, as in a repository"
+                f" of restic, may not fit; {way}"
+            )
+            if 0 < cover.exact_us < cover.covered_us:  # COVER-3
+                yield (
+                    f"files kept changing faster than they were copied since {when(cover.exact_us)}; one that was"
+                    " renamed over and over all that time may be only in that state"
+                )
+        if undeleted := listed(self._plan.undeleted):
+            yield f"buckets deleted after {since} come back, as their files may only have been moved: {undeleted}"
+        if removed := sum(part.removed for part in self._recovering):
+            yield (
+                f"{count_text(removed, 'file')} deleted or replaced after {since} may only have been renamed, so the"
+                " restore recovers what is named above: in its place, or with `(recovered TIME)` in its name"
+            )
+        if self._grants.withheld:
+            yield (
+                f"access that was granted or changed after {since} is not restored, as it could show files that were"
+                f" deleted before; check the files, then grant it again: {listed(self._grants.withheld, MAX_GRANTS)}"
+            )
+
+        yield from self._declined
+
+    def ask(self) -> None:
+        """Before anything is written."""
+        since, kept = when(self._plan.covered_us), self._grants.kept
+        if kept:
+            confirm_or_warn(
+                f"New or changed after {since}: {listed(kept)}. They may see files whose deletion was not copied yet"
+            )
+        for part in self._recovering:
+            bucket = part.scope.bucket
+            try:
+                if bucket in self._grants.shared or kept:
+                    confirm(
+                        f"Others may be able to read {bucket}. Recover {count_text(part.removed, 'file')} there?"
+                    )
+            except UnsafeRefusal:
+                if not can_ask():
+                    raise
+                self._plan.apply_removals(part)
+                get = shlex.join(["atoll", "backup", "get", f"{bucket}/", bucket, *self._reading])
+                at = at_option(max(self._plan.covered_us, self._first_us))
+                self._declined.append(f"nothing is recovered in {bucket}; to look at those files: {get} {at}")
+
+    def ways_back(self) -> Iterator[str]:
+        """The commands that put a restored bucket into its last exact state."""
+        for part in self._unsure[:MAX_BUCKETS]:
+            bucket = part.scope.bucket
+            exact_us, copy = self._plan.cover.exact_for(bucket), sibling_of(bucket, "exact")
+            if exact_us >= max(self._first_us, part.created_us) and not part.scope.into:
+                restore = ["atoll", "backup", "restore", bucket, *at_option(exact_us).split(), "--into", copy]
+                yield f"if the files of {bucket} belong together, put it back to {when(exact_us)}, before anything uses it:"
+                yield f"  {shlex.join([*restore, *self._reading, *self._cluster])}"
+                sync = ["atoll", "sync", "--delete", "--checksum", copy, bucket, *self._cluster]
+                yield f"  {shlex.join(sync)}    # with a key of its owner"
+
+
+def missing_renames(plan: Plan) -> Iterator[str]:
+    """The note for a restore of a part, which recovers nothing."""
+    for part in plan.parts:
+        if part.removed and part.scope.folder:
+            yield (
+                f"note: the backup may lack the new names of files that were renamed after {when(plan.covered_us)}. Deleted"
+                f" or replaced since: {count_text(part.removed, 'file')}, such as {part.removed_names[0]}; for the state"
+                f" before, give {at_option(plan.covered_us)}"
+            )

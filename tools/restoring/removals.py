@@ -1,0 +1,100 @@
+"""The versions of one key that a restore sends, also if it disregards the removals that no claim covers (BACKUP-7)."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterator
+from itertools import chain, pairwise
+from pathlib import PurePosixPath
+from typing import NamedTuple
+
+from peer.backup.target.listings import Span
+from peer.backup.target.names import Content, Record, time_text
+from tools.restoring.history import History
+
+MAX_KEY_BYTES = 1024
+MAX_NAME_BYTES = 255
+MAX_SUFFIX = 16
+
+
+class Found(NamedTuple):
+    """A version as the names at the target show it."""
+
+    record: Record
+    current: bool
+    held: bool
+    recovered: bool = False
+    """Whether it was deleted or replaced, and comes back all the same."""
+    aside: bool = False
+    """Whether it needs another name for that."""
+
+
+def versions_at(history: History, at_us: int | None) -> Iterator[Found]:
+    """Oldest first."""
+    for version, following in pairwise(chain(history.at(at_us), [None])):
+        assert version is not None
+        record, span = version
+        yield Found(record, following is None, span.folder.holds_content(record))
+
+
+def last_change_us(history: History) -> int:
+    records = (span for span in history.spans() if isinstance(span.file, Record))
+    return max((span.until_us or span.file.time_us for span in records), default=0)
+
+
+def versions_since(history: History, covered_us: int) -> Iterator[Found]:
+    """The newest state, and every other content that the key has had since a time.
+
+    A deleted key gets its last object back. Other objects of that span go aside, and old versions stay old ones."""
+    before, newest = _newest(history, covered_us), _newest(history, None)
+
+    def is_old(record: Record) -> bool:
+        return bool(
+            before and newest and not record.null and record.version < min(before.version, newest.version)
+        )
+
+    current = newest
+    if newest is None or newest.is_marker:
+        objects = (record for record, _ in _contents_since(history, covered_us) if not is_old(record))
+        current = max(objects, key=lambda record: record.version, default=newest)
+    if current is None:
+        return
+    for version in versions_at(history, None):
+        if current == newest:
+            yield version
+        elif version.record.version < current.version:
+            yield version._replace(current=False)
+    for record, span in _contents_since(history, covered_us):
+        recovered = Found(record, True, span.folder.holds_content(record), recovered=True)
+        if record == current != newest:
+            yield recovered
+        elif is_old(record):
+            if span.following:
+                yield recovered._replace(current=False)
+        elif record.version != current.version and record.content_sent != current.content_sent:
+            yield recovered._replace(aside=True)
+
+
+def key_aside(key: str, content: Content) -> str:
+    """`a.txt` becomes `a (recovered TIME).txt`. A long name is cut, so that it fits a key and a file system."""
+    folder, slash, name = key.rstrip("/").rpartition("/")
+    suffix = PurePosixPath(name).suffix[-MAX_SUFFIX:]
+    ending = f" (recovered {time_text(content.modified_us)}){suffix}".encode()
+    stem = name.removesuffix(suffix).encode()[: MAX_NAME_BYTES - len(ending)]
+    return ((f"{folder}{slash}".encode() + stem)[: MAX_KEY_BYTES - len(ending)] + ending).decode(
+        errors="ignore"
+    )
+
+
+def _newest(history: History, at_us: int | None) -> Record | None:
+    return next((record for record, _ in deque(history.at(at_us), maxlen=1)), None)
+
+
+def _contents_since(history: History, time_us: int) -> Iterator[tuple[Record, Span]]:
+    """The last record of each version with a content that has existed since."""
+    for span in history.spans():
+        record, following = span.file, span.following
+        if not isinstance(record, Record) or record.content is None or 0 < span.until_us <= time_us:
+            continue
+        if not isinstance(following, Record) or following.version != record.version:
+            yield record, span
