@@ -42,8 +42,10 @@ class EscapingStore:
 
     async def put(self, name: str, data: bytes) -> None:
         if name.startswith(CLAIMS) and await self._renew_mark():
-            claim = msgspec.json.decode(data)
-            data = msgspec.json.encode(claim | {"buckets": [_FOR_OLDER], "covered": claim["buckets"]}) + b"\n"
+            claim, padding = msgspec.json.decode(data), data[len(data.rstrip()) :]
+            data = (
+                msgspec.json.encode(claim | {"buckets": [_FOR_OLDER], "covered": claim["buckets"]}) + padding
+            )
         await self._store.put(await self._stored(name), data)
 
     async def put_stream(self, name: str, blocks: AsyncIterator[bytes], size_about: int) -> None:
