@@ -6,11 +6,19 @@ such as upkeep.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from types import TracebackType
 from typing import Protocol
 
+from peer.errors import Denied
 from peer.objects.heads import Bucket
 from peer.objects.upload import Body
+
+MAKE_ROOM = "delete something, old versions and unfinished uploads too, or ask an operator for more"
+_KEEP_VERSIONS = (
+    "ask an operator for more, or go back in time (`atoll rewind`), which may use twice the quota"
+)
 
 
 class Allowance(Protocol):
@@ -34,7 +42,9 @@ class Allowance(Protocol):
 class Quotas(Protocol):
     """The limits of buckets, tenants and users."""
 
-    async def of(self, bucket: Bucket, user: bytes, *, only_bucket: bool = False) -> Allowance | None:
+    async def of(
+        self, bucket: Bucket, user: bytes, *, only_bucket: bool = False, rewinds: bool = False
+    ) -> Allowance | None:
         """Return the allowance for a request of this user in a bucket; None if nothing limits it. `user`: b"" for none."""
 
 
@@ -73,6 +83,17 @@ class Metered:
     def holds_buffer(self, yes: bool) -> None:
         """Tell the wrapped body whether the upload is filling a buffer from now on."""
         self._body.holds_buffer(yes)
+
+
+@contextmanager
+def copying_version(version: str | None) -> Iterator[None]:
+    """Whoever copies an old version must not be advised to delete old versions: it may be the only copy."""
+    try:
+        yield
+    except Denied as error:
+        if version is None or MAKE_ROOM not in str(error):
+            raise
+        raise Denied(str(error).replace(MAKE_ROOM, _KEEP_VERSIONS), code=error.code) from None
 
 
 def metered(body: Body, size: int | None, allowance: Allowance) -> Body:

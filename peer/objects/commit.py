@@ -55,8 +55,9 @@ RENEWALS_MOST = 3
 """How often the chunks of one object get new references because other requests change the key meanwhile."""
 SETTLE, RENEW, KEEP, ANNOUNCE = "settle", "renew", "keep", "announce"
 
-Gains = Literal["all", "bucket", "none"]
-"""Whose usage a new version adds to: that of bucket, tenant and user; only the bucket's; or nobody's."""
+Gains = Literal["all", "bucket", "none", "rewind"]
+"""Whose usage a new version adds to: that of bucket, tenant and user; only the bucket's; or nobody's. "rewind" is "all",
+up to twice the quotas."""
 Refer = Callable[[Head, bytes, bytes], Awaitable[None]]
 """refer(head, attempt, back pointer) adds references to all chunks of a head."""
 

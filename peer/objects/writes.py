@@ -90,7 +90,10 @@ class Writes:
         applies."""
         if self.quotas is None or gains == "none":
             return UNLIMITED
-        return await self.quotas.of(known, user, only_bucket=gains == "bucket") or UNLIMITED
+        return (
+            await self.quotas.of(known, user, only_bucket=gains == "bucket", rewinds=gains == "rewind")
+            or UNLIMITED
+        )
 
     # --- the head
 

@@ -2,4 +2,5 @@
 
 past       reads and lists objects as they were
 rewinder   makes them so again
+progress   the order of its passes
 """

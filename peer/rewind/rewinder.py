@@ -15,8 +15,8 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections import defaultdict
-from dataclasses import dataclass
-from typing import Final, Literal, TypeAlias
+from dataclasses import dataclass, replace
+from typing import Final
 
 from peer.access.actions import Action
 from peer.access.facts import Does
@@ -28,6 +28,7 @@ from peer.objects.encryption.customer import STORED
 from peer.objects.heads import NEVER, Head
 from peer.objects.versions.past import Lying, Name, Stop, Timeline, is_same
 from peer.rewind.past import Past
+from peer.rewind.progress import KINDS, Kind, Progress
 
 _FREE: Final = Conditions(if_none_match=frozenset("*"))
 _OVERTAKEN: Final = ("ChangedMeanwhile", Conflict.code, "NoSuchKey")
@@ -38,8 +39,6 @@ _EDITED: Final = "Some renamed objects have been changed under their new names. 
 _TWICE: Final = (
     "Some renamed objects also stay under their new names, which a rewind or a client has written since."
 )
-
-Kind: TypeAlias = Literal["returns", "changes", "goes"]
 
 
 @dataclass(slots=True)
@@ -54,10 +53,16 @@ class Change:
 
 
 class Rewinder:
-    """The work of one request. Without `as_of_us` it is a preview."""
+    """The work of one request in one pass (REWIND-6). Without `as_of_us` it is a preview."""
 
     def __init__(
-        self, past: Past, start: Name, is_prefix: bool, as_of_us: int | None, lines: list[Timeline]
+        self,
+        past: Past,
+        start: Name,
+        is_prefix: bool,
+        as_of_us: int | None,
+        lines: list[Timeline],
+        progress: Progress | None = None,
     ) -> None:
         self.changes: dict[Name, Change] = {}
         self._past = past
@@ -65,6 +70,9 @@ class Rewinder:
         self._start = start
         self._is_prefix = is_prefix
         self._as_of_us = as_of_us
+        self._progress = progress or Progress(measuring=False)
+        self._due = progress.due(acts=as_of_us is not None) if progress else KINDS
+        self._writes = as_of_us is not None and not self._progress.measuring
         self._lines = {line.name: line for line in lines}
         self._turns: defaultdict[Name, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._settled: dict[Name, Change | None] = {}
@@ -78,17 +86,26 @@ class Rewinder:
     async def rewind(self, line: Timeline) -> None:
         """Rewind a key of the range, and the names outside it that renames connect with it."""
         try:
-            self._tell(line.name, await self._settle(line, line.name))
+            await self._settle_if_due(line, line.name)
             for name in await self._connected(line):
                 if (other := await self._outside(name)) is not None:
-                    self._tell(name, await self._settle(other, line.name))
+                    await self._settle_if_due(other, line.name)
         except AtollError as error:
             failed = self.changes.setdefault(line.name, _change(line, None))
             failed.error = failed.error or error
+            self._progress.failed = True  # a name outside the range may have had to return
+            if self._progress.measuring:
+                self._progress.kinds.update(KINDS)
 
-    def _tell(self, name: Name, change: Change | None) -> None:
-        if change is not None:
-            self.changes[name] = change
+    async def _settle_if_due(self, line: Timeline, key: Name) -> None:
+        if _change(line, None).kind not in self._due or not (change := await self._settle(line, key)):
+            return
+        is_new = line.name not in self.changes
+        self.changes[line.name] = change
+        self._progress.kinds.add(change.kind)
+        if self._progress.measuring and is_new and not change.error:
+            then = await self._past.state(line)
+            self._progress.measure(line.name.bucket, line.now, then and then.head)
 
     # --- renames
 
@@ -146,7 +163,7 @@ class Rewinder:
         return line
 
     async def _bring_home(self, line: Timeline, key: Name) -> None:
-        """Rewind the names from which files of that time have come to this one; raise if that fails (REWIND-3)."""
+        """Raise unless the names from which files of that time have come to this one have them again (REWIND-3)."""
         for head in line.later:
             if head.origin is None or head.stored_us > line.at_us:
                 continue
@@ -154,8 +171,6 @@ class Rewinder:
             if self._covers(home.name) or await self._outside(home.name):
                 change = await self._settle(home, key)
                 is_back = change is None or not change.error
-                if is_back and self._as_of_us is not None:  # a preview tells it on its own page
-                    self._tell(home.name, change)
             else:
                 is_back = is_same(home.now, head)
             if not is_back:
@@ -184,7 +199,7 @@ class Rewinder:
         return self._settled[line.name]
 
     async def _rewound(self, line: Timeline, key: Name) -> Change | None:
-        change = _change(line, None)
+        change, then = _change(line, None), None
         try:
             then = await self._past.state(line)
             if is_same(line.now, then and then.head):
@@ -194,6 +209,8 @@ class Rewinder:
             assert line.newest is not None
             if self._as_of_us is not None and line.newest.modified_us > self._as_of_us:
                 raise _changed()
+            if change.kind not in self._due:  # its own pass has failed, and reported why
+                return replace(change, error=_kept())
             paired = None if self._covers(line.name) else key
             if then is None and line.has_gap:
                 raise Conflict(
@@ -211,7 +228,15 @@ class Rewinder:
             if (is_overtaken or error.code == undecided().code) and await self._is_back(line.name):
                 return None
             change.error = _changed() if is_overtaken else error
+            if then is not None:
+                self._progress.miss(then.head)
+            # A client's write would have replaced the addition anyway.
+            self._progress.failed |= change.kind != "goes" and not is_overtaken
         return change
+
+    def _check_replaceable(self, line: Timeline, then: Head | None) -> None:
+        if line.now is not None and self._progress.keeps(line.now, then):
+            raise _kept()
 
     async def _warn_if_it_stays(self, source: Lying) -> None:
         """Warn if a renamed file keeps its new name, too. An earlier rewind writes as a client does, so judge by content."""
@@ -242,7 +267,8 @@ class Rewinder:
 
     async def _hide(self, line: Timeline, paired: Name | None) -> None:
         permit = await self._call.need(Action.DeleteObject, *line.name)
-        if self._as_of_us is not None:
+        self._check_replaceable(line, None)
+        if self._writes:
             batch = f"rewind-{self._as_of_us}"
             await permit.objects.rewinding.hide(*line.name, Conditions(judged=line.now), batch, paired)
             ACCESS_LOG.item(self._call, (*line.name, None), 204)
@@ -253,13 +279,12 @@ class Rewinder:
         if is_public_object(source.rights, then.name.bucket, then.head):
             self._past.warn(_PRIVATE)
         found = (
-            None
-            if self._as_of_us is None
-            else await source.objects.find(*then.name, version=version, customer=STORED)
+            await source.objects.find(*then.name, version=version, customer=STORED) if self._writes else None
         )
         head = then.head if found is None else found.head
         does = Does(source=then.name, tags=head.tags or {}, copied=head)
         target = await call.need(Action.PutObject, *line.name, does=does)
+        self._check_replaceable(line, head)
         if found is None:
             return
         if head.attempt != then.head.attempt:  # another null version
@@ -280,6 +305,14 @@ def _change(line: Timeline, then: Lying | None) -> Change:
 
 def _stays(why: str) -> Conflict:
     return Conflict(f"it stays, because it had another name then, {why}", code="RenameNotUndone")
+
+
+def _kept() -> Conflict:
+    return Conflict(
+        "it stays, because another file cannot come back, and this may be its only current copy;"
+        " solve that and go back again, or go back for this name or its folder alone",
+        code="AdditionFailed",
+    )
 
 
 def _changed() -> Conflict:

@@ -16,6 +16,7 @@ from peer.errors import AtollError, Invalid, KeyNeeded, NotFound
 from peer.http.conditions import failed_condition
 from peer.http.ranges import Span
 from peer.http.urls import decode_segment
+from peer.objects.allowance import copying_version
 from peer.objects.classes import STANDARD
 from peer.objects.copies import Changes
 from peer.objects.encryption.customer import CustomerKey
@@ -169,7 +170,8 @@ async def copy(call: S3Call) -> web.StreamResponse:
             f"The specified copy source is larger than the maximum allowable size for a copy source: {LARGEST_COPY}",
         )
     keeps_key = key.sums(found.head.envelope) is not None if key else not keyed
-    head = await (_by_reference if keeps_key else _stored_again)(call, found, changes, wanted, key)
+    with copying_version(named.version):
+        head = await (_by_reference if keeps_key else _stored_again)(call, found, changes, wanted, key)
     answer = _answer(call, head, key)
     answer.headers.update(await source_version(call, named, found))
     return answer

@@ -212,6 +212,10 @@ def test_the_page_says_why_it_cannot_go_back(cluster: ClusterWorld, browser: Bro
         )
         preview(page, second, "This needs 1.0 KB, but the drive's quota leaves 499 B")
         page.keyboard.press("Escape")
+        assert (
+            cluster.call("PATCH", f"/v1/buckets/{owner.drive}", b'{"limits": {"bytes": 1000}}').status == 200
+        )
+        refused(second, "twice the quota, but no more")
         owner.call("PUT", f"{HOME}/versioning", b'{"versioning": "suspended"}')
         refused(second, "Settings")
 

@@ -9,6 +9,7 @@ QUOTA-1  A coordinator reserves first and asks afterwards. So if two coordinator
 QUOTA-2  What was stored stays reserved for SETTLE_S, and an answer that took longer than half of that is not used. So
     what a peer has just stored is in the sums, or still reserved, and never missing in both.
 QUOTA-3  A coordinator that does not answer, and is not known to be dead, counts as if it had reserved the largest block.
+QUOTA-4  A rewind may fill an account to twice its limits. Its blocks have their own ledger, so no other write uses them.
 
 Asking all peers for each object would cost too many messages. So a coordinator reserves blocks, from which it serves
 several requests. A block is smaller near the limit. A coordinator releases the rest of a block when another coordinator
@@ -19,7 +20,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import OrderedDict, deque
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
 from types import TracebackType
 from typing import Final, NamedTuple, TypeVar
@@ -31,8 +32,9 @@ from peer.accounts.tenants import Tenants
 from peer.accounts.users import Users
 from peer.base.caches import remember
 from peer.errors import AtollError, Denied, Unavailable, UnknownOutcome
+from peer.objects.allowance import MAKE_ROOM
 from peer.objects.buckets import Buckets
-from peer.objects.callers import CALLER, PAYER, SYSTEM, as_system
+from peer.objects.callers import CALLER, PAYER, SYSTEM, as_system, payer
 from peer.objects.heads import Bucket
 from peer.objects.weights import bucket_label, user_label
 from peer.replication.replica import Replica
@@ -49,6 +51,7 @@ TRIES: Final = 6
 PAUSE_S: Final = 0.3
 """The longest pause before a coordinator asks again, if there is no space only because of the reservations of others."""
 KNOWN_MOST: Final = 10_000
+_OF_REWINDS: Final = b"r"
 
 AWAY_S: Final = 10.0
 """After the owners of a record did not answer, the last known limits are used for this long."""
@@ -69,6 +72,17 @@ class LimitedAccount(NamedTuple):
     labels: Labels
     renew: Callable[[], Awaitable[Limits]]
     """Reads the limits again: they may have been raised a moment ago."""
+    rewinds: bool = False
+    """Whether the write is a rewind's (QUOTA-4)."""
+
+    @property
+    def most(self) -> Amount:
+        limits = Amount(*self.limits)
+        return limits.plus(limits) if self.rewinds else limits
+
+    @property
+    def ledger_name(self) -> bytes:
+        return _OF_REWINDS + self.account if self.rewinds else self.account
 
 
 class Ledger:
@@ -155,7 +169,9 @@ class Quotas:
         self.refused = {"bucket": 0, "tenant": 0, "user": 0}
         usage.reserved = self._reserved
 
-    async def of(self, bucket: Bucket, user: bytes, *, only_bucket: bool = False) -> Allowance | None:
+    async def of(
+        self, bucket: Bucket, user: bytes, *, only_bucket: bool = False, rewinds: bool = False
+    ) -> Allowance | None:
         """Return the allowance through which a write reserves room within the limits of this bucket, its tenant and
         `user` (b"" for none). Nothing is reserved yet. `only_bucket`: for bytes that tenant and user hold already.
 
@@ -195,7 +211,26 @@ class Quotas:
             # Writes pass the block of a lifted limit by, so it must not count when that limit returns.
             accounts = {b"b" + bucket.id, b"t" + bucket.tenant, b"u" + user}
             self._reserved([*accounts - {one.account for one in found}], tight=True)
+        if rewinds:
+            found = [one._replace(rewinds=True) for one in found]
         return Allowance(self, found) if found else None
+
+    async def rewind_refusal(self, added: Mapping[str, tuple[int, int]]) -> Denied | None:
+        """Why the caller's rewind cannot add these bytes and objects to these buckets. Nothing is reserved."""
+        needs: dict[bytes, tuple[LimitedAccount, Amount]] = {}
+        for name, amount in added.items():
+            with as_system():
+                bucket = await self._buckets.find(name, fresh=True)
+            allowance = await self.of(bucket, payer(), rewinds=True)
+            for one in allowance.limited if allowance else ():
+                _, wanted = needs.get(one.account, (one, NOTHING))
+                needs[one.account] = one, wanted.plus(Amount(*amount))
+        for cached, wanted in needs.values():
+            one = cached._replace(limits=await cached.renew())
+            held = (await self._usage.total(await one.labels(True), one.account, tight=False)).held[0]
+            if not _within(wanted, _less(one.most, held), one.limits):
+                return exceeded(one, held, wanted)
+        return None
 
     async def _of_bucket(self, bucket: Bucket) -> Limits:
         """Read a bucket's present limits, bypassing the cache. Raises NotFound if the bucket is gone; Unavailable."""
@@ -243,10 +278,12 @@ class Quotas:
         """What this coordinator has reserved for each account. With `tight`, it releases first what no request uses."""
         found = []
         for account in accounts:
-            ledger = self._ledgers.get(account)
-            if ledger is not None and tight:
-                ledger.free = NOTHING
-            found.append(NOTHING if ledger is None else ledger.reserved(self._env.now()))
+            total = NOTHING
+            for ledger in filter(None, map(self._ledgers.get, (account, _OF_REWINDS + account))):
+                if tight:
+                    ledger.free = NOTHING
+                total = total.plus(ledger.reserved(self._env.now()))
+            found.append(total)
         return found
 
     async def reserve(self, one: LimitedAccount, wanted: Amount, taken: Amount = NOTHING) -> None:
@@ -258,11 +295,11 @@ class Quotas:
         over if they have changed. Raises Denied (QuotaExceeded); NotFound if that read finds the bucket gone;
         Unavailable.
         """
-        ledger = self.ledger(one.account)
+        ledger = self.ledger(one.ledger_name)
         if ledger.take(wanted, one.limits, self._env.now()):
             return
         async with ledger.lock:
-            exact, most, stored = False, Amount(*one.limits), NOTHING
+            exact, most, stored = False, one.most, NOTHING
             for number in range(TRIES):
                 if ledger.take(wanted, one.limits, self.now_s):
                     return
@@ -293,7 +330,7 @@ class Quotas:
         this one's is not refilled. Without `exact`, a tenant's usage may include a bucket that it no longer has, which
         saves reads."""
         peers = len(self._replica.epoch.everybody)
-        most = Amount(*one.limits)
+        most = one.most
         block = Amount(
             *(int(max(BLOCK_PART * of, least) / peers) for of, least in zip(most, BLOCK, strict=True))
         )
@@ -336,7 +373,7 @@ class Allowance:
 
     def __init__(self, quotas: Quotas, limited: Sequence[LimitedAccount]) -> None:
         self._quotas = quotas
-        self._limited = limited
+        self.limited = limited
         self._taken = NOTHING
 
     async def need(self, size: int, objects: int = 0) -> None:
@@ -347,12 +384,12 @@ class Allowance:
             return
         done: list[LimitedAccount] = []
         try:
-            for one in self._limited:
+            for one in self.limited:
                 await self._quotas.reserve(one, wanted, self._taken)
                 done.append(one)
         except BaseException:
             for one in done:
-                self._quotas.ledger(one.account).give_back(wanted)
+                self._quotas.ledger(one.ledger_name).give_back(wanted)
             raise
         self._taken = self._taken.plus(wanted)
 
@@ -366,8 +403,8 @@ class Allowance:
         """End the reservations. After an AtollError other than UnknownOutcome they are free at once. In every other
         case they count as stored (QUOTA-2)."""
         nothing_stored = isinstance(error, AtollError) and not isinstance(error, UnknownOutcome)
-        for one in self._limited:
-            ledger = self._quotas.ledger(one.account)
+        for one in self.limited:
+            ledger = self._quotas.ledger(one.ledger_name)
             if nothing_stored:
                 ledger.give_back(self._taken)
             else:
@@ -382,19 +419,21 @@ def exceeded(one: LimitedAccount, held: Amount, wanted: Amount) -> Denied:
             "the owner of what is shared has no room for this; ask them to make some", code="QuotaExceeded"
         )
     most = one.limits
-    if most.bytes and held.bytes + wanted.bytes > most.bytes:
+    if most.bytes and held.bytes + wanted.bytes > one.most.bytes:
         used = f"holds {held.bytes:,} of {most.bytes:,} bytes, and this needs {wanted.bytes:,}"
-    elif most.objects and held.objects + wanted.objects > most.objects:
+    elif most.objects and held.objects + wanted.objects > one.most.objects:
         used = f"holds {held.objects:,} of {most.objects:,} objects"
     else:
         return Denied(
             f"other requests are using the rest of the {one.what}'s quota; try again when they are done",
             code="QuotaExceeded",
         )
-    return Denied(
-        f"the {one.what} {used}; delete something, old versions and unfinished uploads too, or ask an operator for more",
-        code="QuotaExceeded",
+    advice = (
+        "going back may use twice the quota, but no more. Ask an operator to raise it, or go back for fewer files"
+        if one.rewinds
+        else MAKE_ROOM
     )
+    return Denied(f"the {one.what} {used}; {advice}", code="QuotaExceeded")
 
 
 async def _read(get: Callable[[bytes], Awaitable[Tenant | User | None]], id: bytes) -> Limits:

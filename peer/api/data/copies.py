@@ -19,6 +19,7 @@ from peer.errors import NotFound, invalid_argument
 from peer.http.conditions import parse_etags, write_conditions
 from peer.http.headers import content_type_of, metadata_of
 from peer.moves.files import FileMove
+from peer.objects.allowance import copying_version
 from peer.objects.conditions import Conditions
 from peer.objects.copies import Changes
 from peer.objects.encryption.blocking import refuse_if_blocked
@@ -106,10 +107,11 @@ async def copy_object(call: Call, bucket: str, body: Copy) -> Reply[Copied]:
         refuse_if_blocked(await target.objects.buckets.find(to_bucket, fresh=True))
     headers = call.request.headers
     conditions = await target.guarded(write_conditions(headers))
-    head = await target.objects.copies.copy(
-        found, to_bucket, to_key, Changes(kind, metadata, tags), conditions=conditions,
-        operation=operation_of(headers),
-    )  # fmt: skip
+    with copying_version(body.version):
+        head = await target.objects.copies.copy(
+            found, to_bucket, to_key, Changes(kind, metadata, tags), conditions=conditions,
+            operation=operation_of(headers),
+        )  # fmt: skip
     copied = Copied(to_key.decode(), head.size, head.etag, to_bucket, head.version)
     return Reply(copied, headers={"ETag": f'"{head.etag}"'})
 

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import base64
 from typing import Annotated, Final
 
-from msgspec import UNSET, Struct, UnsetType
+from msgspec import UNSET, Struct, UnsetType, msgpack
 
 from peer.access.actions import Action
 from peer.access.facts import Does
+from peer.accounts.sealing import url_text
 from peer.api.arguments import time_us
 from peer.api.context import Call
 from peer.api.data.objects import text_of
@@ -15,14 +17,21 @@ from peer.api.declare import route
 from peer.api.errors import KeyProblem, error_fields, member_names
 from peer.base.shapes import Count, Time, about
 from peer.base.times import SECOND_US, iso_time
-from peer.errors import Conflict, invalid_argument
+from peer.errors import Conflict, Corrupt, Denied, invalid_argument
 from peer.objects.heads import ENABLED
 from peer.objects.names import check_key
-from peer.objects.versions.past import Name
+from peer.objects.versions.past import Name, Timeline
 from peer.rewind.past import Past
-from peer.rewind.rewinder import Change, Kind, Rewinder
+from peer.rewind.progress import Kind, Progress
+from peer.rewind.rewinder import Change, Rewinder
 
 AS_OF_SKEW_S: Final = 60
+_TOKEN: Final = "\0rewind:"
+"""In `next`, between a key and the sealed `Progress`. A peer of 0.20 takes it all for a key, and continues after that."""
+_LAST_KEY: Final = "\U0010ffff" * 4
+_NO_UNDO: Final = (
+    "Undoing this would need more than twice a quota, so an operator would have to raise it first."
+)
 
 
 class Rewind(Struct):
@@ -62,10 +71,12 @@ class Rewound(Struct):
     """A rewind to the as_of of the first page takes this one back."""
     changes: list[RewoundKey]
     looked: Count
-    """How many keys of the range this page covers."""
+    """How many keys of the range this page has finished with."""
     warnings: list[str]
     next: str | None
     """Send it as after to go on; null at the end."""
+    refusal: KeyProblem | None = None
+    """On one page of a preview: why the rewind would be refused. Missing if the peer may remove before it adds."""
 
 
 @route(
@@ -74,10 +85,12 @@ class Rewound(Struct):
 async def rewind_objects(call: Call, bucket: str, body: Rewind) -> Rewound:
     """Make objects what they were at an earlier time, or show what that would change; a page at a time.
 
-    It only adds versions, which count towards quotas, and delete markers. A version comes back without its ACL and lock,
-    as copies do. A rename is undone if either of its names is in the range. A key that was written after as_of is left
-    alone, with the error ChangedMeanwhile. One that equals its past is no change, so a request can be repeated. The status
-    is 200 also if keys have errors."""
+    It only adds versions and delete markers. The versions count towards quotas, and may reach twice a quota; beyond that
+    the answer is 403 QuotaExceeded, before anything changes. Keys go last; after a failed addition they stay, with the
+    error AdditionFailed. So the range is read several times, and pages may be empty. A version comes back without its ACL
+    and lock, as copies do. A rename is undone if either of its names is in the range. A key that was written after as_of is
+    left alone, with the error ChangedMeanwhile. One that equals its past is no change, so a request can be repeated. The
+    status is 200 also if keys have errors."""
     if (body.prefix is None) == (body.key is None):
         raise invalid_argument('give either key or prefix; the prefix "" is the whole bucket')
     start = (body.prefix or "").encode() if body.key is None else check_key(body.key.encode())
@@ -85,24 +98,85 @@ async def rewind_objects(call: Call, bucket: str, body: Rewind) -> Rewound:
     as_of_us = None if body.as_of is None else time_us(body.as_of, "as_of")
     if as_of_us is not None and as_of_us > past.now_us + AS_OF_SKEW_S * SECOND_US:
         raise invalid_argument("as_of is in the future; take it from the preview")
-    permit, known = await past.open(bucket, Does(prefix=start))
+    _, known = await past.open(bucket, Does(prefix=start))
     if as_of_us is not None and known.versioning != ENABLED:
         raise Conflict(
             f"versioning of bucket {bucket!r} is suspended; run `atoll bucket versioning {bucket} --enable` first",
             code="InvalidBucketState", status=409,
         )  # fmt: skip
-    if body.key is None:
-        lines, goes_on = await past.timelines(permit, start, body.after.encode())
-    else:
-        lines, goes_on = [await past.timeline(Name(bucket, start))], None
-        lines = [line for line in lines if line.newest is not None and start > body.after.encode()]
-    page = Rewinder(past, Name(bucket, start), body.key is None, as_of_us, lines)
-    if (looked := await past.each(lines, page.rewind)) < len(lines):
-        goes_on = lines[looked - 1].name.key
-    return Rewound(
-        iso_time(as_of_us or past.now_us), [_shown(call, page.changes[name]) for name in sorted(page.changes)], looked,
-        past.warnings, None if goes_on is None else text_of(goes_on),
-    )  # fmt: skip
+    acts = as_of_us is not None
+    purpose = f"{'rewind' if acts else 'preview'} {bucket}/".encode() + start
+    progress = _progress_in(call, body.after, purpose)
+    answer = await _advance(call, past, Name(bucket, start), body.key is None, as_of_us, progress)
+    if progress.measuring or progress.kinds:
+        # After a failure, an earlier peer must find nothing more to do.
+        key = _LAST_KEY if acts and progress.failed and not progress.measuring else text_of(progress.start)
+        sealed = call.context.accounts.sealer.seal(msgpack.encode(progress), purpose)
+        answer.next = key + _TOKEN + url_text(sealed)
+    return answer
+
+
+def _progress_in(call: Call, after: str, purpose: bytes) -> Progress:
+    _, has_token, token = after.rpartition(_TOKEN)
+    if not has_token:
+        return Progress(after.encode(), after.encode())
+    try:
+        sealed = base64.urlsafe_b64decode(token + "==")
+        return msgpack.decode(call.context.accounts.sealer.open_token(sealed, purpose), type=Progress)
+    except (ValueError, Corrupt):
+        raise invalid_argument("after is from another rewind, preview or cluster key; begin again") from None
+
+
+async def _advance(
+    call: Call, past: Past, start: Name, is_prefix: bool, as_of_us: int | None, progress: Progress
+) -> Rewound:
+    """Do one page of a pass; all passes if the range has only one page."""
+    answer, acts = (
+        Rewound(iso_time(as_of_us or past.now_us), [], 0, past.warnings, None),
+        as_of_us is not None,
+    )
+    changes: dict[Name, Change] = {}
+    is_first = progress.after == progress.start
+    while progress.measuring or progress.kinds:
+        lines, goes_on = await _lines(past, start, is_prefix, progress.after)
+        page = Rewinder(past, start, is_prefix, as_of_us, lines, progress)
+        if (looked := await past.each(lines, page.rewind)) < len(lines):
+            goes_on = lines[looked - 1].name.key
+        differing = sum(line.name in page.changes for line in lines)
+        answer.looked += looked - differing if progress.measuring else differing
+        if not progress.measuring:
+            changes |= page.changes
+        if goes_on is not None:
+            progress.after = goes_on
+            break
+        if progress.measuring and (refusal := await _refusal(call, past, progress)):
+            if acts:
+                raise refusal
+            answer.refusal = KeyProblem(**error_fields(refusal, member_names(call.context.replica)))
+        progress.end_pass(acts=acts)
+        if not is_first:
+            break
+    answer.changes = [_shown(call, changes[name]) for name in sorted(changes)]
+    return answer
+
+
+async def _lines(
+    past: Past, start: Name, is_prefix: bool, after: bytes
+) -> tuple[list[Timeline], bytes | None]:
+    if is_prefix:
+        permit = await past.call.need(Action.ListBucketVersions, start.bucket, does=Does(prefix=start.key))
+        return await past.timelines(permit, start.key, after)
+    line = await past.timeline(start)
+    return [line] if line.newest is not None and start.key > after else [], None
+
+
+async def _refusal(call: Call, past: Past, progress: Progress) -> Denied | None:
+    quotas = call.context.accounts.quotas
+    if not await quotas.rewind_refusal(progress.with_undo):
+        return None
+    if not (refusal := await quotas.rewind_refusal(progress.added)):
+        past.warn(_NO_UNDO)
+    return refusal
 
 
 def _shown(call: Call, change: Change) -> RewoundKey:

@@ -256,7 +256,8 @@ class ObjectOperations:
 
         Without `as_of` nothing changes: that is the preview. To act, go through the pages again with the `as_of` of the
         preview's first page. Keys that were written after it are left alone; they and others that fail have an `error`.
-        Only versions and delete markers are added, and a repeated call adds none.
+        Only versions and delete markers are added, and a repeated call adds none. Keys go last, and none after a failed
+        addition; pages may be empty. Raises Denied, before anything changes, if it would exceed twice a quota.
         """
         return past.rewind_page(bucket, to, prefix, key, after, as_of)
 

@@ -13,6 +13,11 @@ from peer.client.protocol.calls import Call, given, send
 from peer.client.protocol.wire import Repeat
 from peer.errors import AtollError
 
+_EARLIER_PEER = (
+    "The peer runs an earlier version, which deletes objects even if others fail to come back."
+    " Keep all old versions until the rewind has succeeded."
+)
+
 
 @dataclass(frozen=True, slots=True)
 class Change:
@@ -61,6 +66,10 @@ class RewindPage:
     """How many keys were looked at."""
     warnings: tuple[str, ...]
     next: str | None
+    refusal: AtollError | None = None
+    """On one page of a preview: why the rewind would be refused."""
+    adds_first: bool = True
+    """False from a peer before 0.21, which removes also after a failed addition."""
 
     @classmethod
     def from_json(cls, answer: Mapping[str, Any]) -> RewindPage:
@@ -69,8 +78,10 @@ class RewindPage:
             parse_time(answer.get("as_of")),
             tuple(map(Change.from_json, answer.get("changes", ()))),
             int(answer.get("looked") or 0),
-            tuple(answer.get("warnings", ())),
+            (*answer.get("warnings", ()), *(() if "refusal" in answer else (_EARLIER_PEER,))),
             answer.get("next"),
+            wire.error_of_one(answer["refusal"], "cannot rewind") if answer.get("refusal") else None,
+            "refusal" in answer,
         )
 
 

@@ -34,7 +34,9 @@ class Rewinding:
                 head = head._replace(more=fields.PAIRED.into(head.more, (head.modified_us, *paired)))
             return replace(change, head=head, with_id=True)
 
-        await self._copies.commit(source, bucket, key, Changes(by=By.REWIND), conditions, last=last)
+        await self._copies.commit(
+            source, bucket, key, Changes(by=By.REWIND), conditions, gains="rewind", last=last
+        )
 
     async def hide(
         self, bucket: str, key: bytes, conditions: Conditions, batch: str, paired: tuple[str, bytes] | None

@@ -109,13 +109,17 @@ def test_a_rewind_and_a_listing_of_the_past_obey_each_statement(office: Office, 
         "shut/new",
         "shut/renamed",
     ]
-    expected = {f"open/{key}": DENIED for key in refused} | {"open/free": "changes", "open/new": "goes"}
+    expected = {f"open/{key}": DENIED for key in refused} | {
+        "open/free": "changes",
+        "open/new": "AdditionFailed",
+    }
     expected |= dict.fromkeys(("open/came", "open/unread-too"), "RenameNotUndone")
     expected["open/shut/renamed"] = "RenameNotUndone"
     preview = sender.run(then, prefix="open/")[1]
     assert not office.touched(before)
     changes = sender.run(then, prefix="open/", as_of=now())[1]
     assert told(preview) == expected == told(changes)
+    assert sender.rewind(then, key="open/new") == {"open/new": "goes"}
     assert office.touched(before) == {"open/free", "open/new"} and drive.versions() > before
     assert "secret" not in json.dumps([page, preview, changes])
 

@@ -235,15 +235,15 @@ def test_a_deny_binds_each_key(drive: Drive) -> None:
     assert drive.call("POST", "/rewind", {"key": "get", "to": then}).status == 403
 
 
-def test_a_quota_is_an_error_of_the_key_and_a_rerun_finishes(drive: Drive) -> None:
+def test_twice_the_quota_refuses_all_and_a_rerun_finishes(drive: Drive) -> None:
     drive.put("old", b"x" * 600_000)
     then = now()
     drive.rename("old", "new")
     drive.put("extra", b"x")
-    drive.ok("PATCH", "", {"limits": {"bytes": 1_000_000}})
-    assert drive.rewind(then) == {"old": "QuotaExceeded", "new": "RenameNotUndone", "extra": "goes"}
+    drive.ok("PATCH", "", {"limits": {"bytes": 500_000}})
+    assert drive.call("POST", "/rewind", {"prefix": "", "to": then, "as_of": now()}).code == "QuotaExceeded"
     drive.ok("PATCH", "", {"limits": {"bytes": 0}})
-    assert drive.rewind(then) == {"old": "returns", "new": "goes"}
+    assert drive.rewind(then) == {"old": "returns", "new": "goes", "extra": "goes"}
 
 
 def test_locked_versions_stay_and_what_returns_has_the_default_lock_and_no_acl(

@@ -164,7 +164,8 @@ def test_an_object_that_is_lost_is_named(atoll: Atoll, api: Client, bucket: str,
     with pytest.raises(NotFound, match="2026/same"):
         list(api.list(bucket, at=datetime.fromisoformat(then)))
     assert atoll("rewind", bucket, "--to", then, "--yes").code == 7
-    assert _held(api, bucket).keys() == THEN.keys() - {"2026/same"}
+    assert _held(api, bucket).keys() == THEN.keys() - {"2026/same"} | {"2026/new"}
+    assert atoll("rewind", f"{bucket}/2026/new", "--to", then, "--yes").code == 0
     rest = atoll("rewind", bucket, "--to", then, "--yes", "-o", "json")
     assert rest.code == 7 and [row["error"]["code"] for row in rest.json] == ["NoSuchVersion"]
 
@@ -191,7 +192,7 @@ def test_the_preview_names_a_quota_without_room(atoll: Atoll, api: Client, bucke
     line = "rewind", f"{bucket}/2026/", "--to", then, "-n"
     api.change_bucket(bucket, max_bytes=1000, max_objects=1000)
     assert "warning" not in atoll(*line).err
-    api.change_bucket(bucket, max_bytes=8, max_objects=1)
+    api.change_bucket(bucket, max_bytes=25, max_objects=6)
     said = atoll(*line).err
     for needed in ("9 B", "2 objects"):
         assert f"warning: this needs {needed}, but the quota of bucket {bucket} leaves " in said

@@ -17,7 +17,7 @@ import click
 from peer.client.methods.past import Change, RewindPage
 from peer.client.model import UsageInfo, format_time
 from peer.client.sync import Client
-from peer.errors import AtollError, Denied, Invalid, NotFound
+from peer.errors import AtollError, Conflict, Denied, Invalid, NotFound
 from tools.cli.data.earlier import Warnings, needing_rewind
 from tools.clikit.audience import Audience
 from tools.clikit.candidates import objects
@@ -33,6 +33,12 @@ NAMED = 5
 """How many keys of each kind are named before the question."""
 KINDS = {"returns": "come back", "changes": "change", "goes": "go"}
 STAYS = "cannot be rewound"
+MAKE_ROOM = "delete something, old versions and unfinished uploads too, or ask an operator for more"
+"""The advice of peers before 0.21. It is not shown, because old versions may be the only copies."""
+UPGRADE = (
+    "not all can come back, and the peer's earlier version would delete objects all the same; upgrade all peers,"
+    " name a newer one with --endpoint, or rewind a smaller folder"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,6 +89,9 @@ class Summary:
         self._outsiders = 0
         self._added_bytes = Counter[str]()  # by bucket
         self._added_objects = Counter[str]()
+        self.refusal: AtollError | None = None
+        self.adds_first = True
+        self.addition_failed = False
 
     @property
     def failed(self) -> int:
@@ -97,6 +106,8 @@ class Summary:
     def add(self, change: Change) -> None:
         """Count one change."""
         kind = _kind(change)
+        if change.error and change.change != "goes" and change.error.code != "ChangedMeanwhile":
+            self.addition_failed = True
         self._counts[kind] += 1
         self._bytes[kind] += change.size
         if len(first := self._first.setdefault(kind, [])) < NAMED:
@@ -126,10 +137,22 @@ class Summary:
         if added := self._added_bytes.total():
             yield f"the new versions count as {size_text(added)} towards quotas"
 
+    def check(self, *, overruns: bool) -> None:
+        """Raise if the peer would refuse the rewind, or an earlier one would remove after a failed addition."""
+        if self.refusal:
+            raise self.refusal
+        if not self.adds_first and self._counts[KINDS["goes"]] and (overruns or self.addition_failed):
+            raise Conflict(UPGRADE)
+
     def overruns(self, client: Client) -> Iterator[str]:
         """A warning for each quota that has no room for the new versions, as far as the sender may see quotas."""
         usage: list[UsageInfo] = []
-        if self._added_objects:
+        effect = (
+            "a rewind may use twice the quota, but uploads are refused while it is exceeded"
+            if self.adds_first
+            else "what does not fit stays as it is"
+        )
+        if self._added_objects and not self.refusal:
             with suppress(AtollError):
                 usage = client.usage()
         own = [one.name for one in usage if one.kind == "bucket"]
@@ -142,7 +165,7 @@ class Summary:
                 if most and (needed := sum(added[name] for name in buckets)) > (left := max(0, most - held)):
                     yield (
                         f"warning: this needs {text(needed)}, but the quota of {one.kind} {one.name} leaves"
-                        f" {text(left)}; what does not fit stays as it is"
+                        f" {text(left)}; {effect}"
                     )
 
 
@@ -172,8 +195,10 @@ def rewind(target: str, to: datetime, dry_run: bool) -> int:
         note(clean(f"{place} as of {moment_text(to)}:"))
         plan, as_of, pages = _preview(client, place, to, dry_run)
         sys.stdout.flush()
-        for line in (*plan.lines(names=not dry_run), *plan.overruns(client)):
+        overruns = list(plan.overruns(client))
+        for line in (*plan.lines(names=not dry_run), *overruns):
             note(clean(line))
+        plan.check(overruns=bool(overruns))
         if not plan.changed:
             note("nothing can be rewound" if plan.failed else "nothing to rewind: it is as it was then")
         if dry_run or not plan.changed:
@@ -224,6 +249,7 @@ def _preview(client: Client, place: Range, to: datetime, dry_run: bool) -> tuple
         for page in place.pages(client, to):
             as_of, pages = as_of or page.as_of, pages + 1
             warnings.tell(page.warnings)
+            plan.refusal, plan.adds_first = plan.refusal or page.refusal, plan.adds_first and page.adds_first
             for change in page.changes:
                 plan.add(change)
                 if not change.error:
@@ -257,8 +283,10 @@ def _act(client: Client, place: Range, to: datetime, as_of: datetime, total: int
                         done.add(change)
                         records.add(change.to_json(), change.key)
                         if change.error:
-                            steps.say(f"atoll: {change.error}")
+                            steps.say(f"atoll: {change.error}".replace(MAKE_ROOM, "ask an operator for more"))
                     steps.advance(done.changed - steps.done)
+                    if done.addition_failed and not page.adds_first and page.next is not None:
+                        raise Conflict(UPGRADE)
             finally:
                 records.end()
     except (AtollError, KeyboardInterrupt) as problem:
@@ -268,6 +296,8 @@ def _act(client: Client, place: Range, to: datetime, as_of: datetime, total: int
             note(f"to finish: {place.command(to)}\n{undo}")
         raise
     steps.summary(done.failed)
+    if done.addition_failed:
+        note(f"to try the rest again: {place.command(to)}")
     note(undo)
     return PARTLY if done.failed else 0
 

@@ -11,6 +11,7 @@ import { orOlder } from "../../link/older.js";
 import { sentence } from "../../link/words.js";
 import { dialog, field } from "../../ui/dialog.js";
 import { progress } from "../../ui/progress.js";
+import { isFull } from "../../ui/to-storage.js";
 import { fail, toast } from "../../ui/toast.js";
 import { roomIn } from "../../upload/room.js";
 import { changed } from "../listing/changes.js";
@@ -30,6 +31,13 @@ import { askUsage, usage } from "../drives/usage.js";
 const TYPING_MS = 400;
 const PRESETS = { "10 minutes ago": 600_000, "An hour ago": 3_600_000, "A day ago": DAY_MS, "A week ago": 7 * DAY_MS };
 const SUSPENDED = "This drive keeps no old versions now. To go back, turn Versioning on in its Settings.";
+const UPGRADE = "This server would remove files even if others fail to come back. Ask an operator to upgrade Atoll.";
+/** The peer's reasons in the page's words, by code. @type {Record<string, string>} */
+const REASONS = {
+  ChangedMeanwhile: "It was changed after the preview.",
+  AdditionFailed: "It stays, because another file cannot come back.",
+  QuotaExceeded: "There is no room for it. Ask an operator for more.",
+};
 const ICONS = /** @type {const} */ ({ renamed: "edit", returns: "plus", changes: "undo", goes: "bin" });
 const zoned = new Intl.DateTimeFormat(undefined, { dateStyle: "full", timeStyle: "long" });
 /** The last rewind of this page, and the time just before it. */
@@ -81,11 +89,7 @@ const shown = (range, name) =>
 /** @param {Range} range @param {(Change & {files?: number, folders?: number})[]} changes @param {number} rest @param {string} label */
 function names(range, changes, rest, label) {
   const note = (/** @type {Change} */ { change, renamed, error }) => {
-    if (error) {
-      return error.code === "ChangedMeanwhile"
-        ? "It was changed after the preview."
-        : sentence(error.message, error.code);
-    }
+    if (error) return REASONS[error.code] ?? sentence(error.message, error.code);
     if (!renamed || change === "changes") return "";
     return `${change === "goes" ? "back to" : "now called"} ${shown(range, renamed)}`;
   };
@@ -108,15 +112,20 @@ const refusals = (/** @type {Sum} */ sum) => names(sum.range, sum.refusals, sum.
 function cautions(sum) {
   const texts = [...sum.warnings].map(local);
   if (sum.outside) texts.push(`Undoing renames changes ${counted(sum.outside, "name")} outside ${titleOf(sum.range)}.`);
-  for (const [bucket, bytes] of sum.added) {
+  if (!sum.adds_first && sum.kinds.goes.files) texts.push(UPGRADE);
+  return [...texts, ...overruns(sum)].map((text) => ["warn", text]);
+}
+
+/** @param {Sum} sum */
+function overruns(sum) {
+  const effect = sum.adds_first
+    ? "Going back may use twice the quota, but you cannot upload while it is exceeded."
+    : "What does not fit stays as it is.";
+  return [...sum.added].flatMap(([bucket, bytes]) => {
     const room = usage.value && roomIn(usage.value, bucket, { bytes: 0, files: 0 });
-    if (room && bytes > room.bytes) {
-      texts.push(
-        `This needs ${size(bytes)}, but ${room.of} leaves ${size(room.bytes)}. What does not fit stays as it is.`,
-      );
-    }
-  }
-  return texts.map((text) => ["warn", text]);
+    if (sum.refusal || !room || bytes <= room.bytes) return [];
+    return [`This needs ${size(bytes)}, but ${room.of} leaves ${size(room.bytes)}. ${effect}`];
+  });
 }
 
 /** @param {Preview} preview */
@@ -134,6 +143,10 @@ function findings({ sum, audience }) {
 /** @param {Preview} preview @returns {import("../../buckets/plan.js").Plan} */
 function planOf({ to, sum, suspended }) {
   if (suspended) return { wrong: SUSPENDED };
+  if (sum.refusal) return { wrong: local(sum.refusal) };
+  if (!sum.adds_first && sum.kinds.goes.files && (sum.addition_failed || overruns(sum).length)) {
+    return { wrong: "Not all files can come back." };
+  }
   const [title, time] = [titleOf(sum.range), zoned.format(Date.parse(to))];
   if (!sum.changes) {
     return { wrong: sum.refused ? `Nothing can go back to ${time}.` : `Nothing in ${title} differs from ${time}.` };
@@ -228,6 +241,7 @@ async function act(range, { to, sum: { as_of, looked, added }, audience }) {
         done.add(page);
         last = { path: pathOf(range), as_of };
         tell(done.looked, Math.max(looked, done.looked));
+        if (!done.adds_first && done.addition_failed && page.next) throw new Error(UPGRADE);
       }
     }));
   for (const bucket of added.keys()) changed(bucket, {}, work);
@@ -237,7 +251,8 @@ async function act(range, { to, sum: { as_of, looked, added }, audience }) {
     toast(`${title} is as it was on ${exactly(Date.parse(to))}${end}`, { undo, error: done.refused > 0 });
   } catch (error) {
     const stopped = error instanceof DOMException && error.name === "AbortError";
-    if (!stopped && !done.changes) throw error;
+    // Without its code, the error gets no button that leads to deleting old versions.
+    if (!stopped && !done.changes) throw isFull(error) ? new Error(local(/** @type {Error} */ (error).message)) : error;
     const why = stopped ? "Stopped." : /** @type {Error} */ (error).message;
     const rest = `To do the rest, go back to ${exactly(Date.parse(to))} again.`;
     toast(`${why} What was done so far stays. ${rest}`, { undo: done.changes ? undo : undefined, error: true });

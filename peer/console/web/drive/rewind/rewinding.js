@@ -5,7 +5,7 @@ import { counted, listed, size } from "../../core/format.js";
 /** @typedef {{bucket: string, key: string}} Name */
 /** @typedef {"returns" | "changes" | "goes"} Kind */
 /** @typedef {Name & {change: Kind, size: number, renamed?: Name | null, error?: {code: string, message: string, retry: boolean} | null}} Change */
-/** @typedef {{as_of: string, changes: Change[], looked: number, warnings: string[], next: string | null}} Page */
+/** @typedef {{as_of: string, changes: Change[], looked: number, warnings: string[], next: string | null, refusal?: {message: string} | null}} Page */
 /** A folder, or with the prefix "" a drive. @typedef {{bucket: string, prefix: string}} Range */
 /** @typedef {{files: number, folders: number, bytes: number}} Amount */
 /** A line of the preview: one change, or all that undo renames from one folder to another. `first`: the first of them.
@@ -62,6 +62,11 @@ export class Sum {
   warnings = new Set();
   /** The bytes that are added to each bucket in which anything changes. @type {Map<string, number>} */
   added = new Map();
+  /** Why the peer would refuse the whole rewind. */
+  refusal = "";
+  /** False if a peer has answered that removes also after a failed addition. */
+  adds_first = true;
+  addition_failed = false;
 
   /** @param {Range} range */
   constructor(range) {
@@ -72,9 +77,12 @@ export class Sum {
   add(page) {
     this.as_of ||= page.as_of;
     this.looked += page.looked;
+    this.refusal ||= page.refusal?.message ?? "";
+    this.adds_first &&= "refusal" in page;
     for (const one of page.warnings) this.warnings.add(one);
     for (const one of page.changes) {
       if (one.error) {
+        this.addition_failed ||= one.change !== "goes" && one.error.code !== "ChangedMeanwhile";
         if ((this.refused += 1) <= NAMED_MOST) this.refusals.push(one);
         continue;
       }

@@ -1,0 +1,68 @@
+"""The passes of a rewind over its range, and what one request hands to the next. No I/O.
+
+REWIND-6  A rewind adds before it removes. A first pass changes nothing, and measures. Then absent keys return, then present
+    ones change, and last keys go. After a failed addition no key goes. Nor is a key deleted or changed while it has the
+    content that another key did not get back.
+"""
+
+from __future__ import annotations
+
+import zlib
+from typing import Final, Literal, TypeAlias
+
+from msgspec import Struct, field
+
+from peer.objects.heads import Head
+
+Kind: TypeAlias = Literal["returns", "changes", "goes"]
+KINDS: Final[tuple[Kind, ...]] = ("returns", "changes", "goes")
+MAX_UNRESTORED: Final = 1000
+"""With so many contents that did not come back, every content is taken for one of them."""
+
+
+class Progress(Struct):
+    start: bytes = b""
+    """Each pass begins after this key."""
+    after: bytes = b""
+    measuring: bool = True
+    kinds: set[Kind] = field(default_factory=set)
+    """The changes that the first pass has found, and whose pass has not ended."""
+    added: dict[str, tuple[int, int]] = field(default_factory=dict)
+    """The bytes and objects that the rewind adds, by bucket."""
+    with_undo: dict[str, tuple[int, int]] = field(default_factory=dict)
+    """What it adds together with its undo."""
+    failed: bool = False
+    """Whether an addition has failed."""
+    unrestored: set[int] = field(default_factory=set)
+    """Checksums of the ETags that did not come back."""
+
+    def due(self, *, acts: bool) -> list[Kind]:
+        """The changes of this pass. A preview reports all in its second."""
+        if self.measuring or not acts:
+            return list(KINDS)
+        return [kind for kind in KINDS if kind in self.kinds][:1]
+
+    def end_pass(self, *, acts: bool) -> None:
+        if not self.measuring:
+            self.kinds.difference_update(self.due(acts=acts))
+        elif acts:
+            self.failed = False  # each addition is still tried
+        self.measuring, self.after = False, self.start
+
+    def measure(self, bucket: str, now: Head | None, then: Head | None) -> None:
+        for sums, head in ((self.added, then), (self.with_undo, then), (self.with_undo, now)):
+            if head is not None:
+                size, objects = sums.get(bucket, (0, 0))
+                sums[bucket] = size + head.size, objects + 1
+
+    def miss(self, then: Head) -> None:
+        """Note a content that did not come back."""
+        if then.size and len(self.unrestored) < MAX_UNRESTORED:
+            self.unrestored.add(zlib.crc32(then.etag.encode()))
+
+    def keeps(self, now: Head, then: Head | None) -> bool:
+        """Whether `now` must stay current, and not be replaced by `then` or deleted."""
+        if self.measuring or (then is not None and then.etag == now.etag):
+            return False
+        is_missed = len(self.unrestored) >= MAX_UNRESTORED or zlib.crc32(now.etag.encode()) in self.unrestored
+        return is_missed or (then is None and self.failed)
