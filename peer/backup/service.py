@@ -163,10 +163,15 @@ class Backups:
         """What this peer knows of each backup, from memory."""
         return [self._report(backup, self._parts[name]) for name, backup in self.known.items()]
 
-    def cover(self, bucket: Bucket) -> bool:
-        """Whether any backup copies this bucket. A plain one leaves out encrypted buckets."""
-        wanting = [one for one in self.known.values() if not one.buckets or bucket.name in one.buckets]
-        return any(one.recipient or not bucket.key_number for one in wanting)
+    def cover(self, bucket: Bucket, but_not: Bucket | None = None) -> bool:
+        """Whether any backup copies this bucket, but not the other. A plain one leaves out encrypted buckets."""
+
+        def copies(backup: Backup, bucket: Bucket | None) -> bool:
+            if bucket is None or (bucket.key_number and not backup.recipient):
+                return False
+            return not backup.buckets or bucket.name in backup.buckets
+
+        return any(copies(backup, bucket) and not copies(backup, but_not) for backup in self.known.values())
 
     def _report(self, backup: Backup, part: _Part) -> BackupReport:
         leader, target, scope = part.leader, part.target, part.scope

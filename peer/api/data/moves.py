@@ -48,7 +48,7 @@ class MovePreview(Struct):
     complete: bool
     """False if there are more than could be counted in a few seconds."""
     backup_bytes: Count
-    """What a backup will send again."""
+    """What a backup will send, because it leaves out the old bucket, or the files leave or enter a share."""
     locked: str | None
     """The first locked file. Such files cannot be renamed."""
 
@@ -114,7 +114,9 @@ async def preview_move(call: Call, body: MoveToStart) -> MovePreview:
     order = await _order(call, body)
     survey = await call.context.mover.survey(order)
     target, _ = await call.context.gate.look(order.to_bucket, fresh=False)
-    again = survey.size if call.context.backups.cover(target) else 0
+    source, _ = await call.context.gate.look(order.bucket, fresh=False)
+    is_rename = source.id == target.id or source.tenant == target.tenant == call.principal.caller.tenant
+    again = survey.size if call.context.backups.cover(target, source if is_rename else None) else 0
     locked = None if survey.locked is None else text_of(survey.locked)
     return MovePreview(survey.files, survey.size, survey.complete, again, locked)
 

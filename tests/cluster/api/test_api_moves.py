@@ -91,6 +91,8 @@ def test_a_move_obeys_the_quota_of_its_target_and_tells_what_a_backup_sends(tmp_
         assert world.call("POST", "/v1/moves", body).status == 200
         move = ended(world, asked["id"], peer=0)
         assert (move["moved"], [one["code"] for one in move["problems"]]) == (2, ["QuotaExceeded"])
+        within = client.preview_move("small", {asked["steps"][0]["to_key"]: "further/"})
+        assert (within.bytes, within.backup_bytes) == (4, 0)
 
 
 @pytest.mark.slow

@@ -63,7 +63,7 @@ def _warn_of_backup(client: Client, source: Below, target: Below) -> None:
     preview = client.preview_move(source.bucket, {source.prefix: target.prefix}, to_bucket=target.bucket)
     if preview.backup_bytes >= (MUCH_BYTES if preview.complete else 1):
         amount = ("" if preview.complete else "more than ") + size_text(preview.backup_bytes)
-        confirm_or_warn(f"the backup will send {amount} again, because it stores objects by their names")
+        confirm_or_warn(f"the backup will send {amount} after this move")
 
 
 def _follow(client: Client, move: MoveInfo) -> MoveInfo:

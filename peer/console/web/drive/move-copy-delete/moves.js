@@ -76,7 +76,7 @@ export async function confirmed(move) {
     const why = h(
       "p",
       {},
-      `It stores files by their names. After the move it copies ${move.what} once more, which takes time and space there.`,
+      `After this move it has to copy ${move.what}, which takes time and space there.`,
     );
     if (!(await dialog(title, [why], () => true, { does: "Continue" }))) return false;
   }
