@@ -23,6 +23,11 @@ FIRST_LATE_S: Final = 86_400
 """The first copy may take longer."""
 
 _AGAIN: Final = "`atoll backup add {name}"
+_LARGER: Final = (
+    "Enlarge {room}, and the backup resumes; delete none of its files. Or add a second, larger target:"
+    " `atoll backup add NEW --to {place} --encrypt-to PUBLIC-KEY`. When `atoll backup status NEW --wait` has succeeded,"
+    " run `atoll backup remove {{name}}`, and keep the full target for its earlier states."
+)
 CAUSES: Final = {
     "unreachable": ("its target cannot be reached", "Check that the target runs, and the network to it."),
     "unavailable": (
@@ -44,7 +49,7 @@ CAUSES: Final = {
         "its target does not have this backup's marker file",
         "Mount the backup's disk. If the target was emptied, remove the backup and add it again.",
     ),
-    "full": ("its target is full", "Make room at the target, without deleting files of the backup."),
+    "full": ("its target is full", _LARGER.format(room="the store or its quota", place="URL --to-credentials-file FILE")),
     "slow": ("its target answers too slowly", "Check the target's load, and the network to it."),
     "throttled": ("its target throttles it", f"Raise the target's limits, or set one: {_AGAIN} --limit RATE`."),
     "missing": ("its target loses files", "Check the target, then run `atoll backup check {name} --all`."),
@@ -72,6 +77,7 @@ CAUSES: Final = {
 }  # fmt: skip
 """By cause: what is wrong, and what to do."""
 _OF_FOLDERS: Final = {
+    "full": (CAUSES["full"][0], _LARGER.format(room="its disk", place="{machine}:FOLDER")),
     "marker": ("its disk is not mounted, or is another one, or was emptied", CAUSES["marker"][1]),
     "forbidden": (
         "its disk is read-only, or its folder denies access",

@@ -359,7 +359,7 @@ class FolderStore:
             return TargetError(f"{what}: the disk gave no answer within {DEADLINE_S:g} s; check it", "slow")
         what = f"{what}: {error.strerror}"
         if error.errno in (errno.ENOSPC, errno.EDQUOT):
-            return TargetError(f"{what}; the disk is full, so make room there", "full")
+            return TargetError(f"{what}; the disk is full, so enlarge it or use a larger one", "full")
         if error.errno in (errno.EACCES, errno.EPERM):
             return TargetError(f"{what}; give the user with the id {os.getuid()} access to it", "forbidden")
         if error.errno == errno.EROFS:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 from collections.abc import Callable
 from pathlib import Path
@@ -16,6 +17,7 @@ from tests.support.dav.client import basic
 from tests.support.s3.comparison import Account
 from tests.support.s3.customer_keys import OBJECTS, put_objects, seen
 from tests.support.s3.world import boto
+from tests.support.storage.tools import small_tmpfs
 from tests.support.waiting import wait_until
 
 
@@ -127,3 +129,49 @@ def test_at_a_damaged_target_only_sound_contents_are_reused(tmp_path: Path) -> N
         rot("a/1")
         assert MIB < cost(world, target, by_page, "plain/a/", "plain/b/")[0] < 2 * MIB
         succeed(world, *target.restore, "plain/b/", "--into", "again")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", ["folder", "store"])
+def test_the_advice_for_a_full_target_works(tmp_path: Path, kind: str) -> None:
+    """Goal: both a larger and a second target help. A nearly full disk has room for a rename."""
+
+    def overfill(key: str) -> str:
+        client.put("plain", key, content(9, 4 * MIB))
+        wait_until(lambda: "is full" in world.json_of("/v1/backups")["backups"][0]["message"], "it is full")
+        return world.atoll("backup", "status").stdout
+
+    with (
+        small_tmpfs(tmp_path, "8m") as mount,
+        site(tmp_path / "store") as store,
+        site(tmp_path / "site") as world,
+        world.client() as client,
+        store.client() as provider,
+    ):
+        if kind == "folder":
+            target, second = Target.folder(mount), Target.folder(tmp_path / "second")
+        else:
+            account = Account(store.place(0).s3_url, *store.credentials)
+            target, second = (Target.bucket(tmp_path / name, account, name) for name in ("first", "second"))
+            provider.change_bucket("first", max_bytes=8 * MIB)
+        fill(world, target, 7, MIB)
+        backed_up(world)
+        if kind == "folder":
+            cost(world, target, by_page, "plain/a/", "plain/b/")
+        assert "Enlarge" in overfill("more")
+        if kind == "folder":
+            subprocess.run(["mount", "-o", "remount,size=12m", mount], check=True)
+        else:
+            provider.change_bucket("first", max_bytes=12 * MIB)
+        succeed(world, "backup", "status", "--wait")
+        advice = overfill("still more")
+        assert "--keep" not in advice
+        words = {"NEW": "second", "FOLDER": second.address, "URL": f"{second.address} --local"}
+        words |= {
+            "FILE": str(second.home / "target.json"),
+            "PUBLIC-KEY": second.recipient,
+            "remove": "remove --yes",
+        }
+        for line in re.findall(r"`atoll\s+(backup[^`]+)`", advice):
+            succeed(world, *re.sub("|".join(words), lambda word: words[word[0]], line).split())
+        assert [(backup.name, backup.state) for backup in client.backups()] == [("second", "complete")]
