@@ -65,6 +65,18 @@ async def leave(accounts: Accounts, buckets: Buckets, user: User) -> None:
         pass  # it has buckets, somebody else is in it, or another request has deleted it
 
 
+async def left_behind(accounts: Accounts, buckets: Buckets, user: User) -> list[Tenant]:
+    """The tenants with buckets that a deleted user of this name may have had, the latest first."""
+    tenants = []
+    for tenant in await accounts.tenants.named_after(user, LOOK):
+        with contextlib.suppress(NotFound):
+            if (owner := (tenant.more or {}).get(MADE_FOR)) and await accounts.users.get(owner):
+                continue
+        if (await buckets.page_of(tenant.id, "", LOOK))[0]:
+            tenants.append(tenant)
+    return sorted(tenants, key=lambda tenant: -tenant.created_us)
+
+
 async def _check_empty(accounts: Accounts, buckets: Buckets, tenant: Tenant) -> None:
     """Raise Conflict (TenantNotEmpty) if a tenant has a bucket or a user."""
     after: str | None = ""

@@ -98,7 +98,8 @@ class User(Struct):
     lapsed: bool | UnsetType = UNSET
     """Only if true: the last sign-in is older than the provider's lapse, so no session or key works until the next."""
     warning: str | UnsetType = UNSET
-    """Only after a change: that no policy limits the user any more, or that a provider's rules will undo it."""
+    """After a change: that no policy limits the user any more, or that a provider's rules will undo it.
+    After a creation: that an earlier tenant of this name has buckets."""
 
 
 class UserToCreate(Struct):

@@ -8,6 +8,7 @@ TENANT-1  A peer that puts a user or a bucket into a tenant reads the tenant's r
 from __future__ import annotations
 
 import contextlib
+import re
 import secrets
 from collections.abc import Callable
 from typing import Any, Final
@@ -171,6 +172,13 @@ class Tenants:
         tenants = await in_batches(self._tables.tenants.get, [hit.id for hit in hits.found])
         known = zip(tenants, hits.found, strict=True)
         return Page([one for one, hit in known if one and folded(one.name) == hit.name], hits.next)
+
+    async def named_after(self, user: User, limit: int) -> list[Tenant]:
+        """The tenants with names that `create_for` could give this user's, among the first `limit` that begin so."""
+        stem = user.name[:50]
+        names = re.compile(rf"{re.escape(user.name)}|{re.escape(stem)}-[0-9a-f]{{4}}", re.IGNORECASE)
+        page = await self.search(stem, b"\0" + KIND + folded(stem), limit)
+        return [tenant for tenant in page.records if names.fullmatch(tenant.name)]
 
     async def delete(self, tenant: Tenant) -> None:
         """Delete a tenant's record, then free its name. If the tenant may be in use, the caller must first mark it

@@ -26,7 +26,7 @@ from peer.accounts.records import (
     updated,
 )
 from peer.accounts.removal import delete_user as remove
-from peer.accounts.removal import leave
+from peer.accounts.removal import leave, left_behind
 from peer.accounts.schema import (
     USER_FIELDS,
     NewPassword,
@@ -122,7 +122,24 @@ async def create_user(call: Call, body: UserToCreate) -> User:
     fields = await _attached(call, home, requested(body, _PLAIN))
     new = NewUser(body.name, body.email, body.phone, body.password or "", role, tenant, operation, fields)
     call.audit_detail = f"with role {role}" + ("" if body.tenant is None else f" in tenant {body.tenant}")
-    return await _answer(call, await accounts.users.create(new))
+    user = await accounts.users.create(new)
+    answer = await _answer(call, user)
+    if home is None and answer.tenant != user.name:
+        answer.warning = await _former_tenants(call, user, answer.tenant) or UNSET
+    return answer
+
+
+async def _former_tenants(call: Call, user: records.User, tenant: str) -> str:
+    """The warning for a user whose name another tenant has."""
+    names = [user.name]
+    with suppress(AtollError):  # the user exists now, so the request must not fail
+        names = [old.name for old in await left_behind(call.context.accounts, call.objects.buckets, user)]
+    if not names:
+        return ""
+    return (
+        f"{user.name} got the new tenant {tenant}, and cannot see the buckets of the earlier tenant {' or '.join(names)}."
+        f" If they belong to this person, run `atoll user set {user.name} --tenant {names[0]}` before the first sign-in"
+    )
 
 
 @route("GET /v1/users/{user}", "view_account", Action.Operate)

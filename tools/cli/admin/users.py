@@ -69,7 +69,10 @@ def create(name: str, password_file: str | None, no_password: bool, **fields: An
     fields["groups"] = at_creation("--group", fields["groups"])
     password = None if no_password else _password(password_file, f"Password of {name}")
     with connect() as client:
-        _show(client.create_user(name, password=password, **fields))
+        created = client.create_user(name, password=password, **fields)
+    _show(created)
+    if created.warning:
+        note(clean(f"warning: {created.warning}"))
 
 
 @user.command("list")
@@ -222,7 +225,7 @@ def delete(names: tuple[str, ...]) -> None:
                 note(clean(f"warning: the name {info.name} becomes free. {_INHERITED}"))
             confirm(f"Delete user {clean(info.name)}, with all access keys and links?")
             client.delete_user(name)
-            note(clean(f"user {name} deleted"))
+            note(clean(f"user {name} deleted; any buckets stay with the tenant {info.tenant}"))
 
 
 def _set_state(names: Sequence[str], state: str) -> None:

@@ -10,7 +10,7 @@ import { ask, mails, user as me } from "../../link/api.js";
 import { cannot, isOlder } from "../../link/older.js";
 import { BUILT_IN } from "../../link/policies.js";
 import { copyable, dialog, field } from "../../ui/dialog.js";
-import { oneOf, only, pair, PLAIN } from "../../ui/fields.js";
+import { oneOf, only, pair, PLAIN, tick } from "../../ui/fields.js";
 import { menuButton } from "../../ui/menu.js";
 import { fail, toast } from "../../ui/toast.js";
 import { choice } from "../../you/choice.js";
@@ -87,6 +87,25 @@ function newUser() {
     { title: "New user", form, does: "Create" },
     plan,
     ({ json }) => ask("/v1/users", { method: "POST", json }),
+  );
+}
+
+/** Offers a new user the tenant that the peer's warning names. @param {One} made */
+function offerTenant({ name, warning }) {
+  const [, tenant] = /--tenant ([^`]+)`/.exec(warning ?? "") ?? [];
+  const same = signal(false);
+  return tenant && dialog(
+    `Did ${name} have an account before?`,
+    [
+      h("p", {}, `${name} is created, but cannot see the drives of the earlier tenant ${tenant}.`),
+      tick(
+        "This is the same person",
+        same,
+        "If you are not sure, cancel. “Another tenant…” in the user's menu does it later.",
+      ),
+    ],
+    () => ask(`/v1/users/${encodeURIComponent(name)}`, { method: "PATCH", json: { tenant } }),
+    { does: "Give the drives back", ready: () => same.value },
   );
 }
 
@@ -312,6 +331,7 @@ export function users(who, changed) {
   const make = async () => {
     const made = await newUser();
     if (!made) return;
+    await offerTenant(made);
     changed();
     await list.load();
     if (made.password) toast(`${made.name} can sign in`);
