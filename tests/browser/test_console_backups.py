@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -12,6 +13,7 @@ import pytest
 from playwright.sync_api import Browser, Page, expect
 from pyrage import x25519
 
+from peer.client import Client
 from tests.support.backup.drills import backed_up, site, succeed
 from tests.support.cluster.steps import command
 from tests.support.cluster.tools import MIB, content
@@ -228,3 +230,68 @@ def test_the_shown_command_mends_damage_and_a_viewer_only_looks(browser: Browser
         paste(page, ".damaged", world, tmp_path)
         expect(page.locator(".damaged")).to_be_hidden()
         assert world.call("GET", "/v1/buckets/photos/objects/a.jpg").body == body
+
+
+@contextmanager
+def as_user(world: ClusterWorld, name: str) -> Iterator[Client]:
+    with Client(world.api_url()) as client:
+        client.sign_in(name, PASSWORD)
+        yield client
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("deleted", [False, True])
+def test_the_first_command_restores_a_file_as_its_user_names_it(
+    browser: Browser, tmp_path: Path, deleted: bool
+) -> None:
+    """Goal: also if others have a drive of that title. The new drive is told apart, and is not the one that opens."""
+    (disk := tmp_path / "disk").mkdir()
+    with site(tmp_path / "site") as world, signed_in(browser, world, "user") as hers:
+        until(hers, "Drop files here")
+        with as_user(world, "the-user") as user, signed_in(browser, world, "operator") as page:
+            (drive,) = (bucket.name for bucket in user.buckets())
+            user.put(drive, "trip/hotel.pdf", b"booked")
+            succeed(world, "backup", "add", "usb", "--to", str(disk), "--plain")
+            backed_up(world)
+            if deleted:
+                user.delete(drive, "trip/hotel.pdf")
+                assert world.call("PUT", "/v1/buckets/another", b'{"title": "My files"}').status == 201
+                backed_up(world)
+            go(page, "backup")
+            press(page, "Restore…")
+            page.get_by_label("Path").fill("Her files/trip/hotel.pdf")
+            until(page, "No drive has this title", "dialog")
+            page.get_by_label("Path").fill("My files/trip/hotel.pdf")
+            if deleted:
+                expect(page.locator("dialog .copyable")).to_have_count(0)
+                page.get_by_label("Whose drive").select_option(label=f"the-user: My files ({drive})")
+            assert not (wrong := violations(page)), wrong
+            paste(page, "dialog", world, tmp_path)
+            (new,) = (bucket.name for bucket in user.buckets() if bucket.name != drive)
+            assert user.get(new, "trip/hotel.pdf").read() == b"booked"
+            user.rename_bucket(drive, "Work")  # sorts after the new title
+        hers.goto(hers.url.partition("#")[0])
+        expect(hers).to_have_url(re.compile(f"#/{drive}/?$"))
+        expect(hers.locator(".rail")).to_contain_text(re.compile(r"Restored \d+ [A-Z][a-z]{2}"))
+
+
+@pytest.mark.slow
+def test_a_user_who_is_created_again_is_offered_her_drives(browser: Browser, tmp_path: Path) -> None:
+    with (
+        site(tmp_path / "site") as world,
+        world.client() as client,
+        signed_in(browser, world, "operator") as page,
+    ):
+        client.create_user("ann")
+        client.create_bucket("hers", tenant="ann")
+        client.delete_user("ann")
+        go(page, "users")
+        press(page, "New user")
+        page.get_by_label("Name", exact=True).fill("ann")
+        press(page, "Create")
+        expect(page.get_by_role("button", name="Give the drives back")).to_be_disabled()
+        page.get_by_label("This is the same person").check()
+        assert not (wrong := violations(page)), wrong
+        press(page, "Give the drives back")
+        until(page, "Invitation for ann")
+        assert client.user("ann").tenant == "ann"

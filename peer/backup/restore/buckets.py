@@ -11,6 +11,7 @@ import contextlib
 import json
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
+from datetime import UTC, datetime
 from typing import Any, Final, NamedTuple
 
 from msgspec import UNSET
@@ -25,8 +26,9 @@ from peer.backup.catalog.buckets import CLUSTER, FORMER, RESTORED, RESTORING
 from peer.backup.catalog.states import State, from_json, typed, understanding, without
 from peer.backup.restore.readers import Side
 from peer.backup.restore.steps import Note, Outcome
+from peer.base.times import SECOND_US
 from peer.bucketsettings.places import InRecord, InRegister, InRights
-from peer.bucketsettings.table import LIFECYCLE, SETTINGS
+from peer.bucketsettings.table import LIFECYCLE, SETTINGS, TITLE
 from peer.errors import Conflict, NotFound, destination_changed
 from peer.objects import notifications
 from peer.objects.buckets import MAX_SHARDS, RIGHTS
@@ -266,12 +268,12 @@ class BucketsRestore:
         wanted = _saved(name, state)
         record = wanted.record
         if into and into != name:
-            record = replace(record, name=into, created_us=self._replica.env.wall_us())
+            record = replace(self._retitled(record), name=into, created_us=self._replica.env.wall_us())
             wanted = wanted._replace(record=record).private(
                 f"bucket {into!r} is made like {name!r}, {NOT_FOR_OTHERS}"
             )
         if tenant and (owner := await self._tenants.find(tenant)).id != record.tenant:
-            return wanted._replace(record=replace(wanted.record, tenant=owner.id)).private(
+            return wanted._replace(record=replace(self._retitled(record), tenant=owner.id)).private(
                 f"bucket {record.name!r} is made for tenant {owner.name} like the backup's {name!r}, {NOT_FOR_OTHERS}"
             )
         try:
@@ -283,6 +285,13 @@ class BucketsRestore:
             )
         return wanted
 
+    def _retitled(self, record: Bucket) -> Bucket:
+        """The copy of a drive must not pass for the drive. The page knows this form of title, and lists it last."""
+        if not record.more or TITLE.name not in record.more:
+            return record
+        today = datetime.fromtimestamp(self._replica.env.wall_us() / SECOND_US, UTC).astimezone()
+        return replace(record, more=record.more | {TITLE.name: f"Restored {today.day} {today:%b}"})
+
     async def _find(self, name: str) -> Bucket | None:
         try:
             return await self._buckets.find(name, fresh=True)
@@ -293,6 +302,7 @@ class BucketsRestore:
         record = wanted.record
         more: dict[str, object] = {RESTORING: wanted.mark}
         more |= {LOCK: list(Default())} if LOCK in (record.more or {}) else {}
+        more |= {TITLE.name: title} if (title := (record.more or {}).get(TITLE.name)) else {}
         more |= {COMPRESS: True} if record.compresses else {}
         more |= {CLOSED_FOR_RESTORE: True} if close else {}
         if encrypted:

@@ -4,6 +4,10 @@ import { ask, user } from "../../link/api.js";
 import { driveOf, drives, makeFirst } from "./drives.js";
 import { loadReceived } from "./received.js";
 
+/** Whether it still has the title that a restore gave it. It is listed last, because the page opens the first drive.
+ * @param {import("./drives.js").Drive} drive */
+const isRestored = ({ given }) => /^Restored \d\d? [A-Z][a-z]{2}$/.test(given);
+
 /** Loads the drives, sorted by title. A user without one gets a first drive, unless it is an operator, is under a
  * policy, or this is only a look for changes. */
 export async function loadDrives(looks = false) {
@@ -26,6 +30,6 @@ export async function loadDrives(looks = false) {
     if (same.length === 1) continue;
     for (const one of same) one.title = `${one.given} (${one.name})`;
   }
-  found.sort((a, b) => a.title.localeCompare(b.title));
+  found.sort((a, b) => Number(isRestored(a)) - Number(isRestored(b)) || a.title.localeCompare(b.title));
   if (JSON.stringify(found) !== JSON.stringify(drives.value)) drives.value = found;
 }
