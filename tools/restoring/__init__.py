@@ -16,4 +16,6 @@ sending    the steps in their order: start reading here
 mending    stores the bytes of the objects that the cluster lists as damaged: `--damaged`
 shortfall  what the target has lost of its inventory
 proof      reads and verifies a backup without a cluster: `atoll backup check --from`
+browsing   lists it: `atoll backup ls`
+fetching   writes its objects to a local disk: `atoll backup get`
 """

@@ -15,12 +15,13 @@ from peer.client.content.files import write_all
 from peer.errors import Invalid, NotFound
 from tools.clikit.exits import PARTLY
 from tools.clikit.localtree import LocalTree, Unmappable, parts_of
-from tools.clikit.output import Records, count_text
+from tools.clikit.output import Records
 from tools.clikit.parallel import Tally, run_parallel
 from tools.clikit.progress import Transfers
 from tools.restoring.browsing import JOBS, Reading, belongs_to
 from tools.restoring.history import History
-from tools.restoring.plan import Scope, at_option, label_of, listed, size_of, unrecorded, when
+from tools.restoring.lag import missing_renames
+from tools.restoring.plan import Scope, label_of, size_of, unrecorded
 from tools.restoring.source import Damaged
 
 NEEDS_KEY = (
@@ -47,6 +48,7 @@ class Fetching(Reading):
             self._doubts.append(
                 f"{part.bucket}, so files of an earlier bucket of this name may be among these"
             )
+        self._doubts += (text.removeprefix("note: ") for text in missing_renames(self._plan))
         return part.scope
 
     def file(self, scope: Scope, target: Path | BinaryIO) -> int:
@@ -95,7 +97,7 @@ class Fetching(Reading):
             tree.make()
             progress.expect(amount.objects, amount.current_size)
             tally = Tally(JOBS, progress.say)
-            wanted = self._current(self._doubting_removals(self._plan.folders(scope)))
+            wanted = self._current(self._plan.folders(scope))
             jobs = run_parallel(wanted, fetch, workers=JOBS, stop=self._source.stop)
             with closing(jobs), Records(progress.write) as records:
                 for done in jobs:
@@ -117,21 +119,6 @@ class Fetching(Reading):
                 self._doubt_record(history, lost)
             if current := history.current(self._plan.at_us):
                 yield current[0]
-
-    def _doubting_removals(self, histories: Iterable[History]) -> Iterator[History]:
-        """Pass them on, and note those whose content may have moved to a name that the backup lacks (BACKUP-7)."""
-        since_us = max(self._source.cover().covered_us, self._claims.first_us if self._claims else 0)
-        count, named = 0, list[str]()
-        for history in histories:
-            if self._claims and _loses_content(history, since_us, self._plan.at_us):
-                count, named = count + 1, [*named, label_of(history.name)][:3]
-            yield history
-        if count:
-            self._doubts.append(
-                f"the backup may lack the new names of files that were renamed after {when(since_us)}. Deleted or replaced"
-                f" since: {count_text(count, 'file')}, such as {listed(named)};"
-                f" for the state before, give {at_option(since_us)}"
-            )
 
     def _read(self, scope: Scope, record: Record) -> Described | None:
         """None if its key lies outside, or in an earlier bucket of that name."""
@@ -170,18 +157,6 @@ class Fetching(Reading):
             for block in blocks:
                 write_all(file, memoryview(block))
                 item.moved(len(block))
-
-
-def _loses_content(history: History, since_us: int, at_us: int | None) -> bool:
-    """Whether the key had a content between these times that it has no longer."""
-    if at_us is not None and at_us <= since_us:
-        return False
-    before, now = (current and current[0].version for current in map(history.current, (since_us, at_us)))
-    return before not in (None, now) or any(
-        isinstance(file, Record) and file.content and file.version != now
-        for file, _, _ in history.spans()
-        if since_us < file.time_us <= (at_us or file.time_us)
-    )
 
 
 def _tell_written(records: Records, bucket: str, key: str, path: Path) -> None:

@@ -109,5 +109,5 @@ def missing_renames(plan: Plan) -> Iterator[str]:
             yield (
                 f"note: the backup may lack the new names of files that were renamed after {when(plan.covered_us)}. Deleted"
                 f" or replaced since: {count_text(part.removed, 'file')}, such as {part.removed_names[0]}; for the state"
-                f" before, give {at_option(plan.covered_us)}"
+                f" before, give {at_option(max(plan.covered_us, plan.first_us))}"
             )

@@ -163,7 +163,7 @@ class Plan:
 
     def __init__(self, source: Source, at_us: int | None, claims: Claims | None, added_us: int = 0) -> None:
         """`added_us`: when the backup was added."""
-        self._first_us = claims.first_us if claims else 0
+        self.first_us = claims.first_us if claims else 0
         self._claim = claims.at if claims else None
         self.source = source
         self.at_us = at_us
@@ -297,7 +297,7 @@ class Plan:
             part.amount.add(self.versions(history))
             if part.amount.objects == objects:
                 ended_us, began_us = around(history.spans, self.at_us)
-                if ended_us > self._first_us:  # else no --at reaches the state before
+                if ended_us > self.first_us:  # else no --at reaches the state before
                     deletions[ended_us // MINUTE_US] = min(
                         ended_us, deletions.get(ended_us // MINUTE_US, ended_us)
                     )
