@@ -2,6 +2,7 @@
 
 A file is written in INCOMING, synced, and renamed (BATCH-1). Only `probe` creates the folder above INCOMING, so nothing
 is written below the empty mount point of a disk that is not there. Symbolic links below the root are never followed.
+Windows can only read it.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ import os
 import queue
 import secrets
 import stat
+import sys
 import threading
 import time
 from collections import deque
@@ -51,7 +53,7 @@ PROBED: Final = ("a", "A", "\u00e4", "\U0001f3dd", "a %+=,;'&#()[]~@", "n" * 255
 OF_WINDOWS: Final = "aux"
 """A name that NTFS refuses if it is mounted with `windows_names`."""
 _MOUNT_ANEW: Final = "if it is NTFS, mount it without the option windows_names"
-_FOLDER: Final = os.O_RDONLY | os.O_DIRECTORY
+_FOLDER: Final = os.O_RDONLY | getattr(os, "O_DIRECTORY", 0)
 _ABSENT: Final = (FileNotFoundError, NotADirectoryError)
 
 
@@ -167,7 +169,7 @@ class _Draft:
 class FolderStore:
     def __init__(self, folder: str) -> None:
         self._shown = folder
-        self._root = folder.encode()
+        self._root = _verbatim(folder).encode()
         self._stuck: builtins.list[threading.Thread] = []
         self._idle: deque[_Runner] = deque()
         self._sweep_at = 0.0
@@ -255,8 +257,18 @@ class FolderStore:
             draft.ended.set()
 
     async def get(self, name: str) -> AsyncGenerator[bytes, None]:
+        def begin() -> tuple[BinaryIO, bytes, int]:
+            """A small file takes only this turn of the thread."""
+            file, size = self._open(errand.held, name)
+            if len(block := file.read(min(size, BLOCK_BYTES))) == size:
+                errand.held.close()
+                errand.holds = False
+            return file, block, size - len(block)
+
         async with self._errand("read", name) as errand:
-            file, left = await errand.do(self._open, errand.held, name)
+            file, block, left = await errand.do(begin)
+            if block:
+                yield block
             while left:
                 if not (block := await errand.do(file.read, min(left, BLOCK_BYTES))):
                     raise TargetError(f"{self._shown}/{name} became shorter while it was read", "damaged")
@@ -361,7 +373,8 @@ class FolderStore:
         if error.errno in (errno.ENOSPC, errno.EDQUOT):
             return TargetError(f"{what}; the disk is full, so enlarge it or use a larger one", "full")
         if error.errno in (errno.EACCES, errno.EPERM):
-            return TargetError(f"{what}; give the user with the id {os.getuid()} access to it", "forbidden")
+            user = "your user" if sys.platform == "win32" else f"the user with the id {os.getuid()}"
+            return TargetError(f"{what}; give {user} access to it", "forbidden")
         if error.errno == errno.EROFS:
             remedy = "mount it for writing, and under systemd name it in ReadWritePaths"
             return TargetError(f"{what}; {remedy}", "forbidden")
@@ -389,9 +402,23 @@ class FolderStore:
             _move(folder, part, create=create)
         return folder
 
+    def _mode_by_path(self, parts: builtins.list[bytes]) -> int:
+        """For Windows, which opens no folders. 0 if the way leads through a link or a file."""
+        if not os.path.isdir(path := self._root):
+            raise self._absent()
+        mode = stat.S_IFDIR
+        for part in parts:
+            if not stat.S_ISDIR(mode) or b"\\" in part or b":" in part:
+                return 0
+            mode = os.lstat(path := os.path.join(path, part)).st_mode
+        return mode
+
     def _is_folder(self, held: ExitStack, prefix: str) -> bool:
+        parts = _parts(prefix.removesuffix("/")) if prefix else []
         try:
-            self._descend(held, _parts(prefix.removesuffix("/")) if prefix else [])
+            if sys.platform == "win32":
+                return stat.S_ISDIR(self._mode_by_path(parts))
+            self._descend(held, parts)
         except _ABSENT:
             return False
         return True
@@ -460,15 +487,23 @@ class FolderStore:
     def _open(self, held: ExitStack, name: str) -> tuple[BinaryIO, int]:
         *above, last = _parts(name)
         with suppress(*_ABSENT):
-            folder = self._descend(held, above)
-            if stat.S_ISREG(os.stat(last, dir_fd=folder, follow_symlinks=False).st_mode):
-                fd = os.open(last, os.O_RDONLY | os.O_NOFOLLOW, dir_fd=folder)
+            if sys.platform == "win32":
+                folder, path, flags = None, os.path.join(self._root, *above, last), os.O_RDONLY
+                mode = self._mode_by_path([*above, last])
+            else:
+                folder, path, flags = self._descend(held, above), last, os.O_RDONLY | os.O_NOFOLLOW
+                mode = os.stat(last, dir_fd=folder, follow_symlinks=False).st_mode
+            if stat.S_ISREG(mode):
+                fd = os.open(path, flags, dir_fd=folder)
                 return held.enter_context(os.fdopen(fd, "rb")), os.fstat(fd).st_size
         raise TargetError(f"{self._shown}/{name} is missing", "missing")
 
     def _inside(self, prefix: str) -> Iterator[tuple[str, os.DirEntry[bytes]]]:
         """The entries of a folder that may be a backup's."""
-        with suppress(*_ABSENT), os.scandir(self._root + b"/" + prefix.encode()) as entries:
+        with (
+            suppress(*_ABSENT),
+            os.scandir(os.path.join(self._root, *prefix.encode().split(b"/"))) as entries,
+        ):
             for entry in entries:
                 with suppress(UnicodeDecodeError):
                     name = entry.name.decode()
@@ -563,6 +598,13 @@ class FolderStore:
             f"the file system of {self._shown} {why}, as exFAT, FAT and Windows shares do; "
             "a backup needs one like ext4, XFS, Btrfs or ZFS"
         )
+
+
+def _verbatim(folder: str) -> str:
+    """In this form Windows takes paths of over 260 characters, and names such as `aux`."""
+    if os.name != "nt" or folder.startswith("\\\\?\\"):
+        return folder
+    return "\\\\?\\" + (f"UNC{folder[1:]}" if folder.startswith("\\\\") else folder)
 
 
 def _parts(name: str) -> list[bytes]:

@@ -17,7 +17,6 @@ from click.core import ParameterSource
 from peer.base.textfile import read_text
 from peer.errors import Invalid
 from tools.clikit.common_options import confirms, connects, lists
-from tools.clikit.exits import need_linux
 from tools.clikit.moments import PastTime
 from tools.clikit.output import clean
 from tools.clikit.parallel import terminable
@@ -181,9 +180,8 @@ def _source(place: str, credentials: dict[str, str] | None, target_at: datetime 
     from tools.restoring.plan import us_of
     from tools.restoring.source import Source
 
-    if "://" not in place:
-        need_linux("reading a backup from a folder")
-    if not os.path.isdir(place):
+    has_drive = bool(os.path.splitdrive(place)[0])  # only on Windows
+    if not has_drive and not os.path.isdir(place):
         if on := re.fullmatch(r"([^/]+):(/(?!/).*)", place):
             machine, place = on.groups()
             if machine != socket.gethostname():
@@ -194,9 +192,9 @@ def _source(place: str, credentials: dict[str, str] | None, target_at: datetime 
             raise Invalid(
                 f"there is no folder {place}; --from takes a backup's address, which `atoll backup list` shows"
             )
-    if place.startswith(("~", "./", "../")) or (place and os.path.isdir(place)):
+    if has_drive or place.startswith(("~", "./", "../")) or (place and os.path.isdir(place)):
         place = os.path.abspath(os.path.expanduser(place))
-    address = Address.parse(place)
+    address = Address(folder=place) if os.path.splitdrive(place)[0] else Address.parse(place)
     if not address.folder and "access_key" not in (credentials or ()):
         raise Invalid(f"give the keys for {address.endpoint} with --from-credentials-file FILE")
     return Source(

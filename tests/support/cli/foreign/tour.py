@@ -7,9 +7,11 @@ import io
 import os
 import subprocess
 import sys
+import tarfile
 from contextlib import redirect_stderr, redirect_stdout, suppress
 from importlib import import_module
 from pathlib import Path
+from unittest.mock import patch
 
 from atoll import AsyncClient, Client, load_profile
 from peer.client.content.pieces import SpanSource
@@ -63,8 +65,25 @@ def commands_load() -> None:
             assert f"`atoll {name}` needs Linux" in line
         else:
             atoll(name, "--help")
-    assert "needs Linux" in atoll("backup", "restore", "--from", ".", code=2)
     import_module("peer.backup.target.s3_store")
+
+
+def backups_are_read() -> None:
+    """The paths of its records are longer than the 260 characters that Windows takes by default."""
+    home = Path("b" * 100).absolute()
+    with tarfile.open(Path(__file__).parents[3] / "data/backup-1-inventory.tar.xz") as archive:
+        for member in filter(tarfile.TarInfo.isfile, archive):
+            path = Path(("\\\\?\\" if os.name == "nt" else "") + str(home / member.name))
+            path.parent.mkdir(parents=True, exist_ok=True)
+            path.write_bytes(archive.extractfile(member).read())
+    options = ("--from", str(home / "target"), "--identity", str(home / "identity.txt"))
+    assert "deleted  gone" in atoll("backup", "ls", "photos", *options)
+    atoll("backup", "get", "photos", "saved", *options)
+    assert set(files("saved")) == {"2026/ä b.jpg", "changed", "stays"}
+    with patch("peer.backup.target.listings.MAX_FILES", 1):
+        atoll("backup", "check", "--all", *options)
+    atoll("backup", "ls", "photos/never", *options, code=3)
+    atoll("backup", "ls", "--from", str(home / "unplugged"), code=3)
 
 
 def client_works(client: Client) -> None:
@@ -169,6 +188,7 @@ def processes_work() -> None:
 
 def tour(platform: str) -> None:
     commands_load()
+    backups_are_read()
     with Client.from_profile() as client:
         client_works(client)
         commands_work(client)
