@@ -12,10 +12,10 @@ from peer.accounts import sweep
 from peer.accounts.credentials import Credential
 from peer.accounts.tables import Table
 from peer.base.times import SECOND_US
-from peer.errors import AtollError, Corrupt, invalid_argument
+from peer.errors import AtollError, Corrupt, Invalid, invalid_argument
 from peer.moves.cutoff import Cutoff
 from peer.objects.heads import fields_in
-from peer.objects.names import check_key
+from peer.objects.names import MAX_KEY_BYTES, check_key
 from peer.replication.replica import Replica
 from ring.levels import MOVES_LEVEL
 
@@ -75,6 +75,16 @@ class Order(NamedTuple):
         if (name := shared_name(self.names)) is not None:
             raise invalid_argument(
                 f"{name.decode()[:80]!r} equals or lies in another name of this move; choose another target"
+            )
+
+    def check_new_key(self, file: File) -> None:
+        """Raise Invalid if the file's new key is too long."""
+        step = self.steps[file.step]
+        if (size := len(file.key) - len(step.key) + len(step.to_key)) > MAX_KEY_BYTES:
+            raise Invalid(
+                f"nothing was moved, because the new name of {file.key.decode()[-80:]!r} would have {size:,} bytes,"
+                f" and {MAX_KEY_BYTES:,} are allowed; shorten that name or the target",
+                code="KeyTooLongError",
             )
 
 

@@ -128,7 +128,8 @@ class Run:
         self.announced.set()
         if progress.total is None:
             total = 0
-            async for _ in sender.files():
+            async for file, _ in sender.files():
+                sender.order.check_new_key(file)
                 total += 1
                 if self._is_stopping():
                     return

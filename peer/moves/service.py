@@ -27,7 +27,18 @@ from peer.errors import AtollError, Conflict, Denied, Unavailable
 from peer.jobs.loops import every
 from peer.moves import links
 from peer.moves.cutoff import cutoff_now
-from peer.moves.records import ADMITTED, NEW, Move, Order, Problem, Progress, Records, Step, shared_name
+from peer.moves.records import (
+    ADMITTED,
+    NEW,
+    Move,
+    Order,
+    Problem,
+    Progress,
+    Records,
+    Step,
+    is_folder,
+    shared_name,
+)
 from peer.moves.runner import LEASE_S, Host, OnFile, Run
 from peer.moves.sender import Sender
 from peer.objects.conditions import try_again
@@ -114,10 +125,14 @@ class Mover:
         """Count what a move would find, for WAIT_S at most. Raises what would refuse its start."""
         await self._judge(order)
         await self.refuse_if_moving(order.names)
+        return await self._count(order)
+
+    async def _count(self, order: Order) -> Survey:
         sender, survey, now_us = Sender(*self._parts, order), Survey(), self._env.clocks.cautious_us()
         with suppress(TimeoutError):
             async with asyncio.timeout(WAIT_S):
                 async for file, head in sender.files():
+                    order.check_new_key(file)
                     survey.files += 1
                     survey.size += head.size
                     if survey.locked is None and Lock.of(head.more).refusal(now_us):
@@ -131,7 +146,10 @@ class Mover:
         """Start a move, or return the one that this credential has started with this id."""
         user, runner = order.credential.user or ROOT_USER, self._env.rng.getrandbits(63)
         if (move := await self.records.get(user + id)) is None:
-            if planned := await self._judge(order):
+            planned = await self._judge(order)
+            if any(is_folder(step.key) and len(step.to_key) > len(step.key) for step in order.steps):
+                await self._count(order)  # the run checks the rest before it moves a file
+            if planned:
                 links.audit(Scene(*self._parts, request), planned[0][0].link)
             new = Move(user, id, order, await cutoff_now(self._replica), runner)
             move = await self.records.running.change(new.row, lambda now: now or new) or new

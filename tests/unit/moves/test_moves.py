@@ -360,15 +360,30 @@ def test_of_racing_moves_one_is_admitted() -> None:
     run(scenario)
 
 
+def test_too_long_a_name_that_the_start_had_no_time_for_moves_nothing(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(service, "WAIT_S", 0.0)
+
+    async def scenario(it: Home) -> None:
+        before = await it.held()
+        assert await it.reason(await it.start(Step(b"a/", b"b" * 1020 + b"/"))) == "KeyTooLongError"
+        assert await it.held() == before
+
+    run(scenario)
+
+
 def test_records_are_bounded_private_and_without_secrets(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(records, "MAX_ENDED", 2)
     monkeypatch.setattr(runner, "MAX_PROBLEMS", 1)
     monkeypatch.setattr(service, "MAX_RUNNING_OF_USER", 1)
 
     async def scenario(it: Home) -> None:
+        for name in NAMES[1:]:
+            await it.put(f"taken/{name}")
         for _ in range(2):
-            move = await it.end(await it.start(Step(b"a/", b"b" * 1023 + b"/")))
-        assert (move.progress.left, len(move.progress.problems)) == (4, 1), "the new names are too long"
+            move = await it.end(await it.start(Step(b"a/", b"taken/")))
+        assert (move.progress.left, len(move.progress.problems)) == (4, 1), "the new names are taken"
         holder = await it.accounts.credentials.of_key(it.ann.access_key)
         assert holder and holder.secret.encode() not in encode(move)
         last = await it.orphan()

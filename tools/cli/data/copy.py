@@ -12,8 +12,9 @@ from typing import Any, TypeVar
 import click
 
 from peer.client.model import Moved, ObjectInfo, Stored, name_of
+from peer.client.protocol.wire import MAX_KEY_BYTES
 from peer.client.sync import Client
-from peer.errors import Conflict, NotFound, UnknownArgument
+from peer.errors import Conflict, Invalid, NotFound, UnknownArgument
 from tools.cli.data.describing import of_version, pairs_in
 from tools.cli.data.measure import COUNT_S, measure
 from tools.cli.data.move_folder import move_folder
@@ -226,6 +227,10 @@ def _run(
             named = [one for one in singles if not one.source[1].endswith("/")]
         audience = Audience(client)
         if verb == "moved":
+            if not recursive:
+                _check_new_keys(singles)
+            elif len(target.prefix.encode(errors="replace")) > len(source.prefix.encode()):
+                _check_new_keys(_in_tree(client, source, target))
             stack.enter_context(_telling_remaining(client, named, recursive))
             work = partial(_warning_of_acl, work, audience)
         if with_links:
@@ -244,6 +249,16 @@ def _run(
                 lambda pair: "/".join(pair.source),
                 steps,
                 jobs,
+            )
+
+
+def _check_new_keys(pairs: Iterable[Pair]) -> None:
+    for pair in pairs:
+        if (size := len(pair.target[1].encode(errors="replace"))) > MAX_KEY_BYTES:
+            raise Invalid(
+                f"nothing was moved, because the new name of {'/'.join(pair.source)} would have {size:,} bytes,"
+                f" and {MAX_KEY_BYTES:,} are allowed; shorten that name or the target",
+                code="KeyTooLongError",
             )
 
 
