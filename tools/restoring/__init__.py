@@ -11,6 +11,7 @@ removals   the versions of one key that are sent, with those that may only have 
 grants     leaves out the access that may have overtaken a removal
 lag        what is said and asked about these two
 readers    says who can read the destination
+shares     says what to share again, if the bucket had been removed
 pulse      tells the cluster's status how far it is
 sending    the steps in their order: start reading here
 mending    stores the bytes of the objects that the cluster lists as damaged: `--damaged`

@@ -35,6 +35,7 @@ from tools.restoring.plan import (
 )
 from tools.restoring.readers import tell_readers
 from tools.restoring.sending import Restore, Version
+from tools.restoring.shares import to_share_again
 from tools.restoring.shortfall import Shortfall
 from tools.restoring.source import Source
 
@@ -255,6 +256,7 @@ class Command(Survey):
                 raise
             progress.summary(work.tally.failed, f", {progress.same:,} there already" if progress.same else "")
         _tell(work.take_notes())
+        _tell(to_share_again(plan, client))
         self._doubt_pruning()
         _tell(self._ending(work))
         partly = plan.everything or bool(work.damaged or only_current)

@@ -133,7 +133,8 @@ class Share(Struct, kw_only=True):
     """Downloads so far. Without a limit, the count may be a few seconds behind."""
     files_gone: bool | UnsetType = UNSET
     """It has ended, because its files were deleted, or went where it could not follow. It works again if their
-    delete markers are removed while nothing newer is at its name. A copy of an old version counts as newer."""
+    delete markers are removed while nothing newer is at its name. A copy of an old version counts as newer.
+    Also set if its bucket was removed, even if that is restored, or is another tenant's."""
     to: SharedWith | UnsetType = UNSET
     """For a share with people, unless you have received it as a member of a group."""
     edit: bool | UnsetType = UNSET

@@ -186,30 +186,47 @@ async def list_shares(
         ]
     found.sort(key=lambda one: one.link.created_us, reverse=True)
 
+    buckets = await _buckets_named(call, {one.link.bucket for one in found})
+
     async def described(one: Follower) -> Share | None:
-        if one.link.to is None:
-            return _share(call, one.link, maker_of(call, one))
-        if not people:
+        if one.link.to is not None and not people:
             return None
-        if (to := await recipient_of(call, one.link)) is UNSET:
+        if (to := await recipient_of(call, one.link)) is UNSET and one.link.to is not None:
             await call.context.accounts.shares.revoke(one.link)  # its recipient is gone for good
             return None
-        return _share(call, one.link, maker_of(call, one), to)
+        share = _share(call, one.link, maker_of(call, one), to)
+        if _has_lost_bucket(call, one.link, buckets):
+            share.files_gone = True
+        elif one.user is None and not share.expired:  # it has ended with the key that made it, by now
+            share.expired, share.expires = True, iso_time(call.context.replica.env.wall_us() - SECOND_US)
+        return share
 
     own = [one.link for one in found if one.link.user == user]
     return Shares(await with_news(call, await each(described, found), own))
 
 
-async def _received(call: Call) -> list[Share]:
-    found = await following.received(scene_of(call), call.principal.caller)
-    found.sort(key=lambda one: one.link.created_us, reverse=True)
-    permit, buckets = await call.need(Action.Authenticated, ""), dict[str, Bucket]()
+async def _buckets_named(call: Call, names: set[str]) -> dict[str, Bucket]:
+    buckets = {}
 
     async def look(name: str) -> None:
         with suppress(NotFound):
             buckets[name] = (await call.context.gate.look(name, fresh=True))[0]
 
-    await in_batches(look, [name for name in {one.link.bucket for one in found} if permit.shows(name)])
+    await in_batches(look, list(names))
+    return buckets
+
+
+def _has_lost_bucket(call: Call, link: Link, buckets: dict[str, Bucket]) -> bool:
+    """For a link of the sender's tenant: whether its bucket was removed, or is another tenant's."""
+    bucket = buckets.get(link.bucket)
+    return bucket is None or (bucket.id, bucket.tenant) != (link.bucket_id, call.principal.caller.tenant)
+
+
+async def _received(call: Call) -> list[Share]:
+    found = await following.received(scene_of(call), call.principal.caller)
+    found.sort(key=lambda one: one.link.created_us, reverse=True)
+    permit = await call.need(Action.Authenticated, "")
+    buckets = await _buckets_named(call, {one.link.bucket for one in found if permit.shows(one.link.bucket)})
     shares = []
     for one in found:
         link, bucket = one.link, buckets.get(one.link.bucket)
@@ -243,8 +260,15 @@ async def change_share(call: Call, share: Named, body: ShareChange) -> Share:
         raise Denied(
             "this lasts longer than your access key; sign in to change it, or also give an earlier end"
         )
+    known = await following.settled(scene_of(call), known)
+    if _has_lost_bucket(call, known, await _buckets_named(call, {known.bucket})):
+        raise Conflict(
+            "this has ended, because its bucket was removed or is another tenant's; share the files again",
+            code="LinkEnded",
+            status=409,
+        )
     if body.edit is True:
-        await _need_versions(call, (await following.settled(scene_of(call), known)).bucket)
+        await _need_versions(call, known.bucket)
     link = await links.change(
         user,
         share,

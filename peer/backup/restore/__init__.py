@@ -6,4 +6,5 @@ accounts    those for accounts
 buckets     those for buckets
 watch       what status knows of closed buckets, and of their restore
 readers     who can read the destination, and could not read the source
+shares      the links and shares that ended with a removed bucket
 """

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Final
 
@@ -25,9 +26,10 @@ from peer.backup.records import ACCOUNTS_DONE, LEFT, BackupTable, Restored, Secr
 from peer.backup.restore.accounts import AccountsRestore
 from peer.backup.restore.buckets import BucketsRestore
 from peer.backup.restore.readers import Readers
+from peer.backup.restore.shares import ended_shares
 from peer.backup.restore.steps import Entry, Outcome, Step
 from peer.base.times import iso_time
-from peer.errors import Conflict, invalid_argument
+from peer.errors import Conflict, NotFound, invalid_argument
 from peer.objects.callers import OPERATORS
 from peer.objects.heads import bucket_names
 from peer.objects.levels import need
@@ -48,6 +50,7 @@ class CatalogRestore:
     ) -> None:  # fmt: skip
         self._replica = replica
         self._people = accounts
+        self._find = objects.buckets.find
         self._sealer = accounts.sealer
         self._table = BackupTable(replica)
         self._accounts = AccountsRestore(replica, objects, accounts, need_masters)
@@ -66,6 +69,8 @@ class CatalogRestore:
             return [await self._begin(note.backup, note.at_us, salt, note.encrypted, step.dry)]
         if step.step == "end":
             return [Outcome("missing") if step.dry else await self._end(note.backup)]
+        if step.step == "shares":
+            return [await self._shares(step)]
         if step.step == "readers":
             return [await self._readers(step)]
         if step.step in ("running", "stopped", "open", "accounts-done") and step.dry:
@@ -139,6 +144,17 @@ class CatalogRestore:
         if destination.bucket is None:
             return Outcome("missing", readers=found)
         return Outcome("there", readers=found, destination=destination_of(destination.bucket))
+
+    async def _shares(self, step: Step) -> Outcome:
+        if not step.entries or not isinstance(created_us := step.entries[0].state.get("created_us"), int):
+            raise invalid_argument("the step names no bucket")
+        name, present = step.entries[0].key, None
+        with suppress(NotFound):
+            present = await self._find(name, fresh=True)
+        destination = await self._find(step.note.into or name, fresh=True)
+        return await ended_shares(
+            self._people, name, created_us, present, destination, self._replica.env.wall_us()
+        )
 
     async def _begin(
         self, backup_id: str, at_us: int, salt: bytes, encrypted: Sequence[str], dry: bool

@@ -74,12 +74,14 @@ class Step(Struct):
         "bucket-done",
         "end",
         "readers",
+        "shares",
         "running",
         "stopped",
         "accounts-done",
         "open",
     ]
-    """mend: as version, but it only stores the bytes of a version that is there anew. readers: changes nothing, and
+    """shares: changes nothing; its entry is a bucket.
+    mend: as version, but it only stores the bytes of a version that is there anew. readers: changes nothing, and
     has one outcome; its entries are a bucket, with an empty state if that is lost, and links. running, stopped: tell status
     of the restore, at least once a minute. open: opens the closed bucket `into` as it is. accounts-done: a further run
     brings back no account or link that is removed from now on."""
@@ -97,6 +99,26 @@ class Reader(Struct):
     """Whether they may have been unable to read the source."""
     link: str = ""
     """A key of .accounts. With its state as a further entry, they may turn out not to be new."""
+
+
+class EndedShare(Struct):
+    """A link or share that ended when its bucket was removed. Numbers say what was left; 0 if there was no limit."""
+
+    maker: str
+    key: str
+    is_prefix: bool
+    version: str
+    to: str
+    """A user, or group:TENANT/NAME; empty for a link."""
+    edit: bool
+    left_s: int
+    downloads: int
+    receive: int
+    password: bool
+    is_limited: bool
+    """Whether the policies of an access key bound it."""
+    lost_files: bool
+    """Whether it had ended before, with a deletion of its files."""
 
 
 class Outcome(Struct):
@@ -118,6 +140,7 @@ class Outcome(Struct):
     """bucket, bucket-done: it answers 503 to clients."""
     is_complete: bool | UnsetType = UNSET
     """bucket: an earlier run of this unfinished restore of everything has completed it, with the same `claimed_us`."""
+    shares: list[EndedShare] | UnsetType = UNSET
 
 
 class Outcomes(Struct):

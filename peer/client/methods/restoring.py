@@ -40,6 +40,8 @@ class EntryResult:
     """Whether the bucket answers 503 to clients."""
     is_complete: bool = False
     """Whether an earlier run has completed the bucket."""
+    shares: tuple[Mapping[str, Any], ...] = ()
+    """The links and shares that ended with the bucket, as POST /v1/restore describes them."""
 
 
 def _outcomes(answer: Mapping[str, Any]) -> list[EntryResult]:
@@ -54,6 +56,7 @@ def _outcomes(answer: Mapping[str, Any]) -> list[EntryResult]:
             one.get("is_older", False),
             one.get("is_closed", False),
             one.get("is_complete", False),
+            shares=tuple(one.get("shares", ())),
         )
         for one in answer["outcomes"]
     ]
