@@ -81,7 +81,7 @@ async def answer(call: S3Call) -> web.StreamResponse:
         except BucketChanged:
             return await _visit(call)
     except AtollError as error:
-        if error.status >= 500:
+        if error.status >= 500 and not isinstance(error, BucketClosed):
             raise
         call.error = call.error or error
         return _error_page(call, error)

@@ -340,7 +340,8 @@ class ClusterView:
         """What operators should know, although it is no fault. It names buckets of all tenants."""
         snapshot = self.snapshot()
         notes = room.unused(snapshot.epoch, room.free_bytes(snapshot.epoch, snapshot.infos))
-        notes += restores.notes(snapshot)
+        if closed := restores.closed_names(snapshot):
+            notes.append({"code": "buckets_closed", "message": f"Closed until they are restored: {closed}."})
         if not (buckets := self.widened()):
             return notes
         message = (

@@ -1,4 +1,4 @@
-"""What status says of an unfinished restore. Viewers see the warnings, so only the note names buckets."""
+"""What status says of an unfinished restore. Viewers see the warnings, so these name no bucket."""
 
 from __future__ import annotations
 
@@ -17,12 +17,11 @@ def warnings(snapshot: Snapshot) -> list[Reason]:
     return [{"code": "restore_stopped", "message": f"a restore has stopped, with {closed}"}]
 
 
-def notes(snapshot: Snapshot) -> list[Reason]:
-    if (report := _report(snapshot)) is None or not report["closed"]:
-        return []
+def closed_names(snapshot: Snapshot) -> str:
+    if (report := _report(snapshot)) is None:
+        return ""
     more = report["closed"] - len(report["names"])
-    names = ", ".join(report["names"]) + (f" and {more:,} more" if more else "")
-    return [{"code": "buckets_closed", "message": f"Closed until they are restored: {names}."}]
+    return ", ".join(report["names"]) + (f" and {more:,} more" if more else "")
 
 
 def _report(snapshot: Snapshot) -> RestoreReport | None:

@@ -196,6 +196,7 @@ def test_every_health_code_is_explained() -> None:
         "machines",
         "coding",
         "losses",
+        "restores",
         "links",
     ):
         for node in ast.walk(ast.parse(next((ROOT / "peer" / "status").rglob(f"{name}.py")).read_text())):

@@ -192,11 +192,13 @@ class BucketsRestore:
         await self._buckets.reconfigure(await self._buckets.find(bucket.name, fresh=True), finished)
         return Outcome("restored")
 
-    async def open(self, name: str) -> Outcome:
+    async def open(self, name: str, *, dry: bool) -> Outcome:
         """Open a closed bucket as it is. A restore can still complete it."""
         bucket = await self._buckets.find(name, fresh=True)
+        if dry or not bucket.is_closed:
+            return Outcome("missing" if bucket.is_closed else "there")
         await self._buckets.set_more(bucket, CLOSED_FOR_RESTORE, None, obeyed=True)
-        return Outcome("restored" if bucket.is_closed else "there")
+        return Outcome("restored")
 
     async def sides(self, name: str, state: State, note: Note) -> tuple[list[Side], Side]:
         """The sources and the destination, as `Readers` takes them. Refuses what `before` would."""

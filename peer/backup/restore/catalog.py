@@ -73,7 +73,7 @@ class CatalogRestore:
             return [await self._shares(step)]
         if step.step == "readers":
             return [await self._readers(step)]
-        if step.step in ("running", "stopped", "open", "accounts-done") and step.dry:
+        if step.step in ("running", "stopped", "accounts-done") and step.dry:
             return [Outcome("missing")]
         if step.step in ("running", "stopped"):
             await self._table.set_pulse(note.percent, step.step == "running")
@@ -86,7 +86,7 @@ class CatalogRestore:
             )
             return [Outcome("restored")]
         if step.step == "open":
-            return [await self._buckets.open(note.into)]
+            return [await self._buckets.open(note.into, dry=step.dry)]
         return await self._entries(step)
 
     async def _entries(self, step: Step) -> list[Outcome]:

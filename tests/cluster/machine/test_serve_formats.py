@@ -14,7 +14,7 @@ was replaced by "second" with the secret GIVEN.
 
 tests/data/level-12.tar.xz is one disk with "kept/a" and "kept/tls". A policy denies the latter without s3:TlsVersion.
 
-`tests.support.released.move_fixture` makes level-13.tar.xz.
+`tests.support.released.move_fixture` makes level-13.tar.xz, and `tests.support.released.closed_fixture` level-14.tar.xz.
 """
 
 from __future__ import annotations
@@ -39,6 +39,7 @@ from tests.support.cluster.machine_world import MachineWorld
 from tests.support.cluster.tools import listing
 from tests.support.cluster.world import PATIENCE_S
 from tests.support.released import (
+    closed_fixture,
     content_fixture,
     key_fixture,
     level_fixture,
@@ -250,3 +251,19 @@ def test_a_disk_of_format_level_13_finishes_its_move(tmp_path: Path) -> None:
         wait_until(lambda: machine.json_of("/v1/moves")["moves"][0]["state"] == "done", "it is done", 120.0)
         (move,) = machine.json_of("/v1/moves")["moves"]
         assert (move["moved"], move["problems"][0]["key"]) == (move_fixture.FILES - 1, "a/0")
+
+
+@pytest.mark.slow
+def test_a_disk_of_format_level_14_keeps_a_bucket_closed(tmp_path: Path) -> None:
+    with MachineWorld(tmp_path, disks=1, start=False) as world:
+        machine = world.machines[0]
+        with tarfile.open(closed_fixture.FIXTURE) as archive:
+            archive.extractall(machine.disks[0], filter="data")
+        machine.start().wait_ready()
+        assert machine.call("GET", "/v1/buckets/home/objects").json["error"]["code"] == "BucketRestoring"
+        wait_until(
+            lambda: "restore_stopped" in str(machine.json_of("/v1/cluster")["warnings"]), "status warns"
+        )
+        with world.client() as client:
+            client.restore_step("bucket-done", [closed_fixture.HOME])
+            assert not list(client.list("home"))

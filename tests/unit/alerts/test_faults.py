@@ -88,6 +88,16 @@ def test_a_backup_is_told_with_its_remedy_and_without_keys(changed: dict[str, An
     assert cluster.message(message.begun)[::3] == ("All is well", message.begun)
 
 
+def test_a_restore_is_told_once_it_stops_and_without_its_buckets() -> None:
+    cluster, restore = Cluster(1, 1, 1), {"closed": 1, "names": ["secret"], "percent": 40, "runs": True}
+    cluster.more["restore"] = restore
+    assert cluster.told()["summary"]["told"] == "A restore is 40 % done, with 1 bucket closed."
+    assert not cluster.message().begun
+    cluster.more["restore"] = restore | {"runs": False}
+    message = cluster.message()
+    assert message.begun == ["restore_stopped"] and "secret" not in str(message)
+
+
 def test_lost_objects_are_told_again_when_they_are_ten_times_as_many() -> None:
     cluster, told = Cluster(1, 1, 1), set[str]()
     for objects, news in ((1, True), (9, False), (10, True), (5000, True)):

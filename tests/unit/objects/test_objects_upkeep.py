@@ -10,7 +10,7 @@ import pytest
 
 from peer.errors import NotFound, Unavailable
 from peer.objects import callers
-from peer.objects.heads import ENABLED, KEPT, NEVER, SUSPENDED, Bucket, Unsettled
+from peer.objects.heads import CLOSED_FOR_RESTORE, ENABLED, KEPT, NEVER, SUSPENDED, Bucket, Unsettled
 from peer.objects.lifecycle import upkeep
 from peer.objects.lifecycle.rules import SETTING
 from peer.objects.lifecycle.upkeep import STARTING_S
@@ -58,6 +58,20 @@ def test_matching_objects_expire_after_the_days_of_their_rule() -> None:
         assert sorted(await cluster.keys()) == [b"kept", b"old/new"]
         assert cluster.count("expired") == 21
         assert all(one.detail["expired"] for one in cluster.upkeep), "they share the work"
+
+    simulate(scenario)
+
+
+def test_rules_rest_while_a_bucket_is_closed() -> None:
+    async def scenario(cluster: Cluster) -> None:
+        await cluster.set_rules({"expire": {"days": 1}})
+        await cluster.put(b"key")
+        await asyncio.sleep(3 * DAY_S)
+        for closed, expired in ((True, 0), (None, 1)):
+            bucket = await cluster.a.buckets.find("bucket", fresh=True)
+            await cluster.a.buckets.set_more(bucket, CLOSED_FOR_RESTORE, closed, obeyed=True)
+            await cluster.run()
+            assert cluster.count("expired") == expired
 
     simulate(scenario)
 

@@ -16,7 +16,6 @@ from peer.base.textfile import MAX_BYTES
 from peer.client.profile import Profile
 from peer.client.sync import Client
 from peer.errors import AtollError, Denied, Invalid, NotFound
-from ring.levels import CLOSED_LEVEL
 from tools.cli.admin.policy_files import policy_in
 from tools.cli.data.aws_forms import Json, cors_from_aws, cors_to_aws, lifecycle_from_aws
 from tools.cli.data.lifecycle_words import conditions, deletions
@@ -580,15 +579,19 @@ def set_(
 
 
 def _open(client: Client, name: str) -> None:
-    if client.ring().get("format_level", 0) < CLOSED_LEVEL:
+    try:
+        is_open = client.restore_step("open", [], dry=True, note={"into": name})[0].outcome == "there"
+    except Invalid as error:
+        if error.code not in ("InvalidArgument", "NoSuchPath"):  # peers before 0.21.0 close nothing
+            raise
+        is_open = True
+    if is_open:
         note(f"{name} is open already")
         return
     note("clients take files that are not restored for deleted, and `sync --delete` deletes their own copies")
     confirm(f"Open {name} as it is?")
-    if client.restore_step("open", [], note={"into": name})[0].outcome == "there":
-        note(f"{name} is open already")
-    else:
-        note(f"{name} is open; for its missing files, policy, quota and other settings, finish the restore")
+    client.restore_step("open", [], note={"into": name})
+    note(f"{name} is open; for its missing files, policy, quota and other settings, finish the restore")
 
 
 def _read(source: str, example: str) -> Json:
