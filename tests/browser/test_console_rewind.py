@@ -225,3 +225,26 @@ def test_the_page_says_why_it_cannot_go_back(cluster: ClusterWorld, browser: Bro
         visit(page, owner, "", "Plain")
         page.get_by_role("button", name="More of this folder").click()
         assert "Go back" not in until(page, "Settings", "[role=menu]")
+
+
+@pytest.mark.slow
+def test_undo_keeps_a_copy_whose_original_is_gone(cluster: ClusterWorld, browser: Browser) -> None:
+    with page_of(browser, cluster.api_url()) as page:
+        owner = Owner(cluster, page, "rewind-gus")
+        owner.store("Trip/a.txt")
+        visit(page, owner, "", "Trip")
+        choose(page, "Trip")
+        page.keyboard.press("Control+c")
+        page.keyboard.press("Control+v")
+        until(page, "“Trip” copied", ".toasts")
+        page.keyboard.press("Control+z")
+        wait_until(lambda: page.title() and list(files(owner)) == ["Trip/a.txt"], "the copy is undone")
+        visit(page, owner, "", "Trip")
+        choose(page, "Trip")
+        page.keyboard.press("Control+c")
+        page.keyboard.press("Control+v")
+        until(page, "“Trip” copied", ".toasts")
+        owner.call("DELETE", f"{HOME}/objects/Trip/a.txt")
+        page.keyboard.press("Control+z")
+        until(page, "may be the only copy", ".toasts")
+        assert list(files(owner)) == ["Trip (2)/a.txt"]

@@ -16,6 +16,7 @@ import { folderAround } from "../listing/names.js";
 
 const AT_ONCE = 6;
 const KEYS_MOST = 1000;
+const MAX_KEY_BYTES = 1024;
 const MARKERS_MOST = 50_000;
 
 /** Runs `work` on all items, six at a time. After an error no further item begins, and it is thrown when those that
@@ -62,6 +63,29 @@ export async function* sources(bucket, steps, ended) {
   }
 }
 
+/** Throws if a new name is too long. @param {string} bucket @param {Step[]} steps @param {AbortSignal} ended */
+async function checkNames(bucket, steps, ended) {
+  const bytes = (/** @type {string} */ key) => new TextEncoder().encode(key).length;
+  for await (const page of sources(bucket, steps.filter(({ key, to }) => bytes(to) > bytes(key)), ended)) {
+    const name = page.find(({ to }) => bytes(to) > MAX_KEY_BYTES)?.key.slice(-60);
+    if (name) throw new Error(`The new name of “${name}” is too long: with its folders it can have 1,024 bytes.`);
+  }
+}
+
+/** Throws unless each object at the new names has an equal original, so that undoing a copy loses nothing.
+ * @param {string} bucket @param {string} to_bucket @param {Step[]} steps @param {AbortSignal} ended */
+export async function checkOriginals(bucket, to_bucket, steps, ended) {
+  for await (const page of sources(to_bucket, steps.map((one) => ({ ...one, key: one.to, to: one.key })), ended)) {
+    await each(page.filter(({ key }) => !key.endsWith("/")), async ({ key, to }) => {
+      ended.throwIfAborted();
+      const [copy, original] = await Promise.all([listed(to_bucket, key), listed(bucket, to)]);
+      if (copy && copy.etag !== original?.etag) {
+        throw new Error(`Nothing was undone: “${key}” may be the only copy now. Delete it yourself if you are sure.`);
+      }
+    });
+  }
+}
+
 /** Moves or copies files and folders one object at a time. Throws if a name is taken and must not be replaced. Repeating
  * it after an error does the rest. Returns the objects that are still under their old name, because they were stored
  * meanwhile or after `until`; none that was stored after `until` is replaced either.
@@ -86,6 +110,7 @@ export async function carry(bucket, to_bucket, steps, way, tell, ended, until = 
       throw error;
     }
   };
+  await checkNames(bucket, steps, ended);
   for await (const page of sources(bucket, steps, ended)) {
     await each(page, async (step) => {
       ended.throwIfAborted();

@@ -32,6 +32,7 @@ async function post(path, { bucket, to_bucket, steps }, more, signal) {
   try {
     return await ask(path, { method: "POST", json: { ...json, ...more }, signal });
   } catch (error) {
+    if (error instanceof Problem && error.code === "KeyTooLongError") throw error;
     if (isOlder(error) || (error instanceof Problem && [400, 403, 413, 501].includes(error.status))) return null;
     throw error;
   }

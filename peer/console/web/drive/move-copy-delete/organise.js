@@ -9,7 +9,7 @@ import { object, Problem, request } from "../../link/api.js";
 import { dialog, field } from "../../ui/dialog.js";
 import { progress } from "../../ui/progress.js";
 import { fail, toast } from "../../ui/toast.js";
-import { carry, each, removeAll, removeMarkers, takenAs } from "./carry.js";
+import { carry, checkOriginals, each, removeAll, removeMarkers, takenAs } from "./carry.js";
 import { changed } from "../listing/changes.js";
 import { folderTree } from "./choose-folder.js";
 import { clash } from "./clash.js";
@@ -256,7 +256,10 @@ export async function place(carried, to) {
   changed(to.bucket, { come: made }, work);
   await work;
   const undo = () => {
-    const back = progress(`Undoing: ${named}`, (tell, ended) => removeAll(to.bucket, made, tell, ended));
+    const back = progress(`Undoing: ${named}`, async (tell, ended) => {
+      await checkOriginals(bucket, to.bucket, stepsOf(steps), ended);
+      return await removeAll(to.bucket, made, tell, ended);
+    });
     changed(to.bucket, { gone: made.map((one) => one.key) }, back);
     return back.catch(fail);
   };

@@ -36,7 +36,9 @@ async function list({ bucket, key, version }, limit) {
  * @param {Here} here @param {Entry} entry @param {Older} one */
 async function restore(here, entry, { bucket, key, version }) {
   if (!(await beforeStoring(here.bucket, [entry.key], "restore"))) return;
-  await ask(at(bucket, "copy"), { method: "POST", json: { key, version, to_bucket: here.bucket, to_key: entry.key } });
+  await ask(at(bucket, "copy"), { method: "POST", json: { key, version, to_bucket: here.bucket, to_key: entry.key } })
+    // Without its code, the error gets no button that leads to deleting old versions.
+    .catch((error) => Promise.reject(error.code === "QuotaExceeded" ? new Error(error.message) : error));
   toast(`The old version of “${entry.name}” is restored`);
   here.changed();
 }
