@@ -196,6 +196,8 @@ class Source:
     def stop(self) -> None:
         """Make all calls raise Unavailable, also those that are waiting."""
         self.stopped.set()
+        # The nested generators of an unfinished listing are closed all at once, which asyncio would log with tracebacks.
+        self._loop.set_exception_handler(lambda loop, context: None)
         asyncio.run_coroutine_threadsafe(_cancel_others(), self._loop).result()
 
     def close(self) -> None:

@@ -105,3 +105,17 @@ def test_memory_does_not_grow_with_the_versions_of_a_key(
     finally:
         gc.unfreeze()
     assert 0 < max(counts) < versions and not list(spool.iterdir())
+
+
+def test_listings_that_are_cut_off_log_no_error(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    for number in range(4):
+        (folder := tmp_path / f"photos/{number}@").mkdir(parents=True)
+        (folder / "2026-01-01T00-00-00.000000Z_deleted_null").touch()
+    with (
+        patch("tools.restoring.source.FOLDERS_A_PAGE", 1),
+        patch("peer.backup.target.folder_store.PAGE", 1),
+        closing(Source(Address(folder=str(tmp_path)), None)) as source,
+    ):
+        unfinished = [source.histories("photos/") for _ in range(5)]
+        assert all(next(listing).files for listing in unfinished)
+    assert not caplog.records
