@@ -227,3 +227,14 @@ def test_an_emptied_shared_folder_stays_in_sight_and_every_way_into_it_says_who_
         until(page, "“Inbox” deleted", ".toasts")
         row(page, "Inbox").wait_for(state="detached")
         assert owner.call("GET", "/v1/shares?people=true").json["shares"][0]["files_gone"]
+
+
+@pytest.mark.slow
+def test_a_link_into_a_removed_drive_has_ended(cluster: ClusterWorld, browser: Browser) -> None:
+    with page_of(browser, cluster.api_url()) as page:
+        owner = Owner(cluster, page, "ended-ann")
+        owner.call("PUT", "/v1/buckets/ended-drive")
+        assert owner.call("POST", "/v1/shares", b'{"bucket": "ended-drive", "prefix": "Trip/"}').status == 201
+        owner.call("DELETE", "/v1/buckets/ended-drive")
+        page.get_by_role("link", name="Shared by me").click()
+        page.locator("li.over", has_text="its files were deleted").wait_for(state="attached")

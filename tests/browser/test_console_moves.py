@@ -335,3 +335,30 @@ def test_a_move_names_what_it_could_not_move_and_can_be_taken_back(
         page.get_by_role("button", name="Continue").click()
         until(page, "moved back", ".toasts")
         assert list(listed(owner)) == ["Photos/a", "Photos/b"]
+
+
+@pytest.mark.slow
+def test_a_rename_with_too_long_a_key_moves_nothing(cluster: ClusterWorld, browser: Browser) -> None:
+    with page_of(browser, cluster.api_url()) as page:
+        owner, keys = Owner(cluster, page, "long-ann"), ["Trip/a", "Trip/" + "x" * 1018]
+        owner.store(*keys)
+        for why in ("Nothing was moved, because", "is too long"):
+            page.reload()
+            until(page, "Trip", "virtual-list")
+            load_rest(page)
+            choose(page, "Trip")
+            page.keyboard.press("F2")
+            page.get_by_label("Name", exact=True).fill("Journey")
+            page.keyboard.press("Enter")
+            until(page, why, ".toasts")
+            assert page.locator(".toast").evaluate("toast => toast.scrollWidth <= toast.clientWidth")
+            assert [
+                one["key"] for one in owner.call("GET", "/v1/buckets/<drive>/objects").json["objects"]
+            ] == keys
+            for path in ("**/v1/moves", "**/v1/moves/preview"):  # now the page moves each file itself
+                page.route(
+                    path,
+                    lambda route: route.fulfill(
+                        status=501, json={"error": {"code": "NotImplemented", "message": "no"}}
+                    ),
+                )

@@ -49,6 +49,7 @@ USES = {
         f"marked with the first key, or with one in the row that is {STORED}",
     ),
     "peer/accounts/temporary.py": (2, TOKEN),
+    "peer/api/data/rewind.py": (2, TOKEN),
     "peer/backup/catalog/accounts.py": (
         1,
         "opens rows; a backup holds nothing that the cluster key has sealed",

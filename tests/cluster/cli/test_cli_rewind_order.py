@@ -84,6 +84,7 @@ def test_a_rewind_and_its_undo_may_use_twice_the_quota(
     assert raised.code == 0 and "Undoing this would need" in raised.err and drive.contents() == FILES
 
 
+@pytest.mark.slow
 def test_across_pages_nothing_goes_before_all_has_returned(drive: Drive) -> None:
     then = moved(drive, pages_apart=True)
     limit(drive, bytes=8_999)
@@ -146,7 +147,8 @@ def test_a_restore_without_room_does_not_advise_deleting_versions(atoll: Atoll, 
 
 @pytest.mark.slow
 def test_an_earlier_peer_removes_nothing_after_a_failed_addition(tmp_path: Path) -> None:
-    with ClusterWorld(tmp_path / "peers", code=earlier_code(tmp_path / "code", BEFORE_MOVES)) as world:
+    code = earlier_code(tmp_path / "code", BEFORE_MOVES)
+    with ClusterWorld(tmp_path / "peers", code=code) as world:
         replace_code(world, 0, None)
         drive = Drive.versioned(world, "box")
         then = moved(drive, pages_apart=True)
@@ -162,5 +164,5 @@ def test_an_earlier_peer_removes_nothing_after_a_failed_addition(tmp_path: Path)
         body = json.dumps(asked | {"after": page["next"]}).encode()
         assert world.call("POST", "/v1/buckets/box/rewind", body, peer=1).json["changes"] == []
         deny_put(drive, "other")
-        assert world.atoll("rewind", "box", "--to", then, "--yes", peer=0).returncode == 0
+        assert world.atoll("rewind", "box", "--to", then, "--yes", peer=0, code=code).returncode == 0
         assert drive.contents() == FILES
