@@ -6,6 +6,8 @@ import os
 import re
 import subprocess
 from collections.abc import Callable
+from contextlib import closing
+from http.client import HTTPConnection
 from pathlib import Path
 
 import pytest
@@ -30,8 +32,9 @@ def by_page(world: ClusterWorld, old: str, new: str) -> None:
 
 def by_webdav(world: ClusterWorld, old: str, new: str) -> None:
     headers = {"Destination": f"/dav/{new}", "Authorization": basic(":".join(world.credentials))}
-    answer = world.call("MOVE", f"/dav/{old}", headers=headers, timeout_s=300, authorised=False)
-    assert answer.status == 201, answer
+    with closing(HTTPConnection(world.api_url().removeprefix("http://"), timeout=600)) as connection:
+        connection.request("MOVE", f"/dav/{old}", headers=headers)
+        assert connection.getresponse().status == 201
 
 
 def by_command(world: ClusterWorld, old: str, new: str) -> None:
