@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from dataclasses import dataclass
 from types import MappingProxyType
 from typing import Any, Final, NamedTuple, Protocol
 
@@ -30,13 +31,17 @@ class Item(NamedTuple):
     """When a restore brought it here. Before that the key did not have it, whatever `modified_us` says (BACKUP-2)."""
 
 
-class Page(NamedTuple):
+@dataclass(frozen=True, slots=True)
+class Page:
     """Some versions of a key, oldest first. The first page has the null version and the newest others."""
 
     items: list[Item]
     next: bytes | None = None
     changed_us: int = 0
     """When the key last changed, also by a removal; 0 if only its items tell."""
+
+    def __iter__(self) -> Iterator[Any]:
+        return iter((self.items, self.next))
 
 
 class Changed(Unavailable):
@@ -71,6 +76,6 @@ async def items_of(
     """All versions that exist throughout, each once."""
     start: bytes | None = b""
     while start is not None:
-        items, start, _ = await area.page(key, noted, start)
+        items, start = await area.page(key, noted, start)
         for item in items:
             yield item

@@ -283,7 +283,7 @@ class _InLane:
             raise _Larger(lane)
         read = self._gently if self._lane else self._at_once
         items = [item._replace(content=item.content and partial(read, item.content)) for item in page.items]
-        return page._replace(items=items)
+        return Page(items, page.next, page.changed_us)
 
     async def _at_once(self, content: Callable[[], AsyncIterator[bytes]]) -> AsyncIterator[bytes]:
         async with self._reads:

@@ -96,9 +96,17 @@ class Lag:
             exact_us, copy = self._plan.cover.exact_for(bucket), sibling_of(bucket, "exact")
             if exact_us >= max(self._first_us, part.created_us) and not part.scope.into:
                 restore = ["atoll", "backup", "restore", bucket, *at_option(exact_us).split(), "--into", copy]
-                yield f"if the files of {bucket} belong together, put it back to {when(exact_us)}, before anything uses it:"
+                yield f"if the files of {bucket} belong together, put it back to {when(exact_us)}, without later changes:"
                 yield f"  {shlex.join([*restore, *self._reading, *self._cluster])}"
-                sync = ["atoll", "sync", "--delete", "--checksum", copy, bucket, *self._cluster]
+                sync = [
+                    "atoll",
+                    "sync",
+                    "--delete",
+                    "--checksum",
+                    f"atoll://{copy}",
+                    f"atoll://{bucket}",
+                    *self._cluster,
+                ]
                 yield f"  {shlex.join(sync)}    # with a key of its owner"
 
 

@@ -179,6 +179,8 @@ class Leader:
         if area != ACCOUNTS:
             bucket = key_of(job.order.folders()[0])[1].decode(errors="replace") if area == BUCKETS else area
             self._coverage.copied(bucket, job.round, job.first_us, changed_us)
+        if done.wrote and area in (ACCOUNTS, BUCKETS):
+            self.claims.pace.catalog_us = max(self.claims.pace.catalog_us, changed_us)
         if done.wrote and changed_us > self._round_us:
             self.claims.pace.owe(self.number + 1)
 
@@ -221,6 +223,7 @@ class Leader:
         if done and open_round is None and coverage.awaits_next(done[-1]):
             return
         coverage.advance(done, self._env.wall_us())
+        claims.pace.covered_us = coverage.cover.covered_us
         await self._tell(events.KeysCopied(open_round, self._env.now(), bool(self.troubles.lasting)))
 
     async def _write_claim(self, round: events.Round) -> None:

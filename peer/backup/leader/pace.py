@@ -18,8 +18,8 @@ QUIET_CLAIMS: Final = 5
 
 
 class Pace:
-    """Attributes that end in `_in` are numbers of rounds. `rounds` and `driver` set `changed_in` and `copied_in`, and call
-    `want`, without an event."""
+    """Attributes that end in `_in` are numbers of rounds. `rounds` and `driver` set the public ones, and call
+    `want` and `owe`, without an event."""
 
     def __init__(self, options: Options, stored: Progress) -> None:
         self.changed_in = 0
@@ -28,6 +28,10 @@ class Pace:
         """The last in which a file was written. The leader before this one may have owed the target a claim."""
         self.written_us = 0
         """This leader's last claim at the target."""
+        self.catalog_us = 1
+        """The last change of an account or a bucket. A restore withholds grants until they are claimed and covered, so
+        the first claim that does either is written at once."""
+        self.covered_us = self._written_covered_us = 0
         self._idle_s = options.compare_s
         self._stored_in, self._stored = 0, _trust(stored._asdict())
         self.written_in = self._wanted_in = self._owed_in = -1
@@ -47,6 +51,11 @@ class Pace:
     def wants_written(self, round: Round, now_s: float) -> bool:
         if self.written_in < self._wanted_in <= round.number:
             return True
+        if (
+            self.written_us < self.catalog_us <= round.time_us
+            or self._written_covered_us < self.catalog_us <= self.covered_us
+        ):
+            return True
         age_s = now_s - self._written_s
         is_quiet = round.number > self.changed_in and self._early_s < (QUIET_CLAIMS - 1) * CLAIM_S
         is_owed = self.written_in < max(self.copied_in, self._owed_in) and age_s >= (
@@ -58,6 +67,7 @@ class Pace:
         early_s = self._early_s + CLAIM_S - (now_s - self._written_s)
         self._early_s = min(QUIET_CLAIMS * CLAIM_S, max(0.0, early_s))
         self.written_in, self._written_s, self.written_us = round.number, now_s, round.time_us
+        self._written_covered_us = self.covered_us
 
     def wants_stored(self, round: Round) -> bool:
         return self._stored_in < self.changed_in or self._stored != _trust(round.journals)

@@ -86,11 +86,17 @@ def test_a_lost_cluster_is_restored_up_to_the_claimed_time(
 
     with site(tmp_path / "new", brisk=brisk) as new:
         assert new.credentials != old.credentials
-        said = succeed(new, *target.restore)
+        newest = (
+            *target.restore,
+            "--at",
+            datetime.now(UTC).isoformat(),
+        )  # with the deletions that no claim covers
+        said = (ran := new.atoll(*newest)).stderr
+        assert ran.returncode == 7 and "the restore is finished" in said, said
         assert_equal(before, survey(new, known))
         writer.assert_all_in(new, claimed)
         assert_people_get_in(new, known)
-        assert "restored nothing" in succeed(new, *target.restore)
+        assert "restored nothing" in new.atoll(*newest).stderr
 
         assert "--confirm" in said and new.atoll(*target.add).returncode != 0
         succeed(new, *target.add, "--confirm")

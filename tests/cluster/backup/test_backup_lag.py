@@ -13,6 +13,7 @@ import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import ExitStack, contextmanager
+from dataclasses import replace
 from itertools import count
 from pathlib import Path
 
@@ -20,7 +21,7 @@ import pytest
 
 from peer.client import Client
 from peer.errors import AtollError
-from tests.support.backup.drills import Target, s3_of, site, succeed, survey_bucket
+from tests.support.backup.drills import Target, backed_up, s3_of, site, succeed, survey_bucket
 from tests.support.cli.runner import Atoll
 from tests.support.cluster.world import ClusterWorld
 from tests.support.effort import seeds
@@ -173,6 +174,25 @@ def test_an_older_target_has_no_exact_time_but_no_holes_either(lost: Target, new
         claim.write_text(json.dumps({"format": 1, "buckets": [], "left_out": []}))
     ran = atoll(*lost.restore, "--from", str(older), "--yes")
     assert ran.code == 7 and "no time is known" in ran.err and objects(world, "versions") == FILES
+
+
+@pytest.mark.slow
+def test_the_new_cluster_backs_the_recovered_files_up(lost: Target, new, tmp_path: Path) -> None:
+    world, client, atoll = new
+    target = replace(lost, address=str(shutil.copytree(lost.address, tmp_path / "copy")))
+    assert atoll(*target.restore, "--yes").code == 7
+    succeed(world, *target.add, "--confirm")
+    succeed(world, "backup", "check", "offsite", "--all")
+    for number in range(8):  # more than get an early claim otherwise
+        client.share_with("calm", prefix=f"{number}/", user="ben")
+        backed_up(world)
+    before = {bucket.name: objects(world, bucket.name) for bucket in client.buckets()}
+    world.kill_all()
+    with site(tmp_path / "third") as third, third.client() as again:
+        succeed(third, *target.restore)
+        assert {name: objects(third, name) for name in before} == before and len(
+            again.shares(people=True)
+        ) == 9
 
 
 @pytest.mark.soak
