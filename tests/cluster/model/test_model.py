@@ -1,7 +1,8 @@
-"""The six laws hold across features: the model test of `tests/support/model`."""
+"""The eight laws hold across features: the model test of `tests/support/model`."""
 
 from __future__ import annotations
 
+import os
 import time
 
 import pytest
@@ -18,6 +19,8 @@ from tools.clikit.audience import Audience
 
 _TEXTS = (FIXTURES / "model-stories.txt").read_text().strip().split("\n\n")
 STORIES = {title.removeprefix("# "): lines for title, *lines in map(str.splitlines, _TEXTS)}
+COSTLY = ["cuts", "lag"]
+"""Features that found a new cluster every few steps."""
 
 
 @pytest.fixture(scope="module")
@@ -34,8 +37,8 @@ def test_a_story_that_once_failed(model, title):
 
 @pytest.mark.parametrize("seed", only(range(6), range(6, 30)))
 def test_a_fixed_seed(model, seed):
-    """Goal: the first six together have every feature."""
-    model.explore(seed, FEATURES[seed::6] if seed < 6 else ())
+    """Goal: the first six together have every feature that is not costly."""
+    model.explore(seed, [name for name in FEATURES if name not in COSTLY][seed::6] if seed < 6 else ())
     assert len(model.story) > 20
 
 
@@ -43,6 +46,12 @@ def test_a_fixed_seed(model, seed):
 @pytest.mark.parametrize("feature", [name for name in FEATURES if name != "webdav"])
 def test_webdav_with_each_other_feature(model, feature):
     model.explore(100 + FEATURES.index(feature), ["webdav", feature])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("feature", COSTLY)
+def test_a_costly_feature(model, feature):
+    model.explore(200, [feature])
 
 
 @pytest.mark.slow
@@ -85,7 +94,7 @@ def test_fresh_seeds(tmp_path, peers, record_property):
     end_s = time.monotonic() + seconds(10, 1800)
     with model_in(tmp_path, peers) as model:
         while time.monotonic() < end_s:
-            model.explore(seed)
+            model.explore(seed, os.environ.get("MODEL_FEATURES", "").split())
             seed += 1
     record_property("seeds", f"{first} to {seed - 1}, with {model.taken.total()} steps")
 

@@ -8,6 +8,8 @@ import http.client
 import json
 import shutil
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from urllib.parse import quote, urlencode
@@ -19,7 +21,7 @@ from tests.support.cli.runner import Atoll, Ran
 from tests.support.cluster import held_moves
 from tests.support.cluster.world import Answer, ClusterWorld
 from tests.support.dav.client import headers_of
-from tests.support.model.reference import Sender
+from tests.support.model.reference import OPERATORS, Sender, User
 from tests.support.waiting import DEADLINE_S, pause, wait_until
 
 BEHIND_DAYS = 300
@@ -56,6 +58,7 @@ class Cluster(ClusterWorld):
         )
         self.home, self._atoll, self.peers = atoll.home, atoll, range(peers)
         self.day = self.gateway = 0
+        self.is_impatient = self.is_cutting = False
         self.target, self.identity = self.home / "backup", self.home / "backup.key"
         identity = pyrage.x25519.Identity.generate()
         self.identity.write_text(str(identity))
@@ -100,6 +103,24 @@ class Cluster(ClusterWorld):
         self.close()
         _copy(self.home / name, self.layout.data)
         self.start_again()
+
+    @contextmanager
+    def replaced(self) -> Iterator[Sender]:
+        """Kill the peers, and run an empty cluster for the time of the block. Yields its root key."""
+        self.save("lost")
+        shutil.rmtree(self.layout.data)
+        self.start_all()
+        yield Sender(User("root", OPERATORS), self.credentials)
+        self.load("lost")
+
+    @contextmanager
+    def impatient(self) -> Iterator[None]:
+        """Take 503 for an answer."""
+        self.is_impatient = True
+        try:
+            yield
+        finally:
+            self.is_impatient = False
 
     def run_worker(self, name: str) -> None:
         """Wait for a pass that begins now, on all peers."""
@@ -160,7 +181,8 @@ class Cluster(ClusterWorld):
             access, secret = sender.credentials or ("nobody", "no-secret")
             keys = self.home / "keys.json"
             keys.write_text(json.dumps({"access_key": access, "secret_key": secret}))
-            words += ("--endpoint", self.api_url(self.gateway), "--credentials-file", keys, "--patience", 60)
+            words += ("--endpoint", self.api_url(self.gateway), "--credentials-file", keys)
+            words += ("--patience", 0 if self.is_cutting else 60)
         return self._atoll(*map(str, words))
 
     def _send(self, port: int, method: str, path: str, body: bytes | None, headers: dict) -> Answer:
@@ -181,6 +203,8 @@ class Cluster(ClusterWorld):
                 raise
             fields = {name.lower(): value for name, value in response.getheaders()}
             answer = Answer(response.status, fields, response.read())
+            if answer.status == 503 and self.is_impatient:
+                return answer
             if answer.status != 503 or b"OutcomeUnknown" in answer.body or time.monotonic() > began_s + 60:
                 is_over_quota = answer.status == 507 and path.startswith("/dav/")
                 assert answer.status < 500 or is_over_quota, f"success: {method} {path} got {answer}"

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import re
+from contextlib import suppress
 
 from tests.support.model import sight
 from tests.support.model.cluster import CLIENT_KEY
-from tests.support.model.reference import Bucket, Share, Version
-from tests.support.model.run import Moment, Run, judge
+from tests.support.model.reference import Bucket, Content, Share, Version
+from tests.support.model.run import Moment, NotNow, Run, judge
 from tests.support.model.steps.backup import back_up
 from tests.support.model.steps.buckets import empty_bucket
+from tests.support.model.steps.halfway import finish
 from tests.support.model.steps.objects import end_upload
 from tests.support.waiting import wait_until
 
@@ -29,9 +31,16 @@ def after_step(run: Run, number: int) -> None:
         _check_openness(run, bucket)
     sight.check(run, [sight.WAYS[number % len(sight.WAYS)]])
     run.history.append(run.moment())
+    run.states.append(run.history[-1].state)
+    run.safe &= run.ref.contents() - {Content(0)}  # empty files cannot be told apart
+    run.safe_current &= run.safe & run.ref.current_contents()
 
 
 def at_rest(run: Run) -> None:
+    while run.unfinished:
+        with suppress(NotNow):
+            finish(run)
+            after_step(run, len(run.unfinished))
     if run.backed_up:
         back_up(run)
     for bucket in run.ref.buckets.values():

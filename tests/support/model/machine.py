@@ -23,6 +23,7 @@ from tests.support.model import laws
 from tests.support.model.cluster import Cluster
 from tests.support.model.reference import OPERATORS, Reference, Sender, User
 from tests.support.model.run import GUEST, NotNow, Run
+from tests.support.model.slow_target import set_rules
 from tests.support.model.steps import STEPS, choices
 
 FEATURES = sorted({name for one in STEPS.values() for name in one.weights} - {"always", "peers"})
@@ -35,6 +36,9 @@ SWITCHED_ON_BY = {
     "locks": ["versioning one ann", "lock_bucket one ann on"],
     "shares": ["join_group ben"],
     "backup": ["back_up"],
+    "lag": ["fill one apple/", "back_up"],
+    "cuts": ["fill one apple/", "back_up"],
+    "rewinds": ["versioning one ann", "fill one apple/"],
     "rollback": ["back_up", "copy_disks"],
 }
 
@@ -59,7 +63,9 @@ class Model:
 
     def begin(self) -> None:
         self.cluster.day = self.cluster.gateway = 0
+        set_rules(self.cluster.target, {})
         self.cluster.load("first")
+        shutil.rmtree(self.cluster.home / "laptops", ignore_errors=True)
         shutil.rmtree(self.cluster.target, ignore_errors=True)
         self.run, self.story = Run(self.cluster, deepcopy(self._first)), []
 

@@ -1,16 +1,21 @@
 """`python -m tests.support.model.peer SECONDS ...` is `atoll ...` with the wall clock shifted, a quick backup, and moves
-that can be held."""
+and a target that can be held."""
 
+import os
 import runpy
 import sys
 import time
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
 
 from peer.backup.options import DEFAULT
 from peer.backup.service import Backups
+from peer.rewind.past import Past
 from peer.runtime import assembly
+from peer.s3.auth import signature
 from tests.support.cluster import held_moves
+from tests.support.model import slow_target
 
 if __name__ == "__main__":
     # In Python, because a process with a preloaded library (`wrong_clock`) takes a second longer to start.
@@ -18,5 +23,8 @@ if __name__ == "__main__":
     time.time_ns = lambda: real_ns() + shift_ns
     time.time = lambda: time.time_ns() / 1e9
     assembly.Backups = partial(Backups, options=replace(DEFAULT, round_s=0.1, absent_s=2.0, retry_most_s=2.0))
+    signature.MAX_SKEW_S += abs(shift_ns) // 10**9  # `atoll import` signs by the real clock
+    Past.timelines.__defaults__ = (4,)  # versions in a page of a rewind
     held_moves.install()
+    slow_target.install(Path(os.environ[held_moves.VARIABLE], "backup"))
     runpy.run_module("tools.cli", run_name="__main__", alter_sys=True)

@@ -265,6 +265,12 @@ class Reference:
 
     # --- what is kept
 
+    def contents(self) -> set[Content]:
+        return {one.content for bucket in self.buckets.values() for _, one in bucket.versions()}
+
+    def current_contents(self) -> set[Content]:
+        return {one.content for bucket in self.buckets.values() for one in bucket.objects().values()}
+
     def is_locked(self, version: Version) -> bool:
         return version.held or version.retained_until > self.day
 

@@ -47,12 +47,13 @@ STEPS_OF = {
     "check_backup": "POST /v1/backups/{backup}/check",
     "remove_backup": "DELETE /v1/backups/{backup}",
     "restore": "POST /v1/restore",
+    "cut_apply": "POST /v1/applied, PUT /v1/keys/{key}",
 }
 
 WITHOUT_STEP = {
     "accepts only what is so already": "PUT bucket accelerate, PUT bucket logging, PUT bucket requestPayment",
     "changes neither data nor who may reach them": """POST /v1/archives, POST /v1/console, POST /v1/keys/{key}/check,
-        POST /v1/applied, POST /v1/dev/{verb}, POST /v1/cluster/workers/{worker}/{verb}, POST /v1/cluster/encryption,
+        POST /v1/dev/{verb}, POST /v1/cluster/workers/{worker}/{verb}, POST /v1/cluster/encryption,
         PUT ~/cors, DELETE ~/cors, PUT ~/tagging, DELETE ~/tagging, PUT bucket cors, DELETE bucket cors,
         PUT bucket tagging, DELETE bucket tagging, DELETE bucket analytics, DELETE bucket intelligent-tiering,
         DELETE bucket inventory, DELETE bucket metrics, DELETE bucket replication, POST /v1/shares/seen""",
@@ -60,7 +61,7 @@ WITHOUT_STEP = {
         PUT bucket versioning, PUT bucket object-lock, PUT bucket lifecycle, DELETE bucket lifecycle, PUT bucket policy,
         DELETE bucket policy, PUT bucket website, DELETE bucket website, PUT bucket publicAccessBlock,
         DELETE bucket publicAccessBlock""",
-    "another spelling of a put, or of a new key": "POST bucket, PUT /s/{token}, PUT /v1/keys/{key}",
+    "another spelling of a put": "POST bucket, PUT /s/{token}",
     "stored and judged with the bucket's policy, which has a step; see test_s3_public.py": """PUT bucket acl,
         PUT bucket ownershipControls, DELETE bucket ownershipControls""",
     "only holds off other WebDAV clients, or sets a file's time; see tests/unit/dav": "LOCK dav, UNLOCK dav, PROPPATCH dav",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from copy import deepcopy
 from typing import NamedTuple
 
@@ -66,6 +67,14 @@ class Run:
         """The states to which a rewind can go."""
         self.backed_up: list[Moment] = []
         """The times that the backup has called complete."""
+        self.states: list[Reference] = []
+        """After each step, also those that were rolled back."""
+        self.safe: set[Content] = set()
+        """What the backup once had, and the cluster has held ever since."""
+        self.safe_current: set[Content] = set()
+        """The same of current objects, which must not come back only as old versions."""
+        self.unfinished: list[Callable[[], None]] = []
+        """Each repeats a command that was cut."""
         self.is_backup_disturbed = False
         """Something has happened for which a restore may exit with a warning."""
         self.is_behind_backup = False
@@ -98,6 +107,7 @@ class Run:
 
     def go_back_to(self, state: Reference) -> None:
         self.ref, self.history = deepcopy(state), []
+        self.safe, self.safe_current, self.unfinished = set(), set(), []
         self.ref.day = self.cluster.day
         self.root.credentials = self.ref.clerks[OPERATORS].credentials = self.cluster.credentials
 
@@ -126,10 +136,12 @@ class Run:
 
     # --- what the cluster says that it holds
 
-    def listed(self, bucket: Bucket) -> dict[str, list[Version]]:
+    def listed(self, bucket: Bucket, clerk: Sender | None = None) -> dict[str, list[Version]]:
         """Without tags, ACLs and locks."""
         keys: dict[str, list[Version]] = {}
-        for row in reversed(self.as_clerk(bucket, "GET", "/versions")["versions"]):
+        clerk = clerk or self.ref.clerks[bucket.tenant]
+        judge(answer := self.api(clerk, "GET", f"/v1/buckets/{bucket.name}/versions"))
+        for row in reversed(answer.json["versions"]):
             content = None if row["marker"] else self.contents.get(row["size"], Content(row["size"]))
             day = self.cluster.day_of(row["modified"])
             keys.setdefault(row["key"], []).append(

@@ -75,5 +75,16 @@ def choices(ref: Reference, parameter: str, kind: Any, chosen: dict[str, str]) -
     raise ValueError(f"no choices for {parameter}")
 
 
-for _module in ("objects", "buckets", "sharing", "accounts", "machines", "moves", "backup", "dav"):
+for _module in (
+    "objects",
+    "buckets",
+    "sharing",
+    "accounts",
+    "machines",
+    "moves",
+    "backup",
+    "dav",
+    "loss",
+    "halfway",
+):
     import_module(f"{__name__}.{_module}")

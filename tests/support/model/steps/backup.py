@@ -8,6 +8,7 @@ from typing import Literal
 
 from tests.support.model.reference import OPERATORS, Bucket, is_folder, new_id
 from tests.support.model.run import Moment, Run, judge, need, succeeded
+from tests.support.model.slow_target import set_rules
 from tests.support.model.steps import step
 from tests.support.waiting import wait_until
 
@@ -21,7 +22,7 @@ def _add(run: Run, *, confirm: bool):
     return run.api(run.root, "PUT", "/v1/backups/usb", fields)
 
 
-def _restore(run: Run, moment: Moment, *words: str):
+def restore_at(run: Run, moment: Moment, *words: str):
     source = "--from", run.cluster.target, "--identity", run.cluster.identity, "--at", moment.time
     return run.cli(run.root, "backup", "restore", *words, *source)
 
@@ -30,9 +31,10 @@ def _moment(run: Run, when: When) -> Moment:
     return need(run.backed_up)[-1 if when == "last" else 0]
 
 
-@step(backup=3, rollback=4, disaster=3)
+@step(backup=3, rollback=4, disaster=3, lag=1)
 def back_up(run: Run):
     """Adds the backup if it is missing, and waits as `atoll backup status --wait` does."""
+    set_rules(run.cluster.target, {})
     if not run.operate("GET", "/v1/backups")["backups"] and not judge(_add(run, confirm=False), None):
         assert run.is_behind_backup, "success: the backup cannot be added"
         return
@@ -51,12 +53,14 @@ def back_up(run: Run):
         assert run.is_behind_backup, f"past: the backup is held without a rollback: {backup}"
     else:
         run.backed_up.append(Moment(backup["copied_up_to"], deepcopy(run.ref)))
+        run.safe, run.safe_current = run.ref.contents(), run.ref.current_contents()
 
 
 @step(backup=1, rollback=1, disaster=1)
 def check_backup(run: Run):
     """Nothing has damaged the target, so a check must find nothing."""
     need(run.operate("GET", "/v1/backups")["backups"])
+    set_rules(run.cluster.target, {})
     judge(run.cli(run.root, "backup", "check", "usb"), None if run.is_behind_backup else True)
 
 
@@ -104,7 +108,7 @@ def lose_everything(run: Run, when: When):
     run.go_back_to(moment.state)
     run.snapshot = run.ref.upload = None
     run.ref.senders.pop("temporary", None)
-    judge(_restore(run, moment, "-y"), None if run.is_backup_disturbed else True)
+    judge(restore_at(run, moment, "-y"), None if run.is_backup_disturbed else True)
     cluster.start_again()
     judge(_add(run, confirm=True))
     run.is_behind_backup = False
@@ -125,7 +129,7 @@ def restore(
     target_name, _, folder = (into or source).partition("/")
     need(not folder or (name and is_folder(name)))
     before = deepcopy(ref)
-    ran = _restore(run, moment, f"{source}/{name}", answer, *(["--into", into] if into else []))
+    ran = restore_at(run, moment, f"{source}/{name}", answer, *(["--into", into] if into else []))
     run.history.clear()  # restored versions keep their times, and so change what a rewind finds
     target = ref.buckets.get(target_name) or _created(run, then, target_name)
     if not target:

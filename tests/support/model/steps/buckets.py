@@ -108,7 +108,7 @@ def compress(run: Run, bucket: Bucket, who: Sender, switch: Switch):
     _set(run, bucket, who, "compression", {"compressed": switch == "on"})
 
 
-@step(quotas=5)
+@step(quotas=5, rewinds=2)
 def quota(run: Run, bucket: Bucket, of: Literal["bucket", "tenant"], objects: Literal["0", "3", "5"]):
     tenant, limits = run.ref.tenant_name(need(bucket.tenant)), {"limits": {"objects": int(objects)}}
     if of == "bucket":
@@ -117,6 +117,12 @@ def quota(run: Run, bucket: Bucket, of: Literal["bucket", "tenant"], objects: Li
     else:
         run.operate("PATCH", f"/v1/tenants/{tenant}", limits)
         run.ref.tenant_quotas[bucket.tenant] = int(objects)
+
+
+@step(quotas=1, rewinds=5)
+def leave_room(run: Run, bucket: Bucket, objects: Literal["0", "1", "3", "4"]):
+    """A quota just above what the bucket holds."""
+    quota(run, bucket, "bucket", str(len(bucket.versions()) + int(objects)))
 
 
 @step(policies=6, public=2)

@@ -19,6 +19,11 @@ def _twin(name: str) -> str:
     return name[:-1] if is_folder(name) else f"{name}/"
 
 
+def _overlap(*names: str) -> bool:
+    outer, inner = sorted(name.removesuffix("/") + "/" for name in names)
+    return inner.startswith(outer)
+
+
 def _has_parent(bucket: Bucket, name: str) -> bool:
     return not _parent(name) or bool(bucket.objects(_parent(name)))
 
@@ -99,7 +104,7 @@ def dav_transfer(
     allowed = (
         may_write
         and ref.allows(who, "read", bucket, name)
-        and (bucket, name.split("/")[0]) != (target, to_name.split("/")[0])
+        and not (bucket is target and _overlap(name, to_name))
         and _has_parent(target, to_name)
         and (overwrite == "T" or not (exists or replaces_twin))
         and (not replaces_twin or _may_remove(run, who, target, _twin(to_name)))

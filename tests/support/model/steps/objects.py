@@ -6,11 +6,22 @@ from copy import deepcopy
 from typing import Literal
 
 from tests.support.model.cluster import CLIENT_KEY
-from tests.support.model.reference import LOCK_DAYS, Bucket, Sender, Share, Upload, Version, covers, is_folder
-from tests.support.model.run import Run, judge, need, succeeded
+from tests.support.model.reference import (
+    LOCK_DAYS,
+    Bucket,
+    Content,
+    Sender,
+    Share,
+    Upload,
+    Version,
+    covers,
+    is_folder,
+)
+from tests.support.model.run import Moment, Run, judge, need, succeeded
 from tests.support.model.steps import step
 
 Which = Literal["newest", "oldest"]
+OVER_QUOTA = re.compile("^atoll: .*(quota|the bucket holds)", re.MULTILINE)
 
 
 def _version(bucket: Bucket, key: str, which: Which) -> Version:
@@ -52,6 +63,13 @@ def put(
         bucket.add(to_key, Version(content, run.ref.day))
         if way == "command":
             run.check_audience_is_named(answer, who, bucket, [to_key])
+
+
+@step(cuts=2, lag=1, rewinds=1)
+def fill(run: Run, bucket: Bucket, folder: Literal["apple/", "berry/"]):
+    """Several files, so that a command on their folder has a middle."""
+    for name, size in (("box", "chunked"), ("apple", "inline")):
+        put(run, bucket, folder + name, run.ref.clerks[bucket.tenant], "api", size)
 
 
 @step(encryption=3)
@@ -178,7 +196,7 @@ def copy(
             run.check_audience_is_named(answer, who, target, [to_key])
 
 
-@step(always=1, moves=7)
+@step(always=1, moves=7, lag=4, rewinds=4)
 def move(
     run: Run,
     bucket: Bucket,
@@ -198,6 +216,18 @@ def move(
     moved = judge_move(run, ran, who, (bucket, name), (target, to_name), how, shares)
     if not shares:
         run.check_audience_is_named(ran, who, target, moved)
+
+
+@step(lag=8, rewinds=12)
+def move_folder(
+    run: Run,
+    bucket: Bucket,
+    folder: Literal["apple/", "berry/"],
+    who: Sender,
+    how: Literal["rename", "plain"],
+):
+    """To the other folder, which `move` rarely draws."""
+    move(run, bucket, folder, who, bucket, "berry/" if folder == "apple/" else "apple/", how)
 
 
 def judge_move(run: Run, ran, who: Sender, source, destination, how: str, shares: list[Share]) -> list[str]:
@@ -271,7 +301,7 @@ def _delete_in_bulk(run: Run, bucket: Bucket, keys, who: Sender, way: str) -> No
         run.ref.delete(bucket, key)
 
 
-@step(always=2)
+@step(always=2, lag=1)
 def delete(run: Run, bucket: Bucket, name: str, who: Sender, way: Literal["api", "s3"]):
     keys = need(bucket.objects(name))
     if is_folder(name):
@@ -340,9 +370,20 @@ def undelete(run: Run, bucket: Bucket, key: str, who: Sender):
         ref.copy(version, bucket, key)
 
 
-@step(versions=3)
+@step(versions=3, quotas=1, rewinds=3)
 def rewind(run: Run, bucket: Bucket, folder: str, who: Sender, back: Literal["2", "4", "8"]):
-    ref, since = run.ref, need(run.history[-int(back) :])
+    rewind_to(run, bucket, folder, who, need(run.history[-int(back) :])[0])
+
+
+@step(rewinds=8, quotas=1)
+def rewind_bucket(run: Run, bucket: Bucket, who: Sender, back: Literal["2", "4", "8"]):
+    need(bucket.versioning == "enabled")
+    rewind(run, bucket, "", who, back)
+
+
+def rewind_to(run: Run, bucket: Bucket, folder: str, who: Sender, then: Moment) -> None:
+    need(then in run.history and bucket in run.ref.buckets.values())
+    ref, since = run.ref, run.history[run.history.index(then) :]
     past = [need(moment.state.buckets.get(bucket.name)) for moment in since]
     need(past[0].id == bucket.id)
     readable = {
@@ -355,7 +396,12 @@ def rewind(run: Run, bucket: Bucket, folder: str, who: Sender, back: Literal["2"
     was_removed = any(
         (one.id, one.content) not in kept for versions in past[0].keys.values() for one in versions[-1:]
     )
+    to_keep = _contents(past[0], folder) & ref.current_contents()
     ran = run.cli(who, "rewind", "-y", f"{bucket.name}/{folder}", "--to", since[0].time)
+    needed = len(bucket.versions()) + len(past[0].keys)
+    quotas = [one for one in ref.buckets.values() if ref.has_quota(one)]
+    if quotas == [bucket] and not ref.tenant_quotas.get(bucket.tenant) and needed <= 2 * bucket.quota:
+        assert not OVER_QUOTA.search(ran.err), f"halfway: twice the quota has room for this rewind: {ran}"
     for one in ref.buckets.values():
         for key, version in run.adopt(one):
             assert ref.allows(who, "write" if version.content else "delete", one, key), (
@@ -364,12 +410,18 @@ def rewind(run: Run, bucket: Bucket, folder: str, who: Sender, back: Literal["2"
             assert version.content in {None, *readable} and not version.public, (
                 f"sight: a rewind exposed {version}"
             )
+    lost = to_keep - ref.current_contents()
+    assert not lost or was_removed, f"halfway: a rewind removed {lost}, which it was to keep: {ran}"
     if succeeded(ran) and not was_removed:
         now, then = (
             {key: version.content for key, version in one.objects(folder).items()}
             for one in (bucket, past[0])
         )
         assert now == then, f"success: a rewind gave {now}, not {then}: {ran}"
+
+
+def _contents(bucket: Bucket, folder: str) -> set[Content]:
+    return {one.content for one in bucket.objects(folder).values() if one.content.size}
 
 
 @step(versions=1, moves=1, backup=1)

@@ -33,7 +33,7 @@ def _create(
     return ref.shares[-1]
 
 
-@step(shares=6)
+@step(shares=6, lag=2)
 def share(
     run: Run,
     bucket: Bucket,
@@ -52,7 +52,7 @@ def share(
         made.to, made.called, made.edit = recipient, to, right == "edit"
 
 
-@step(links=5)
+@step(links=5, lag=1)
 def link(run: Run, bucket: Bucket, name: str, who: Sender, life: Literal["forever", "a_day"]):
     fields = {"forever": True} if life == "forever" else {"expires": run.cluster.now(1).isoformat()}
     if made := _create(run, bucket, name, who, fields, possible=True):
