@@ -118,7 +118,8 @@ HANDED_TO: dict[str, dict[str, Any]] = {
         "tools.importing.users.UserImport.run": [],
     },
     "backup restore": {
-        "_source": SimpleNamespace(close=int, open=print), "_identities": "identities", "tools.restoring.mending.mend": 0,
+        "_source": SimpleNamespace(close=int, open=print, address="/disk"), "_identities": "identities",
+        "tools.restoring.mending.mend": 0,
         "tools.restoring.command.Command": SimpleNamespace(
             look=print, run=lambda client, *given: print(given, client.backups())
         ),

@@ -89,6 +89,7 @@ UNSEEN = (
     r"node remove.* --plan.* --confirm",  # only permits
     r"bucket lock (locked|.*--mode).* --enable|bucket lock box.* --no-default",  # it is so already
     r"backup restore.* --(yes|no-input|output)",  # need a backup: test_backup_restore_command.py
+    r"backup restore.* --undelete$",  # needs a backup: test_backup_undelete.py
     r"backup (ls|get).* --output",  # need a backup: test_backup_reading.py
     r"backup check --from.* --output",  # needs a backup: test_backup_inventory.py
     r"sim ring --space --seed",  # draws nothing, but was released as accepted
