@@ -4,6 +4,7 @@ It runs in the command, so the private key reaches no peer. It keeps no state: t
 has it, and only the others' contents are read. That is how a second run resumes.
 
 command    what is said and asked, and the exit code
+survey     what every command that reads objects says first
 source     the target, which is only read; its failures as errors with the usual exit codes
 history    the files of one key, in bounded memory
 plan       which buckets and keys are meant, how much they hold, and what is doubtful about the time

@@ -19,10 +19,10 @@ from tools.clikit import common_options
 from tools.clikit.exits import DONE, PARTLY
 from tools.clikit.output import Records, clean, note, size_text, time_text
 from tools.clikit.parallel import pages, run_parallel
-from tools.restoring.command import Survey
 from tools.restoring.history import History
-from tools.restoring.plan import Scope, around, exactly, label_of, listed, not_copied, unrecorded
+from tools.restoring.plan import Scope, around, belongs_to, exactly, label_of, listed, not_copied, unrecorded
 from tools.restoring.source import Damaged
+from tools.restoring.survey import Survey, tell
 
 T = TypeVar("T")
 State = Literal["current", "damaged", "deleted", "old", "unknown"]
@@ -52,21 +52,12 @@ class Row(NamedTuple):
         return clean(f"{time:20}  {size:>10}  {state:7}  {name}")
 
 
-def belongs_to(described: Described, bucket: Described | AtollError) -> bool:
-    """False for a version of an earlier bucket of the same name."""
-    created_us = bucket.state.get("created_us") if isinstance(bucket, Described) else None
-    return created_us in (None, described.state.get("bucket_created_us"))
-
-
 class Reading(Survey):
     """What `ls` and `get` share."""
 
-    @property
-    def _claimed_us(self) -> int:
-        return self._claims.last_us if self._claims else 0
-
-    def _doubt_record(self, history: History, contents: list[str]) -> None:
-        self._doubt_file(history.name, f"{listed(contents, 1)} has no record, so a version may be missing")
+    def _doubt_unrecorded(self, history: History) -> None:
+        if lost := unrecorded(history, self._plan.at_us, self._claimed_us):
+            self._doubt_file(history.name, f"{listed(lost, 1)} has no record, so a version may be missing")
 
     def _doubt_file(self, folder: str, why: object) -> None:
         if len(self._doubts) < MAX_DOUBTS:
@@ -78,8 +69,7 @@ class Reading(Survey):
         """Print the doubts, and return the exit code."""
         sys.stdout.flush()
         self._doubt_pruning()
-        for warning in self._warnings():
-            note(clean(warning))
+        tell(self._warnings())
         if (damaged or self._lost) and (hint := self._source.hint()):
             note(hint)
         return PARTLY if self._doubts else DONE
@@ -193,8 +183,7 @@ class Browsing(Reading):
     def _object(self, history: History) -> Row | None:
         """Its current version, or the last one before it was deleted."""
         at_us, ended_us = self._plan.at_us, self._removed_us
-        if lost := unrecorded(history, at_us, self._claimed_us):
-            self._doubt_record(history, lost)
+        self._doubt_unrecorded(history)
         if (last := history.current(at_us)) is None:
             stored = (version for version in self._kept(history) if not version[0].is_marker)
             if (last := max(stored, key=lambda version: version[0].version, default=None)) is None:
@@ -217,8 +206,7 @@ class Browsing(Reading):
         """In the order of `History.spans`, with delete markers, and the deletion of a key without versions."""
         at_us = self._plan.at_us
         current = None if self._removed_us else history.current(at_us)
-        if lost := unrecorded(history, at_us, self._claimed_us):
-            self._doubt_record(history, lost)
+        self._doubt_unrecorded(history)
         for page in map(dict, pages(self._kept(history))):
             for (record, span), described in zip(
                 page.items(), self._source.describe(list(page)), strict=True

@@ -6,7 +6,7 @@ import ipaddress
 import shlex
 import sys
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from datetime import datetime
 from urllib.parse import urlsplit
 
@@ -24,142 +24,23 @@ from tools.clikit.session import confirm, note
 from tools.restoring.lag import Lag, missing_renames
 from tools.restoring.plan import (
     TOO_LATE,
-    Amount,
     Plan,
     at_option,
-    doubts_about,
     listed,
-    not_copied,
     us_of,
     when,
 )
 from tools.restoring.readers import tell_readers
 from tools.restoring.sending import Restore, Version
 from tools.restoring.shares import to_share_again
-from tools.restoring.shortfall import Shortfall
 from tools.restoring.source import Source
+from tools.restoring.survey import BUCKETS_SHOWN as BUCKETS_SHOWN  # released name
+from tools.restoring.survey import Survey, tell
 
 NAMED = 5
 """How many objects that would be replaced are named before the question."""
-BUCKETS_SHOWN = 20
 BRIEF_VERSIONS, BRIEF_BYTES = 100, 100_000_000
 """Up to this much is restored so soon that a warning at the end is enough."""
-
-
-class Survey:
-    """Says what a backup has of a time, and collects the doubts about it. `restore`, `ls` and `get` begin with this."""
-
-    def __init__(self, source: Source, identities: Cipher | None, at: datetime | None) -> None:
-        self._source = source
-        self._marks = source.open(identities)
-        at_us = None if at is None else us_of(at)
-        self._claims = source.claims(at_us)
-        self._plan = Plan(
-            source, at_us, self._claims, us_of(datetime.fromisoformat(self._marks.marker.created))
-        )
-        _tell(self._about())
-        self._doubts = doubts_about(self._plan.at_us, self._claims, self._marks.pruned_us)
-        self._interruption = ""
-        if (
-            at_us is not None
-            and at_us != self._plan.cover.exact_us
-            and (span := source.interruption_at(at_us))
-        ):
-            self._interruption = (
-                f"the backup was interrupted or behind from {when(span.after_us)}, to {when(span.before_us)}, so changes"
-                f" in between may be missing; the state before is {at_option(span.after_us)}"
-            )
-            self._doubts.append(self._interruption)
-        self._at = at
-        self._lost = 0
-
-    def look(self, named: tuple[str, str] | None, into: tuple[str, str] | None, tenant: str = "") -> None:
-        """Count what is to be restored, and print it."""
-        self._plan.tenant = tenant
-        if self._interruption and named and self._plan.at_us == self._plan.cover.exact_for(named[0]):
-            self._doubts.remove(self._interruption)
-        self._doubt_losses(named)
-        with Steps("counted") as steps:
-            if named is None:
-                self._plan.take_everything(lambda: steps.advance(1))
-                if self._claims is not None:
-                    self._doubts += [f"the backup leaves out {what}" for what in self._claims.at.left_out]
-            else:
-                try:
-                    self._plan.take(*named, into, lambda: steps.advance(1))
-                except NotFound as error:
-                    if not self._lost:
-                        _tell(self._warnings())
-                        raise
-                    self._doubts.append(f"by what is left at the target, {error}")
-        if self._claims is not None:
-            self._doubts += not_copied(self._claims.at, (part.scope.bucket for part in self._plan.parts))
-        _tell(self._amounts())
-
-    def _doubt_losses(self, named: tuple[str, str] | None) -> None:
-        with Steps("listed") as steps:
-            scopes = self._plan.scopes_of(*named) if named else []
-            claimed_us = self._claims.last_us if self._claims else 0
-            shortfall = Shortfall(
-                self._source, scopes, self._plan.at_us, claimed_us, lambda: steps.advance(1)
-            )
-        _tell(shortfall.lines())
-        self._lost = shortfall.count
-        self._doubts += shortfall.doubts()
-
-    def _doubt_pruning(self) -> None:
-        """Call it at the end: pruning may have overtaken the command."""
-        at_us = self._plan.at_us
-        if at_us is not None and self._marks.pruned_us <= at_us < (pruned_us := self._source.pruned_us()):
-            self._doubts += doubts_about(at_us, self._claims, pruned_us)
-
-    def _warnings(self) -> list[str]:
-        return [f"warning: {doubt}" for doubt in self._doubts]
-
-    def _about(self) -> Iterator[str]:
-        how = "not encrypted" if self._marks.marker.fingerprint == "plain" else "encrypted"
-        yield f"backup at {self._source.address}, {how}"
-        if self._source.target_at_us is not None:
-            yield f"  as the target was on {when(self._source.target_at_us)}"
-        if self._claims is not None:
-            yield f"  complete up to {when(self._claims.last_us)}"
-            first_us = max(self._claims.first_us, self._marks.pruned_us)
-            yield (
-                f"  goes back to {when(first_us)}"
-                if first_us <= self._claims.last_us
-                else "  has no earlier state"
-            )
-            if self._claims.at.buckets:
-                yield f"  covers only the buckets {listed(list(self._claims.at.buckets))}"
-            yield from (f"  leaves out {what}" for what in self._claims.at.left_out)
-        if self._plan.at_us is not None:
-            yield f"as of {when(self._plan.at_us)}:"
-
-    def _amounts(self) -> Iterator[str]:
-        def text(amount: Amount) -> str:
-            versions = (
-                f" in {count_text(amount.versions, 'version')}" if amount.versions != amount.objects else ""
-            )
-            return f"{count_text(amount.objects, 'object')}{versions}, {size_text(amount.size)} at the target"
-
-        plan, total = self._plan, Amount()
-        for number, part in enumerate(plan.parts):
-            scope, amount = part.scope, part.amount
-            total = Amount(
-                total.objects + amount.objects, total.versions + amount.versions, total.size + amount.size
-            )
-            where = (
-                f", into {scope.destination}/{scope.below or scope.name}" if scope.into or scope.below else ""
-            )
-            if number < BUCKETS_SHOWN:
-                yield f"{scope}: {text(amount)}{where}"
-            if part.ended_us and not amount.objects:
-                yield f"  its objects were deleted; for the state before that, give {at_option(part.ended_us - 1)}"
-        if plan.everything:
-            accounts = count_text(plan.accounts, "record")
-            yield f"in all: {count_text(len(plan.parts), 'bucket')}, {text(total)}; {accounts} of accounts"
-        if plan.deleted:
-            yield f"deleted, and so not restored: {listed(plan.deleted)}; name one to learn the --at that has it"
 
 
 class Command(Survey):
@@ -175,6 +56,7 @@ class Command(Survey):
     ) -> None:
         """`files`: the options that give `atoll backup add` the keys and authorities of the source. `reading`: those that
         open it here."""
+        self._at = at
         self._reading = reading
         self._lag: Lag | None = None
         super().__init__(source, identities, at)
@@ -188,7 +70,7 @@ class Command(Survey):
     def run(self, client: Client, jobs: int, dry_run: bool) -> int:
         """Restore, or only list; return the exit code."""
         if not (self._plan.everything or self._plan.parts):  # the target has lost all that was named
-            _tell(self._warnings())
+            tell(self._warnings())
             return PARTLY
         if self._source.target_at_us is None and (self._at is None or TOO_LATE in self._doubts):
             self._ask_writer(client)
@@ -196,20 +78,21 @@ class Command(Survey):
         if plan.everything and plan.at_us is None:
             first_us = max(self._claims.first_us, self._marks.pruned_us) if self._claims else plan.covered_us
             self._lag = Lag(plan, first_us, self._reading)
-            _tell(self._lag.names())
+            tell(self._lag.names())
         else:
-            _tell(missing_renames(plan))
+            tell(f"note: {doubt}" for doubt in missing_renames(plan))
         if is_warned := dry_run or not _is_brief(plan):
-            _tell(self._warnings())
+            tell(self._warnings())
         if only_current := _only_current(plan, client):
             note(clean(f"warning: {only_current}"))
-        _tell(_expiring(plan, client))
-        claimed_us = self._claims.last_us if self._claims else 0
+        tell(_expiring(plan, client))
         salt = self._source.salt(self._marks) if plan.everything else b""
         may_replace = current().yes
         with Steps("compared") as steps:
             client.on_trouble(steps.say)
-            preview = Restore(plan, client, jobs, steps.say if dry_run else lambda text: None, claimed_us)
+            preview = Restore(
+                plan, client, jobs, steps.say if dry_run else lambda text: None, self._claimed_us
+            )
             outcomes, refusal = preview.preview(every=dry_run), ""
             try:
                 if plan.everything:
@@ -222,9 +105,9 @@ class Command(Survey):
         is_wider = not refusal and tell_readers(plan, client)
         if due is not None:
             sys.stdout.flush()
-            _tell(due.lines(dry_run, _fate(plan, client) if due.counts["replace"] else ""))
+            tell(due.lines(dry_run, _fate(plan, client) if due.counts["replace"] else ""))
             if dry_run:
-                _tell(preview.take_notes())
+                tell(preview.take_notes())
                 if refusal:
                     note(clean(f"an empty cluster would get this; a real run is refused: {refusal}"))
                 return (
@@ -234,7 +117,7 @@ class Command(Survey):
                 )
             if may_replace := bool(due.counts["replace"]):
                 if not is_warned:
-                    _tell(self._warnings())
+                    tell(self._warnings())
                 confirm(f"Replace {count_text(due.counts['replace'], 'object')}?")
         if is_wider:
             confirm("Restore for the new readers?")
@@ -242,7 +125,7 @@ class Command(Survey):
             self._lag.ask()
         with Transfers("restored", "version", counted=True) as progress, Records(progress.write) as records:
             client.on_trouble(progress.say)
-            work = Restore(plan, client, jobs, progress.say, claimed_us)
+            work = Restore(plan, client, jobs, progress.say, self._claimed_us)
             work.on_restored = lambda version: records.add(_row(version), version.name)
             work.only_current = bool(only_current)
             work.damaged = work.tally.failed = self._lost
@@ -255,10 +138,10 @@ class Command(Survey):
                     progress.say(f"stopped after {count_text(progress.done, 'version')}; {self._again()}")
                 raise
             progress.summary(work.tally.failed, f", {progress.same:,} there already" if progress.same else "")
-        _tell(work.take_notes())
-        _tell(to_share_again(plan, client))
+        tell(work.take_notes())
+        tell(to_share_again(plan, client))
         self._doubt_pruning()
-        _tell(self._ending(work))
+        tell(self._ending(work))
         partly = plan.everything or bool(work.damaged or only_current)
         return work.tally.exit_code(partly=partly) or (PARTLY if work.doubts or self._warnings() else DONE)
 
@@ -451,8 +334,3 @@ def _row(version: Version) -> dict[str, object]:
     record = version.found.record
     row = {"bucket": version.entry["area"], "key": version.entry["key"], "version": record.slot}
     return row | {"current": version.found.current, "marker": record.is_marker, "size": version.size}
-
-
-def _tell(lines: Iterable[str]) -> None:
-    for line in lines:
-        note(clean(line))

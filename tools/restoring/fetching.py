@@ -18,10 +18,10 @@ from tools.clikit.localtree import LocalTree, Unmappable, parts_of
 from tools.clikit.output import Records
 from tools.clikit.parallel import Tally, run_parallel
 from tools.clikit.progress import Transfers
-from tools.restoring.browsing import JOBS, Reading, belongs_to
+from tools.restoring.browsing import JOBS, Reading
 from tools.restoring.history import History
 from tools.restoring.lag import missing_renames
-from tools.restoring.plan import Scope, label_of, size_of, unrecorded
+from tools.restoring.plan import Scope, belongs_to, label_of, size_of
 from tools.restoring.source import Damaged
 
 NEEDS_KEY = (
@@ -48,7 +48,7 @@ class Fetching(Reading):
             self._doubts.append(
                 f"{part.bucket}, so files of an earlier bucket of this name may be among these"
             )
-        self._doubts += (text.removeprefix("note: ") for text in missing_renames(self._plan))
+        self._doubts += missing_renames(self._plan)
         return part.scope
 
     def file(self, scope: Scope, target: Path | BinaryIO) -> int:
@@ -115,8 +115,7 @@ class Fetching(Reading):
 
     def _current(self, histories: Iterable[History]) -> Iterator[Record]:
         for history in histories:
-            if lost := unrecorded(history, self._plan.at_us, self._claimed_us):
-                self._doubt_record(history, lost)
+            self._doubt_unrecorded(history)
             if current := history.current(self._plan.at_us):
                 yield current[0]
 

@@ -115,7 +115,7 @@ def missing_renames(plan: Plan) -> Iterator[str]:
     for part in plan.parts:
         if part.removed and part.scope.folder:
             yield (
-                f"note: the backup may lack the new names of files that were renamed after {when(plan.covered_us)}. Deleted"
+                f"the backup may lack the new names of files that were renamed after {when(plan.covered_us)}. Deleted"
                 f" or replaced since: {count_text(part.removed, 'file')}, such as {part.removed_names[0]}; for the state"
                 f" before, give {at_option(max(plan.covered_us, plan.first_us))}"
             )

@@ -118,6 +118,12 @@ class Part:
         return self.bucket.state.get("created_us", 0) if isinstance(self.bucket, Described) else 0
 
 
+def belongs_to(described: Described, bucket: Described | AtollError) -> bool:
+    """False for a version of an earlier bucket of the same name."""
+    created_us = bucket.state.get("created_us") if isinstance(bucket, Described) else None
+    return created_us in (None, described.state.get("bucket_created_us"))
+
+
 def size_of(record: Record) -> int:
     return record.content_sent.size if record.content_sent else 0
 

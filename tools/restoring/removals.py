@@ -10,9 +10,9 @@ from typing import NamedTuple
 
 from peer.backup.target.listings import Span
 from peer.backup.target.names import Content, Record, time_text
+from peer.client.protocol.wire import MAX_KEY_BYTES
 from tools.restoring.history import History
 
-MAX_KEY_BYTES = 1024
 MAX_NAME_BYTES = 255
 MAX_SUFFIX = 16
 

@@ -28,7 +28,7 @@ from ring.levels import CLOSED_LEVEL, SHARES_LEVEL
 from tools.clikit.parallel import Tally, run_parallel
 from tools.clikit.progress import Item, Transfers
 from tools.restoring.history import History
-from tools.restoring.plan import Part, Plan, Scope, label_of, listed, size_of, unrecorded
+from tools.restoring.plan import Part, Plan, Scope, belongs_to, label_of, listed, size_of, unrecorded
 from tools.restoring.pulse import Pulse
 from tools.restoring.removals import Found, key_aside
 from tools.restoring.source import Damaged, Source
@@ -430,22 +430,16 @@ class Restore:
     def _versions(self, part: Part, progress: Transfers | None) -> Iterator[list[Version]]:
         """The bucket's versions, in batches. Those of an earlier bucket of its name are left out."""
         scope = part.scope
-        created_us = part.bucket.state.get("created_us") if isinstance(part.bucket, Described) else None
         for batch in _batches(self._found(self._plan.folders(scope))):
             versions = []
             for found, described in self._described(batch, progress):
                 key = described.key.decode()
-                if key.startswith(scope.name) and created_us in (
-                    None,
-                    described.state.get("bucket_created_us"),
-                ):
+                if key.startswith(scope.name) and belongs_to(described, part.bucket):
                     where = {"area": scope.destination, "key": scope.key_for(key), "current": found.current}
                     if found.aside and found.record.content:
                         where["key"] = key_aside(key, found.record.content)
-                    where["elsewhere"] = found.recovered or (where["area"], where["key"]) != (
-                        scope.bucket,
-                        key,
-                    )
+                    is_moved = (where["area"], where["key"]) != (scope.bucket, key)
+                    where["elsewhere"] = found.recovered or is_moved
                     versions.append(Version(found, described, entry_of(described) | where))
                 elif progress is not None:
                     progress.expect(-1, -size_of(found.record))

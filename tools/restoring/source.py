@@ -68,7 +68,7 @@ class Source:
             why = f"was deleted; {EARLIER}" if self.target_at_us is None else why
             raise NotFound(f"the backup at {self.address} {why}", code="NoBackupThere")
         if found is None:
-            inside = [name for name in self._wait(self._store.folders("")) if not name.startswith(".")][:5]
+            inside = [name for name in self.subfolders("") if not name.startswith(".")][:5]
             raise NotFound(
                 f"there is no backup at {self.address}: it lacks {marks.MARKER}"
                 + (f", and has {', '.join(inside)}" if inside else "")
@@ -141,7 +141,7 @@ class Source:
         return self._wait(found.read_salt(self._store, self._cipher)) or b""
 
     def areas(self) -> list[str]:
-        return [name.removesuffix("/") for name in self._wait(self._store.folders(""))]
+        return [name.removesuffix("/") for name in self.subfolders("")]
 
     def subfolders(self, prefix: str) -> list[str]:
         return self._wait(self._store.folders(prefix))

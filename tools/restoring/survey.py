@@ -1,0 +1,137 @@
+"""What `restore`, `ls` and `get` say first: the backup, the amounts, and the doubts."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from datetime import datetime
+
+from peer.backup.target.ciphers import Cipher
+from peer.errors import NotFound
+from tools.clikit.output import clean, count_text, size_text
+from tools.clikit.progress import Steps
+from tools.clikit.session import note
+from tools.restoring.plan import Amount, Plan, at_option, doubts_about, listed, not_copied, us_of, when
+from tools.restoring.shortfall import Shortfall
+from tools.restoring.source import Source
+
+BUCKETS_SHOWN = 20
+
+
+class Survey:
+    """Says what a backup has of a time, and collects the doubts about it."""
+
+    def __init__(self, source: Source, identities: Cipher | None, at: datetime | None) -> None:
+        self._source = source
+        self._marks = source.open(identities)
+        at_us = None if at is None else us_of(at)
+        self._claims = source.claims(at_us)
+        self._claimed_us = self._claims.last_us if self._claims else 0
+        self._plan = Plan(
+            source, at_us, self._claims, us_of(datetime.fromisoformat(self._marks.marker.created))
+        )
+        tell(self._about())
+        self._doubts = doubts_about(self._plan.at_us, self._claims, self._marks.pruned_us)
+        self._interruption = ""
+        if (
+            at_us is not None
+            and at_us != self._plan.cover.exact_us
+            and (span := source.interruption_at(at_us))
+        ):
+            self._interruption = (
+                f"the backup was interrupted or behind from {when(span.after_us)}, to {when(span.before_us)}, so changes"
+                f" in between may be missing; the state before is {at_option(span.after_us)}"
+            )
+            self._doubts.append(self._interruption)
+        self._lost = 0
+
+    def look(self, named: tuple[str, str] | None, into: tuple[str, str] | None, tenant: str = "") -> None:
+        """Count what is to be restored, and print it."""
+        self._plan.tenant = tenant
+        if self._interruption and named and self._plan.at_us == self._plan.cover.exact_for(named[0]):
+            self._doubts.remove(self._interruption)
+        self._doubt_losses(named)
+        with Steps("counted") as steps:
+            if named is None:
+                self._plan.take_everything(lambda: steps.advance(1))
+                if self._claims is not None:
+                    self._doubts += [f"the backup leaves out {what}" for what in self._claims.at.left_out]
+            else:
+                try:
+                    self._plan.take(*named, into, lambda: steps.advance(1))
+                except NotFound as error:
+                    if not self._lost:
+                        tell(self._warnings())
+                        raise
+                    self._doubts.append(f"by what is left at the target, {error}")
+        if self._claims is not None:
+            self._doubts += not_copied(self._claims.at, (part.scope.bucket for part in self._plan.parts))
+        tell(self._amounts())
+
+    def _doubt_losses(self, named: tuple[str, str] | None) -> None:
+        with Steps("listed") as steps:
+            scopes = self._plan.scopes_of(*named) if named else []
+            shortfall = Shortfall(
+                self._source, scopes, self._plan.at_us, self._claimed_us, lambda: steps.advance(1)
+            )
+        tell(shortfall.lines())
+        self._lost = shortfall.count
+        self._doubts += shortfall.doubts()
+
+    def _doubt_pruning(self) -> None:
+        """Call it at the end: pruning may have overtaken the command."""
+        at_us = self._plan.at_us
+        if at_us is not None and self._marks.pruned_us <= at_us < (pruned_us := self._source.pruned_us()):
+            self._doubts += doubts_about(at_us, self._claims, pruned_us)
+
+    def _warnings(self) -> list[str]:
+        return [f"warning: {doubt}" for doubt in self._doubts]
+
+    def _about(self) -> Iterator[str]:
+        how = "not encrypted" if self._marks.marker.fingerprint == "plain" else "encrypted"
+        yield f"backup at {self._source.address}, {how}"
+        if self._source.target_at_us is not None:
+            yield f"  as the target was on {when(self._source.target_at_us)}"
+        if self._claims is not None:
+            yield f"  complete up to {when(self._claims.last_us)}"
+            first_us = max(self._claims.first_us, self._marks.pruned_us)
+            yield (
+                f"  goes back to {when(first_us)}"
+                if first_us <= self._claims.last_us
+                else "  has no earlier state"
+            )
+            if self._claims.at.buckets:
+                yield f"  covers only the buckets {listed(list(self._claims.at.buckets))}"
+            yield from (f"  leaves out {what}" for what in self._claims.at.left_out)
+        if self._plan.at_us is not None:
+            yield f"as of {when(self._plan.at_us)}:"
+
+    def _amounts(self) -> Iterator[str]:
+        def text(amount: Amount) -> str:
+            versions = (
+                f" in {count_text(amount.versions, 'version')}" if amount.versions != amount.objects else ""
+            )
+            return f"{count_text(amount.objects, 'object')}{versions}, {size_text(amount.size)} at the target"
+
+        plan, total = self._plan, Amount()
+        for number, part in enumerate(plan.parts):
+            scope, amount = part.scope, part.amount
+            total = Amount(
+                total.objects + amount.objects, total.versions + amount.versions, total.size + amount.size
+            )
+            where = (
+                f", into {scope.destination}/{scope.below or scope.name}" if scope.into or scope.below else ""
+            )
+            if number < BUCKETS_SHOWN:
+                yield f"{scope}: {text(amount)}{where}"
+            if part.ended_us and not amount.objects:
+                yield f"  its objects were deleted; for the state before that, give {at_option(part.ended_us - 1)}"
+        if plan.everything:
+            accounts = count_text(plan.accounts, "record")
+            yield f"in all: {count_text(len(plan.parts), 'bucket')}, {text(total)}; {accounts} of accounts"
+        if plan.deleted:
+            yield f"deleted, and so not restored: {listed(plan.deleted)}; name one to learn the --at that has it"
+
+
+def tell(lines: Iterable[str]) -> None:
+    for line in lines:
+        note(clean(line))
