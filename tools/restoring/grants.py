@@ -18,7 +18,13 @@ from tools.restoring.source import Damaged
 
 Fields = dict[str, Any]
 LINKS = b"4/"
-_KINDS = {b"1/user": "user", b"3/key": "access key", b"3/group": "group", b"3/policy": "policy"}
+_KINDS = {
+    b"1/user": "user",
+    b"3/key": "access key",
+    b"3/group": "group",
+    b"3/policy": "policy",
+    b"3/provider": "provider",
+}
 _NO_GRANTS = (
     "used",
     "moving",
@@ -70,6 +76,8 @@ class LateGrants:
         if last_change_us(history) <= self._plan.covered_us:
             return []
         before, now = (self._state(history, at_us).get("rows", {}) for at_us in (self._plan.covered_us, None))
+        if not now and "/group-" in history.name:  # it may have denied something
+            return list(before.values())
         return [row for id, row in now.items() if _grant(row) != _grant(before.get(id, {}))]
 
     def _narrow_bucket(self, part: Part) -> None:

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import shlex
+import time
 from collections.abc import Iterator, Sequence
 
 from tools.clikit.common_options import cluster_options
 from tools.clikit.exits import UnsafeRefusal
 from tools.clikit.output import count_text
-from tools.clikit.session import can_ask, confirm, confirm_or_warn
+from tools.clikit.session import can_ask, confirm
 from tools.restoring.grants import LateGrants
-from tools.restoring.plan import Part, Plan, at_option, listed, sibling_of, when
+from tools.restoring.plan import MINUTE_US, Part, Plan, at_option, listed, sibling_of, when
 
 MAX_BUCKETS = 10
 MAX_GRANTS = 100
@@ -47,11 +48,18 @@ class Lag:
                 f"the backup was still copying changes of {buckets}, so files that belong together, as in a repository"
                 f" of restic, may not fit; {way}"
             )
-            if 0 < cover.exact_us < cover.covered_us:  # COVER-3
-                yield (
-                    f"files kept changing faster than they were copied since {when(cover.exact_us)}; one that was"
-                    " renamed over and over all that time may be only in that state"
-                )
+            if self._plan.claimed_us > time.time_ns() // 1000 + MINUTE_US:
+                yield "the backup is dated in the future; if this machine's clock is wrong, stop and set it first"
+        if 0 < cover.exact_us < cover.covered_us:  # COVER-3
+            yield (
+                "files kept changing faster than they were copied; one that was renamed again and again since before"
+                f" {since} may be only in an earlier state, which `atoll backup ls --at` shows"
+            )
+        if self._plan.is_in_use:
+            yield (
+                "the backup was written to during the restore, so files that were renamed meanwhile may be missing;"
+                f" a state that holds still is {at_option(max(cover.exact_us, self._first_us))}"
+            )
         if undeleted := listed(self._plan.undeleted):
             yield f"buckets deleted after {since} come back, as their files may only have been moved: {undeleted}"
         if removed := sum(part.removed for part in self._recovering):
@@ -64,16 +72,14 @@ class Lag:
                 f"access that was granted or changed after {since} is not restored, as it could show files that were"
                 f" deleted before; check the files, then grant it again: {listed(self._grants.withheld, MAX_GRANTS)}"
             )
-
+        if kept := listed(self._grants.kept, MAX_GRANTS):
+            yield f"new or changed after {since}, and so perhaps able to see files whose deletion was not copied: {kept}"
         yield from self._declined
 
     def ask(self) -> None:
         """Before anything is written."""
-        since, kept = when(self._plan.covered_us), self._grants.kept
-        if kept:
-            confirm_or_warn(
-                f"New or changed after {since}: {listed(kept)}. They may see files whose deletion was not copied yet"
-            )
+        if (kept := self._grants.kept) and can_ask():
+            confirm(f"Restore {listed(kept)} all the same?")
         for part in self._recovering:
             bucket = part.scope.bucket
             try:
@@ -87,27 +93,23 @@ class Lag:
                 self._plan.apply_removals(part)
                 get = shlex.join(["atoll", "backup", "get", f"{bucket}/", bucket, *self._reading])
                 at = at_option(max(self._plan.covered_us, self._first_us))
-                self._declined.append(f"nothing is recovered in {bucket}; to look at those files: {get} {at}")
+                self._declined.append(
+                    f"this run recovers nothing in {bucket}; to look at those files: {get} {at}"
+                )
 
     def ways_back(self) -> Iterator[str]:
         """The commands that put a restored bucket into its last exact state."""
         for part in self._unsure[:MAX_BUCKETS]:
             bucket = part.scope.bucket
-            exact_us, copy = self._plan.cover.exact_for(bucket), sibling_of(bucket, "exact")
+            exact_us = self._plan.cover.exact_for(bucket)
             if exact_us >= max(self._first_us, part.created_us) and not part.scope.into:
+                copy = sibling_of(bucket, f"exact-{exact_us // 10**6}")
                 restore = ["atoll", "backup", "restore", bucket, *at_option(exact_us).split(), "--into", copy]
-                yield f"if the files of {bucket} belong together, put it back to {when(exact_us)}, without later changes:"
+                sync = ["atoll", "sync", "--delete", "--checksum", f"atoll://{copy}", f"atoll://{bucket}"]
+                yield f"if the files of {bucket} belong together, fetch its state of {when(exact_us)}:"
                 yield f"  {shlex.join([*restore, *self._reading, *self._cluster])}"
-                sync = [
-                    "atoll",
-                    "sync",
-                    "--delete",
-                    "--checksum",
-                    f"atoll://{copy}",
-                    f"atoll://{bucket}",
-                    *self._cluster,
-                ]
-                yield f"  {shlex.join(sync)}    # with a key of its owner"
+                yield f"  if that succeeds, replace all of {bucket} with it, as its owner; later changes are lost:"
+                yield f"  {shlex.join([*sync, *self._cluster])}"
 
 
 def missing_renames(plan: Plan) -> Iterator[str]:

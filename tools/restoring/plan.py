@@ -188,7 +188,9 @@ class Plan:
         """Buckets that come back although they were deleted, by their new names."""
         self.withheld: set[str] = set()
         """The folders of links that are not restored."""
-        self._recovering: set[str] = set()
+        self.is_in_use = False
+        """Whether the target has got changes since they were counted."""
+        self.claimed_us = claims.last_us if claims else 0
 
     def take_everything(self, counted: Callable[[], None]) -> None:
         self.everything = True
@@ -248,27 +250,31 @@ class Plan:
             return [self.source.history(folder_of(scope.bucket, scope.name.encode()))]
         return filter(scope.may_hold, self.source.histories(prefix_of(scope.bucket, scope.name.encode())))
 
-    def versions(self, history: History) -> Iterator[Found]:
+    def versions(self, history: History, part: Part | None = None) -> Iterator[Found]:
         """The versions of a key that are restored, oldest first. Counting and sending both go by this."""
         if history.name in self.withheld:
             return iter(())
-        if history.name.partition("/")[0] in self._recovering and last_change_us(history) > self.covered_us:
-            return versions_since(history, self.covered_us)
+        if (
+            part
+            and self.everything
+            and self.at_us is None
+            and (changed_us := last_change_us(history)) > self.covered_us
+        ):
+            self.is_in_use |= changed_us > part.changed_us
+            if part.removed:
+                return versions_since(history, self.covered_us)
         return versions_at(history, self.at_us)
 
     def apply_removals(self, part: Part) -> None:
         """Recover nothing in this bucket."""
-        self._recovering.discard(part.scope.bucket)
         part.amount, part.removed = Amount(), 0
         for history in self.folders(part.scope):
-            part.amount.add(self.versions(history))
+            part.amount.add(self.versions(history, part))
 
     def _note_changes(self, part: Part, history: History) -> None:
         part.changed_us = max(part.changed_us, changed_us := last_change_us(history))
         if changed_us <= self.covered_us:
             return
-        if self.everything:
-            self._recovering.add(part.scope.bucket)
         if any(version.recovered for version in versions_since(history, self.covered_us)):
             part.removed += 1
             if len(part.removed_names) < MAX_NAMED:
@@ -300,7 +306,7 @@ class Plan:
             if self.at_us is None:
                 self._note_changes(part, history)
             objects = part.amount.objects
-            part.amount.add(self.versions(history))
+            part.amount.add(self.versions(history, part))
             if part.amount.objects == objects:
                 ended_us, began_us = around(history.spans, self.at_us)
                 if ended_us > self.first_us:  # else no --at reaches the state before

@@ -47,16 +47,26 @@ def versions_since(history: History, covered_us: int) -> Iterator[Found]:
 
     A deleted key gets its last object back. Other objects of that span go aside, and old versions stay old ones."""
     before, newest = _newest(history, covered_us), _newest(history, None)
+    is_deleted = newest is None or newest.is_marker
 
     def is_old(record: Record) -> bool:
-        return bool(
-            before and newest and not record.null and record.version < min(before.version, newest.version)
-        )
+        if before is None or record.slot == before.slot or record.version > before.version:
+            return False
+        return newest is None or is_deleted or record.version < newest.version
 
     current = newest
-    if newest is None or newest.is_marker:
-        objects = (record for record, _ in _contents_since(history, covered_us) if not is_old(record))
-        current = max(objects, key=lambda record: record.version, default=newest)
+    if is_deleted:
+        # What was in the trash stays below its delete marker.
+        tops = (
+            before if before and is_old(record) else record
+            for record, _ in _contents_since(history, covered_us)
+        )
+        current = max(tops, key=lambda record: (record.version, record.time_us), default=newest)
+        if current and current.is_marker:
+            if newest and newest.version >= current.version:
+                current = newest
+            else:
+                yield Found(current, True, True, recovered=True)
     if current is None:
         return
     for version in versions_at(history, None):

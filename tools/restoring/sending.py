@@ -430,7 +430,7 @@ class Restore:
     def _versions(self, part: Part, progress: Transfers | None) -> Iterator[list[Version]]:
         """The bucket's versions, in batches. Those of an earlier bucket of its name are left out."""
         scope = part.scope
-        for batch in _batches(self._found(self._plan.folders(scope))):
+        for batch in _batches(self._found(self._plan.folders(scope), part)):
             versions = []
             for found, described in self._described(batch, progress):
                 key = described.key.decode()
@@ -449,10 +449,10 @@ class Restore:
                         )
             yield versions
 
-    def _found(self, histories: Iterable[History]) -> Iterator[Found]:
+    def _found(self, histories: Iterable[History], part: Part | None = None) -> Iterator[Found]:
         for history in histories:
             newest = None
-            for version in self._plan.versions(history):
+            for version in self._plan.versions(history, part):
                 newest = version.record.content
                 yield version
             if lost := unrecorded(history, self._plan.at_us, self._claimed_us):

@@ -7,7 +7,7 @@ COVER-1  A round is **exact** for a bucket unless one of its keys was uncopied a
 COVER-2  A round that is exact for all buckets **covers** the removals before it: whatever was only moved is at the target
     under the name that it had then. A change that is noted later is not covered, whichever clock has dated it.
 COVER-3  A key that never holds still would stop all pruning. So a removal also counts as covered once the backup has caught
-    up `Options.cover_waits` times since. A restore says so.
+    up `Options.cover_waits` times since. A restore says so, as the exact time then lies before the covered one.
 """
 
 from __future__ import annotations
@@ -87,5 +87,5 @@ class Coverage:
         waits_us = self._waits_us
         if not waits_us or time_us >= waits_us[-1] + self._wait_us:
             if len(waits_us) == waits_us.maxlen:  # COVER-3
-                self.cover = self.cover._replace(covered_us=waits_us[0])
+                self.cover = self.cover._replace(covered_us=waits_us[0], exact_us=self.cover.exact_us or 1)
             waits_us.append(now_us)

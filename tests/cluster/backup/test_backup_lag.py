@@ -44,8 +44,8 @@ def timeless(files: dict[str, bytes]) -> dict[str, bytes]:
 
 
 def way_back(printed: str, bucket: str) -> list[list[str]]:
-    lines = printed.partition(f"if the files of {bucket} belong together")[2].splitlines()[1:3]
-    return [shlex.split(line, comments=True)[1:] for line in lines]
+    lines = printed.partition(f"if the files of {bucket} belong together")[2].splitlines()[1:4:2]
+    return [shlex.split(line)[1:] for line in lines]
 
 
 @pytest.fixture(scope="module")
@@ -193,6 +193,21 @@ def test_the_new_cluster_backs_the_recovered_files_up(lost: Target, new, tmp_pat
         assert {name: objects(third, name) for name in before} == before and len(
             again.shares(people=True)
         ) == 9
+
+
+@pytest.mark.slow
+def test_a_removal_that_arrives_during_the_restore_is_no_success(new, tmp_path: Path, monkeypatch) -> None:
+    target = Target.folder(tmp_path)
+    with site(tmp_path / "old") as old, old.client() as client:
+        client.create_bucket("docs", shards=1)
+        client.put("docs", "a", b"a")
+        succeed(old, *target.add)
+        succeed(old, "backup", "status", "--wait")
+        monkeypatch.setattr(
+            "tools.restoring.lag.Lag.ask", lambda _: (client.delete("docs", "a"), backed_up(old))
+        )
+        ran = new[2](*target.restore)
+    assert ran.code == 7 and "written to during the restore" in ran.err
 
 
 @pytest.mark.soak

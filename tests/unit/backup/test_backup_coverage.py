@@ -6,16 +6,20 @@ import json
 from dataclasses import replace
 
 import msgspec
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from peer.backup.leader.coverage import ALL_BUCKETS, Coverage
 from peer.backup.leader.events import Round
 from peer.backup.options import DEFAULT
+from peer.backup.target.folders import Folder
+from peer.backup.target.listings import Listing
 from peer.backup.target.marks import COVER_BYTES, MAX_BUSY, Cover
-from peer.backup.target.names import LAST_US, Content
+from peer.backup.target.names import LAST_US, Content, Gone, Record, Sent
+from peer.backup.target.store import Entry
 from tools.restoring.grants import narrowed
-from tools.restoring.removals import key_aside
+from tools.restoring.history import History
+from tools.restoring.removals import key_aside, versions_since
 
 MINUTE_US = 60_000_000
 
@@ -54,6 +58,51 @@ def test_a_removal_that_a_slow_clock_has_dated_before_the_round_is_not_covered()
     coverage.noted(2, removed_us := MINUTE_US - 3_000_000)
     coverage.advance([first], 2 * MINUTE_US)
     assert coverage.cover.covered_us == removed_us - 1
+
+
+def test_a_forced_cover_shows_even_if_no_time_was_ever_exact() -> None:
+    coverage = Coverage(replace(DEFAULT, cover_waits=1))
+    claim(coverage, 1, "docs")
+    assert 0 < (cover := claim(coverage, 2, "docs")).exact_us < cover.covered_us
+
+
+@given(
+    st.lists(st.tuples(st.sampled_from(("put", "mark", "remove", "tag")), st.integers(0, 3)), max_size=9),
+    st.integers(0, 9),
+)
+@example([("put", 1), ("mark", 1), ("remove", 0), ("remove", 0)], 2)
+@example([("put", 0), ("mark", 1), ("mark", 1)], 2)
+def test_all_contents_since_return_and_the_trash_stays_hidden(
+    changes: list[tuple[str, int]], covered_us: int
+) -> None:
+    name, entries = "b/k@/", []
+    for time_us, (change, number) in enumerate(changes, 1):
+        versions = Folder(name, entries).at()
+        content = (
+            (Content(name, time_us, "0" * 16, ""), Sent(1, f"{time_us:032}"))
+            if change == "put"
+            else (None, None)
+        )
+        file = Record(name, time_us, f"{time_us:032}", not number, "0" * 16, *content, Sent(1, "0" * 16), "")
+        if versions and change in ("remove", "tag"):
+            file = versions[number % len(versions)]._replace(time_us=time_us)
+            file = Gone(name, time_us, file.slot) if change == "remove" else file
+        entries.append(Entry(file.name, 1, 0))
+    folder = Folder(name, entries)
+    states = [folder.at(time_us) for time_us in range(covered_us, 10)]
+    sent = list(versions_since(History(Listing(folder), None), covered_us))
+    in_place = sorted((version.record.version, version.current) for version in sent if not version.aside)
+    shown = {version.record.content for version in sent if version.current} - {None}
+
+    assert {version.record.content for version in sent} - {None} == {
+        record.content for state in states for record in state
+    } - {None}
+    assert len(dict(in_place)) == len(in_place) and all(
+        current == (id == in_place[-1][0]) for id, current in in_place
+    )
+    assert {state[-1].content for state in (states[0], states[-1]) if state} - {None} <= shown
+    if not any(state and state[-1].content for state in states):
+        assert not shown
 
 
 def test_the_largest_cover_fits_its_room() -> None:
