@@ -397,6 +397,14 @@ def rewind_to(run: Run, bucket: Bucket, folder: str, who: Sender, then: Moment) 
         (one.id, one.content) not in kept for versions in past[0].keys.values() for one in versions[-1:]
     )
     to_keep = _contents(past[0], folder) & ref.current_contents()
+    if run.cluster.is_cutting:
+        # Of two files that swap their names, one is only an old version in between. `adopt` sees that it stays.
+        pairs = [
+            (one.content, bucket.current(key).content)
+            for key, one in past[0].objects(folder).items()
+            if bucket.current(key)
+        ]
+        to_keep -= {old for old, new in pairs if old != new} & {new for old, new in pairs if old != new}
     ran = run.cli(who, "rewind", "-y", f"{bucket.name}/{folder}", "--to", since[0].time)
     needed = len(bucket.versions()) + len(past[0].keys)
     quotas = [one for one in ref.buckets.values() if ref.has_quota(one)]
