@@ -98,14 +98,27 @@ class Rewinder:
                 self._progress.kinds.update(KINDS)
 
     async def _settle_if_due(self, line: Timeline, key: Name) -> None:
-        if _change(line, None).kind not in self._due or not (change := await self._settle(line, key)):
+        kinds: tuple[Kind, ...] = (_change(line, None).kind,)
+        if self._writes and kinds != ("goes",) and self._is_written_since(line):
+            kinds = ("returns", "changes")  # it may have been measured as either
+        if set(kinds).isdisjoint(self._due) or not (change := await self._settle(line, key)):
             return
+        if self._progress.kinds.intersection(kinds).difference(self._due):
+            return  # the next pass reports it
         is_new = line.name not in self.changes
         self.changes[line.name] = change
-        self._progress.kinds.add(change.kind)
+        if self._progress.measuring:
+            self._progress.kinds.add(change.kind)
         if self._progress.measuring and is_new and not change.error:
             then = await self._past.state(line)
             self._progress.measure(line.name.bucket, line.now, then and then.head)
+
+    def _is_written_since(self, line: Timeline) -> bool:
+        return (
+            self._as_of_us is not None
+            and line.newest is not None
+            and line.newest.modified_us > self._as_of_us
+        )
 
     # --- renames
 
@@ -206,8 +219,7 @@ class Rewinder:
                 return None
             change = _change(line, then)
             change.renamed = await self._other_name(line, then, key)
-            assert line.newest is not None
-            if self._as_of_us is not None and line.newest.modified_us > self._as_of_us:
+            if self._is_written_since(line):
                 raise _changed()
             if change.kind not in self._due:  # its own pass has failed, and reported why
                 return replace(change, error=_kept())

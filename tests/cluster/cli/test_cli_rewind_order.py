@@ -110,6 +110,27 @@ def test_across_pages_nothing_goes_before_all_has_returned(drive: Drive) -> None
     assert drive.contents() == FILES
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("edited", [[], ["z/4"], ["z/5"], list(FILES)], ids=str)
+def test_a_key_that_is_written_between_passes_is_named_once_and_its_copy_stays(
+    drive: Drive, edited: list[str]
+) -> None:
+    then = moved(drive, pages_apart=True)
+    for key in edited:
+        drive.put(key, b"edited")
+    asked, looked = {"prefix": "", "as_of": now(), "after": ""}, 0
+    while looked < 1000:  # until it has measured
+        page = drive.ok("POST", "/rewind", asked | {"to": then})
+        looked, asked["after"] = looked + page["looked"], page["next"]
+    if "z/5" in edited:
+        drive.delete("z/5")
+    else:
+        drive.put("z/5", b"meanwhile")
+    changes = told(drive.run(then, **asked)[1])
+    assert (changes["z/5"], changes["a/5"]) == ("ChangedMeanwhile", "AdditionFailed")
+    assert set(FILES.values()) <= set(drive.contents().values())
+
+
 def test_the_only_current_copy_is_neither_overwritten_nor_deleted(drive: Drive) -> None:
     for key in ("denied", "covered", "edited", "taken"):
         drive.put(key, key.encode())
