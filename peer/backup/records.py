@@ -28,6 +28,8 @@ LEVEL: Final = FIRST_LEVEL
 """No format level is needed: an earlier peer stores these rows, and never looks at them."""
 ROWS_MOST: Final = 1000
 WAS_COMPLETE, WITNESSES, FAILING, LEFT = "was_complete_us", "witnesses", "failing", "left"
+SETTLED: Final = "settled"
+"""In `Restored.more`: a run has brought all but what is lost for good."""
 ACCOUNTS_DONE: Final = "accounts done"
 _SPACE_ID: Final = SPACE.to_bytes(8, "big")
 BACKUP, _PROGRESS, RESTORED = b"b", b"p", b"r"
@@ -168,6 +170,11 @@ class Restored(NamedTuple):
     @property
     def has_accounts(self) -> bool:
         return self.complete or ACCOUNTS_DONE in (self.more or ())
+
+    @property
+    def is_filling(self) -> bool:
+        """Whether it has brought the accounts, and no run has reached its end."""
+        return self.has_accounts and not self.complete and SETTLED not in (self.more or ())
 
     @property
     def left(self) -> list[str]:

@@ -11,7 +11,9 @@ from peer.status.members import Snapshot
 def warnings(snapshot: Snapshot) -> list[Reason]:
     if (report := _report(snapshot)) is None:
         return []
-    closed = f"{counted(report['closed'], 'bucket')} closed" if report["closed"] else "no bucket yet"
+    if not report["closed"] and snapshot.backups:  # the way out if the former target is gone
+        return []
+    closed = f"{counted(report['closed'], 'bucket')} closed" if report["closed"] else "no bucket closed"
     if report["runs"]:
         return [{"code": "restoring", "message": f"a restore is {report['percent']} % done, with {closed}"}]
     return [{"code": "restore_stopped", "message": f"a restore has stopped, with {closed}"}]

@@ -101,7 +101,11 @@ class Command(Survey):
                 if not dry_run or error.code != "ClusterNotEmpty":
                     raise
                 outcomes, refusal = preview.contents(), str(error).removeprefix("restore: ")
-            due = _compare(outcomes, steps, dry_run) if dry_run or not may_replace else None
+            due = (
+                _compare(outcomes, steps, dry_run)
+                if dry_run or not may_replace or preview.is_repeated
+                else None
+            )
         is_wider = not refusal and tell_readers(plan, client)
         if due is not None:
             sys.stdout.flush()

@@ -178,7 +178,10 @@ class Plan:
         self.tenant = ""
         """The tenant that gets the objects, if the user has named one."""
         self.spares_newer = False
-        """Objects that were stored after the backup's stay, because a held backup may not have them."""
+        """Objects that were stored after the backup's stay, because the backup may not have them."""
+        self.lost_areas: set[str] = set()
+        self.lost_accounts: list[str] = []
+        """See `Shortfall`."""
         self.accounts = 0
         self.deleted: list[str] = []
         """Buckets that were deleted before the time."""
@@ -264,6 +267,16 @@ class Plan:
             if part.removed:
                 return versions_since(history, self.covered_us)
         return versions_at(history, self.at_us)
+
+    def is_as_everything(self, part: Part) -> bool:
+        """Whether a restore of everything would give this whole bucket the same files and rights."""
+        if self.everything:
+            return True
+        settings = self.source.history(folder_of(BUCKETS, part.scope.bucket.encode()))
+        is_covered = (
+            self.at_us is not None or max(part.changed_us, last_change_us(settings)) <= self.covered_us
+        )
+        return is_covered and not (self.tenant or part.scope.into)
 
     def apply_removals(self, part: Part) -> None:
         """Recover nothing in this bucket."""

@@ -10,7 +10,7 @@ from functools import cached_property
 from itertools import groupby
 from typing import Any
 
-from peer.backup.target.names import ACCOUNTS, BUCKETS, Record, prefix_of
+from peer.backup.target.names import ACCOUNTS, BUCKETS, Record, key_of, prefix_of
 from peer.backup.target.records import Described
 from peer.client.methods.restoring import EntryResult
 from peer.client.model import BucketInfo
@@ -44,6 +44,7 @@ SPARED = EntryResult(
     "left",
     "the object here is newer, and stays while the backup is held; use --into for the backup's, or --at to replace it",
 )
+KEPT = EntryResult("left", "it was written here since, and stays; to replace it, restore it by its name")
 OVERTAKEN = EntryResult(
     "left", "it was written here during the restore, and stays; run this again to replace it"
 )
@@ -118,12 +119,21 @@ class Restore:
         self._pulse = Pulse(client, self._percent)
         self._done = 0
         """In bytes, with VERSION_BYTES for each version."""
-        self._lacks_files = False
-        """Whether the target has lost files of its inventory, which may be of any bucket."""
+        self.is_repeated = False
+        """Whether an earlier run has begun this restore of everything, so that people may have worked since."""
+        self._returned = 0
+        self._backup_id = ""
+        self._unread = list(plan.lost_accounts)
+        """Folders of accounts that a further run may bring from a mended target."""
 
     @cached_property
     def _can_close(self) -> bool:
         return bool(self._client.ring().get("format_level", 0) >= CLOSED_LEVEL)
+
+    @property
+    def _passing(self) -> int:
+        """The failures that another run may not have."""
+        return self.tally.failed - self.damaged - self.unfit
 
     def _percent(self) -> int:
         return min(99, 100 * self._done // max(1, sum(map(_weight, self._plan.parts))))
@@ -143,6 +153,10 @@ class Restore:
         }
         (outcome,) = self._step("begin", [], dry=dry, note=note | {"about": str(self._source.address)})
         self._note(outcome.why)
+        self.is_repeated = outcome.outcome == "there"
+        # `why`: it has ended. Then --yes means "replace", unless it is needed to recover files.
+        if self.is_repeated and (not outcome.why or any(part.removed for part in self._plan.parts)):
+            self._plan.spares_newer = True
         if dry and self._client.ring().get("format_level", 0) < ALL_ACCOUNTS_LEVEL:
             self._try_accounts()
 
@@ -170,8 +184,8 @@ class Restore:
         """Restore all that can be. After any failure it is not noted as finished (BACKUP-3)."""
         for part in self._plan.parts:
             progress.expect(part.amount.versions, part.amount.size)
-        self._lacks_files = bool(self.damaged)
-        whole = [part.scope.bucket for part in self._plan.parts if _is_whole(part.scope)]
+        self._backup_id = backup_id
+        whole = [part.scope.destination for part in self._plan.parts if _is_whole(part.scope)]
         if self._can_close and (whole or self._plan.everything):
             self._step("running", [])  # before anything is closed, so that the peers watch
             self._pulse.start()
@@ -188,6 +202,8 @@ class Restore:
                 self._accounts(AFTER_BUCKETS)
             if self._plan.everything and not self.tally.failed:
                 self._step("end", [], note={"backup": backup_id})
+            elif self._plan.everything and self._can_close and not self._passing:
+                self._step("stopped", [], note={"everything": True, "percent": 100})
         finally:
             self._pulse.end()
             if self._closed:
@@ -205,11 +221,11 @@ class Restore:
         for part in self._plan.parts:
             if isinstance(part.bucket, Described):
                 with suppress(Invalid):  # it is refused again in its turn, and named then
-                    self._ask_bucket("bucket", part.scope, part.bucket)
+                    self._ask_bucket("bucket", part, part.bucket)
         if not self._all_accounts(AFTER_CLOSING):
             return False
-        if not self.tally.failed:
-            self._step("accounts-done", [])
+        keys = (key.decode(errors="replace") for _, key, _ in map(key_of, self._unread))
+        self._step("accounts-done", [{"area": ACCOUNTS, "key": key, "state": {}} for key in keys])
         return True
 
     def _all_accounts(self, turns: Sequence[bytes]) -> bool:
@@ -232,7 +248,11 @@ class Restore:
                     Version(one, described, entry_of(described))
                     for one, described in self._described(batch, None)
                 ]
+                unread = {one.record.folder for one in batch} - {one.found.record.folder for one in versions}
+                self._unread = [*self._unread, *unread][:BATCH]
                 for version, outcome in self._ask(versions, step="account", dry=dry):
+                    if outcome.outcome == "restored":
+                        self._note_return(version.name)
                     if outcome.outcome == "left":
                         self.accounts_left += 1
                         self._doubt(f"{version.name} is not restored: {outcome.why}")
@@ -241,7 +261,7 @@ class Restore:
 
     def _bucket(self, part: Part, progress: Transfers, may_replace: bool) -> None:
         """It stays closed, and without its last settings, if another run may bring more versions."""
-        passing, flaws = self.tally.failed - self.damaged, self.tally.failed + self.doubts
+        passing, flaws = self._passing, self.tally.failed + self.doubts
         if not self._open(part, dry=False):
             progress.expect(-part.amount.versions, -part.amount.size)
             return
@@ -264,15 +284,15 @@ class Restore:
                     raise key.error
                 for version, outcome in zip(key.job, key.result or (), strict=True):
                     self._count(version, outcome, progress)
-        if isinstance(part.bucket, Described) and self.tally.failed - self.damaged == passing:
-            is_flawed = self._lacks_files or self.tally.failed + self.doubts > flaws
-            self._bucket_step("bucket-done", part.scope, part.bucket, dry=False, is_flawed=is_flawed)
+        if isinstance(part.bucket, Described) and self._passing == passing:
+            is_flawed = part.scope.bucket in self._plan.lost_areas or self.tally.failed + self.doubts > flaws
+            self._bucket_step("bucket-done", part, part.bucket, dry=False, is_flawed=is_flawed)
 
     def _open(self, part: Part, *, dry: bool) -> bool:
         """Make the bucket ready for its versions; return whether it is."""
         self._if_restored = ""
         if isinstance(part.bucket, Described):
-            return self._bucket_step("bucket", part.scope, part.bucket, dry=dry)
+            return self._bucket_step("bucket", part, part.bucket, dry=dry)
         if not isinstance(part.bucket, Damaged):
             self._fail(part.scope.bucket, part.bucket)
             return False
@@ -310,25 +330,31 @@ class Restore:
         return True
 
     def _ask_bucket(
-        self, step: str, scope: Scope, bucket: Described, *, dry: bool = False, is_flawed: bool = False
+        self, step: str, part: Part, bucket: Described, *, dry: bool = False, is_flawed: bool = False
     ) -> EntryResult:
+        scope = part.scope
         note = {"into": scope.into, "prefix": scope.below or scope.name, "everything": self._plan.everything}
         if self._plan.tenant:  # earlier peers refuse the field
             note["tenant"] = self._plan.tenant
         if _is_whole(scope) and self._can_close:
             note["close"] = True
-            note["claimed_us"] = self._claimed_us if self._plan.everything and not is_flawed else 0
+            if self._plan.is_as_everything(part):
+                note |= {"backup": self._backup_id, "at_us": self._plan.at_us or 0}
+                note["claimed_us"] = 0 if is_flawed else max(self._claimed_us, part.changed_us, 1)
         (outcome,) = self._step(step, [entry_of(bucket)], dry=dry, note=note)
+        if (step, outcome.outcome) == ("bucket", "restored"):
+            self._note_return(f"the bucket {scope.destination}")
         if outcome.is_closed != (scope.destination in self._closed):
             self._closed ^= {scope.destination}
             self._pulse.hurry()
         return outcome
 
     def _bucket_step(
-        self, step: str, scope: Scope, bucket: Described, *, dry: bool, is_flawed: bool = False
+        self, step: str, part: Part, bucket: Described, *, dry: bool, is_flawed: bool = False
     ) -> bool:
+        scope = part.scope
         try:
-            outcome = self._ask_bucket(step, scope, bucket, dry=dry, is_flawed=is_flawed)
+            outcome = self._ask_bucket(step, part, bucket, dry=dry, is_flawed=is_flawed)
         except AtollError as error:
             if not self._plan.everything:
                 raise
@@ -390,6 +416,10 @@ class Restore:
         self._done += VERSION_BYTES + size_of(version.found.record)
         moved = version.size if is_restored and sent else 0
         progress.expect(is_restored - 1, moved - size_of(version.found.record))
+        if outcome is KEPT:
+            if not self._is_tiring(KEPT.why):
+                self._doubt(f"{version.name}: {KEPT.why}")
+            return
         if isinstance(outcome, AtollError) or outcome.outcome not in ("restored", "there"):
             error = (
                 outcome if isinstance(outcome, AtollError) else Conflict(outcome.why or "it is still missing")
@@ -414,6 +444,8 @@ class Restore:
             progress.unchanged()
             return
         self.on_restored(version)
+        if version.entry["area"] not in self._closed:
+            self._note_return(version.name)
         self._note(self._if_restored)
         self._if_restored = ""
         if not sent:
@@ -488,7 +520,8 @@ class Restore:
                 versions[half:], step=step, dry=dry
             )
         if self._plan.spares_newer:
-            outcomes = [SPARED if outcome.is_older else outcome for outcome in outcomes]
+            spared = KEPT if self._plan.everything else SPARED
+            outcomes = [spared if outcome.is_older else outcome for outcome in outcomes]
         return list(zip(versions, outcomes, strict=True))
 
     def _step(self, step: str, entries: Sequence[dict[str, Any]], **more: Any) -> Sequence[EntryResult]:
@@ -532,14 +565,21 @@ class Restore:
         self.doubts += 1
         self._say(f"atoll: {text}")
 
+    def _note_return(self, name: str) -> None:
+        """The cluster cannot tell what was removed on purpose from what an earlier run did not bring."""
+        self._returned += 1
+        if self.is_repeated:
+            what = name if self._returned <= NAMED_MOST else "more"
+            self._note(f"{what} is restored now; if it was removed since the earlier run, remove it again")
+
     def _note(self, text: str) -> None:
         if text and (text in self._notes or len(self._notes) < NOTES_MOST):
             self._notes[text] += 1
 
 
 def _is_whole(scope: Scope) -> bool:
-    """Whether a bucket comes back as its clients know it."""
-    return not (scope.name or scope.into or scope.below)
+    """Whether all of a bucket comes back with its keys, under whatever name."""
+    return not (scope.name or scope.below)
 
 
 def _weight(part: Part) -> int:

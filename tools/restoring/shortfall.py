@@ -15,6 +15,7 @@ from tools.restoring.plan import MINUTE_US, Scope, label_of, listed, unrecorded,
 from tools.restoring.source import Source
 
 NAMED_MOST = 20
+MAX_ACCOUNTS = 100
 MISDATED_US = 60 * MINUTE_US
 _AREAS = {ACCOUNTS: "accounts", BUCKETS: "the settings of buckets"}
 
@@ -89,6 +90,8 @@ class Shortfall:
         """Folders that the restore itself names, for a content without a record."""
         self._counts = Counter[str]()
         self._misdated = 0
+        self.accounts: list[str] = []
+        """The first folders of accounts of which nothing is left."""
 
     def _take(self, found: Listed | Loss) -> None:
         if isinstance(found, Listed):
@@ -99,7 +102,9 @@ class Shortfall:
         elif self._wanted(found.line.folder) and found.line._replace(until_us=found.until_us).spans(
             self._at_us
         ):
-            self._counts[key_of(found.line.folder)[0]] += 1
+            self._counts[area := key_of(found.line.folder)[0]] += 1
+            if area == ACCOUNTS and found.vacant and len(self.accounts) < MAX_ACCOUNTS:
+                self.accounts.append(found.line.folder)
             if len(self._named) < NAMED_MOST and found.line.folder not in self._unrecorded:
                 self._named.append(text_of(found._replace(until_us=0)))
 
@@ -119,6 +124,10 @@ class Shortfall:
     @property
     def count(self) -> int:
         return self._counts.total()
+
+    @property
+    def areas(self) -> set[str]:
+        return set(self._counts)
 
     def lines(self) -> Iterator[str]:
         yield from (f"note: {text}" for text in limits_of(self._audit, self._at_us))

@@ -75,6 +75,7 @@ class Survey:
             )
         tell(shortfall.lines())
         self._lost = shortfall.count
+        self._plan.lost_areas, self._plan.lost_accounts = shortfall.areas, shortfall.accounts
         self._doubts += shortfall.doubts()
 
     def _doubt_pruning(self) -> None:

@@ -29,7 +29,8 @@ RESTORING: Final = "restoring"
 """The optional field of a bucket that a restore has made, until it has all its settings. A state has it if the
 bucket was closed, and so lacked objects."""
 RESTORED: Final = "restored"
-"""The optional field of a bucket that a restore of everything has completed: the backup's claim at that time."""
+"""The optional field of a bucket that a restore of everything has completed: the backup's claim at that time.
+0 if it has only made the bucket."""
 FORMER: Final = "former principals"
 """Among the rights of a restored bucket, as JSON: [its principals, the cluster and principals that they were made of]."""
 CLUSTER: Final = "principals of"

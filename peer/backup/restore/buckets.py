@@ -128,7 +128,8 @@ class BucketsRestore:
             if dry:
                 return Outcome("missing", wanted.note)
             encrypted = wanted.encrypted or (not everything and await self._encrypts_new())
-            bucket = await self._create(wanted, encrypted, close)
+            is_reserved = close and everything and RESTORING not in state["more"]
+            bucket = await self._create(wanted, encrypted, close, is_reserved)
         if claimed_us and (bucket.more or {}).get(RESTORED) == claimed_us:
             return Outcome("there", is_complete=True)
         await self._check_fit(bucket, wanted, name, tenant)
@@ -162,8 +163,10 @@ class BucketsRestore:
         destination: str = "",
         prefix: str = "",
         claimed_us: int = 0,
+        as_everything: bool = False,
     ) -> Outcome:
-        """Give a bucket that `before` has made the rest of its settings. Open it, unless only a `prefix` was restored."""
+        """Give a bucket that `before` has made the rest of its settings. Open it, unless only a `prefix` was restored.
+        One that a restore of everything has made is finished only `as_everything` would (BACKUP-7)."""
         wanted = await self._wanted(name, state, into, tenant)
         if dry:
             bucket = await self._find(wanted.record.name)
@@ -171,8 +174,12 @@ class BucketsRestore:
         bucket = await self._buckets.find(wanted.record.name, fresh=True)
         if destination not in ("", destination_of(bucket)):
             raise destination_changed(bucket.name)
-        if not wanted.has_made(bucket) or (bucket.is_closed and prefix):
+        is_reserved = RESTORED in (bucket.more or ()) and not as_everything
+        if not wanted.has_made(bucket) or (prefix and (bucket.is_closed or is_reserved)):
             return Outcome("there", is_closed=bucket.is_closed or UNSET)
+        if is_reserved:
+            why = "the unfinished restore of everything may bring other files or rights; repeat it to finish this bucket"
+            return Outcome("left", why, is_closed=bucket.is_closed or UNSET)
         if bucket.is_closed and RESTORING in state["more"]:
             return Outcome(
                 "left",
@@ -300,13 +307,14 @@ class BucketsRestore:
         except NotFound:
             return None
 
-    async def _create(self, wanted: Wanted, encrypted: bool, close: bool) -> Bucket:
+    async def _create(self, wanted: Wanted, encrypted: bool, close: bool, is_reserved: bool) -> Bucket:
         record = wanted.record
         more: dict[str, object] = {RESTORING: wanted.mark}
         more |= {LOCK: list(Default())} if LOCK in (record.more or {}) else {}
         more |= {TITLE.name: title} if (title := (record.more or {}).get(TITLE.name)) else {}
         more |= {COMPRESS: True} if record.compresses else {}
         more |= {CLOSED_FOR_RESTORE: True} if close else {}
+        more |= {RESTORED: 0} if is_reserved else {}
         if encrypted:
             await self._objects.keys.set_up()
         first = replace(record, more=more, versioning=record.versioning and ENABLED)

@@ -22,7 +22,7 @@ from peer.accounts.service import Accounts
 from peer.backup.catalog.accounts import TENANTS, USERS
 from peer.backup.catalog.buckets import closed_buckets
 from peer.backup.catalog.states import State, rows_in
-from peer.backup.records import ACCOUNTS_DONE, LEFT, BackupTable, Restored, Secrets, seal
+from peer.backup.records import ACCOUNTS_DONE, LEFT, SETTLED, BackupTable, Restored, Secrets, seal
 from peer.backup.restore.accounts import AccountsRestore
 from peer.backup.restore.buckets import BucketsRestore
 from peer.backup.restore.readers import Readers
@@ -76,18 +76,22 @@ class CatalogRestore:
         if step.step in ("running", "stopped", "accounts-done") and step.dry:
             return [Outcome("missing")]
         if step.step in ("running", "stopped"):
+            if note.percent == 100 and note.everything:
+                await self._mark(SETTLED)
             await self._table.set_pulse(note.percent, step.step == "running")
             return [Outcome("restored")]
         if step.step == "accounts-done":
-            await self._table.change_restored(
-                lambda now: (
-                    now._replace(more=(now.more or {}) | {ACCOUNTS_DONE: True}) if now else _not_begun()
-                )
-            )
+            await self._note_left(await self._begun(), step.entries, [Outcome("left")] * len(step.entries))
+            await self._mark(ACCOUNTS_DONE)
             return [Outcome("restored")]
         if step.step == "open":
             return [await self._buckets.open(note.into, dry=step.dry)]
         return await self._entries(step)
+
+    async def _mark(self, flag: str) -> None:
+        await self._table.change_restored(
+            lambda now: now._replace(more=(now.more or {}) | {flag: True}) if now else _not_begun()
+        )
 
     async def _entries(self, step: Step) -> list[Outcome]:
         note = step.note
@@ -96,7 +100,7 @@ class CatalogRestore:
         if step.step == "account":
             take = partial(self._account, begun=begun)
         elif step.step == "bucket":
-            restored = await self._table.restored() if note.claimed_us else None
+            restored = await self._table.restored() if note.claimed_us and note.everything else None
             take = partial(
                 self._buckets.before,
                 into=note.into,
@@ -108,8 +112,11 @@ class CatalogRestore:
                 tenant=note.tenant,
             )
         else:
+            restored = await self._table.restored() if note.backup else None
             take = partial(
                 self._buckets.after,
+                as_everything=note.everything
+                or (restored is not None and restored[:2] == (note.backup, note.at_us)),
                 into=note.into,
                 dry=step.dry,
                 tenant=note.tenant,

@@ -32,7 +32,8 @@ class Note(Struct):
     """What a step needs besides its entries."""
 
     backup: Annotated[str, Meta(max_length=100)] = ""
-    """begin, end: the id in the target's marker."""
+    """begin, end: the id in the target's marker. bucket-done, with `at_us`: the bucket is as that restore of
+    everything would leave it."""
     at_us: Annotated[int, Meta(ge=0, le=2**57)] = 0
     """begin: the time that is restored; 0 for the newest state."""
     salt: Annotated[str, Meta(max_length=256)] = ""
@@ -46,7 +47,7 @@ class Note(Struct):
     prefix: str = ""
     """bucket: how the keys begin that it is to take."""
     everything: bool = False
-    """bucket: whether all of the backup is being restored."""
+    """bucket, bucket-done: whether all of the backup is being restored."""
     source: str = ""
     """readers: the key or folder that `prefix` replaces."""
     tenant: Annotated[str, Meta(max_length=200)] = ""
@@ -59,7 +60,7 @@ class Note(Struct):
     claimed_us: Annotated[int, Meta(ge=0, le=2**62)] = 0
     """The backup's last claim. bucket-done: the bucket lacks nothing of it. bucket: see `is_complete`."""
     percent: Annotated[int, Meta(ge=0, le=100)] = 0
-    """running: how much is done."""
+    """running: how much is done. stopped: 100 if a restore of everything lacks only what is lost for good."""
 
 
 class Step(Struct):
@@ -84,7 +85,7 @@ class Step(Struct):
     mend: as version, but it only stores the bytes of a version that is there anew. readers: changes nothing, and
     has one outcome; its entries are a bucket, with an empty state if that is lost, and links. running, stopped: tell status
     of the restore, at least once a minute. open: opens the closed bucket `into` as it is. accounts-done: a further run
-    brings back no account or link that is removed from now on."""
+    brings back no account or link that is removed from now on; its entries are those that could not be read."""
     entries: Annotated[list[Entry], Meta(max_length=ENTRIES_MOST)] = []
     dry: bool = False
     """Only say what it would do."""

@@ -67,7 +67,7 @@ class RestoreWatch:
         pulse = await self._table.pulse() or Pulse()
         is_recent = self._env.now() - self._pulsed_s < SILENT_S
         closed = await closed_buckets(self._replica)
-        if not closed and not await self._has_only_begun():
+        if not closed and not await self._is_unfinished():
             self.report = None
             return is_recent
         self.report = RestoreReport(
@@ -78,6 +78,8 @@ class RestoreWatch:
         )
         return True
 
-    async def _has_only_begun(self) -> bool:
+    async def _is_unfinished(self) -> bool:
         restored = await self._table.restored()
-        return restored is not None and not restored.complete and not (await self._buckets.page("", 1))[0]
+        if restored is None or restored.complete:
+            return False
+        return restored.is_filling or not (await self._buckets.page("", 1))[0]

@@ -110,6 +110,36 @@ def new(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[tuple[Clust
         yield world, client, atoll
 
 
+@pytest.mark.slow
+def test_a_restore_by_name_finishes_only_a_covered_bucket(
+    lost: Target, new, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    world, client, atoll = new
+
+    def cut(*_: object) -> None:
+        raise AtollError("cut")
+
+    with monkeypatch.context() as patch:
+        patch.setattr("tools.restoring.sending.Restore._bucket", cut)
+        atoll(*lost.restore, "--yes")
+    assert atoll(*lost.restore, "calm").code == 0 and objects(world, "calm") == FILES
+    client.delete("calm", "old/moved.bin")
+    for bucket in ("plain", "versions"):
+        ran = atoll(*lost.restore, bucket, "--yes")
+        assert ran.code and "restore of everything" in ran.err, ran.err
+    for bucket in ("plain", "versions", "reused-recovered-1"):
+        assert world.call("GET", f"/v1/buckets/{bucket}/objects").status == 503
+    atoll("bucket", "set", "plain", "--open", "--yes")
+    assert (
+        atoll(*lost.restore, "plain", "--yes").code and not atoll(*lost.restore, "plain/old/", "--yes").code
+    )
+    assert "the restore is finished" in atoll(*lost.restore, "--yes").err
+    assert survey_bucket(s3_of(world), "plain")["plain?policy"] == "NoSuchBucketPolicy"
+    assert objects(world, "versions") == FILES and [
+        len(objects(world, name)) for name in ("plain", "calm")
+    ] == [3, 1]
+
+
 def test_moved_files_come_back_and_no_late_grant_shows_them(lost: Target, new) -> None:
     world, client, atoll = new
     asked = atoll(*lost.restore)

@@ -434,6 +434,7 @@ def under_way(made: Made, client: Client, home: Path, into: str) -> Iterator[sub
 
     def has_some() -> bool:
         with suppress(NotFound):
+            client.restore_step("open", [], note={"into": into})
             return len(client.list_page(into, limit=3).objects) == 3
         return False
 

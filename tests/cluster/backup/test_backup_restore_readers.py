@@ -210,6 +210,7 @@ def test_it_stops_if_the_bucket_becomes_somebody_elses_meanwhile(
     bucket, describe = f"midway-{how}", Source.describe
 
     def change() -> None:
+        made.root.restore_step("open", [], note={"into": bucket})
         if how == "recreated":
             made.ann.delete_bucket(bucket)
             made.ben.create_bucket(bucket, shards=1)

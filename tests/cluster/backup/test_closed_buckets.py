@@ -19,7 +19,7 @@ import pytest
 from botocore.exceptions import ClientError
 
 from peer.client import Client
-from peer.errors import Conflict
+from peer.errors import Conflict, Invalid
 from tests.support.backup.drills import PASSWORD, Target, backed_up, claimed_at_target, s3_of, site, succeed
 from tests.support.cli.runner import Atoll
 from tests.support.cluster.world import PATIENCE_S, ClusterWorld
@@ -199,7 +199,9 @@ def test_sync_deletes_nothing_and_opening_permits_no_takeover(
 
     assert atoll("bucket", "set", "docs", "--open").code == 6 and listing_status(world) == 503
     assert atoll("bucket", "set", "docs", "--open", "--yes").code == 0 and listing_status(world) == 200
-    wait_for_status(world)
+    wait_until(
+        lambda: "stopped, with no bucket closed" in str(world.json_of("/v1/cluster")), "status still warns"
+    )
     assert "first restore all of it" in atoll(*lost.target.add, "--confirm").err
     with world.client() as client:
         (link,) = (link for link in client.shares() if link.bucket == "small")
@@ -219,6 +221,59 @@ def test_a_permanent_loss_is_named_by_each_run_and_keeps_nothing_closed(
     for _ in range(2):
         ran = atoll(*replace(lost.target, address=str(copy)).restore)
         assert ran.code == 7 and "docs/z" in ran.err and listing_status(world) == 200
+
+
+@pytest.mark.slow
+def test_a_further_run_from_a_damaged_target_undoes_nothing_unsaid(
+    lost: Lost, world: ClusterWorld, atoll: Atoll, tmp_path: Path
+) -> None:
+    copy = Path(shutil.copytree(lost.target.address, tmp_path / "copy"))
+    shutil.rmtree(copy / "docs/z@")
+    gone, spoilt, *_ = (path for path in (copy / ".accounts/4").rglob("*") if path.is_file())
+    gone.unlink()
+    spoilt.write_bytes(bytes(spoilt.stat().st_size))
+    damaged = replace(lost.target, address=str(copy))
+    assert "of its inventory" in atoll(*damaged.restore).err
+    wait_for_status(world)
+    with world.client() as client:
+        client.revoke_access_key(lost.ann[0])
+        client.put("docs", "a", b"new")
+        for target in (damaged, lost.target):
+            client.delete("docs", "b")
+            client.delete("small", "b")
+            ran = atoll(*target.restore, "--yes")
+            assert (
+                ran.code == 7 and "docs/a: it was written" in ran.err and "docs/b is restored now" in ran.err
+            )
+            assert client.get("docs", "a").read() == b"new" and not client.access_keys(user="ann")
+            assert [entry.key for entry in client.list("small")] == ["a"]
+        assert "the restore is finished" in ran.err and "1 record of accounts, named" in ran.err, ran.err
+        assert "1 object would be replaced" in atoll(*lost.target.restore, "--yes").err
+
+
+@pytest.mark.slow
+def test_a_refused_version_keeps_nothing_closed(
+    lost: Lost, world: ClusterWorld, atoll: Atoll, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    send = Client.restore_step
+
+    def step(client: Client, kind: str, entries: Any, **more: Any) -> Any:
+        if any(entry["key"] == "z" for entry in entries):
+            raise Invalid("unfit")
+        return send(client, kind, entries, **more)
+
+    monkeypatch.setattr(Client, "restore_step", step)
+    ran = atoll(*lost.target.restore)
+    assert ran.code == 7 and "docs/z" in ran.err and listing_status(world) == 200
+    wait_for_status(world)
+
+
+@pytest.mark.slow
+def test_a_copy_is_closed_too(lost: Lost, world: ClusterWorld, atoll: Atoll) -> None:
+    restore = (*lost.target.restore, "docs", "--into", "copy")
+    with cut_at("copy/z"):
+        assert atoll(*restore).code and listing_status(world, "copy") == 503
+    assert atoll(*restore).code == 0 and listing_status(world, "copy") == 200
 
 
 @pytest.mark.slow
@@ -245,7 +300,10 @@ def test_a_removed_bucket_comes_back_closed_and_its_backup_is_not_complete(
         assert "count the rest as deleted" in atoll(*target.add, "--confirm").err
         newest = atoll(*target.restore, "docs")
         assert newest.code and "earlier --at" in newest.err and listing_status(world) == 503
-        assert atoll(*target.restore, "docs", "--into", "other").code == 7
+        assert (
+            atoll(*target.restore, "docs", "--into", "other").code and listing_status(world, "other") == 503
+        )
+        assert atoll(*restore, "--into", "other").code == 0
         assert atoll(*restore).code == 0
         assert [entry.key for entry in client.list("docs")] == DOCS
         assert atoll("backup", "status", "--wait").code == 0
