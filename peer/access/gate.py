@@ -400,7 +400,7 @@ class Gate:
             bucket, rights = await self.look(ask.bucket, fresh=fresh)
         else:
             bucket, rights = await self.reach(ask.principal, ask.bucket, ask.facts, fresh=fresh)
-        if bucket.is_closed:  # BUCKET-5; before its rights, which allow nothing yet
+        if bucket.is_closed:  # BUCKET-6; before its rights, which allow nothing yet
             if fresh:
                 raise BucketClosed
             return await self._judged(ask, fresh=True)

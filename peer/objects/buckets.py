@@ -11,7 +11,7 @@ BUCKET-3  A setting that every request must obey, such as whether versions are k
     peer that reads the new record raises all gates to it before it acts by the new setting. So no shard takes writes by
     both settings.
 BUCKET-4  A bucket belongs to one tenant, and no other tenant finds it. Its tenant is a setting as in BUCKET-3.
-BUCKET-5  No client uses the objects or settings of a bucket that a restore has created **closed**: it would take what is
+BUCKET-6  No client uses the objects or settings of a bucket that a restore has created **closed**: it would take what is
     missing for deleted. An open bucket is never closed, so only a cached record that says "closed" can be wrong.
 
 The buckets of a tenant are listed by an index, with one row for each bucket. The row is written before the bucket's own
@@ -72,7 +72,7 @@ class BucketChanged(Unavailable):
 
 
 class BucketClosed(Unavailable):
-    """BUCKET-5. Guests of links get it too, so it names no bucket."""
+    """BUCKET-6. Guests of links get it too, so it names no bucket."""
 
     code = "BucketRestoring"
 

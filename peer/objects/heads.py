@@ -57,7 +57,7 @@ PAIRED, BATCH, FOREIGN, RESTORED, CUSTOMER = "paired", "batch", "foreign", "rest
 LIMITS = "limits"
 """The optional field of a bucket that says what it may hold: bytes and objects, 0 for no limit."""
 CLOSED_FOR_RESTORE = "closed"
-"""The optional field of a bucket that clients must not use yet (BUCKET-5): true."""
+"""The optional field of a bucket that clients must not use yet (BUCKET-6): true."""
 COMPRESS = "compress"
 """The optional field of a bucket whose new chunks are compressed: true."""
 NULL = "null"

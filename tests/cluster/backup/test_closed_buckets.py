@@ -1,4 +1,4 @@
-"""A bucket answers 503 until its restore is complete (BUCKET-5), and status says so."""
+"""A bucket answers 503 until its restore is complete (BUCKET-6), and status says so."""
 
 from __future__ import annotations
 
