@@ -35,7 +35,9 @@ WORDS: Final = {
     "degraded": "the cluster is degraded",
 }
 """By code, the worst first."""
-OF_REASONS: Final = frozenset({"disk_read_only", "requests_failing", "disk_full", "link_down", "cut_off"})
+OF_REASONS: Final = frozenset(
+    {"disk_read_only", "requests_failing", "disk_full", "link_down", "cut_off", "restore_stopped"}
+)
 """These are news also in a cluster that is degraded already."""
 SPACE: Final = {"filling": FILLING, "nearly_full": NEARLY_FULL}
 SLACK: Final = 0.03
@@ -64,7 +66,6 @@ def faults_in(cluster: Cluster, snapshot: Snapshot, told: Collection[str]) -> se
         return found | {fault for fault in told if fault.partition(" ")[0] not in ("down", "disk")}
     found |= OF_REASONS.intersection(one["code"] for one in cluster["reasons"])
     found |= {f"{one['code']} {backup.name}" for backup in snapshot.backups for one in backup.troubles()}
-    found |= {"restore_stopped"}.intersection(one["code"] for one in cluster["warnings"])
     # Status does not call a backup late while it stands still, but it has not caught up.
     stopped = (backup for backup in snapshot.backups if backup.state in ("failing", "held"))
     found |= {f"backup_late {backup.name}" for backup in stopped}.intersection(told)

@@ -8,13 +8,14 @@ from peer.reports.records import Reason
 from peer.status.members import Snapshot
 
 
-def warnings(snapshot: Snapshot) -> list[Reason]:
-    if (report := _report(snapshot)) is None:
+def conditions(snapshot: Snapshot, *, runs: bool) -> list[Reason]:
+    """A restore that runs is a warning. One that has stopped is a reason."""
+    if (report := _report(snapshot)) is None or report["runs"] != runs:
         return []
     if not report["closed"] and snapshot.backups:  # the way out if the former target is gone
         return []
     closed = f"{counted(report['closed'], 'bucket')} closed" if report["closed"] else "no bucket closed"
-    if report["runs"]:
+    if runs:
         return [{"code": "restoring", "message": f"a restore is {report['percent']} % done, with {closed}"}]
     return [{"code": "restore_stopped", "message": f"a restore has stopped, with {closed}"}]
 

@@ -291,7 +291,7 @@ STORIES: list[tuple[dict[str, str], list[str]]] = [
     (backup("late", "900+300x40"), ["AtollBackupLate"]),
     (backup("failing", "86400+300x40"), ["AtollBackupFailing", "AtollBackupStale"]),
     ({'atoll_backup_behind_seconds{backup="a"}': "3+0x10"}, ["AtollBackupRemoved"]),
-    (conditions("warning", "restore_stopped"), ["AtollRestoreStopped"]),
+    (conditions("reason", "restore_stopped"), ["AtollRestoreStopped"]),
     (conditions("warning", "backup_held", "backup_damaged"), ["AtollBackupDamaged", "AtollBackupHeld"]),
 ]
 """Series with a sample every five minutes, and the alerts that fire after three hours."""

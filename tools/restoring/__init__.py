@@ -11,6 +11,7 @@ plan       which buckets and keys are meant, how much they hold, and what is dou
 removals   the versions of one key that are sent, with those that may only have been renamed
 grants     leaves out the access that may have overtaken a removal
 lag        what is said and asked about these two
+deleting   deletes what did not exist at the restored time: `--delete`
 readers    says who can read the destination
 shares     says what to share again, if the bucket had been removed
 pulse      tells the cluster's status how far it is

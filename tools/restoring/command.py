@@ -21,6 +21,7 @@ from tools.clikit.exits import DONE, PARTLY
 from tools.clikit.output import Records, clean, count_text, size_text
 from tools.clikit.progress import Steps, Transfers
 from tools.clikit.session import confirm, note
+from tools.restoring.deleting import delete_later
 from tools.restoring.lag import Lag, missing_renames
 from tools.restoring.plan import (
     TOO_LATE,
@@ -67,8 +68,23 @@ class Command(Survey):
         reach += ["--local"] if is_local(source.address.endpoint) else []
         self._take_over = shlex.join(["atoll", "backup", "add", "NAME", *reach, *how, "--confirm"])
 
-    def run(self, client: Client, jobs: int, dry_run: bool) -> int:
-        """Restore, or only list; return the exit code."""
+    def run(self, client: Client, jobs: int, dry_run: bool, delete: bool = False) -> int:
+        """Restore, or only list; return the exit code. `delete`: after a success, delete the later objects."""
+        later = (
+            delete_later(self._plan, client, dry=True, names_all=dry_run)
+            if delete and self._plan.parts
+            else 0
+        )
+        if later and not dry_run:
+            confirm(f"Delete {count_text(later, 'object')}?")
+        code = self._restore(client, jobs, dry_run)
+        if later and code != DONE:
+            note("nothing is deleted, because of what is said above")
+        elif later and not dry_run:
+            delete_later(self._plan, client, dry=False)
+        return code
+
+    def _restore(self, client: Client, jobs: int, dry_run: bool) -> int:
         if not (self._plan.everything or self._plan.parts):  # the target has lost all that was named
             tell(self._warnings())
             return PARTLY

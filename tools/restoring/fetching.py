@@ -17,7 +17,7 @@ from tools.clikit.exits import PARTLY
 from tools.clikit.localtree import LocalTree, Unmappable, parts_of
 from tools.clikit.output import Records
 from tools.clikit.parallel import Tally, run_parallel
-from tools.clikit.progress import Transfers
+from tools.clikit.progress import Item, Transfers
 from tools.restoring.browsing import JOBS, Reading
 from tools.restoring.history import History
 from tools.restoring.lag import missing_renames
@@ -68,8 +68,9 @@ class Fetching(Reading):
                     self._save(record, described, tree, [target.name], progress)
                     _tell_written(records, scope.bucket, scope.name, target)
             else:
-                self._write(record, described, target, progress)
-                target.flush()
+                with progress.begin(scope.name, described.size) as item:
+                    self._write(record, described, target, item)
+                    target.flush()
         progress.summary(more=f" to the local file {target.absolute()}" if isinstance(target, Path) else "")
         return self._end()
 
@@ -142,17 +143,15 @@ class Fetching(Reading):
     ) -> None:
         part = tree.create(parts)
         try:
-            self._write(record, described, part.file, progress)
-            stored_s = described.state.get("modified_us", record.time_us) // 10**6
-            part.commit(modified_ns(described.state.get("metadata", {}), stored_s * 10**9))
+            with progress.begin(described.key.decode(), described.size) as item:
+                self._write(record, described, part.file, item)
+                stored_s = described.state.get("modified_us", record.time_us) // 10**6
+                part.commit(modified_ns(described.state.get("metadata", {}), stored_s * 10**9))
         finally:
             part.discard()
 
-    def _write(self, record: Record, described: Described, file: BinaryIO, progress: Transfers) -> None:
-        with (
-            progress.begin(described.key.decode(), described.size) as item,
-            closing(self._source.content(record, described)) as blocks,
-        ):
+    def _write(self, record: Record, described: Described, file: BinaryIO, item: Item) -> None:
+        with closing(self._source.content(record, described)) as blocks:
             for block in blocks:
                 write_all(file, memoryview(block))
                 item.moved(len(block))

@@ -11,7 +11,7 @@ from tools.clikit.exits import UnsafeRefusal
 from tools.clikit.output import count_text
 from tools.clikit.session import can_ask, confirm
 from tools.restoring.grants import LateGrants
-from tools.restoring.plan import MINUTE_US, Part, Plan, at_option, listed, sibling_of, when
+from tools.restoring.plan import MINUTE_US, Part, Plan, at_option, listed, when
 
 MAX_BUCKETS = 10
 MAX_GRANTS = 100
@@ -33,7 +33,7 @@ class Lag:
 
     def names(self) -> Iterator[str]:
         for part in self._recovering:
-            yield from (f"  recovered: {name}" for name in part.removed_names)
+            yield from (f"  to recover: {name}" for name in part.removed_names)
             if more := part.removed - len(part.removed_names):
                 yield f"  and {more:,} more in {part.scope.bucket}; --dry-run lists all"
 
@@ -85,7 +85,8 @@ class Lag:
             try:
                 if bucket in self._grants.shared or kept:
                     confirm(
-                        f"Others may be able to read {bucket}. Recover {count_text(part.removed, 'file')} there?"
+                        f"A share, link, policy or new account may show {bucket} to others."
+                        f" Recover {count_text(part.removed, 'file')} there?"
                     )
             except UnsafeRefusal:
                 if not can_ask():
@@ -103,21 +104,23 @@ class Lag:
             bucket = part.scope.bucket
             exact_us = self._plan.cover.exact_for(bucket)
             if exact_us >= max(self._first_us, part.created_us) and not part.scope.into:
-                copy = sibling_of(bucket, f"exact-{exact_us // 10**6}")
-                restore = ["atoll", "backup", "restore", bucket, *at_option(exact_us).split(), "--into", copy]
-                sync = ["atoll", "sync", "--delete", "--checksum", f"atoll://{copy}", f"atoll://{bucket}"]
-                yield f"if the files of {bucket} belong together, fetch its state of {when(exact_us)}:"
+                restore = ["atoll", "backup", "restore", bucket, *at_option(exact_us).split(), "--delete"]
+                yield f"if the files of {bucket} belong together, put it back to {when(exact_us)}, before anything uses it:"
                 yield f"  {shlex.join([*restore, *self._reading, *self._cluster])}"
-                yield f"  if that succeeds, replace all of {bucket} with it, as its owner; later changes are lost:"
-                yield f"  {shlex.join([*sync, *self._cluster])}"
 
 
 def missing_renames(plan: Plan) -> Iterator[str]:
     """The note for a restore of a part, which recovers nothing."""
+    at = at_option(max(plan.covered_us, plan.first_us))
     for part in plan.parts:
         if part.removed and part.scope.folder:
             yield (
                 f"the backup may lack the new names of files that were renamed after {when(plan.covered_us)}. Deleted"
                 f" or replaced since: {count_text(part.removed, 'file')}, such as {part.removed_names[0]}; for the state"
-                f" before, give {at_option(max(plan.covered_us, plan.first_us))}"
+                f" before, give {at}"
+            )
+        elif part.scope.folder and part.changed_us > plan.covered_us:
+            yield (
+                f"the backup was still copying {part.scope}, so files that were stored or moved there after"
+                f" {when(plan.covered_us)} may be missing; moved ones have their old names {at}"
             )

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import json
+from contextlib import suppress
 from functools import partial
 from typing import Final
 
 from peer.access.actions import Action
+from peer.accounts.tables import in_batches
 from peer.api.arguments import check_again_if_slow, decode
 from peer.api.context import Call
 from peer.api.declare import Raw, route
@@ -19,6 +21,9 @@ from peer.base.documents import parse_json
 from peer.base.tasks import cancel_all
 from peer.errors import Invalid, NotFound, invalid_argument
 from peer.http.bodies import Body
+from peer.objects.conditions import Conditions
+from peer.objects.encryption.customer import STORED
+from peer.objects.heads import version_at
 from peer.objects.names import check_bucket_name, check_key
 from peer.objects.versions.from_backup import Content, Saved
 
@@ -46,9 +51,12 @@ async def restore(call: Call) -> Outcomes:
         await check_again_if_slow(call, began_s)
         _audit(call, step)
         with call.permit.everywhere():
-            outcomes = await (
-                _versions(call, step, rest) if step.step in ("version", "mend") else _catalog(call, step)
-            )
+            if step.step in ("version", "mend"):
+                outcomes = await _versions(call, step, rest)
+            elif step.step == "delete":
+                outcomes = await in_batches(partial(_delete, call, step.dry), step.entries)
+            else:
+                outcomes = await _catalog(call, step)
         while await rest.read():  # a client reads no answer before it has sent all
             pass
         return Outcomes(outcomes)
@@ -60,6 +68,9 @@ def _audit(call: Call, step: Step) -> None:
         return
     if step.step == "begin":
         call.audit("backup.restore", step.note.about[:200])
+    elif step.step == "delete" and step.entries:
+        call.audit("backup.restore", step.entries[0].area[:200])
+        call.audit_detail = "deletes later objects"
     elif step.step == "open":
         call.audit("bucket.change", step.note.into[:200])
         call.audit_detail = "opened before its restore was complete"
@@ -131,6 +142,19 @@ async def _version(
             outcome.is_older = True
         return outcome
     return Outcome("restored" if result.wrote else "there", result.why, replaces=result.replaces)
+
+
+async def _delete(call: Call, dry: bool, entry: Entry) -> Outcome:
+    """Delete a key's object if it is this very version."""
+    name = entry.area, entry.key.encode()
+    with suppress(NotFound):
+        head = (await call.objects.find(*name, customer=STORED)).head
+        if version_at(head.place) == entry.version:
+            if dry:
+                return Outcome("missing")
+            await call.objects.delete(*name, Conditions(judged=head))
+            return Outcome("restored")
+    return Outcome("there")
 
 
 class _Rest:

@@ -80,8 +80,10 @@ class Step(Struct):
         "stopped",
         "accounts-done",
         "open",
+        "delete",
     ]
-    """shares: changes nothing; its entry is a bucket.
+    """delete: deletes each entry's object if it is that version; there: it is not.
+    shares: changes nothing; its entry is a bucket.
     mend: as version, but it only stores the bytes of a version that is there anew. readers: changes nothing, and
     has one outcome; its entries are a bucket, with an empty state if that is lost, and links. running, stopped: tell status
     of the restore, at least once a minute. open: opens the closed bucket `into` as it is. accounts-done: a further run

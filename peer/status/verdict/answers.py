@@ -38,7 +38,7 @@ MOVING: Final = frozenset(
 """Health codes of a cluster that is repairing or moving data by itself."""
 RESTORES: Final[dict[str, tuple[str, Look]]] = {
     "restoring": ("Restoring from a backup", MIND),
-    "restore_stopped": ("A restore has stopped", ACT),
+    "restore_stopped": ("Not all is restored", ACT),
 }
 """The titles for an unfinished restore, by health code."""
 TOO_FEW: Final = frozenset({"too_few_peers", "seats_vacant"})
@@ -280,7 +280,9 @@ def _failing(cluster: ClusterFacts) -> list[Reason]:
 
 
 def _restore(cluster: ClusterFacts) -> Reason | None:
-    return next((one for one in cluster.get("warnings", []) if one["code"] in RESTORES), None)
+    return next(
+        (one for one in (*cluster["reasons"], *cluster.get("warnings", [])) if one["code"] in RESTORES), None
+    )
 
 
 def _said(cluster: ClusterFacts, code: str) -> str:
@@ -540,7 +542,7 @@ def _machine(cluster: ClusterFacts, machines: Machines) -> Answer:
 def _whole(cluster: ClusterFacts, hangs: Sequence[Reason]) -> Answer:
     """The answer to "When is repair done?": "Now", the estimated time, or "Not yet" with what the cluster waits for."""
     question, redundancy, down = "When is repair done?", cluster["redundancy"], _down(cluster)
-    if redundancy["whole"] and cluster["reasons"] == _failing(cluster):
+    if redundancy["whole"] and _codes(cluster["reasons"]) <= {"requests_failing", *RESTORES}:
         return _answer(question, "Now", "nothing waits for repair", FINE)
     if _damaged(cluster):
         return _answer(

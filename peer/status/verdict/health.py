@@ -132,8 +132,9 @@ def verdict(snapshot: Snapshot, partitions: Partitions, not_ready: Iterable[str]
         counts, tolerates, stranded = _within_reach(snapshot, partitions, coded)
         reasons = links.cut_links(snapshot) + links.stranded(snapshot, stranded if majority else ()) + reasons
     reasons += [{"code": "not_ready", "message": f"this peer is not ready: {why}"} for why in not_ready]
+    reasons += restores.conditions(snapshot, runs=False)
     word: Verdict = "unavailable" if counts["unavailable"] else "degraded" if reasons else "healthy"
-    warnings = restores.warnings(snapshot)
+    warnings = restores.conditions(snapshot, runs=True)
     warnings += [] if _lacks_peers(snapshot) else snapshot.disks.warnings()
     warnings += warnings_of(snapshot.reports) + _clocks(snapshot) + links.lossy_links(snapshot)
     warnings += [one for backup in snapshot.backups for one in backup.warnings()]

@@ -30,6 +30,7 @@ from tests.support.s3.programs import restic
 from tests.support.waiting import wait_until
 
 FILES = {name: random.Random(name).randbytes(900_000) for name in ("old/moved.bin", "old/taken.bin")}
+LATER = {"later/index": b"later", "edited": b"later"}
 PUBLIC = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::plain/*"}
 
 
@@ -44,8 +45,8 @@ def timeless(files: dict[str, bytes]) -> dict[str, bytes]:
 
 
 def way_back(printed: str, bucket: str) -> list[list[str]]:
-    lines = printed.partition(f"if the files of {bucket} belong together")[2].splitlines()[1:4:2]
-    return [shlex.split(line)[1:] for line in lines]
+    lines = printed.partition(f"if the files of {bucket} belong together")[2].splitlines()[1:2]
+    return [[*shlex.split(line)[1:], "--yes"] for line in lines]
 
 
 @pytest.fixture(scope="module")
@@ -86,6 +87,9 @@ def lost(tmp_path_factory: pytest.TempPathFactory) -> Target:
                         client.put(bucket, key, b"another")
                     else:
                         client.delete(bucket, key)
+        for key, data in LATER.items():
+            with copied(f"plain/{key}@"):
+                client.put("plain", key, data)
         with copied(".buckets/gone@"), copied(".buckets/reused@"):
             client.delete_bucket("gone")
             client.delete_bucket("reused")
@@ -137,7 +141,7 @@ def test_a_restore_by_name_finishes_only_a_covered_bucket(
     assert survey_bucket(s3_of(world), "plain")["plain?policy"] == "NoSuchBucketPolicy"
     assert objects(world, "versions") == FILES and [
         len(objects(world, name)) for name in ("plain", "calm")
-    ] == [3, 1]
+    ] == [5, 1]
 
 
 def test_moved_files_come_back_and_no_late_grant_shows_them(lost: Target, new) -> None:
@@ -145,7 +149,7 @@ def test_moved_files_come_back_and_no_late_grant_shows_them(lost: Target, new) -
     asked = atoll(*lost.restore)
     assert asked.code == 6 and "Recover 2 files there?" in asked.err and not client.buckets()
     assert (
-        "recovered: versions/old/moved.bin" in asked.err
+        "to recover: versions/old/moved.bin" in asked.err
         and "changes of gone, plain, reused, versions," in asked.err
     )
 
@@ -153,7 +157,7 @@ def test_moved_files_come_back_and_no_late_grant_shows_them(lost: Target, new) -
         ran = atoll(*lost.restore, "--yes")
         assert ran.code == 7 and "the restore is finished" in ran.err, ran.err
         aside = {"old/taken.bin": b"another", "old/taken (recovered).bin": FILES["old/taken.bin"]}
-        assert timeless(objects(world, "plain")) == FILES | aside
+        assert timeless(objects(world, "plain")) == FILES | LATER | aside
         assert all(
             objects(world, bucket) == FILES for bucket in ("versions", "gone", "reused-recovered-1", "calm")
         )
@@ -164,8 +168,14 @@ def test_moved_files_come_back_and_no_late_grant_shows_them(lost: Target, new) -
     assert survey_bucket(s3_of(world), "plain")["plain?policy"] == "NoSuchBucketPolicy"
     assert not client.access_keys(user="ben")
 
-    assert [atoll(*command).code for command in way_back(ran.err, "plain")] == [0, 0]
-    assert objects(world, "plain") == FILES
+    client.put("plain", "edited", b"since")
+    (command,) = way_back(ran.err, "plain")
+    assert "Delete 2 objects?" in atoll(*command[:-1]).err and len(objects(world, "plain")) == 5
+    client.create_tenant("full", max_bytes=1)
+    client.change_bucket("plain", tenant="full")
+    assert atoll(*command).code == 6 and atoll(*command, "--tenant", "full").code == 0
+    client.change_bucket("plain", tenant="operators")
+    assert objects(world, "plain") == FILES | {"edited": b"since"}
 
 
 @pytest.mark.slow
@@ -174,11 +184,13 @@ def test_the_named_time_gives_the_state_before(lost: Target, new) -> None:
     at = re.search(r"everything fits is --at (\S+)", atoll(*lost.restore, "--dry-run").err)[1]
     assert atoll(*lost.restore, "--at", at).code == 0
     assert all(objects(world, bucket) == FILES for bucket in ("plain", "versions", "gone", "reused"))
+    half = atoll("backup", "get", "plain/later/", "half", *lost.restore[2:])
+    assert half.code == 7 and "still copying plain/later/" in half.err
     part = atoll(*lost.restore, "plain", "--into", "part")
     assert (
         part.code == 0
         and "such as plain/old/" in part.err
-        and objects(world, "part") == {"old/taken.bin": b"another"}
+        and objects(world, "part") == LATER | {"old/taken.bin": b"another"}
     )
 
 

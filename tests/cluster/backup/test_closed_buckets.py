@@ -102,7 +102,8 @@ def cut_at(name: str, before: Callable[[], object] = lambda: None) -> Iterator[N
 
 def wait_for_status(world: ClusterWorld, *codes: str, peer: int = 0) -> None:
     def shown() -> tuple[str, ...]:
-        warnings = world.json_of("/v1/cluster", peer=peer)["warnings"]
+        cluster = world.json_of("/v1/cluster", peer=peer)
+        warnings = cluster["reasons"] + cluster["warnings"]
         return tuple(warning["code"] for warning in warnings if warning["code"].startswith("restor"))
 
     wait_until(lambda: shown() == codes, f"status shows {codes}", 120.0)

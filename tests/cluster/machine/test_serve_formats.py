@@ -262,7 +262,7 @@ def test_a_disk_of_format_level_14_keeps_a_bucket_closed(tmp_path: Path) -> None
         machine.start().wait_ready()
         assert machine.call("GET", "/v1/buckets/home/objects").json["error"]["code"] == "BucketRestoring"
         wait_until(
-            lambda: "restore_stopped" in str(machine.json_of("/v1/cluster")["warnings"]), "status warns"
+            lambda: "restore_stopped" in str(machine.json_of("/v1/cluster")["reasons"]), "status says so"
         )
         with world.client() as client:
             client.restore_step("bucket-done", [closed_fixture.HOME])

@@ -95,7 +95,7 @@ def test_a_restore_is_told_once_it_stops_and_without_its_buckets() -> None:
     assert not cluster.message().begun
     cluster.more["restore"] = restore | {"runs": False}
     message = cluster.message()
-    assert message.begun == ["restore_stopped"] and "secret" not in str(message)
+    assert sorted(message.begun) == ["degraded", "restore_stopped"] and "secret" not in str(message)
 
 
 def test_lost_objects_are_told_again_when_they_are_ten_times_as_many() -> None:

@@ -69,13 +69,16 @@ def opened(
         yield source, identities
 
 
-def _only_if_typed(context: click.Context, option: click.Parameter, tenant: str | None) -> str | None:
-    """A tenant in the environment or a config file is meant for other commands, and must not get anybody's files."""
-    return tenant if context.get_parameter_source("tenant") is ParameterSource.COMMANDLINE else None
+def _only_if_typed(context: click.Context, option: click.Parameter, value: object) -> object:
+    """A value in the environment or a config file is meant for other commands, and must not give away or delete files."""
+    return value if context.get_parameter_source(str(option.name)) is ParameterSource.COMMANDLINE else None
 
 
 @click.command()
 @excludes("--damaged", "--at", "--into", "--tenant", "--undelete")
+@excludes("--delete", "--into", "--undelete")
+@needs("--delete", Case("BUCKET", lambda given: given["wanted"]))
+@needs("--delete", "--at")
 @needs("--undelete", Case("BUCKET", lambda given: given["wanted"]))
 @needs("--into", Case("BUCKET", lambda given: given["wanted"]))
 @needs("--tenant", Case("BUCKET", lambda given: given["wanted"]))
@@ -84,6 +87,12 @@ def _only_if_typed(context: click.Context, option: click.Parameter, tenant: str 
 @click.option("--at", type=PastTime(), help="Restore the state of this time, not the newest.")
 @click.option(
     "--undelete", is_flag=True, help="If what you name was deleted, restore it as it was just before."
+)
+@click.option(
+    "--delete",
+    is_flag=True,
+    callback=_only_if_typed,
+    help="With --at: then delete the later objects that the backup has. Only as a flag.",
 )
 @click.option("--into", metavar="BUCKET[/FOLDER]", help="Restore to another place.")
 @click.option(
@@ -101,7 +110,7 @@ def _only_if_typed(context: click.Context, option: click.Parameter, tenant: str 
 def restore(
     wanted: str | None, place: str, keys: Path | None, ca: str | None, identity: str | None, at: datetime | None,
     target_at: datetime | None, into: str | None, damaged: bool, dry_run: bool, jobs: int, tenant: str | None = None,
-    undelete: bool = False,
+    undelete: bool = False, delete: bool | None = False,
 ) -> int:  # fmt: skip
     """Restore everything into an empty cluster, or one bucket, folder or object into any cluster.
 
@@ -145,7 +154,7 @@ def restore(
             work = Command(source, identities, deleted.before, adding)
             work.look(named, elsewhere, tenant or "")
         with connect() as client:
-            return work.run(client, jobs, dry_run)
+            return work.run(client, jobs, dry_run, bool(delete))
 
 
 def _file_options(files: dict[str, Path | str | None]) -> list[str]:
