@@ -12,6 +12,7 @@ COVER-3  A key that never holds still would stop all pruning. So a removal also 
 
 from __future__ import annotations
 
+import math
 from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass, field
@@ -24,6 +25,7 @@ from peer.base.times import SECOND_US
 from peer.jobs.clocks import AGREE_S
 
 ALL_BUCKETS: Final = ""
+AWAIT_S: Final = 15.0
 MAX_SKEW_US: Final = 2 * AGREE_S * SECOND_US
 """An older entry of a journal comes from a repair."""
 
@@ -42,7 +44,7 @@ class Coverage:
         self._wait_us = round(options.cover_wait_s * SECOND_US)
         self._rounds: dict[int, _Open] = {}
         self._waits_us: deque[int] = deque(maxlen=options.cover_waits)
-        self._postponed: int | None = None
+        self._awaits_until_s = math.inf
 
     def begin(self, number: int, time_us: int, counted: Sequence[Round]) -> None:
         """Note a new round, and forget all earlier ones but `counted`."""
@@ -63,11 +65,14 @@ class Coverage:
                 if len(round.inexact) > MAX_BUSY:
                     round.inexact = {ALL_BUCKETS}
 
-    def awaits_next(self, last: Round) -> bool:
-        """Whether an idle leader should rather claim the next round, which may be exact. It never waits twice in a row."""
-        is_due = self._postponed in (None, last.number) and bool(self._rounds[last.number].inexact)
-        self._postponed = last.number if is_due else None
-        return is_due
+    def awaits_next(self, last: Round, now_s: float) -> bool:
+        """Whether a claim that somebody waits for should rather be of a later round, which may cover all its removals."""
+        round = self._rounds[last.number]
+        if (round.inexact or round.backdated_us) and now_s < self._awaits_until_s:
+            self._awaits_until_s = min(self._awaits_until_s, now_s + AWAIT_S)
+            return True
+        self._awaits_until_s = math.inf
+        return False
 
     def advance(self, done: Sequence[Round], now_us: int) -> None:
         """All keys of these rounds are copied."""

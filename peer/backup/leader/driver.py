@@ -220,7 +220,7 @@ class Leader:
         await self._interruptions.mark(self.backlog.first_round())
         open_round = self.backlog.first_round()
         done = claims.claimable(open_round)
-        if done and open_round is None and coverage.awaits_next(done[-1]):
+        if done and claims.pace.is_wanted and coverage.awaits_next(done[-1], self._env.now()):
             return
         coverage.advance(done, self._env.wall_us())
         claims.pace.covered_us = coverage.cover.covered_us

@@ -39,9 +39,13 @@ class Pace:
         self._early_s = 0.0
         """By how much the latest claims together came sooner than one in CLAIM_S."""
 
+    @property
+    def is_wanted(self) -> bool:
+        return self.written_in < self._wanted_in
+
     def want(self, round: int) -> None:
         """Have this round written even if nothing changes, unless an earlier one is still wanted."""
-        if self._wanted_in <= self.written_in:
+        if not self.is_wanted:
             self._wanted_in = round
 
     def owe(self, round: int) -> None:

@@ -83,6 +83,7 @@ def made(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactor
                 for key, data in AFTER.items() - BEFORE.items():
                     client.put(bucket, key, data)
             client.delete("removed", "a")
+            claimed(world)  # a copy that meets the bucket's deletion fails once, which marks an interruption
             s3.delete_bucket(Bucket="removed")
             claimed(world)
         yield Made(target.restore[2 : -2 if is_plain else None], then)
@@ -231,7 +232,7 @@ def test_removals_after_the_last_claim_are_told_with_the_time_before(
     assert "since: 3 files" in ran.err
     run("get", bucket, "then", *advised(ran))
     assert files("then") == BEFORE
-    run("get", f"{bucket}/new", "new")
+    assert "still copying" in run("get", f"{bucket}/new", "new", code=7).err
 
 
 def test_a_listing_reads_one_key_of_each_subfolder(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Iterator
+from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -46,7 +47,9 @@ def test_a_time_in_a_short_interruption_is_not_called_complete(backed: Backed) -
 
 def test_a_target_that_went_back_gives_no_older_state_silently(backed: Backed, tmp_path: Path) -> None:
     atoll, client, target = backed
-    snapshot = shutil.copytree(target.address, tmp_path / "snapshot")
+    snapshot = tmp_path / "snapshot"
+    with suppress(shutil.Error):  # a further claim may replace the serial meanwhile
+        shutil.copytree(target.address, snapshot)
     client.put("docs", "a", b"lost")
     then = atoll(*WAIT).json[0]["copied_up_to"]
     client.put("docs", "a", b"last")

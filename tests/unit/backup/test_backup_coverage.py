@@ -105,6 +105,18 @@ def test_all_contents_since_return_and_the_trash_stays_hidden(
         assert not shown
 
 
+def test_whoever_waits_gets_an_exact_claim_if_one_comes_soon() -> None:
+    coverage = Coverage(DEFAULT)
+    claim(coverage, 1, "docs")
+    assert [coverage.awaits_next(Round(1, MINUTE_US, {}), now_s) for now_s in (0, 14, 15)] == [
+        True,
+        True,
+        False,
+    ]
+    claim(coverage, 2)
+    assert not coverage.awaits_next(Round(2, 2 * MINUTE_US, {}), 16)
+
+
 def test_the_largest_cover_fits_its_room() -> None:
     assert (
         len(msgspec.json.encode(Cover(LAST_US, LAST_US, LAST_US, (("b" * 63, LAST_US),) * MAX_BUSY)))
