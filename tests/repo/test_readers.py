@@ -19,7 +19,7 @@ READERS = "peer/api/dav/documents.py:2 peer/base/documents.py:3 peer/s3/xml.py"
 CHECKED_OR_STORED = """
 peer/base/denials.py
 peer/access/identity.py:3 peer/access/policy.py:3 tools/cli/admin/policy_files.py tools/cli/apply/changes.py:3
-tools/cli/apply/settings.py tools/importing/minio_policies.py
+tools/cli/apply/settings.py tools/importing/minio_policies.py tools/restoring/grants.py:2
 peer/console/web/buckets/policy.js:3 peer/console/web/control/accounts/policies.js
 peer/console/web/control/accounts/statements.js
 """

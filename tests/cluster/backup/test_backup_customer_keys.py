@@ -187,6 +187,7 @@ def test_rclone_and_the_aws_cli_use_a_coded_cluster_while_a_peer_dies(tmp_path: 
         wait_until(lambda: old.json_of("/v1/cluster")["verdict"] == "healthy", "all is repaired", 300)
         wait_until(lambda: fragments_stored(old) > 0, "chunks are coded", 300)
         backed_up(old)
+        succeed(old, "backup", "status", "--wait")
         old.kill(0)
         Clients(old, tmp_path, 3).read_each_others(tree, tmp_path / "repaired")
     with site(tmp_path / "new", tls="auto") as new:

@@ -127,6 +127,7 @@ def test_the_root_key_cannot_destroy_what_was_backed_up(target: Target, brisk: b
         backed_up(old)
         backed_up(old, beyond_s=2)  # until the deletions are older than the new time to keep
         succeed(old, "backup", "check", "offsite")  # prunes what it may
+        succeed(old, "backup", "status", "--wait")
 
     with site(tmp_path / "new", brisk=brisk) as new:
         assert "not restored: empty, odd, photos, sealed" in succeed(new, *target.restore, "--dry-run")

@@ -94,6 +94,7 @@ def test_a_backup_follows_each_step_of_an_upload(tmp_path):
         for method, body in (("PUT", b""), ("PUT", content(3, 100_000)), ("PROPPATCH", PATCH)):
             assert dav.ask(method, "saved/a", body).status < 300
             backed_up(first)
+        succeed(first, "backup", "status", "--wait")
     with site(tmp_path / "second") as second:
         succeed(second, *target.restore)
         s3 = s3_of(second)

@@ -228,6 +228,7 @@ def test_listings_and_reads_stay_alike_at_every_step_of_an_upgrade(
         assert lister.steps and writer.check(client)
         backed_up(machines.world)
         succeed(machines.world, "backup", "check", "offsite", "--all")
+        succeed(machines.world, "backup", "status", "--wait")
         before = {name: survey_bucket(s3_of(machines.world), name) for name in ("plain", "sealed", "busy")}
         assert_no_traceback(machines.world)
     with site(large_path / "new") as new:
