@@ -31,6 +31,7 @@ def test_a_comparison_mends_what_the_cluster_has_and_admits_the_rest() -> None:
         assert await world.until_complete() and not (await checked(world))["found"]
         await ask(world, lambda store: store.objects.delete("extra-a", b"0"))
         assert await world.until_complete()
+        await asyncio.sleep(65)  # a claim that is still owed would notice the loss before the check
         for name in [name for name in world.target.files if name.startswith("extra-")]:
             del world.target.files[name]
         check = await checked(world)

@@ -71,6 +71,7 @@ RECORD = OBJECT | {
     "tags": {"a": "1"}, "rules": RULES, "versioning": "suspended", "encrypted": True, "change": "a change",
     "issuer": "https://id.invalid", "audiences": [], "redirect_urls": [], "client_id": "", "has_secret": False, "label": "",
     "tenant": "box", "built_in": False, "policies": [], "allowed": True, "reason": "it may", "statements": [],
+    "outcomes": [{"outcome": "missing", "why": "", "wants_content": False, "replaces": False}],
     "due": [], "policy": '{"Statement": []}',
     "members": [{"url": "http://one.invalid", "s3_url": "http://one.invalid", "alive": True}],
 }  # fmt: skip

@@ -42,7 +42,7 @@ LINES = {
     "policy set": "box rules.json", "group set": "box --policy p | !box", "key check": "k GetObject box/a",
     "bucket lifecycle": "box | box --set other.json | box --remove",
     "bucket lock": "box | locked | box --mode governance --days 1", "bucket notify": "box | box --to other | box --remove",
-    "bucket set": "box --title t | !box", "user set": "box --email a@b.invalid | !box",
+    "bucket set": "box --title t | box --open | !box", "user set": "box --email a@b.invalid | !box",
     "tenant set": "box --quota 1GB | !box", "target create": "box http://hook.invalid",
     "node set": "peer-2 --zone z | !peer-2", "node remove": "peer-2", "ring set-replicas": "2", "ring lookup": "box/a",
     "ring set-code": "2+1",
