@@ -417,6 +417,7 @@ def test_a_failed_preallocation_raises_full_and_leaves_no_file(
 ) -> None:
     """If a segment cannot be preallocated, the append raises Full and leaves no file. The segment's id is not used again."""
     files = opened(space_every_s=0)
+    monkeypatch.setattr(files._files, "free_bytes", lambda: 1 << 30)  # room that others free ends a refusal
     real = segmentdir.fallocate
 
     def refuse(*_: object) -> None:
