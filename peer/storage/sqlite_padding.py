@@ -1,8 +1,11 @@
 """Extends the write-ahead log with zeros, ahead of its commits.
 
 A commit that makes the file grow also commits the file system's journal: two flushes and three seeks in place of one each.
-The log grows for thousands of commits after each start. By SQLite's file format, it ends before the first frame whose salts
-or checksum are wrong, so zeros behind it mean nothing.
+The log grows for thousands of commits after each start.
+
+PADDING-1  Padding never changes what SQLite recovers. By its WAL file format, a frame is valid only with the log's salts and
+    the right checksum, so a frame of zeros is not. But zeros could complete a frame that a crash or a full disk has cut, and
+    so revive a commit that was dropped. They are therefore appended only at a frame boundary.
 """
 
 from __future__ import annotations
@@ -11,8 +14,11 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
+from peer.storage.sqlite_connections import PAGE_BYTES
 from peer.storage.syscalls import file_system
 
+LOG_HEADER_BYTES = 32
+FRAME_BYTES = 24 + PAGE_BYTES
 STEPS = 32
 OVERWRITING = ("ext4", "XFS")
 """File systems that write in place. Others would gain nothing."""
@@ -23,18 +29,18 @@ class LogPadding:
         """The log is extended to at most `usual_bytes`, in STEPS steps."""
         self._usual_bytes = usual_bytes
         self._log = log
-        self._size = 0
 
     def extend(self) -> None:
         """Append zeros if commits have used up the last ones. Call it between commits. A failure only costs speed."""
         with suppress(OSError):
             size = self._log.stat().st_size
             more = min(self._usual_bytes // STEPS, self._usual_bytes - size)
-            if size in (0, self._size) or more <= 0 or file_system(self._log).name not in OVERWRITING:
+            # PADDING-1. A step of padding ends within a frame too, so the next one waits until commits have passed it.
+            ends_within_frame = size % FRAME_BYTES != LOG_HEADER_BYTES
+            if ends_within_frame or more <= 0 or file_system(self._log).name not in OVERWRITING:
                 return
             fd = os.open(self._log, os.O_WRONLY | os.O_APPEND)  # SQLite holds no locks on this file
             try:
                 os.write(fd, bytes(more))
-                self._size = os.fstat(fd).st_size
             finally:
                 os.close(fd)

@@ -20,6 +20,7 @@ from peer.storage.monitor import DiskMonitor
 from peer.storage.records import Extent
 from peer.storage.rhythm import SAMPLES, Kind, Rhythm
 from peer.storage.sqlite import SqliteRows
+from peer.storage.sqlite_connections import PAGE_BYTES, SqliteOptions, Writer
 from peer.storage.syscalls import FileSystem
 from tests.support.storage.real_store import ROOMY
 from tests.support.waiting import DEADLINE_S, wait_until
@@ -151,3 +152,21 @@ def test_a_padded_log_rarely_grows_and_survives_crashes(
     for start in range(3):
         asyncio.run(run(start))
     assert len(sizes) <= 10 if is_padded else len(sizes) == 30
+
+
+@pytest.mark.parametrize("cut_bytes", [0, 1, 24, 32, 512, PAGE_BYTES])
+def test_padding_does_not_complete_a_torn_commit(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, cut_bytes: int
+) -> None:
+    """PADDING-1: a commit that one recovery has dropped must not appear in the next."""
+    monkeypatch.setattr(sqlite_padding, "file_system", lambda _: FileSystem("ext4", "local"))
+    with closing(Writer(tmp_path / "db", SqliteOptions())) as writer:
+        writer.write([[("rows", b"k", b"acknowledged")]])
+        writer.write([[("side", 1, bytes(9000))]])
+        database, log = ((tmp_path / name).read_bytes() for name in ("db", "db-wal"))
+    assert log.endswith(bytes(cut_bytes))
+    (tmp_path / "db").write_bytes(database)
+    (tmp_path / "db-wal").write_bytes(log[: len(log) - cut_bytes])
+    sqlite_padding.LogPadding(tmp_path / "db-wal", 1 << 20).extend()
+    with closing(Writer(tmp_path / "db", SqliteOptions())) as recovered:
+        assert recovered.sequence == (1 if cut_bytes else 2)
