@@ -73,15 +73,8 @@ async def copy_or_move(call: Call, place: Place) -> web.Response:
         raise Denied(
             "source and destination are the same, or one lies in the other; choose another destination"
         )
-    move, source = FolderMove(call, place, target), await find(call, place)
-    has_moved = moves and not (source and source.head) and await move.join()
-    if has_moved and not await find(call, place) and (there := await find(call, target)) and not there.head:
-        with suppress(AtollError):  # the move is done; locks that stay will expire
-            guard = await Guard.of(call, place)
-            await guard.need(left := replace(place, slash=True), removes=True)
-            await guard.release(left)
-        await folders.keep_parent(call, place)
-        await move.forget()
+    move = FolderMove(call, place, target)
+    if moves and await _finish_earlier_move(call, move, place, target):
         return web.Response(status=201)
     source = await _existing(call, place, Action.GetObject)
     old = await _replaced(call, source, target, overwrite)
@@ -95,16 +88,10 @@ async def copy_or_move(call: Call, place: Place) -> web.Response:
     if other_kind := old if old and old.is_folder != source.is_folder else None:
         await _check_removal(call, guard, other_kind)
         await spare_twins(call, target, other_kind)
-    if not source.is_folder:
-        await _carry_file(call, guard, place, target, old.head if old else None, overwrite and not other_kind)
-    elif moves:
-        _choice(call, "Depth", "infinity")
-        await move.run(guard, replace=overwrite)
-        await move.forget()
-    elif _choice(call, "Depth", "infinity", "0") == "0":
-        await folders.create(call, target, None if overwrite else VACANT)
+    if source.is_folder:
+        await _carry_folder(call, guard, place, target, move, overwrite)
     else:
-        await Folder(call, guard, place).copy(target, replace=overwrite)
+        await _carry_file(call, guard, place, target, old.head if old else None, overwrite and not other_kind)
     if other_kind:
         await _remove(call, guard, other_kind, Conditions(judged=other_kind.head))
     if moves:
@@ -112,6 +99,22 @@ async def copy_or_move(call: Call, place: Place) -> web.Response:
         if place.parent != target.parent:
             await folders.keep_parent(call, place)
     return web.Response(status=204 if old else 201)
+
+
+async def _finish_earlier_move(call: Call, move: FolderMove, source: Place, target: Place) -> bool:
+    """Return whether an earlier request, which got no answer, has moved this folder. If so, clean up after it."""
+    entry = await find(call, source)
+    if (entry and not entry.is_folder) or not await move.join() or await find(call, source):
+        return False
+    if not (moved := await find(call, target)) or not moved.is_folder:
+        return False
+    with suppress(AtollError):  # the move is done; locks that stay will expire
+        guard = await Guard.of(call, source)
+        await guard.need(left := replace(source, slash=True), removes=True)
+        await guard.release(left)
+    await folders.keep_parent(call, source)
+    await move.forget()
+    return True
 
 
 async def _replaced(call: Call, source: Entry, target: Place, overwrite: bool) -> Entry | None:
@@ -131,6 +134,19 @@ async def _replaced(call: Call, source: Entry, target: Place, overwrite: bool) -
 
 def _came_from(head: Head | None, place: Place) -> bool:
     return bool(head and head.origin and head.origin.former[0][:2] == (place.bucket, place.key))
+
+
+async def _carry_folder(
+    call: Call, guard: Guard, source: Place, target: Place, move: FolderMove, overwrite: bool
+) -> None:
+    if call.method == "MOVE":
+        _choice(call, "Depth", "infinity")
+        await move.run(guard, replace=overwrite)
+        await move.forget()
+    elif _choice(call, "Depth", "infinity", "0") == "0":
+        await folders.create(call, target, None if overwrite else VACANT)
+    else:
+        await Folder(call, guard, source).copy(target, replace=overwrite)
 
 
 async def _carry_file(
