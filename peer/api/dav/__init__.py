@@ -3,6 +3,7 @@
 server        method -> handler; OPTIONS; errors
 signin        Basic with an access key
 documents     XML of requests and answers
+quirks        what depends on the User-Agent, with sources
 
 places        path -> bucket and key
 names         keys that are no file names

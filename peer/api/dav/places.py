@@ -10,7 +10,7 @@ from typing import Final, Literal, NamedTuple
 from unicodedata import normalize
 
 from peer.api.context import Call
-from peer.api.dav import names, visible
+from peer.api.dav import names, quirks, visible
 from peer.api.dav.spellings import Spellings, ambiguous
 from peer.errors import Conflict, Denied, Invalid, NotFound
 from peer.http.urls import decode_name, decode_segment
@@ -20,6 +20,7 @@ from peer.objects.names import check_bucket_name, check_key
 
 ROOT: Final = "/dav/"
 _ORIGIN: Final = re.compile(r"\Ahttps?://[^/]*", re.IGNORECASE)
+is_finder, is_windows = quirks.DECOMPOSES_NAMES.applies, quirks.RESERVES_NAMES.applies  # released names
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,7 +91,7 @@ async def resolve(call: Call, address: str) -> Place:
     segments = [names.segment_of(part) for part in parts]
     slash = not segments or path.endswith("/") or segments[-1].endswith(b"/")
     prefix = await _stored_prefix(call, bucket, parts, segments, slash)
-    if not is_finder(call):  # to macOS, both forms are one name
+    if not quirks.DECOMPOSES_NAMES.applies(call):
         await _note_spelling(call, bucket, parts, prefix)
     spelled = "/".join(part if part.isascii() else names.quoted(decode_segment(part)) for part in raw)
     kind = _aliased_kind(parts[-1], prefix) if parts else None
@@ -155,9 +156,8 @@ async def need_parent(call: Call, place: Place) -> None:
 async def children(call: Call, folder: Place) -> AsyncIterator[Entry]:
     """The entries of a folder in a drive. A file `a` and a folder `a/` both get aliases: if the file kept its name, a
     repeated DELETE of it would remove the folder."""
-    bucket, prefix, windows = folder.bucket, folder.prefix, is_windows(call)
-    # Apple's apps decompose the names that they are shown, and take them for the same.
-    spellings = None if "Darwin/" in call.request.headers.get("User-Agent", "") else Spellings(call)
+    bucket, prefix, windows = folder.bucket, folder.prefix, quirks.RESERVES_NAMES.applies(call)
+    spellings = None if quirks.EQUATES_FORMS.applies(call) else Spellings(call)
 
     async def entry(key: bytes, head: Head | None, *, has_twin: bool = False) -> Entry:
         segment, key = key[len(prefix) :], key if head else key[:-1]
@@ -184,27 +184,13 @@ async def children(call: Call, folder: Place) -> AsyncIterator[Entry]:
 
 def href_of(call: Call, bucket: str, key: bytes) -> str:
     """The address of a key, or of a folder if it ends with a slash."""
-    segments = re.findall(rb"[^/]*/|[^/]+", key)
-    parts = [names.quoted(names.name_of(segment, windows=is_windows(call))) for segment in segments]
+    segments, windows = re.findall(rb"[^/]*/|[^/]+", key), quirks.RESERVES_NAMES.applies(call)
+    parts = [names.quoted(names.name_of(segment, windows=windows)) for segment in segments]
     return ROOT + "/".join([bucket, *parts]) + "/" * (not key or key.endswith(b"/"))
 
 
-def is_finder(call: Call) -> bool:
-    return call.request.headers.get("User-Agent", "").startswith(("WebDAVFS", "WebDAVLib"))
-
-
-def is_windows(call: Call) -> bool:
-    return call.request.headers.get("User-Agent", "").startswith("Microsoft-WebDAV")
-
-
-def _needs_exact_names(call: Call) -> bool:
-    """rclone matches Unicode forms itself. If it finds one file under two names, a move between them deletes it."""
-    return call.request.headers.get("User-Agent", "").startswith("rclone/")
-
-
 def _is_probe(call: Call, name: bytes) -> bool:
-    """Finder asks for these beside every file, and never means a folder. Those that are stored are files as any other."""
-    return is_finder(call) and (name.startswith(b"._") or name == b".DS_Store")
+    return (name.startswith(b"._") or name == b".DS_Store") and quirks.PROBES_METADATA.applies(call)
 
 
 def _aliased_kind(name: bytes, prefix: bytes) -> Literal["file", "folder"] | None:
@@ -229,7 +215,7 @@ async def _stored_prefix(
     """Join the segments, each in the form in which it is stored."""
     texts = [segment.removesuffix(b"/") for segment in segments]
     key = b"/".join(texts)
-    has_one_form = len(names.forms_of(key)) == 1 or _needs_exact_names(call)
+    has_one_form = len(names.forms_of(key)) == 1 or quirks.NEEDS_EXACT_NAMES.applies(call)
     is_exact = has_one_form or (not slash and await visible.file_at(call, bucket, key))
     prefix = b""
     for depth, (part, text) in enumerate(zip(parts, texts, strict=True), 1):
@@ -262,7 +248,7 @@ async def _stored_form(call: Call, bucket: str, folder: bytes, name: bytes, *, m
         if is_file or (may_be_folder and await visible.has_folder(call, bucket, folder + form + b"/")):
             is_twin = form != name and await Spellings(call).is_twin(bucket, folder + name, folder + form)
             return name if is_twin else form
-    if not is_finder(call) or await visible.was_deleted(call, bucket, folder + name):
+    if not quirks.DECOMPOSES_NAMES.applies(call) or await visible.was_deleted(call, bucket, folder + name):
         return name  # a program that deletes and then saves continues the history
     return normalize("NFC", name.decode()).encode()
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import AsyncIterator
 from typing import Final, NamedTuple, TypeAlias
 
@@ -10,7 +9,7 @@ from aiohttp import web
 
 from peer.access.actions import Action
 from peer.api.context import Call
-from peer.api.dav import places, visible
+from peer.api.dav import places, quirks, visible
 from peer.api.dav.documents import (
     DAV,
     element,
@@ -38,8 +37,6 @@ _NAME: Final = DAV + "displayname"
 _LOCKS: Final = DAV + "lockdiscovery"
 _USED: Final = DAV + "quota-used-bytes"
 _AVAILABLE: Final = DAV + "quota-available-bytes"
-_STALLING_DARWIN: Final = (24, 4)
-"""From macOS 15.4 on, mounting stalls if the server reports quotas."""
 
 
 class Wanted(NamedTuple):
@@ -134,8 +131,8 @@ def _properties(entry: Entry, folder_us: int) -> Properties:
 
 
 async def _title(call: Call, bucket: Bucket) -> Properties:
-    """Not for who has received only a part of the drive (PEOPLE-5), nor for Windows, where a title may be no file name."""
-    if not (title := (bucket.more or {}).get(TITLE.name)) or places.is_windows(call):
+    """Not for who has received only a part of the drive (PEOPLE-5)."""
+    if not (title := (bucket.more or {}).get(TITLE.name)) or quirks.OPENS_BY_DISPLAYNAME.applies(call):
         return {}
     knows = bucket.tenant == call.principal.caller.tenant or await visible.may_list(call, bucket.name, b"")
     return {_NAME: escaped(title)} if knows else {}
@@ -143,7 +140,7 @@ async def _title(call: Call, bucket: Bucket) -> Properties:
 
 async def _quota(call: Call, bucket: str, wanted: Wanted) -> Properties:
     """RFC 4331, by the tightest of the limits that the sender may know. Without a limit, only the used bytes."""
-    if {_USED, _AVAILABLE}.isdisjoint(wanted.named) or _stalls_on_quota(call):
+    if {_USED, _AVAILABLE}.isdisjoint(wanted.named) or quirks.STALLS_ON_QUOTA.applies(call):
         return {}
     try:
         permit = await call.need(Action.ListAllMyBuckets)
@@ -159,8 +156,3 @@ async def _quota(call: Call, bucket: str, wanted: Wanted) -> Properties:
         available, used = min(limited)
         return {_USED: str(used), _AVAILABLE: str(max(0, available))}
     return {_USED: str(lines[0].held.bytes)} if lines else {}
-
-
-def _stalls_on_quota(call: Call) -> bool:
-    darwin = re.search(r"Darwin/(\d{1,3})\.(\d{1,3})", call.request.headers.get("User-Agent", ""))
-    return places.is_finder(call) and (not darwin or (int(darwin[1]), int(darwin[2])) >= _STALLING_DARWIN)

@@ -9,7 +9,7 @@ import pytest
 from peer.api.dav import visible
 from peer.errors import Unavailable
 from peer.objects.listing import Listing
-from tests.support.dav.drives import FINDER, ROOT_KEY, api, names_in, store, walk
+from tests.support.dav.drives import FINDER, WINDOWS, ROOT_KEY, api, names_in, store, walk
 from tests.support.s3.inside import Wire
 
 QUOTA = "<prop><quota-used-bytes/><quota-available-bytes/></prop>"
@@ -95,6 +95,7 @@ def test_shared_files_are_listed_until_they_are_revoked(dav):
     shares = [api(dav, "POST", "shares", bucket="box", user="bob", **what) for what in shared]
     assert list(walk(dav, "/dav/", key=bob).values()) == ["d/a", "d/ab", "d/p1", "d/p2/x"]
     assert [properties(dav, "box", key=key)["displayname"] for key in (dav.key, bob)] == ["R&D", "box"]
+    assert properties(dav, "box", user_agent=WINDOWS)["displayname"] == "box"
     assert properties(dav, "box", QUOTA, key=bob) == {}
     for share in shares:
         api(dav, "DELETE", f"shares/{share['id']}")
