@@ -1,4 +1,4 @@
-"""The commands of docs/upgrade.md, taken from the page, on clusters of version 0.17.0."""
+"""The commands of docs/upgrade.md and docs/advisories.md, taken from the pages, on clusters of version 0.17.0."""
 
 from __future__ import annotations
 
@@ -271,7 +271,7 @@ def test_the_checks_show_what_the_faults_did(tmp_path: Path) -> None:
     for name in ("intact", "deleted", "resumed"):
         (originals / name).write_text("headtail")
     names = {"FOLDER": str(originals), "BUCKET": "box", "KEY": "intact", "NAME": "offsite"}
-    checks = re.findall(r"`((?:atoll|aws) .+?)`", PAGE.read_text().partition("\n## Faults")[2])
+    checks = re.findall(r"`((?:atoll|aws) .+?)`", PAGE.with_name("advisories.md").read_text())
     earlier = earlier_code(tmp_path / "earlier", BEFORE_SERIALS)
     with ClusterWorld(tmp_path / "peers", 1, replicas=1, code=earlier) as world:
         with world.client() as client:
