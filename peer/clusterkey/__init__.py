@@ -4,5 +4,5 @@ held        the keys of one peer: the one in use, new ones from its files, and f
 rotation    `atoll ring rotate-key`: asks all peers, changes the epoch, and has the stored secrets sealed again
 stored      the rows with sealed secrets
 
-`tests/repo/test_cluster_key_uses.py` lists everything that is derived from the key, and what becomes of it.
+docs/internals/security.md says what is derived from the key, and what becomes of it.
 """

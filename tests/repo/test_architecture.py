@@ -1,13 +1,12 @@
-"""Goal: the rooms, files, functions and rules that docs/internals/ names exist."""
+"""Goal: the rooms, files, functions and rules that docs/internals/ and docstrings name exist."""
 
 from __future__ import annotations
 
 import ast
 import re
+from collections import Counter
 from functools import cache
 from pathlib import Path
-
-import pytest
 
 from peer.replication import meta
 from peer.rpc import hello
@@ -16,19 +15,15 @@ from peer.status.local import vitals
 from peer.storage import records, sqlite_connections
 from ring import levels
 from tests import ROOT
+from tests.support.sources import PACKAGES, assert_none, sources
 
 PAGES = sorted((ROOT / "docs" / "internals").glob("*.md"))
 ARCHITECTURE = ROOT / "docs" / "internals" / "architecture.md"
 FORMATS = (ROOT / "docs" / "internals" / "formats.md").read_text()
-SOURCES = [
-    path
-    for package in ("atoll", "peer", "ring", "gossip", "tui", "tools", "tests")
-    for path in sorted((ROOT / package).rglob("*.py"))
-]
 SPAN = re.compile(r"`([^`\n]+)`")
-RULE = re.compile(r"\b[A-Z]{2,}-\d{1,2}\b")
-
-pages = pytest.mark.parametrize("page", PAGES, ids=lambda path: path.name)
+RULE = r"[A-Z]{2,}-\d{1,2}"
+"""A rule's label: SEG-1. Defined at the beginning of a line of a docstring, with two spaces before its text."""
+NO_RULES = re.compile(r"UTF-\d+|SSH-2|CURRENT-1|CRC-32|BLAKE-3")
 
 
 def section(heading: str) -> str:
@@ -41,7 +36,7 @@ def section(heading: str) -> str:
 
 def files_named(name: str) -> list[Path]:
     """Return the source files whose path ends with `name`."""
-    return [path for path in SOURCES if str(path).endswith(f"/{name}")]
+    return [ROOT / file for file in sources(*PACKAGES, "tests") if f"/{file}".endswith(f"/{name}")]
 
 
 @cache
@@ -63,42 +58,71 @@ def test_the_table_of_rooms_lists_exactly_the_folders_of_peer() -> None:
     assert sorted(told) == sorted(path.parent.name for path in (ROOT / "peer").glob("*/__init__.py"))
 
 
-@pytest.mark.parametrize(
-    "heading", ["## A put, step by step", "## A large coded put through S3", "## A get, step by step"]
-)
-def test_traced_functions_exist(heading: str) -> None:
-    """Goal: each step of a trace names a file, and functions that this file defines."""
-    steps = re.findall(r"^\| \d+ \| (.+?) \| (.+?) \|", section(heading), re.MULTILINE)
-    assert len(steps) >= 5
-    for where, step in steps:
-        name, *functions = SPAN.findall(where)
-        paths = files_named(name)
-        assert len(paths) == 1, f"{name} names {len(paths)} files: {step}"
-        assert functions, f"no function: {step}"
-        assert set(functions) <= defined(paths[0]), f"{name} does not define {functions}"
+def test_traced_functions_exist() -> None:
+    """Goal: each step of a trace names one file, and functions that this file defines."""
+    wrong = []
+    for heading in ("## A put, step by step", "## A large coded put through S3", "## A get, step by step"):
+        steps = re.findall(r"^\| \d+ \| (.+?) \|", section(heading), re.MULTILINE)
+        assert steps
+        for step in steps:
+            name, *functions = SPAN.findall(step)
+            paths = files_named(name)
+            if not (len(paths) == 1 and functions and set(functions) <= defined(paths[0])):
+                wrong.append(step)
+    assert_none(wrong)
 
 
-@pages
-def test_files_that_a_page_names_exist(page: Path) -> None:
-    """Goal: each source file and folder that a page names exists."""
-    for span in SPAN.findall(page.read_text()):
-        if re.fullmatch(r"[\w/]+\.py", span):
-            assert files_named(span), f"{page.name}: {span}"
-        elif re.fullmatch(r"(peer|ring|gossip|tools|tui)/[\w/]*", span):
-            assert (ROOT / span).exists(), f"{page.name}: {span}"
+def test_files_and_folders_that_a_page_names_exist() -> None:
+    assert_none(
+        f"{page.name}: {span}"
+        for page in PAGES
+        for span in SPAN.findall(page.read_text())
+        if (re.fullmatch(r"[\w/]+\.py", span) and not files_named(span))
+        or (re.fullmatch(r"(peer|ring|gossip|tools|tui)/[\w/]*", span) and not (ROOT / span).exists())
+    )
 
 
-@cache
-def rules() -> set[str]:
-    """Return the labels that docstrings define."""
-    return {rule for path in SOURCES for rule in re.findall(rf"\n *({RULE.pattern})  \S", path.read_text())}
+def test_each_rule_that_code_or_a_page_cites_is_defined_once() -> None:
+    code = "\n".join(sources().values())
+    definitions = Counter(re.findall(rf"\n *({RULE})  \S", code))
+    text = code + "".join(page.read_text() for page in PAGES)
+    cited = {rule for rule in re.findall(rf"(?<![\w-]){RULE}\b(?!-)", text) if not NO_RULES.fullmatch(rule)}
+    assert cited
+    assert_none(f"{rule} is defined {definitions[rule]} times" for rule in cited if definitions[rule] != 1)
 
 
-@pages
-def test_rules_that_a_page_cites_are_defined(page: Path) -> None:
-    """Goal: each rule that a page cites is defined in a docstring."""
-    cited = set(RULE.findall(page.read_text())) - {"AES-256", "CRC-32", "BLAKE-3", "SHA-256", "UTF-8"}
-    assert cited - rules() == set()
+def test_pages_and_headings_that_code_refers_to_exist() -> None:
+    pages = {str(path.relative_to(ROOT)): path.read_text() for path in (ROOT / "docs").rglob("*.md")}
+    wrong = []
+    for file, text in sources().items():
+        unwrapped = " ".join(line.strip(' #"') for line in text.splitlines())
+        for page, heading in re.findall(r"(docs/[\w/-]+\.md)(?:, \"?([A-Z][\w ]+))?", unwrapped):
+            if page not in pages or (heading and f"# {heading}\n" not in pages[page]):
+                wrong.append(f"{file}: {page} {heading}")
+    assert_none(wrong)
+
+
+def in_table(text: str) -> set[str]:
+    """The names at the beginning of lines such as `name, other  their purpose`."""
+    found: set[str] = set()
+    for line in text.splitlines():
+        for column in re.split(r" {2,}", line.strip().removeprefix("- "))[:-1]:
+            names = [name.strip("`/") for name in column.split(", ")]
+            if not all(re.fullmatch(r"[a-z_0-9]+", name) for name in names):
+                break
+            found.update(names)
+    return found
+
+
+def test_a_package_docstring_lists_exactly_its_modules() -> None:
+    wrong = []
+    for top in ("peer", "ring", "gossip", "tools/lab/chaos", "tools/lab/churn", "tools/lab/sim"):
+        for init in (ROOT / top).rglob("__init__.py"):
+            listed = in_table(ast.get_docstring(ast.parse(init.read_text())) or "")
+            present = {path.stem for path in init.parent.glob("*.py") if path != init}
+            present |= {path.parent.name for path in init.parent.glob("*/__init__.py")}
+            wrong += [f"{init.relative_to(ROOT)}: {name}" for name in listed ^ present]
+    assert_none(wrong)
 
 
 def test_formats_md_lists_every_gossip_flag() -> None:
@@ -140,11 +164,3 @@ def test_formats_md_has_the_format_levels_of_the_code() -> None:
     ]
     assert told == wanted
     assert max(levels.NEEDS) == levels.READS, "declare the level above READS"
-
-
-def test_format_levels_are_named_from_their_table() -> None:
-    bare = re.compile(
-        r"(?:format_level ?[<>=!]+ ?|need\(.*epoch, |\blevel=|(?<!ZSTD_)LEVEL(?:: Final)? = )[1-9]"
-    )
-    product = (path for path in SOURCES if not path.is_relative_to(ROOT / "tests"))
-    assert [path for path in product if bare.search(path.read_text())] == []

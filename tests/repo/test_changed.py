@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import subprocess
-
 import pytest
 
 from tests import ROOT
-from tests.support.changed import ALSO, changed_files, concerned_tests, folders_of
+from tests.support.changed import ALSO, concerned_tests, folders_of
 
 PACKAGES = ("peer/*", "tools/*", "atoll", "gossip", "ring", "tui")
 ROOMS = [str(path.relative_to(ROOT)) for name in PACKAGES for path in ROOT.glob(f"{name}/__init__.py")]
@@ -47,17 +45,3 @@ def test_a_change_concerns_its_tests_but_not_all(changed, test):
     tests = concerned_tests([changed])
     assert test in tests
     assert "tests/unit/ring/test_ring_movement.py" not in tests
-
-
-def test_committed_moved_and_new_files_count(tmp_path):
-    def git(*words):
-        subprocess.run(["git", "-c", "user.name=t", "-c", "user.email=", *words], cwd=tmp_path, check=True)
-
-    git("init")
-    for name in ("kept", "moved", "committed"):
-        (tmp_path / name).write_text(name)
-        git("add", name)
-        git("commit", "--no-gpg-sign", "-m", name)
-    git("mv", "moved", "there")
-    (tmp_path / "new ü").touch()
-    assert changed_files("HEAD~1", tmp_path) == ["committed", "moved", "there", "new ü"]

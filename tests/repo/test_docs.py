@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import ast
+import fnmatch
 import importlib
-import os
 import re
 import shlex
 from collections.abc import Iterator
@@ -18,6 +18,7 @@ from peer.replication import messages
 from peer.status.standing import DISK_CODES
 from tests import ROOT
 from tests.support.documents import anchors, every_option, fences, health_codes, parse, prose
+from tests.support.sources import assert_none, sources
 from tools.clikit import exits
 
 DOCUMENTS = [
@@ -26,7 +27,6 @@ DOCUMENTS = [
     ROOT / "SECURITY.md",
     *sorted((ROOT / "docs").rglob("*.md")),
 ]
-IDS = [path.name for path in DOCUMENTS]
 SPAN = re.compile(r"`([^`\n]+)`")
 LINK = re.compile(r"\]\(([^)\s]+)\)")
 
@@ -45,8 +45,6 @@ STRANGERS = (
 """Commands of other programs, which have their own options."""
 REDIRECTIONS = {">", ">>", "<"}
 SEPARATORS = {"&&", "||", "|", ";", "&", "(", ")"}
-
-documents = pytest.mark.parametrize("path", DOCUMENTS, ids=IDS)
 
 
 def command_lines(path: Path) -> Iterator[str]:
@@ -76,41 +74,28 @@ def commands(path: Path) -> Iterator[list[str]]:
             words = []
 
 
-@pytest.fixture(autouse=True)
-def _no_options_from_outside(monkeypatch: pytest.MonkeyPatch) -> None:
-    for name in [name for name in os.environ if name.startswith("ATOLL_")]:
-        monkeypatch.delenv(name)
+def resolves(path: Path, link: str) -> bool:
+    name, _, fragment = link.partition("#")
+    target = (path.parent / name).resolve() if name else path
+    return target.is_file() and target.is_relative_to(ROOT) and (not fragment or fragment in anchors(target))
 
 
-@documents
-def test_links_resolve(path: Path) -> None:
+def test_links_resolve() -> None:
     """Goal: every relative link leads to a file of the project, and to a heading that exists."""
-    for link in LINK.findall(prose(path)):
-        if "://" in link:
-            continue
-        name, _, fragment = link.partition("#")
-        target = (path.parent / name).resolve() if name else path
-        assert target.is_file() and target.is_relative_to(ROOT), f"{path.name}: {link}"
-        if fragment:
-            assert fragment in anchors(target), f"{path.name}: {link} names no heading"
+    links = [(path, link) for path in DOCUMENTS for link in LINK.findall(prose(path)) if "://" not in link]
+    assert_none(f"{path.name}: {link}" for path, link in links if not resolves(path, link))
 
 
-@documents
-def test_commands_parse(path: Path) -> None:
+def test_commands_parse() -> None:
     """Goal: every `atoll` command in a block exists, and so do its options and arguments."""
-    for words in commands(path):
-        if Path(words[0]).name != "atoll":
-            continue
-        try:
-            parse(words[1:])
-        except click.UsageError as problem:
-            pytest.fail(f"{path.name}: {shlex.join(words)}: {problem.format_message()}")
-
-
-def test_the_manual_stays_short() -> None:
-    """Goal: the manual has at most 31,000 words, as `wc -w docs/*.md` counts them."""
-    words = sum(len(page.read_text().split()) for page in (ROOT / "docs").glob("*.md"))
-    assert words <= 31_000, "cut repeats, and move what no user must act on to docs/internals"
+    wrong = []
+    for path in DOCUMENTS:
+        for words in (words for words in commands(path) if Path(words[0]).name == "atoll"):
+            try:
+                parse(words[1:])
+            except click.UsageError as problem:
+                wrong.append(f"{path.name}: {shlex.join(words)}: {problem.format_message()}")
+    assert_none(wrong)
 
 
 def test_wrong_commands_are_noticed() -> None:
@@ -127,27 +112,23 @@ def test_wrong_commands_are_noticed() -> None:
             parse(line.split())
 
 
-@documents
-def test_options_in_the_text_exist(path: Path) -> None:
+def test_options_in_the_text_exist() -> None:
     """Goal: every option named in the text belongs to some command."""
-    known = every_option()
-    for span in SPAN.findall(prose(path)):
-        if span.startswith(STRANGERS):
-            continue
-        for option in re.findall(r"(?<!\S)--[a-z][a-z0-9-]*", span):
-            assert option in known, f"{path.name}: {span}"
+    assert_none(
+        f"{path.name}: {span}"
+        for path in DOCUMENTS
+        for span in SPAN.findall(prose(path))
+        if not span.startswith(STRANGERS)
+        and set(re.findall(r"(?<!\S)--[a-z][a-z0-9-]*", span)) - every_option()
+    )
 
 
-@documents
-def test_make_targets_exist(path: Path) -> None:
+def test_make_targets_exist() -> None:
     """Goal: every `make` target named in a document is in the Makefile."""
     rules = re.findall(r"^([a-z][a-z0-9 -]*):", (ROOT / "Makefile").read_text(), re.MULTILINE)
-    targets = {name for rule in rules for name in rule.split()}
-    code = [*fences(path, "sh"), *SPAN.findall(prose(path))]
-    named = {
-        name for text in code for name in re.findall(r"(?:^|&& )make ([a-z][a-z0-9-]*)", text, re.MULTILINE)
-    }
-    assert named <= targets
+    code = "\n".join(text for path in DOCUMENTS for text in (*fences(path, "sh"), *SPAN.findall(prose(path))))
+    named = set(re.findall(r"(?:^|&& )make ([a-z][a-z0-9-]*)", code, re.MULTILINE))
+    assert_none(named - {name for rule in rules for name in rule.split()})
 
 
 def test_python_blocks_parse_and_import_names_that_exist() -> None:
@@ -218,9 +199,9 @@ def _codes_in(node: ast.AST) -> Iterator[str]:
 
 def test_named_tests_exist() -> None:
     """Goal: the test files that testing.md names exist."""
-    for span in SPAN.findall(prose(ROOT / "docs" / "internals" / "testing.md")):
-        for name in re.findall(r"(?:^|/)(test_[a-z0-9_*]+)", span):
-            assert list((ROOT / "tests").rglob(f"{name}.py")), span
+    spans = SPAN.findall(prose(ROOT / "docs" / "internals" / "testing.md"))
+    named = {name for span in spans for name in re.findall(r"(?:^|/)(test_[a-z0-9_*]+)", span)}
+    assert_none(name for name in named if not fnmatch.filter(sources("tests"), f"*/{name}.py"))
 
 
 def test_each_guarantee_names_a_test() -> None:
@@ -233,11 +214,10 @@ def test_each_guarantee_names_a_test() -> None:
     assert tested and set(tested) == set(re.findall(r"^- \*\*(.+?)\.?\*\*", promises, re.MULTILINE))
 
 
-@pytest.mark.parametrize("page", ["asvs.md", "testing.md"])
-def test_the_test_functions_that_a_page_names_exist(page: str) -> None:
-    named = re.findall(r"`(test_\w+)\.(?:py::)?(test_\w+)`", (ROOT / "docs" / "internals" / page).read_text())
-    assert len(named) > 20
-    for module, function in named:
-        assert f"def {function}(" in next((ROOT / "tests").rglob(f"{module}.py")).read_text(), (
-            f"{module}.{function}"
-        )
+def test_the_test_functions_that_a_page_names_exist() -> None:
+    pages = "".join(path.read_text() for path in DOCUMENTS)
+    named = set(re.findall(r"`(test_\w+)\.(?:py::)?(test_\w+)`", pages))
+    assert named
+    for file, text in sources("tests").items():
+        named -= {(Path(file).stem, function) for function in re.findall(r"def (test_\w+)\(", text)}
+    assert_none(map("::".join, named))

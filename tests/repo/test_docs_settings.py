@@ -89,10 +89,8 @@ def refused(*words: str) -> bool:
 
 @pytest.fixture(autouse=True)
 def _elsewhere(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    """Keep saved options and variables of this machine out of the tests."""
+    """Keep saved options of this machine out of the tests."""
     monkeypatch.chdir(tmp_path)
-    for option in command().params:
-        monkeypatch.delenv(str(option.envvar), raising=False)
 
 
 def test_the_rows_follow_from_the_declarations() -> None:

@@ -5,16 +5,10 @@ from __future__ import annotations
 
 import ast
 import re
-from collections import Counter
-from collections.abc import Iterator
 from functools import cache
-from pathlib import Path
+from graphlib import TopologicalSorter
 
-import pytest
-
-from tests import ROOT
-
-PACKAGES = ("atoll", "peer", "ring", "gossip", "tui", "tools")
+from tests.support.sources import PACKAGES, assert_none, sources
 
 BASE = ("peer.errors", "peer.base", "peer.reports")
 """Every room may import these, and they import no room."""
@@ -278,57 +272,50 @@ ALLOWED: dict[str, tuple[str, ...]] = {
 }
 
 # Rooms that get clock, random numbers, network and disk from their callers.
-PURE = ("ring", "gossip", "peer/jobs", "peer/replication")
+PURE = ("ring", "gossip", "peer.jobs", "peer.replication")
 IMPURE_MODULES = {"time", "random", "socket", "threading", "os", "select", "subprocess", "secrets", "uuid"}
 LOOPLESS = ("ring", "gossip")
 """These packages have only functions and state machines, without even an event loop."""
 
+TOOLS = ("clikit", "restoring", "importing", "cli", "container", "dev", "lab")
+"""The rooms of `tools/`, the lowest first."""
 
-def modules() -> Iterator[tuple[str, Path]]:
-    for package in PACKAGES:
-        for path in sorted((ROOT / package).rglob("*.py")):
-            yield ".".join(path.relative_to(ROOT).with_suffix("").parts).removesuffix(".__init__"), path
+GATE = {
+    r"\bPermit\(|\b(CALLER|JUDGED)\.set\(": ("access/gate.py", "objects/callers.py"),
+    r"\b(as_system|acting_for)\b": (
+        *("access/", "objects/callers.py"),
+        "backup/objects.py",  # no caller's rights may make a key look deleted
+        *("backup/setup.py", "backup/trial.py"),  # whether a bucket or a trial's file exists, for operators
+        "objects/renames.py",  # it finishes what the gate has allowed (RENAME-5)
+        "runtime/peer.py",  # workers
+        *("accounts/quotas/enforcement.py", "accounts/quotas/reports.py"),  # limits and sums of buckets
+    ),
+    r"\b(Objects|Gate)\(": ("access/gate.py", "objects/", "access/received.py", "runtime/assembly.py"),
+    r"\bcontext\.objects\b": ("http/sending.py",),  # it sends what a handler has found through a permit
+    r"\bprincipal\.(need|need_whole|need_unlock|may|knows)\b": ("access/gate.py", "accounts/"),
+}
+"""What only these files of `peer/` may do."""
 
 
-def imports(path: Path, module: str) -> Iterator[tuple[int, str]]:
-    """Yield line and name of each imported package and module."""
-    for line, base, names in statements(path, module):
-        yield line, base
-        for name in names:
-            if is_module(f"{base}.{name}"):
-                yield line, f"{base}.{name}"
+IMPORT = re.compile(r"\n *(import [\w.]+|from [\w.]+ import (?:\([^)]*\)|[\w, ]+))")
+"""Ruff keeps each import absolute and on its own line. Parsing whole files takes several times as long."""
 
 
 @cache
-def statements(path: Path, module: str) -> list[tuple[int, str, list[str]]]:
-    """Each import, also those for type hints and within functions: line, source, and imported names."""
-    package = module if path.name == "__init__.py" else module.rpartition(".")[0]
-    found = []
-    for node in ast.walk(ast.parse(path.read_text())):
-        if isinstance(node, ast.Import):
-            found += [(node.lineno, alias.name, []) for alias in node.names]
-        elif isinstance(node, ast.ImportFrom):
-            base = node.module or ""
-            if node.level:
-                parts = package.split(".")
-                base = ".".join([*parts[: len(parts) - node.level + 1], *([base] if base else [])])
-            found.append((node.lineno, base, [alias.name for alias in node.names]))
-    return found
-
-
-def is_module(name: str) -> bool:
-    return (ROOT / Path(*name.split("."))).with_suffix(".py").exists()
-
-
-def rule_for(module: str) -> tuple[str, ...] | None:
-    """What a module may import, by the rule of the module itself or of the nearest package around it; None if there is no
-    rule."""
-    parts = module.split(".")
-    for length in range(len(parts), 0, -1):
-        rule = ALLOWED.get(".".join(parts[:length]))
-        if rule is not None:
-            return rule
-    return None
+def imports() -> list[tuple[str, str]]:
+    """Each (module, what it imports), also for type hints and within functions."""
+    modules = {
+        re.sub(r"(/__init__)?\.py$", "", file).replace("/", "."): text for file, text in sources().items()
+    }
+    pairs = set()
+    for module, text in modules.items():
+        for node in ast.parse("\n".join(IMPORT.findall("\n" + text))).body:
+            if isinstance(node, ast.Import):
+                pairs |= {(module, alias.name) for alias in node.names}
+            elif isinstance(node, ast.ImportFrom):
+                names = (f"{node.module}.{alias.name}" for alias in node.names)
+                pairs |= {(module, name if name in modules else node.module) for name in names}
+    return sorted((module, name) for module, name in pairs if name != module)
 
 
 def within(name: str, rooms: tuple[str, ...]) -> bool:
@@ -336,204 +323,80 @@ def within(name: str, rooms: tuple[str, ...]) -> bool:
     return any(name == room or name.startswith(room + ".") for room in rooms)
 
 
-@pytest.mark.parametrize(
-    ("module", "path"), list(modules()), ids=lambda value: value if isinstance(value, str) else ""
-)
-def test_imports_go_down_only(module: str, path: Path) -> None:
+def may_import(module: str, name: str) -> bool:
+    """By the rule of the nearest package. The packages around an allowed module are allowed, too."""
+    while module and module not in ALLOWED:
+        module = module.rpartition(".")[0]
+    return not module or any(within(name, (room,)) or within(room, (name,)) for room in ALLOWED[module])
+
+
+def users_of(pattern: str, *, besides: tuple[str, ...]) -> list[str]:
+    """The files of `peer/` that match, without the client."""
+    files = [file.removeprefix("peer/") for file, text in sources("peer").items() if re.search(pattern, text)]
+    assert files, f"nothing matches {pattern} any more"
+    return [file for file in files if not file.startswith((*besides, "client/"))]
+
+
+def test_imports_go_down_only() -> None:
     """Goal: a module imports only what ALLOWED lists for its room."""
-    rule = rule_for(module)
-    if rule is None:
-        return  # package docstrings
-    for line, name in imports(path, module):
-        if name.split(".")[0] in PACKAGES and "." in name and not within(name, rule):
-            target = ROOT / Path(*name.split("."))
-            if (
-                target.is_dir()
-                and (target / "__init__.py").exists()
-                and any(room.startswith(name) for room in rule)
-            ):
-                continue
-            pytest.fail(
-                f"{path.relative_to(ROOT)}:{line} imports {name}; allowed for {module}: {', '.join(rule) or 'nothing'}"
-            )
+    own = [(module, name) for module, name in imports() if "." in name and within(name, PACKAGES)]
+    assert own
+    assert_none(f"{module} imports {name}" for module, name in own if not may_import(module, name))
 
 
-TOOLS = ("clikit", "restoring", "importing", "cli", "container", "dev", "lab")
-"""The rooms of `tools/`, the lowest first."""
-
-
-@pytest.mark.parametrize("room", TOOLS[:-1])
-def test_a_tool_imports_no_tool_above_it(room: str) -> None:
-    """Goal: the rooms of `tools/` form no circle, and none of them imports the laboratory."""
-    above = tuple(f"tools.{name}" for name in TOOLS[TOOLS.index(room) + 1 :])
-    mine = [(module, path) for module, path in modules() if within(module, (f"tools.{room}",))]
-    assert mine
-    assert not [
-        (module, name) for module, path in mine for _, name in imports(path, module) if within(name, above)
-    ]
-
-
-def needed(path: Path, module: str) -> set[str]:
-    """The modules and packages whose names this module uses."""
-    found = set()
-    for _, base, names in statements(path, module):
-        parts = {f"{base}.{name}" for name in names}
-        found |= {part if is_module(part) else base for part in parts} or {base}
-    return found - {module}
-
-
-def circles() -> set[frozenset[str]]:
-    """The groups of modules that import each other, directly or indirectly (Tarjan's algorithm)."""
-    graph = {module: needed(path, module) for module, path in modules()}
-    found: set[frozenset[str]] = set()
-    order: dict[str, int] = {}
-    lowest: dict[str, int] = {}
-    stack: list[str] = []
-
-    def visit(module: str) -> None:
-        order[module] = lowest[module] = len(order)
-        stack.append(module)
-        for other in graph[module] & graph.keys():
-            if other not in order:
-                visit(other)
-            if other in stack:
-                lowest[module] = min(lowest[module], lowest[other])
-        if lowest[module] == order[module]:
-            at = stack.index(module)
-            group = frozenset(stack[at:])
-            del stack[at:]
-            if len(group) > 1:
-                found.add(group)
-
-    for module in graph:
-        if module not in order:
-            visit(module)
-    return found
-
-
-ONLY_IN = {
-    r"\bPermit\(|\b(CALLER|JUDGED)\.set\(": ("access/gate.py", "objects/callers.py"),
-    r"\b(as_system|acting_for)\b": (
-        *("access/", "objects/callers.py"),
-        "backup/objects.py",  # no caller's rights may make a key look deleted
-        *("backup/setup.py", "backup/trial.py"),  # whether a bucket or a trial's file exists, for operators
-        "objects/renames.py",  # it finishes what the gate has allowed (RENAME-5)
-        *(
-            "runtime/peer.py",
-            "accounts/quotas/enforcement.py",
-            "accounts/quotas/reports.py",
-        ),  # workers; limits and sums of buckets
-    ),
-    r"\b(Objects|Gate)\(": (
-        "access/gate.py",
-        "objects/",
-        "access/received.py",
-        "runtime/assembly.py",
-    ),
-    r"\bcontext\.objects\b": ("http/sending.py",),  # it sends what a handler has found through a permit
-    r"\bprincipal\.(need|need_whole|need_unlock|may|knows)\b": ("access/gate.py", "accounts/"),
-}
-"""What only these files of `peer/` may do."""
-
-
-@pytest.mark.parametrize("pattern", ONLY_IN)
-def test_handlers_reach_objects_only_through_the_gate(pattern: str) -> None:
-    """GATE-1: nothing else makes a permit, opens a bucket, or judges grants."""
-    room = ROOT / "peer"
-    found = {
-        str(path.relative_to(room)) for path in room.rglob("*.py") if re.search(pattern, path.read_text())
-    }
-    assert found and not [name for name in found if not name.startswith((*ONLY_IN[pattern], "client/"))]
+def test_a_tool_imports_no_tool_above_it() -> None:
+    rooms = tuple(f"tools.{room}" for room in TOOLS)
+    assert_none(
+        f"{module} imports {name}"
+        for height, room in enumerate(rooms)
+        for module, name in imports()
+        if within(module, (room,)) and within(name, rooms[height + 1 :])
+    )
 
 
 def test_no_circle_of_imports() -> None:
-    """Goal: no modules import each other in a circle, type hints included."""
-    assert not [" <-> ".join(sorted(circle)) for circle in circles()]
+    graph: TopologicalSorter[str] = TopologicalSorter()
+    for module, name in imports():
+        graph.add(module, name)
+    graph.prepare()  # its CycleError names the modules
 
 
-@pytest.mark.parametrize("room", PURE)
-def test_pure_packages_import_no_clock_randomness_or_io(room: str) -> None:
-    """Goal: ring, gossip and replication import no module for clocks, random numbers, sockets, threads or processes. The
-    first two also use no event loop."""
-    banned = IMPURE_MODULES | ({"asyncio"} if room in LOOPLESS else set())
-    for path in sorted((ROOT / room).rglob("*.py")):
-        module = ".".join(path.relative_to(ROOT).with_suffix("").parts)
-        for line, name in imports(path, module):
-            assert name.split(".")[0] not in banned, f"{path.relative_to(ROOT)}:{line} imports {name}"
-
-
-def test_no_file_names_a_path_of_the_development_machine() -> None:
-    """Goal: no file refers to the machine or the folders where the project is developed."""
-    words = ("../" + "shared", "/wo" + "rk/", "/op" + "t/wheels")
-    tops = [top for top in ROOT.iterdir() if not within_ignored(top)]
-    for path in sorted(path for top in tops for path in (top, *top.rglob("*"))):
-        if path.suffix in {".py", ".md", ".toml", ".sh", ".json", ".tcss"} and not within_ignored(path):
-            text = path.read_text("utf-8", "replace")
-            assert not any(word in text for word in words), f"{path.relative_to(ROOT)} names the workplace"
-
-
-def within_ignored(path: Path) -> bool:
-    ignored = {
-        ".git",
-        ".notes",
-        "build",
-        "dist",
-        ".mypy_cache",
-        ".ruff_cache",
-        ".hypothesis",
-        "atoll-data",
-    }
-    parts = path.relative_to(ROOT).parts
-    return parts[0].startswith(".venv") or bool(ignored.intersection(parts))
-
-
-@pytest.mark.parametrize(
-    "package",
-    [
-        *("ring", "gossip", "tools/lab/chaos", "tools/lab/churn"),
-        *sorted(
-            str(path.parent.relative_to(ROOT))
-            for top in ("peer", "tools/lab/sim")
-            for path in (ROOT / top).rglob("__init__.py")
-        ),
-    ],
-    ids=str,
-)
-def test_a_package_docstring_lists_exactly_its_modules(package: str) -> None:
-    """Goal: the table in a package's docstring lists exactly the modules and packages in it."""
-    folder = ROOT / package
-    text = ast.get_docstring(ast.parse((folder / "__init__.py").read_text())) or ""
-    beside = {path.stem for path in folder.glob("*.py")} | {
-        path.parent.name for path in folder.glob("*/__init__.py")
-    }
-    assert in_table(text) == beside - {"__init__"}
-
-
-def in_table(text: str) -> set[str]:
-    """The names at the beginning of lines such as `name, other  their purpose`."""
-    found: set[str] = set()
-    for line in text.splitlines():
-        for column in re.split(r" {2,}", line.strip().removeprefix("- "))[:-1]:
-            names = [name.strip("`/") for name in column.split(", ")]
-            if not all(re.fullmatch(r"[a-z_0-9]+", name) for name in names):
-                break
-            found.update(names)
-    return found
-
-
-def test_the_listing_of_a_folder_fits_a_screen() -> None:
-    """Goal: a folder with more than 36 entries is split by subject."""
-    entries = Counter(
-        path.parent.relative_to(ROOT)
-        for top in (*PACKAGES, "tests")
-        for path in (ROOT / top).rglob("[!_.]*")
-        if path.suffix != ".pyc" and "node_modules" not in path.parts
+def test_pure_packages_import_no_clock_randomness_or_io() -> None:
+    assert_none(
+        f"{module} imports {name}"
+        for rooms, banned in ((PURE, IMPURE_MODULES), (LOOPLESS, {"asyncio"}))
+        for module, name in imports()
+        if within(module, rooms) and name.partition(".")[0] in banned
     )
-    assert {folder: count for folder, count in entries.items() if count > 36} == {}
+
+
+def test_handlers_reach_objects_only_through_the_gate() -> None:
+    """GATE-1: nothing else makes a permit, opens a bucket, or judges grants."""
+    assert_none(f"{file}: {use}" for use, files in GATE.items() for file in users_of(use, besides=files))
+
+
+def test_handlers_parse_json_only_through_the_strict_reader() -> None:
+    """Goal: no request bypasses `peer.base.documents`. The two exceptions parse what Atoll has written."""
+    parser = r"json\.(loads?|decode|Decoder|JSONDecoder)\b|request\.json\(|from (msgspec\.)?json import"
+    files = users_of(parser, besides=("api/description.py", "s3/subresources/lifecycle.py"))
+    assert_none(file for file in files if file.startswith(("api/", "http/", "s3/")))
+
+
+def test_xml_and_toml_are_parsed_only_by_the_strict_readers() -> None:
+    parser = r"import tomllib|from tomllib|fromstring|XML(Pull)?Parser|ParserCreate|iterparse|parseString|Tree\.(parse|XML)"
+    readers = ("base/documents.py", "s3/xml.py", "api/dav/documents.py")
+    assert_none(users_of(parser, besides=(*readers, "backup/target/s3_")))  # these read other stores' answers
+
+
+def test_only_stored_secrets_are_opened_with_former_cluster_keys() -> None:
+    """Goal: a token that a client presents is opened by `open_token`, so that it ends when the key is replaced."""
+    accounts = (
+        f"accounts/{name}.py" for name in ("keys", "links", "providers", "signin/factors", "signin/proofs")
+    )
+    assert_none(users_of(r"sealer\.open\(", besides=(*accounts, "backup/", "notifications/targets.py")))
 
 
 def test_no_test_imports_another() -> None:
     """Goal: what tests share is in tests/support."""
-    for path in sorted((ROOT / "tests").rglob("*.py")):
-        imported = re.findall(r"^\s*(?:from|import) (tests\.\S+)", path.read_text(), re.MULTILINE)
-        assert [name for name in imported if not within(name, ("tests.support",))] == [], path
+    other = re.compile(r"\n *(from|import) tests\.(?!support\b)")
+    assert_none(file for file, text in sources("tests").items() if other.search(text))

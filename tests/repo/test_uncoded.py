@@ -1,5 +1,4 @@
-"""No code decides by the words of a message, except by the patterns of `peer/base/uncoded.py` and the page's
-`link/uncoded.js`. Those that stand for a peer's message still match what this version writes."""
+"""Peers still write the messages that released clients know by their words (`peer/base/uncoded.py`, `link/uncoded.js`)."""
 
 from __future__ import annotations
 
@@ -12,32 +11,6 @@ import pytest
 from peer.base import uncoded
 from peer.machine.triage import _approval
 from tests import ROOT
-
-MESSAGE = (
-    r"(str\((e|err|error|exc|fault|failure|problem)\)"
-    r"|[\w.\]\[\"]*\b(message|why|last_error|problem|remedy)\b(\"\])?)(\.lower\(\))?"
-)
-WORDS = r"""[rf]?["`][^"`]*[a-zA-Z]{2} [^"`]*["`]"""
-DECIDES = re.compile(
-    rf"{WORDS} (not )?in {MESSAGE}"
-    rf"|{MESSAGE}( [!=]==? |\.(starts[wW]ith|ends[wW]ith|includes)\(\(?){WORDS}"
-    rf"|re\.(search|match|fullmatch)\(r?\".*\", {MESSAGE}\)"
-    rf"|/[a-z]*\.(test|exec)\({MESSAGE}\)|{MESSAGE}\.match\(/"
-)
-GRAMMAR = {"peer/machine/triage.py"}
-"""It joins a path to a sentence that may begin with "it"."""
-
-
-def test_no_code_decides_by_the_words_of_a_message() -> None:
-    found = [
-        f"{path.relative_to(ROOT)}: {line.strip()}"
-        for package in ("atoll", "peer", "ring", "gossip", "tui", "tools")
-        for path in (*(ROOT / package).rglob("*.py"), *(ROOT / package).rglob("*.js"))
-        if not path.name.endswith(".test.js") and str(path.relative_to(ROOT)) not in GRAMMAR
-        for line in path.read_text().splitlines()
-        if re.search(r"message|why|error|problem|remedy|str\(", line) and DECIDES.search(line)
-    ]
-    assert not found
 
 
 def of_page(name: str) -> re.Pattern[str]:

@@ -10,10 +10,10 @@ import re
 import subprocess
 import sys
 from collections.abc import Iterable
-from functools import cache
 from pathlib import Path, PurePosixPath
 
 from tests import ROOT
+from tests.support.sources import sources
 
 SOURCE = ("atoll", "deploy", "gossip", "peer", "ring", "tools", "tui")
 EVERYTHING = ("pyproject.toml", "requirements", "peer/base/", "peer/errors.py", "peer/__init__.py")
@@ -21,7 +21,7 @@ EVERYTHING = ("pyproject.toml", "requirements", "peer/base/", "peer/errors.py", 
 ALSO = {
     "browser": "console api",
     "terminal": "tui reports",
-    "repo": "atoll container deploy metrics",
+    "repo": "atoll container deploy",
     "sim": "backup gossip jobs lab objects replication ring",
     "cluster/access": "api s3",
     "cluster/accounts": "access oidc",
@@ -30,6 +30,7 @@ ALSO = {
     "cluster/cli": "client clikit tools",
     "cluster/containers": "container deploy",
     "cluster/dav": "access api http moves objects",
+    "cluster/deploy": "atoll container metrics",
     "cluster/machine": "runtime status",
     "cluster/model": "access accounts api backup moves objects restoring rewind s3",
     "cluster/notifications": "outgoing",
@@ -81,7 +82,11 @@ def concerned_tests(changed: Iterable[str]) -> list[str]:
         pending += users - concerned
         concerned |= users
     folders = tuple(f"{folder}/" for file in concerned for folder in folders_of(file))
-    return [file for file in _texts() if _is_test(file) and (file in concerned or file.startswith(folders))]
+    return [
+        file
+        for file in sources("tests")
+        if _is_test(file) and (file in concerned or file.startswith(folders))
+    ]
 
 
 def _users_of(file: str) -> list[str]:
@@ -96,16 +101,11 @@ def _users_of(file: str) -> list[str]:
     elif file.startswith("tests/data/"):
         name = re.split(r"\W", path.parts[2])[0]
         pattern = rf"{re.escape(path.parts[2])}|{name}-[{{*]"  # also f"level-{level}.tar.xz"
-    return [user for user, text in _texts().items() if name in text and re.search(pattern, text)]
+    return [user for user, text in sources("tests").items() if name in text and re.search(pattern, text)]
 
 
 def _is_test(file: str) -> bool:
     return file.rpartition("/")[2].startswith("test_")
-
-
-@cache
-def _texts() -> dict[str, str]:
-    return {str(path.relative_to(ROOT)): path.read_text() for path in sorted(ROOT.glob("tests/**/*.py"))}
 
 
 if __name__ == "__main__":

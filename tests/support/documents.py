@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from functools import cache
 from pathlib import Path
 
 import click
@@ -28,6 +29,7 @@ def health_codes() -> list[tuple[str, str]]:
     return re.findall(r"^- \*\*`(\w+)`\*\*: (.+)$", unwrapped, re.MULTILINE)
 
 
+@cache
 def anchors(path: Path) -> set[str]:
     """The fragments of a document's headings, as GitHub and similar sites make them."""
     found = set()
@@ -52,7 +54,8 @@ def parse(words: list[str]) -> None:
         name, command, parent = found, following, context
 
 
-def every_option() -> set[str]:
+@cache
+def every_option() -> frozenset[str]:
     """The options of all commands."""
     found = {"--help"}
     todo: list[click.Command] = [cli]
@@ -64,4 +67,4 @@ def every_option() -> set[str]:
             context = click.Context(command)
             children = [command.get_command(context, name) for name in command.list_commands(context)]
             todo.extend(child for child in children if child is not None)
-    return found
+    return frozenset(found)

@@ -6,9 +6,8 @@ import ast
 import re
 from functools import cache
 
-from tests import ROOT
+from tests.support.sources import sources
 
-PACKAGES = ("atoll", "peer", "ring", "gossip", "tui", "tools")
 MODULES = {
     "errno",
     "fcntl",
@@ -31,10 +30,8 @@ IMPORTS_ONE = re.compile(rf"^ *(import|from) ({'|'.join(MODULES)})\b", re.MULTIL
 def used() -> dict[tuple[str, str], list[str]]:
     """For each (module, name), the files that use it. `peer/base/system.py` is left out."""
     found: dict[tuple[str, str], list[str]] = {}
-    for path in (path for package in PACKAGES for path in sorted((ROOT / package).rglob("*.py"))):
-        if path == ROOT / "peer" / "base" / "system.py":
-            continue
-        if not IMPORTS_ONE.search(text := path.read_text()):
+    for file, text in sources().items():
+        if file == "peer/base/system.py" or not IMPORTS_ONE.search(text):
             continue
         nodes = list(ast.walk(ast.parse(text)))
         imported = {
@@ -51,5 +48,5 @@ def used() -> dict[tuple[str, str], list[str]]:
             elif isinstance(node, ast.ImportFrom) and node.module in MODULES:
                 names |= {(node.module, alias.name) for alias in node.names}
         for name in names:
-            found.setdefault(name, []).append(str(path.relative_to(ROOT)))
+            found.setdefault(name, []).append(file)
     return found

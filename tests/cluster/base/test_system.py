@@ -12,7 +12,8 @@ from typing import Any
 import pytest
 
 from peer.base import system
-from tests.support.system_names import ROOT, used
+from tests import ROOT
+from tests.support.system_names import used
 
 BUILD_DEPENDENT = re.compile(
     r"RWF_|MFD_|EFD_|TFD_|pidfd_|memfd_|eventfd|timerfd|splice|copy_file_range|getrandom|setns|unshare|statx"

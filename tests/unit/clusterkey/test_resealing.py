@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from typing import Any
 
@@ -12,7 +13,9 @@ from peer.accounts.sealing import Sealer
 from peer.accounts.signin.proofs import RECOVERY, Proofs, marking_of
 from peer.backup.records import Backup, BackupTable, Restored, Secrets, open_secrets, seal
 from peer.clusterkey import stored
+from peer.clusterkey.stored import SEALED
 from tests.support.backup.catalog_world import OLD, Cluster, fill, in_cluster
+from tests.support.sources import sources
 
 FIRST, SECOND, THIRD = (bytes([number]) * 32 for number in (OLD, 8, 9))
 SECRETS = Secrets(None, b"salt")
@@ -90,3 +93,11 @@ def test_a_secret_that_no_key_opens_is_counted_and_stays() -> None:
         assert await it.states() == before
 
     in_cluster(OLD, scenario)
+
+
+def test_every_record_with_a_sealed_field_is_sealed_again() -> None:
+    classes = [part for text in sources("peer").values() for part in text.split("\nclass ")[1:]]
+    sealed = {
+        re.split(r"\W", part)[0] for part in classes if re.search(r"\n    sealed: bytes(?!.*,\n)", part)
+    }
+    assert sealed == {row.kind.record.__name__ for row in SEALED}

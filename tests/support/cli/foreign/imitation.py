@@ -11,7 +11,7 @@ import sys
 from collections.abc import Callable
 from types import ModuleType, SimpleNamespace
 
-from tests.support.system_names import PACKAGES
+from tests.support.sources import PACKAGES
 
 OF_LINUX = r"uvloop|pyeclib|os\.(O_DIRECT|O_PATH|O_TMPFILE|fdatasync|posix_f.*|preadv|pwritev|sched_.*)|select\.e?poll"
 OF_UNIX = (

@@ -1,0 +1,65 @@
+"""Compatibility of a running peer: its metrics, and the data that the first release stored."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import closing
+from importlib import import_module
+from pathlib import Path
+
+import pytest
+
+from tests.support.cluster.world import ClusterWorld
+from tests.support.released import kept_data, surface
+from tests.support.released.earlier import earlier_code, replace_code, runs
+from tests.support.released.surface import RECORD, Surface
+
+
+def test_no_released_metric_is_missing(record_property: Callable[[str, object], None]) -> None:
+    released, present = Surface.load(RECORD), surface.read(surface.live_page())
+    assert released.broken_by(present) == []
+    record_property(
+        "not recorded yet (python -m tests.support.released.surface)", len(present.has - released.has)
+    )
+
+
+@pytest.fixture
+def old_peer(tmp_path: Path) -> Iterator[ClusterWorld]:
+    """A peer on the data directory of the first released version, not started yet."""
+    with closing(kept_data.unpacked(tmp_path / "peers")) as world:
+        yield world
+
+
+def test_this_version_reads_the_data_of_the_first_release(old_peer: ClusterWorld) -> None:
+    """Goal: the present version starts on the data of the first release and reads all of its objects."""
+    kept_data.start(old_peer)
+    assert runs(old_peer, 0, None)
+    with old_peer.client() as client:
+        kept_data.check(client)
+
+
+def test_the_released_version_reads_data_that_this_version_has_written(
+    old_peer: ClusterWorld, tmp_path: Path
+) -> None:
+    """Goal: a downgrade works: the released version reads its own objects and those that the present version has added."""
+    released = earlier_code(tmp_path / "released")
+    kept_data.start(old_peer)
+    new = {"new/inline": b"new", "new/chunks": kept_data.OBJECTS["manifest"][::-1]}
+    with old_peer.client() as client:
+        for key, body in new.items():
+            client.put(kept_data.EMPTY, key, body)
+    replace_code(old_peer, 0, released)
+    with old_peer.client() as client:
+        for key, body in new.items():
+            assert client.get(kept_data.EMPTY, key).read() == body
+            client.delete(kept_data.EMPTY, key)
+        kept_data.check(client)
+
+
+def test_a_moved_module_is_run_by_its_released_name() -> None:
+    """Goal: `python -m` runs a module that has moved, and `tools.dev` still has the names of its commands."""
+    ran = subprocess.run([sys.executable, "-m", "tools.ring_table", "--help"], capture_output=True, text=True)
+    assert ran.returncode == 0 and "--zones" in ran.stdout
+    assert import_module("tools.dev").dev.name == "dev"
