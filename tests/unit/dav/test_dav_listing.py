@@ -9,7 +9,7 @@ import pytest
 from peer.api.dav import visible
 from peer.errors import Unavailable
 from peer.objects.listing import Listing
-from tests.support.dav.drives import FINDER, WINDOWS, ROOT_KEY, api, names_in, store, walk
+from tests.support.dav.drives import FINDER, ROOT_KEY, WINDOWS, api, names_in, store, walk
 from tests.support.s3.inside import Wire
 
 QUOTA = "<prop><quota-used-bytes/><quota-available-bytes/></prop>"
