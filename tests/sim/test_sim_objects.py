@@ -23,12 +23,6 @@ from tools.lab.sim.objects.expected import EXPECTED_SAFEGUARDS, object_totals
 from tools.lab.sim.objects.world import ObjectOptions, ObjectWorld, run_object_seed
 
 SEEDS = few(6, 12)
-FOUND_BUGS = {
-    22: "a chunk let go, named and let go again had no second time of grace",
-    51: "a timer that ran in the turn in which the last copies were stored looked for fewer than none",
-    74: "a digest that was dropped while a pull waited ended anti-entropy",
-}
-"""With three peers, a bucket without versions, puts in one piece, and nothing that expires."""
 SLOW = (
     "expired_by_age_alone", "confirm_bytes_only", "leave_with_fragments", "extents_chunks_only", "seats_in_joint",
     "fragment_remove_unchecked", "fragment_orphan_hasty", "fragment_held_by_owners", "references_k_only",
@@ -92,16 +86,6 @@ def test_expiry_removes_old_objects_and_spares_those_that_replaced_them() -> Non
         assert not result.problems, f"seed {seed}: {result.problems[:3]}"
         expired += sum(op.outcome == linear.OK for op in world.expiry.operations)
     assert expired
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", FOUND_BUGS)
-def test_found_bugs_stay_fixed(seed: int) -> None:
-    """Goal: seeds that once found a bug pass."""
-    result = run_object_seed(
-        seed, ObjectOptions(peers=3, versions=0.0, in_parts=0.0, expiring=0.0, coding=0.0)
-    )
-    assert not result.problems, f"{FOUND_BUGS[seed]}: {result.problems[:3]}"
 
 
 @pytest.mark.parametrize("name", only([name for name in OBJECT_CONTROLS if name not in SLOW], SLOW))

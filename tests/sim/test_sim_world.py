@@ -25,16 +25,6 @@ from tools.lab.sim.registers.world import LEAST_FAULTS, LEAST_OPERATIONS, Option
 SEEDS = few(26, 200)
 SCHEDULED = few(4, 20)
 OTHER_SIZES = {1: few(2, 6), 2: few(2, 8), 5: few(2, 12), 7: few(1, 6)}
-FOUND_BUGS = {
-    0: "an old copy of a disk voted when it was started twice",
-    1: "a queued change that timed out was removed from its queue twice",
-    14: "an old copy of a disk voted when it was started twice",
-    11073: "the evidence against an old copy was overwritten by its own answers",
-    11462: "the evidence against an old copy was overwritten by its own answers",
-    502: "a digest that was dropped while it was built ended anti-entropy",
-    1166: "a peer that had joined by itself could not take another one's place any more",
-    20380: "the evidence against an old copy was overwritten by its own answers",
-}
 
 
 def explain(totals: Totals) -> str:
@@ -79,13 +69,6 @@ def test_promises_hold_over_thousands_of_seeds() -> None:
     for result in run_seeds(seeds(20, 3_000, first=10_000), run_seed, Options(), jobs=os.cpu_count() or 1):
         totals.add(result)
     assert not totals.bad, explain(totals)
-
-
-@pytest.mark.parametrize("seed", FOUND_BUGS)
-def test_found_bugs_stay_fixed(seed: int) -> None:
-    """Goal: seeds that once found a bug pass."""
-    result = run_seed(seed, Options(evict_after_s=0))
-    assert result.ok, f"{FOUND_BUGS[seed]}: {result.problems}"
 
 
 def test_the_same_seed_gives_the_same_run() -> None:

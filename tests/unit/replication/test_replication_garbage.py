@@ -164,6 +164,21 @@ def test_references_of_a_replaced_head_are_dropped_at_once_and_shared_chunks_sta
     simulate_stores(scenario)
 
 
+def test_a_chunk_that_loses_its_last_reference_again_gets_a_new_grace_period() -> None:
+    async def scenario(world: World, a: Store) -> None:
+        peer = Collected(a, walks=False)
+        peer.garbage.grace_s = 30.0
+        for _ in range(2):
+            with a.peer.replica.attempts.one() as attempt:
+                name = await peer.put(SMALL, attempt)
+            peer.garbage.replaced(attempt, name, 0)
+            await asyncio.sleep(25)
+            assert peer.holds(SMALL) and not a.references(name)
+        await until(lambda: not peer.holds(SMALL), 30)
+
+    simulate_stores(scenario, 1)
+
+
 def test_a_damaged_unreferenced_chunk_is_removed_without_a_grace_period() -> None:
     """Goal: unreferenced chunks are kept for a while for readers. If one turns out to be damaged, it is removed at once and
     no longer counts as damage to repair."""

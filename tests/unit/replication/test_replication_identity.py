@@ -281,6 +281,38 @@ def test_an_old_copy_is_refused_even_after_many_starts_that_got_no_answer() -> N
     simulate(scenario)
 
 
+def test_a_peer_names_its_start_in_no_answer_until_it_is_confirmed() -> None:
+    """Goal (ID-5): it may be an old copy, and an answer has no lineage by which to tell."""
+
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+        async def names_itself() -> bool:
+            _, table = await a.ask(BOOTS, [["0" * 15 + "8", 1, 1, 1]], 0, [[1, 1]], tag=0)
+            return any(member == a.id for member, *_ in table)
+
+        a.crash()
+        with world.lost(BOOTS, sender=a):
+            starting = start(a)
+            await asyncio.sleep(1)
+            assert not await names_itself()
+        await starting
+        assert await names_itself()
+
+    simulate(scenario)
+
+
+def test_news_of_a_higher_start_does_not_replace_the_evidence_against_an_old_copy() -> None:
+    """Goal (ID-4): a third peer reports start 3 of a copy that lacks start 2 of the original."""
+    copied, third = "0" * 15 + "9", "0" * 15 + "8"
+
+    async def scenario(world: World, a: Peer) -> None:
+        await a.ask(BOOTS, [[copied, 2, 20, 200]], 10, [[1, 100], [2, 200]], tag=0)
+        await a.ask(BOOTS, [[third, 1, 1, 1], [copied, 3, 30, 301]], 0, [[1, 1]], tag=0)
+        _, table = await a.ask(BOOTS, [[copied, 3, 30, 301]], 29, [[1, 100], [2, 201], [3, 301]], tag=0)
+        assert (copied, 2, 20, 200) in table
+
+    simulate(scenario, 1)
+
+
 def test_a_copy_that_ran_alone_is_refused_for_the_start_that_it_lacks() -> None:
     """Goal (ID-1): a copy that ran alone has more commits than the others know of, but lacks a start that they recorded. It
     is refused."""

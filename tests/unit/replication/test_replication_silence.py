@@ -100,9 +100,10 @@ def test_an_endless_transfer_is_cut_off_although_its_bytes_move() -> None:
     simulate_stores(scenario)
 
 
-def test_the_watchdog_gives_up_only_when_too_few_needed_owners_were_heard() -> None:
+@pytest.mark.parametrize("surplus", [0, 1])
+def test_the_watchdog_gives_up_only_when_too_few_needed_owners_were_heard(surplus: int) -> None:
     """Goal: the watchdog gives up once fewer owners than needed were heard for SILENT_S. It does not give up while no
-    owner is needed."""
+    owner is needed, or more have answered than were needed."""
 
     async def scenario(world: World, *_: object) -> None:
         env = world.peers[0].env
@@ -118,7 +119,7 @@ def test_the_watchdog_gives_up_only_when_too_few_needed_owners_were_heard() -> N
         assert given_up == [pytest.approx(20 + SILENT_S, abs=0.1)]
         assert both == [pytest.approx(SILENT_S, abs=0.1)], "one of two that are needed is not enough"
         ours: list[float] = []
-        watch = Watchdog(heard, lambda: ["silent"], lambda: 0, lambda: ours.append(env.now()))
+        watch = Watchdog(heard, lambda: ["silent"], lambda: -surplus, lambda: ours.append(env.now()))
         await asyncio.sleep(60)
         assert not ours, "what is waited for is not the owners'"
         watch.end()

@@ -101,6 +101,12 @@ def test_machines_that_join_together_get_their_data_once(had: int, each: int, mo
     assert copied(passed) <= 1.02 * sum(passed[-1].table.partitions_of(one.id) for one in new)
 
 
+def test_a_member_that_has_joined_already_can_still_replace_another() -> None:
+    old, *others, new = members = machines(1, 1, 1, 1)
+
+    assert set(admitted(ring_of(members), [Arrival(new, old.id)]).members) == {*others, new}
+
+
 def test_disks_that_join_one_by_one_would_move_much_more() -> None:
     """The control of the test above."""
     passed = [ring_of(machines(4, 4, 4))]

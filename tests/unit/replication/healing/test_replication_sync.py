@@ -6,6 +6,7 @@ import asyncio
 import random
 from typing import Any
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -13,7 +14,16 @@ from peer.replication.copying.digests import LEAVES, SLICE_ROWS, Digests, entry_
 from peer.replication.copying.reconcile import ASK_S
 from peer.replication.copying.registersync import RegisterDataset, ranges_of
 from peer.replication.keys import SYSTEM, TABLES, Space, partition_in
-from peer.replication.messages import ACCEPT, COPY_LEAVES, COPY_LIST, NO_GATE, OK, PREPARE, REGISTERS
+from peer.replication.messages import (
+    ACCEPT,
+    COPY_DIGESTS,
+    COPY_LEAVES,
+    COPY_LIST,
+    NO_GATE,
+    OK,
+    PREPARE,
+    REGISTERS,
+)
 from peer.replication.registers.coordinator import Assign, Current
 from peer.replication.value import encode_row, encode_side, wrap
 from tests.support.effort import examples
@@ -47,14 +57,15 @@ def digest_by_hand(peer: Peer) -> bytes:
     return b"".join(leaf.to_bytes(8, "big") for leaf in leaves)
 
 
-def test_a_pull_succeeds_if_its_digest_is_dropped_while_it_waits_for_an_answer() -> None:
+@pytest.mark.parametrize("asked", [COPY_DIGESTS, COPY_LEAVES])
+def test_a_pull_succeeds_if_its_digest_is_dropped_while_it_waits_for_an_answer(asked: int) -> None:
     """Goal: if the digest is dropped during a pull, it is built again and the pull succeeds."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
         with world.lost(sender=a, to=c):
             await write(a, KEY, b"missed")
         digests = dataset_of(c).digests
-        with world.when(lambda: digests.drop(PARTITION), COPY_LEAVES, to=a) as dropped:
+        with world.when(lambda: digests.drop(PARTITION), asked, to=a) as dropped:
             pulled = await c.replica.copies.pull(REGISTERS, a.id, [PARTITION])
         assert dropped.hits == 1 and pulled.rows == 1 and c.holds() == b"missed"
 
@@ -114,6 +125,20 @@ def test_a_digest_built_during_commits_matches_the_final_rows(
     for key, row in rows.items():
         expected[leaf_of(key)] ^= entry_of(key, row)
     assert digests.leaves(0) == b"".join(leaf.to_bytes(8, "big") for leaf in expected)
+
+
+def test_a_digest_that_is_dropped_while_it_is_built_is_begun_anew() -> None:
+    async def scenario(world: World, a: Peer) -> None:
+        await write(a, KEY, b"value")
+        digests = dataset_of(a).digests
+        building = asyncio.ensure_future(digests.make_ready(PARTITION, a.env, a.rows))
+        await asyncio.sleep(0)
+        assert digests.known and not building.done()
+        digests.drop(PARTITION)
+        await building
+        assert digests.leaves(PARTITION) == digest_by_hand(a)
+
+    simulate(scenario, 1)
 
 
 def test_digests_follow_every_commit() -> None:

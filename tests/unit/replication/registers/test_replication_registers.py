@@ -334,6 +334,21 @@ def test_time_in_the_queue_counts_towards_the_deadline_of_a_change() -> None:
     simulate(scenario)
 
 
+def test_a_waiter_that_times_out_just_as_the_key_is_released_gets_slow_down() -> None:
+    """Goal: the release takes it from the queue before it wakes up to leave the queue itself."""
+
+    async def scenario(world: World, a: Peer) -> None:
+        locks = coordinator.KeyLocks(a.env)
+        await locks.acquire(KEY, 1.0)
+        a.env.call_later(2.0, lambda: locks.release(KEY))
+        a.env.pause()  # so that both timers run in one turn
+        world.loop.call_later(3.0, a.env.resume)
+        assert (await error_of(locks.acquire(KEY, 1.0))).code == "SlowDown"
+        assert len(locks) == 0
+
+    simulate(scenario, 1)
+
+
 def test_a_cancelled_change_does_not_block_its_key() -> None:
     """Goal: a cancelled change, running or queued, does not block the key."""
 
