@@ -15,7 +15,7 @@ from playwright.sync_api import Browser, Page
 from tests.support.cluster.tools import MIB
 from tests.support.cluster.world import ClusterWorld
 from tests.support.console.browser import CHROMIUM, MISSING, page_of, until, violations
-from tests.support.console.steps import PASSWORD, choose, register, upload
+from tests.support.console.steps import PASSWORD, choose, register, submit_sign_in, upload
 
 pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
 
@@ -190,9 +190,7 @@ def test_an_upload_completes_after_its_peer_is_killed_and_another_one_freezes(
         ):
             register(page, "ann")
             until(room, "Sign in")
-            room.get_by_label("Name or e-mail").fill("op")
-            room.get_by_label("Password").fill(PASSWORD)
-            room.keyboard.press("Enter")
+            submit_sign_in(room, "op")
             until(room, "All is well")
             check_reading(room)
             upload(page, big)

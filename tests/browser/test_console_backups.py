@@ -19,7 +19,7 @@ from tests.support.cluster.steps import command
 from tests.support.cluster.tools import MIB, content
 from tests.support.cluster.world import ClusterWorld
 from tests.support.console.browser import CHROMIUM, MISSING, browsers, page_of, until, violations
-from tests.support.console.steps import PASSWORD
+from tests.support.console.steps import PASSWORD, submit_sign_in
 from tests.support.faults.rot import rot_copies
 
 pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
@@ -40,9 +40,7 @@ def signed_in(
     user = json.dumps({"name": f"the-{role}", "password": PASSWORD, "role": role}).encode()
     assert world.call("POST", "/v1/users", user).status == 201
     with page_of(browser, world.api_url().replace("127.0.0.1", host), width) as page:
-        page.get_by_label("Name or e-mail").fill(f"the-{role}")
-        page.get_by_label("Password").fill(PASSWORD)
-        page.keyboard.press("Enter")
+        submit_sign_in(page, f"the-{role}")
         page.locator(".rail").wait_for(state="attached")
         yield page
 

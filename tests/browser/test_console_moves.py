@@ -12,7 +12,7 @@ from playwright.sync_api import Browser, Page, Route, expect
 from tests.support.cluster.held_moves import held, world_with_held_moves
 from tests.support.cluster.world import ClusterWorld
 from tests.support.console.browser import CHROMIUM, MISSING, load_rest, page_of, until, violations
-from tests.support.console.steps import PASSWORD, Owner, choose
+from tests.support.console.steps import Owner, choose, submit_sign_in
 from tests.support.released.earlier import BEFORE_MOVES, earlier_code, replace_code
 from tests.support.s3.world import boto
 from tests.support.waiting import wait_until
@@ -29,12 +29,6 @@ def level_12(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterWorld]
     with ClusterWorld(home / "peers", code=earlier_code(home / "earlier", BEFORE_MOVES)) as world:
         replace_code(world, 0, None)
         yield world
-
-
-def sign_in(page: Page, name: str) -> None:
-    page.get_by_label("Name or e-mail").fill(name)
-    page.get_by_label("Password").fill(PASSWORD)
-    page.keyboard.press("Enter")
 
 
 def store(owner: Owner, page: Page, *keys: str, body: bytes = b"x") -> None:
@@ -252,7 +246,7 @@ def test_the_cluster_finishes_a_move_without_its_tab_and_its_peer(browser: Brows
                 store(owner, page, *(f"Photos/{name}" for name in PHOTOS))
                 rename(page, "Photos", "Albums")
                 until(page, "4 of 20", ".task")
-            sign_in(phone, "ann")
+            submit_sign_in(phone, "ann")
             until(phone, "4 of 20", ".task")
             expect(phone.locator("virtual-list").get_by_text("Moving")).to_have_count(2)
             phone.locator("virtual-list").get_by_text("Photos").click(modifiers=["Control"])
@@ -285,7 +279,7 @@ def test_a_move_that_is_stopped_or_loses_its_session_says_so_and_can_be_finished
             until(page, "Sign in")
         page.route("**/v1/moves", lambda route: route.fulfill(json={"moves": []}))  # as before the move began
         with page.expect_response("**/v1/moves"):
-            sign_in(page, "ann")
+            submit_sign_in(page, "ann")
         choose(page, "Albums")
         page.unroute("**/v1/moves")
         page.keyboard.press("Delete")

@@ -11,10 +11,10 @@ from playwright.sync_api import Page, Route
 
 from tests.support.cluster.world import ClusterWorld
 from tests.support.console.browser import CHROMIUM, MISSING, browsers, page_of, until, violations
+from tests.support.console.steps import PASSWORD, submit_sign_in
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.skipif(not CHROMIUM, reason=MISSING), pytest.mark.slow]
-PASSWORD = "correct horse battery"
 
 
 def post(cluster: ClusterWorld, path: str, body: object) -> Any:
@@ -26,9 +26,7 @@ def post(cluster: ClusterWorld, path: str, body: object) -> Any:
 def sign_in(page: Page, cluster: ClusterWorld) -> str:
     name = f"op-{secrets.token_hex(4)}"
     post(cluster, "/v1/users", {"name": name, "password": PASSWORD, "role": "operator"})
-    page.get_by_label("Name or e-mail").fill(name)
-    page.get_by_label("Password", exact=True).fill(PASSWORD)
-    page.keyboard.press("Enter")
+    submit_sign_in(page, name)
     page.get_by_role("heading", name="Sign in").wait_for(state="detached")
     return name
 

@@ -13,7 +13,7 @@ from playwright.sync_api import Browser, Page
 
 from tests.support.cluster.world import ClusterWorld
 from tests.support.console.browser import CHROMIUM, MISSING, load_rest, page_of, until, violations
-from tests.support.console.steps import choose, upload
+from tests.support.console.steps import choose, submit_sign_in, upload
 from tests.support.released.earlier import BEFORE_RENAMES, earlier_code, replace_code
 from tests.support.screens.content import PASSWORD, Content, home_policy
 
@@ -46,9 +46,7 @@ class Team(Content):
     @contextmanager
     def page(self, browser: Browser, who: str, place: str = "") -> Iterator[Page]:
         with page_of(browser, f"{self.url}/#/{place}") as page:
-            page.get_by_label("Name or e-mail").fill(self.name(who))
-            page.get_by_label("Password", exact=True).fill(PASSWORD)
-            page.keyboard.press("Enter")
+            submit_sign_in(page, self.name(who))
             yield page
 
 

@@ -16,7 +16,8 @@ from peer.oidc.remote import AGAIN_S
 from tests.support.accounts.provider import Provider, mock_provider
 from tests.support.cluster.world import ClusterWorld
 from tests.support.console.browser import CHROMIUM, MISSING, page_of, until, violations
-from tests.support.screens.content import PASSWORD, Content
+from tests.support.console.steps import submit_sign_in
+from tests.support.screens.content import Content
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
@@ -116,9 +117,7 @@ def test_while_the_provider_is_down_the_password_works(
         site.leave(page)
         until(page, "The provider cannot be reached", ".providers")
         assert not violations(page)
-        page.get_by_label("Name or e-mail").fill(site.content.name("ann"))
-        page.get_by_label("Password", exact=True).fill(PASSWORD)
-        page.keyboard.press("Enter")
+        submit_sign_in(page, site.content.name("ann"))
         until(page, "At least 8 characters")
 
 
@@ -189,9 +188,7 @@ def test_the_table_gives_tenant_and_policy_and_operators_are_told_so(
         site.sign_in(page)
         until(page, "plan.txt")
     with site.page(browser, "~control/people") as page:
-        page.get_by_label("Name or e-mail").fill(content.name("olga"))
-        page.get_by_label("Password", exact=True).fill(PASSWORD)
-        page.keyboard.press("Enter")
+        submit_sign_in(page, content.name("olga"))
         page.get_by_label("Find by name").fill(site.person)
         until(page, "1 user", ".more-rows")
         page.get_by_role("button", name=f"What to do with {site.person}").click()

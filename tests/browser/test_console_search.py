@@ -12,7 +12,7 @@ from tests.support.cluster.world import ClusterWorld
 from tests.support.console.browser import CHROMIUM, MISSING, page_of, until, violations
 from tests.support.console.media import heic, video
 from tests.support.console.photos import photo
-from tests.support.console.steps import PASSWORD, Owner, choose
+from tests.support.console.steps import PASSWORD, Owner, choose, submit_sign_in
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.skipif(not CHROMIUM, reason=MISSING), pytest.mark.slow]
@@ -92,9 +92,7 @@ def test_a_user_without_a_drive_finds_what_a_group_has(cluster: ClusterWorld, br
         kid, _ = api.user(tenant=tenant, groups=["kids"], password=PASSWORD)
         ann.store("Łódź/Straße.txt")
         share(ann, prefix="", group=f"{tenant}/kids")
-        his.get_by_label("Name or e-mail").fill(kid)
-        his.get_by_label("Password").fill(PASSWORD)
-        his.keyboard.press("Enter")
+        submit_sign_in(his, kid)
         until(his, "No drive yet")
         his.keyboard.press("Control+k")
         his.keyboard.type("lodz strasse\n")

@@ -23,6 +23,7 @@ from tests.support.cli.runner import Atoll
 from tests.support.cluster.machine_world import ACCESS, SECRET, MachineWorld
 from tests.support.cluster.world import ClusterWorld
 from tests.support.console.browser import CHROMIUM, MISSING, browsers, page_of, until
+from tests.support.console.steps import PASSWORD, submit_sign_in
 from tests.support.released.earlier import (
     BEFORE_RELEASE,
     BEFORE_SERVE,
@@ -41,7 +42,6 @@ from tui.app import TopApp
 from tui.model import COLOURS
 
 pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
-PASSWORD = "correct horse battery"
 
 
 @contextmanager
@@ -51,12 +51,6 @@ def control_room(world: ClusterWorld) -> Iterator[Page]:
     assert world.call("POST", "/v1/users", json.dumps(viewer).encode()).status == 201
     with browsers() as browser, page_of(browser, f"{world.api_url()}/admin") as page:
         yield page
-
-
-def sign_in(page: Page) -> None:
-    page.get_by_label("Name or e-mail").fill("judging")
-    page.get_by_label("Password").fill(PASSWORD)
-    page.keyboard.press("Enter")
 
 
 def standings(page: Page) -> list[tuple[str, str]]:
@@ -171,7 +165,7 @@ def check_page(page: Page, failed_disk: Any) -> None:
         return "".join(f"event: {kind}\ndata: {json.dumps(data)}\n\n" for kind, data in events.items())
 
     page.route("**/v1/events", lambda route: route.fulfill(body=stream(), content_type="text/event-stream"))
-    sign_in(page)
+    submit_sign_in(page, "judging")
     for state in states():
         events["cluster"] = state
         shown = flat(until(page, state["summary"]["title"]))
@@ -275,7 +269,7 @@ def test_the_page_goes_on_at_a_released_peer_and_calls_nothing_fine_by_itself(tm
     with ClusterWorld(tmp_path / "peers", code=earlier_code(tmp_path / "earlier", WITH_ACCOUNTS)) as world:
         replace_code(world, 0, None)
         with control_room(world) as page:
-            sign_in(page)
+            submit_sign_in(page, "judging")
             until(page, "All is well")
             assert standings(page) == [("alive", "fine")] * 3
             world.kill(0)

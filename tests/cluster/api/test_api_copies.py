@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from tests.support.api.steps import put
 from tests.support.cluster.world import Answer, ClusterWorld
 
 SIZES = [5, 200_000, 70 * 64 * 1024 + 1]  # inline, in chunks, and in chunks that are listed in manifests
@@ -19,11 +20,6 @@ def ask(
     """Send a copy or move request, as `verb` says."""
     body = json.dumps(fields).encode()
     return cluster.call("POST", f"/v1/buckets/{bucket}/{verb}", body, headers=sent or {}, peer=1)
-
-
-def put(cluster: ClusterWorld, bucket: str, key: str, body: bytes, **headers: str) -> None:
-    named = {name.replace("_", "-"): value for name, value in headers.items()}
-    assert cluster.call("PUT", f"/v1/buckets/{bucket}/objects/{key}", body, headers=named).status == 200
 
 
 def get(cluster: ClusterWorld, bucket: str, key: str) -> Answer:

@@ -256,8 +256,7 @@ def test_requests_without_a_quorum_get_503_within_ten_seconds(tmp_path: Path) ->
             assert answer.status == 503, (method, path, answer)
             assert answer.headers["retry-after"].isdigit()
             assert answer.json["error"]["retry"] is True
-        world.start(1)
-        world.wait_ready(1)
+        world.restart(1)
         assert world.call("GET", "/v1/buckets/abc/objects/k", peer=1).body == b"x"
         names = [entry["name"] for entry in world.call("GET", "/v1/buckets", peer=1).json["buckets"]]
         assert "abc" in names

@@ -45,8 +45,7 @@ def test_a_clock_that_is_behind_does_not_change_the_past(tmp_path: Path, days: f
         before, _ = asyncio.run(states(target))
         clock.set(days=0)
         if restarts:
-            world.start(0)
-            world.wait_ready(0)
+            world.restart(0)
         succeed(world, "backup", "status", "--wait")
         client.delete("docs", "deleted")
         for key in ("replaced", "added"):

@@ -71,8 +71,7 @@ class Site:
     def stopped(self) -> Iterator[Path]:
         assert self.world.stop(0) == 0
         yield self.world.place(0).directory
-        self.world.start(0)
-        self.world.wait_ready(0)
+        self.world.restart(0)
 
     def take_snapshot(self) -> None:
         with self.stopped() as directory:

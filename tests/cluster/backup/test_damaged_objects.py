@@ -324,8 +324,7 @@ def test_objects_without_bytes_are_listed_after_an_override(tmp_path: Path) -> N
             "peer-2",
             "--accept-data-loss",
         )
-        world.start(0)
-        world.wait_ready(0)
+        world.restart(0)
         assert lost(world)["answer"] != "No"
         wait_until(lambda: not world.json_of("/v1/cluster")["losses"]["checking"], "all heads are checked")
         paths = {

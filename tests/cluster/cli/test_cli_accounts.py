@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import json
 import secrets
-from pathlib import Path
 
 import pytest
 
@@ -15,11 +14,6 @@ from tests.support.cli.runner import Atoll
 from tests.support.cluster.world import ClusterWorld
 from tools.cli.cluster import top
 from tools.clikit import common_options
-
-
-@pytest.fixture
-def atoll(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Atoll:
-    return Atoll(tmp_path, monkeypatch)
 
 
 def test_commands_use_the_session_in_the_profile_from_login_to_logout(

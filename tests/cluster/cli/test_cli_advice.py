@@ -10,16 +10,11 @@ import click
 import pytest
 
 from peer.client.sync import Client
-from tests.support.cli.runner import Atoll
+from tests.support.cli.runner import Atoll, on_cluster
 from tests.support.cluster.world import ClusterWorld
 from tools.cli import root
 
-
-@pytest.fixture
-def atoll(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, cluster: ClusterWorld) -> Atoll:
-    atoll = Atoll(tmp_path, monkeypatch)
-    atoll.use_real(cluster)
-    return atoll
+atoll = pytest.fixture(on_cluster)
 
 
 def test_a_limited_listing_says_how_to_go_on(atoll: Atoll, bucket: str) -> None:

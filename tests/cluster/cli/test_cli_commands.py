@@ -5,13 +5,10 @@ from __future__ import annotations
 import importlib.metadata
 import json
 import os
-import socket
 import stat
 import subprocess
 import sys
 import tomllib
-from collections.abc import Iterator
-from pathlib import Path
 from unittest.mock import Mock
 
 import click
@@ -23,7 +20,7 @@ from peer import __version__
 from peer.client.sync import Client
 from peer.errors import Invalid, NotFound, Unavailable
 from tests import ROOT
-from tests.support.api.fake_api import ACCESS_KEY, SECRET_KEY, FakeCluster, Upload, fake_cluster
+from tests.support.api.fake_api import ACCESS_KEY, SECRET_KEY, FakeCluster, Upload, with_box
 from tests.support.cli.runner import Atoll, started_peers
 from tests.support.effort import examples
 from tools.cli import root
@@ -32,24 +29,7 @@ from tools.clikit.exits import remedy
 from tools.clikit.localtree import Shadows, Unmappable, parts_of
 from tools.clikit.parallel import HOPELESS, Tally
 
-
-@pytest.fixture
-def cluster() -> Iterator[FakeCluster]:
-    with fake_cluster(bucket="box") as running:
-        yield running
-
-
-@pytest.fixture
-def atoll(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Atoll:
-    return Atoll(tmp_path, monkeypatch)
-
-
-@pytest.fixture
-def dead() -> Iterator[str]:
-    """An address that refuses connections."""
-    with socket.socket() as held:
-        held.bind(("127.0.0.1", 0))
-        yield f"http://127.0.0.1:{held.getsockname()[1]}"
+cluster = pytest.fixture(with_box)
 
 
 def test_version_and_help_import_no_heavy_modules() -> None:

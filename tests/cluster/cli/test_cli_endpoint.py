@@ -9,7 +9,6 @@ import threading
 import time
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from pathlib import Path
 
 import pytest
 
@@ -75,19 +74,6 @@ def one() -> Iterator[Listener]:
 @pytest.fixture
 def other() -> Iterator[Listener]:
     yield from _listening()
-
-
-@pytest.fixture
-def dead() -> Iterator[str]:
-    """An address that refuses connections."""
-    with socket.socket() as held:
-        held.bind(("127.0.0.1", 0))
-        yield f"http://127.0.0.1:{held.getsockname()[1]}"
-
-
-@pytest.fixture
-def atoll(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Atoll:
-    return Atoll(tmp_path, monkeypatch)
 
 
 def profile_for(url: str) -> str:

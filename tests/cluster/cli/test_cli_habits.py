@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import re
 import shlex
-from collections.abc import Iterator
 from pathlib import Path
 
 import click
@@ -14,7 +13,7 @@ import pytest
 from peer.accounts.keys import check_key
 from peer.bucketsettings.table import checked_title
 from peer.errors import Denied, Invalid
-from tests.support.api.fake_api import ACCESS_KEY, SECRET_KEY, FakeCluster, fake_cluster
+from tests.support.api.fake_api import ACCESS_KEY, SECRET_KEY, FakeCluster, with_box
 from tests.support.cli.option_world import commands
 from tests.support.cli.runner import Atoll
 from tests.support.documents import every_option, parse
@@ -22,11 +21,7 @@ from tools.cli import root
 from tools.clikit import habits
 from tools.clikit.exits import remedy
 
-
-@pytest.fixture
-def cluster() -> Iterator[FakeCluster]:
-    with fake_cluster(bucket="box") as running:
-        yield running
+cluster = pytest.fixture(with_box)
 
 
 @pytest.fixture

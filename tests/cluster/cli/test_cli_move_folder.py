@@ -19,11 +19,6 @@ from tools.clikit.progress import Steps
 MV = ("mv", "-r", "--rename")
 
 
-@pytest.fixture
-def atoll(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Atoll:
-    return Atoll(tmp_path, monkeypatch)
-
-
 def keys(client: Client, bucket: str) -> list[str]:
     return [info.key for info in client.list(bucket)]
 

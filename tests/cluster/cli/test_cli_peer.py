@@ -25,11 +25,6 @@ from tools.dev.layout import free_port
 
 
 @pytest.fixture
-def atoll(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Atoll:
-    return Atoll(tmp_path, monkeypatch)
-
-
-@pytest.fixture
 def started(monkeypatch: pytest.MonkeyPatch) -> list[PeerConfig]:
     """The PeerConfigs with which `atoll peer` would have started a peer."""
     return started_peers(monkeypatch)

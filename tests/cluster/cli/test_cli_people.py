@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import secrets
 from datetime import UTC, datetime, timedelta
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -76,8 +75,7 @@ def test_both_python_clients_manage_tenants_users_and_access_keys(kind: Any, clu
 
 
 @pytest.fixture
-def atoll(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, cluster: ClusterWorld) -> Atoll:
-    atoll = Atoll(tmp_path, monkeypatch)
+def atoll(atoll: Atoll, monkeypatch: pytest.MonkeyPatch, cluster: ClusterWorld) -> Atoll:
     atoll.use_real(cluster)
     monkeypatch.setenv("ATOLL_PATIENCE", "60")
     return atoll

@@ -6,7 +6,7 @@ import os
 import shutil
 import subprocess
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from unicodedata import normalize
@@ -14,7 +14,7 @@ from unicodedata import normalize
 import pytest
 
 from tests import ROOT
-from tests.support.api.fake_api import FakeCluster, fake_cluster
+from tests.support.api.fake_api import FakeCluster, with_box
 from tests.support.cli.foreign.disks import folding
 from tests.support.cli.foreign.tour import files
 from tests.support.cli.runner import Atoll
@@ -33,10 +33,7 @@ TWINS = [
 ]
 
 
-@pytest.fixture
-def cluster() -> Iterator[FakeCluster]:
-    with fake_cluster(bucket="box") as running:
-        yield running
+cluster = pytest.fixture(with_box)
 
 
 @pytest.fixture

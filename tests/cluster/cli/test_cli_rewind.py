@@ -30,8 +30,7 @@ REWOUND = THEN | {"2026-old/a": b"newer"}
 
 
 @pytest.fixture
-def atoll(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, cluster: ClusterWorld) -> Atoll:
-    atoll = Atoll(tmp_path, monkeypatch)
+def atoll(atoll: Atoll, monkeypatch: pytest.MonkeyPatch, cluster: ClusterWorld) -> Atoll:
     atoll.use_real(cluster)
     monkeypatch.setenv("ATOLL_PATIENCE", "60")
     return atoll

@@ -10,7 +10,7 @@ import pytest
 from botocore.exceptions import ClientError
 
 from tests.support.api.rewinds import Drive, now, told
-from tests.support.cli.runner import Atoll
+from tests.support.cli.runner import Atoll, on_cluster
 from tests.support.cluster.world import ClusterWorld
 from tests.support.released.earlier import BEFORE_MOVES, earlier_code, replace_code
 from tests.support.s3.world import boto
@@ -20,11 +20,7 @@ FILES = {f"z/{number}": bytes([number]) * 1000 for number in range(6)}
 MOVED = {"a" + key[1:]: data for key, data in FILES.items()}
 
 
-@pytest.fixture
-def atoll(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, cluster: ClusterWorld) -> Atoll:
-    atoll = Atoll(tmp_path, monkeypatch)
-    atoll.use_real(cluster)
-    return atoll
+atoll = pytest.fixture(on_cluster)
 
 
 @pytest.fixture

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -13,7 +12,7 @@ from hypothesis import strategies as st
 from peer.base.filetimes import METADATA_BYTES, MTIME, with_time
 from peer.client.model import META_PREFIX
 from peer.errors import Unavailable
-from tests.support.api.fake_api import FakeCluster, fake_cluster
+from tests.support.api.fake_api import FakeCluster, with_box
 from tests.support.cli.runner import Atoll
 from tools.cli.data import sync
 from tools.cli.data.sync_ways import Down
@@ -21,11 +20,7 @@ from tools.clikit.differences import Entry, Protected, pairs
 from tools.clikit.filetimes import same_time
 from tools.clikit.localtree import LocalFile, LocalTree, Unmappable, walk
 
-
-@pytest.fixture
-def cluster() -> Iterator[FakeCluster]:
-    with fake_cluster(bucket="box") as running:
-        yield running
+cluster = pytest.fixture(with_box)
 
 
 @pytest.fixture

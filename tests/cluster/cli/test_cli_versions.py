@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
 
@@ -21,8 +20,7 @@ from tools.clikit.profiles import write_profile
 
 
 @pytest.fixture
-def atoll(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, cluster: ClusterWorld) -> Atoll:
-    atoll = Atoll(tmp_path, monkeypatch)
+def atoll(atoll: Atoll, monkeypatch: pytest.MonkeyPatch, cluster: ClusterWorld) -> Atoll:
     atoll.use_real(cluster)
     monkeypatch.setenv("ATOLL_PATIENCE", "60")
     return atoll

@@ -3,20 +3,13 @@
 from __future__ import annotations
 
 import json
-from pathlib import Path
 from typing import Any
 
 import pytest
 
-from tests.support.cli.runner import Atoll
-from tests.support.cluster.world import ClusterWorld
+from tests.support.cli.runner import Atoll, on_cluster
 
-
-@pytest.fixture
-def atoll(cluster: ClusterWorld, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Atoll:
-    atoll = Atoll(tmp_path, monkeypatch)
-    atoll.use_real(cluster)
-    return atoll
+atoll = pytest.fixture(on_cluster)
 
 
 def said(atoll: Atoll, *words: str, document: Any = None) -> str:

@@ -13,15 +13,10 @@ import pytest
 
 from peer.errors import Invalid
 from peer.runtime.settings import PeerConfig
-from tests.support.cli.runner import Atoll
+from tests.support.cli.runner import Atoll, on_cluster
 from tests.support.cluster.world import ClusterWorld
 
-
-@pytest.fixture
-def atoll(cluster: ClusterWorld, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Atoll:
-    atoll = Atoll(tmp_path, monkeypatch)
-    atoll.use_real(cluster)
-    return atoll
+atoll = pytest.fixture(on_cluster)
 
 
 def visit(url: str) -> tuple[int, bytes]:

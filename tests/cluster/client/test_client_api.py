@@ -27,16 +27,12 @@ from peer.client import (
 )
 from peer.client.methods.buckets import BucketOperations
 from peer.client.methods.operations import BlockingClient
-from tests.support.api.fake_api import CHUNK_BYTES, FakeCluster, fake_cluster
+from tests.support.api.fake_api import CHUNK_BYTES, FakeCluster, fake_cluster, with_box
 from tests.support.client.adapter import BlockingAsyncClient
 from tests.support.client.tools import BIG, open_client
 from tests.support.effort import only
 
-
-@pytest.fixture
-def cluster() -> Iterator[FakeCluster]:
-    with fake_cluster(bucket="box") as running:
-        yield running
+cluster = pytest.fixture(with_box)
 
 
 def object_requests(cluster: FakeCluster, method: str) -> int:

@@ -28,13 +28,9 @@ from peer.client.protocol.calls import Call
 from peer.client.protocol.core import Core
 from peer.client.protocol.once import once
 from peer.client.protocol.wire import Repeat
-from tests.support.api.fake_api import ACCESS_KEY, SECRET_KEY, FakeCluster, fake_cluster
+from tests.support.api.fake_api import ACCESS_KEY, SECRET_KEY, FakeCluster, with_box
 
-
-@pytest.fixture
-def cluster() -> Iterator[FakeCluster]:
-    with fake_cluster(bucket="box") as running:
-        yield running
+cluster = pytest.fixture(with_box)
 
 
 @pytest.fixture

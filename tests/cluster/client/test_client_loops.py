@@ -3,18 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
 
 import pytest
 
 from peer.client import AsyncClient
-from tests.support.api.fake_api import ACCESS_KEY, SECRET_KEY, FakeCluster, fake_cluster
+from tests.support.api.fake_api import ACCESS_KEY, SECRET_KEY, FakeCluster, with_box
 
-
-@pytest.fixture
-def cluster() -> Iterator[FakeCluster]:
-    with fake_cluster(bucket="box") as running:
-        yield running
+cluster = pytest.fixture(with_box)
 
 
 def test_an_async_client_works_on_successive_event_loops(cluster: FakeCluster) -> None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import Iterator
 from random import Random
 from typing import Any
 
@@ -15,7 +14,7 @@ from peer.client.protocol.attempts import AttemptError, Attempts, Fate
 from peer.client.protocol.peers import PeerBook
 from peer.client.protocol.pulse import AGAIN_S, PROBE, PROBE_S, SILENT_AGAIN, SILENT_S, Pulse, Waiting
 from peer.client.protocol.wire import Repeat, Request
-from tests.support.api.fake_api import FakeCluster, fake_cluster
+from tests.support.api.fake_api import FakeCluster, fake_cluster, with_box
 from tests.support.client.adapter import BlockingAsyncClient
 from tests.support.client.tools import BIG, Clock, open_client
 from tests.support.waiting import wait_until
@@ -183,10 +182,7 @@ def test_a_late_answer_makes_a_silent_peer_usable_without_a_probe() -> None:
 # --- both clients, on sockets
 
 
-@pytest.fixture
-def cluster() -> Iterator[FakeCluster]:
-    with fake_cluster(bucket="box") as running:
-        yield running
+cluster = pytest.fixture(with_box)
 
 
 def in_time(act: Any) -> Any:

@@ -174,8 +174,7 @@ def test_disks_hold_no_plaintext_of_an_encrypted_bucket_nor_its_key_after_deleti
         assert world.atoll("recover", "export", *disk, *keys, str(out)).returncode == 0
         for name, content in OBJECTS.items():
             assert (out / "open" / name).read_bytes() == (out / "closed" / name).read_bytes() == content
-        world.start(1)
-        world.wait_ready(1)
+        world.restart(1)
 
         sealed = bytes.fromhex(newest)  # each encrypted key begins with the master key's fingerprint
         assert len(held(world, b"\1" + sealed)) >= 2, "the keys, in two segments at least"

@@ -47,14 +47,12 @@ def test_space_of_overwritten_and_deleted_objects_is_freed_despite_kills(
                     client.put("garbage", f"object/{number}", content(1000 * version + number, SIZE))
                     if number == OBJECTS // 2:
                         world.kill(1)
-                        world.start(1)
-            world.wait_ready(1)
+                        world.restart(1)
             most, allocated_most = live(world), allocated(world)
             for number in range(OBJECTS):
                 client.delete("garbage", f"object/{number}")
             world.kill(2)
-            world.start(2)
-            world.wait_ready(2)
+            world.restart(2)
             for reader in readers:
                 reader.wait_for(20)
             wait_until(lambda: live(world) == before, "only what is there is kept", 240.0)

@@ -32,8 +32,7 @@ def test_a_put_of_5_gib_succeeds_while_two_peers_are_killed_in_turn(large_path: 
                     time.sleep(0.05)
                 world.kill(victim)
                 assert not upload.done()
-                world.start(victim)
-                world.wait_ready(victim)
+                world.restart(victim)
             assert upload.result().size == size
         assert not client.uploads("films")
         received = blake3()

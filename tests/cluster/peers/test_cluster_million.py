@@ -82,8 +82,7 @@ def starts_with(directory: Path, objects: int, figure: Figure) -> float:
         took = []
         for number in (0, objects // 2, objects - 1):
             begun_s = time.monotonic()
-            world.start(0)
-            world.wait_ready(0)
+            world.restart(0)
             answer = world.call("GET", f"/v1/buckets/million/objects/{key_of(number)}")
             took.append(time.monotonic() - begun_s)
             assert (answer.status, answer.body) == (200, BODY)

@@ -11,13 +11,14 @@ from pathlib import Path
 
 import pytest
 
-from peer.base.buffers import HEADER_BYTES, PAGE_BYTES
+from peer.base.buffers import PAGE_BYTES
 from peer.storage.offline import OfflineSegments
 from peer.storage.records import GAP_BYTES, Extent
 from tests.support.cluster.machine_world import MachineWorld
 from tests.support.cluster.steps import command, fragments_stored, storage, told
 from tests.support.cluster.tools import MIB, content
 from tests.support.cluster.world import ClusterWorld
+from tests.support.faults.rot import flip
 from tests.support.released.earlier import BEFORE_SEEKS, earlier_code, replace_code
 from tests.support.s3.world import boto
 from tests.support.waiting import wait_until
@@ -94,14 +95,6 @@ def store(world: ClusterWorld, data: bytes, count: int, key: str = "key") -> Non
     assert world.call("PUT", f"/v1/buckets/bucket/objects/{key}", data).status == 200
     peers = range(world.layout.peers)
     wait_until(lambda: sum(storage(world, one)["live_count"] for one in peers) == count, "all is stored")
-
-
-def flip(disk: Path, extent: Extent, at: int) -> None:
-    (path,) = (disk / "segments").glob(f"{extent.segment:08d}.*")
-    with path.open("r+b", buffering=0) as file:
-        (byte,) = os.pread(file.fileno(), 1, extent.offset + HEADER_BYTES + at)
-        os.pwrite(file.fileno(), bytes([byte ^ 1]), extent.offset + HEADER_BYTES + at)
-        os.fsync(file.fileno())
 
 
 def test_a_range_of_a_copy_costs_its_bytes_from_the_own_disk_and_from_another(tmp_path: Path) -> None:

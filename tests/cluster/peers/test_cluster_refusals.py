@@ -180,8 +180,7 @@ def test_if_a_running_peer_is_copied_and_started_one_of_the_two_exits(
         place.directory
     )  # the original lacks what the copy has accepted since: only the copy may go on
     shutil.copytree(tmp_path / "copy", place.directory)
-    world.start(2)
-    world.wait_ready(2)
+    world.restart(2)
     world.wait_all_alive()
 
 
@@ -252,8 +251,7 @@ def test_an_old_copy_never_votes(world: ClusterWorld, tmp_path: Path) -> None:
     directory, log = world.place(2).directory, world.place(2).log
     world.stop(2)
     shutil.copytree(directory, tmp_path / "copy")
-    world.start(2)
-    world.wait_ready(2)
+    world.restart(2)
     assert_works(world, "unknown-to-the-copy")
     world.stop(2)
     directory.rename(tmp_path / "real")

@@ -53,8 +53,7 @@ def test_a_peer_that_was_dead_obeys_what_became_of_shares_at_once(tmp_path: Path
             bob.move("home", "trip/day/a", "home", "trip/monday/a", rename=True)
             bob.put("home", "trip/day/other", b"x")
 
-        world.start(2)
-        world.wait_ready(2)
+        world.restart(2)
         world.kill(0)
         keys = ("old", "new", "trip/day/other", "trip/monday/a")
         assert [key for key in keys if reads("cat", 2, key)] == ["new", "trip/monday/a"]

@@ -121,8 +121,7 @@ def test_clients_go_on_when_a_peer_dies(secured: ClusterWorld) -> None:
         for number in range(12):
             client.put("box", f"dead-{number}", b"y")
             assert client.get("box", f"dead-{number}").read() == b"y"
-    secured.start(1)
-    secured.wait_ready(1)
+    secured.restart(1)
     secured.wait_all_alive()
 
 

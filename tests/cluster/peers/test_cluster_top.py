@@ -59,8 +59,7 @@ def test_top_shows_deaths_and_drains_and_moves_to_a_live_peer(
         record_property("moved after (s)", round(time.monotonic() - began_s, 2))
         terminal.wait_for("DEGRADED", "✗ dead", "peer_down")
 
-        world.start(0)
-        world.wait_ready(0)
+        world.restart(0)
         terminal.wait_for("HEALTHY", "4 of 4")
 
         terminal.press("2")

@@ -73,8 +73,7 @@ def test_an_upload_in_parts_succeeds_although_its_coordinator_is_killed_twice(
 
         with ThreadPoolExecutor(AT_ONCE) as pool:
             etags = list(pool.map(send, range(1, parts + 1)))
-        world.start(0)
-        world.wait_ready(0)
+        world.restart(0)
         body = json.dumps(
             {"parts": [{"number": n, "etag": etag} for n, etag in enumerate(etags, 1)]}
         ).encode()

@@ -18,7 +18,7 @@ from peer.rpc import bulkclient as bulk_module
 from peer.rpc import bulkserver as bulkserver_module
 from peer.rpc.bulksocket import BulkSocket
 from peer.rpc.noise import TAG_BYTES
-from tests.support.network.rpc_world import KEY, Peer, Run, member, peers
+from tests.support.network.rpc_world import KEY, Peer, Run, member, pair, peers
 from tests.support.waiting import until
 
 CHUNK = 4 << 20
@@ -28,8 +28,7 @@ def test_payloads_up_to_a_chunk_arrive_unchanged_in_both_directions(run: Run) ->
     """Goal: payloads of 1 byte to a whole chunk arrive unchanged over one reused connection."""
 
     async def main() -> None:
-        a, b = Peer(1), Peer(2)
-        async with peers(a, b):
+        async with pair() as (a, b):
             into = Buffer()
             for i, size in enumerate((1, 15, 16, 4096, 128 << 10, CHUNK - 1, CHUNK)):
                 sent = os.urandom(size)
@@ -49,8 +48,7 @@ def test_payloads_up_to_a_chunk_arrive_unchanged_in_both_directions(run: Run) ->
 
 def test_a_payload_is_received_into_a_view_and_never_beyond_it(run: Run) -> None:
     async def main() -> None:
-        a, b = Peer(1), Peer(2)
-        async with peers(a, b):
+        async with pair() as (a, b):
             await a.transfer(b.id, "put", payload=b"fragment")
             assert a.bulk.fragments.stats.created == 0
             memory = memoryview(bytearray(b"." * 12))
@@ -90,8 +88,7 @@ def test_of_several_addresses_of_a_name_the_first_that_answers_is_used(
     monkeypatch.setattr("peer.rpc.resolver.lookup", lookup)
 
     async def main() -> None:
-        a, b = Peer(1), Peer(2)
-        async with peers(a, b):
+        async with pair() as (a, b):
             a.book[b.id] = ("b.example", b.address[1])
             assert await a.transfer(b.id, "put", payload=b"x") == ([a.id, 1], 0)
             assert await a.call(b.id, "echo", 1) == [1]
@@ -104,8 +101,7 @@ def test_concurrent_transfers_share_a_bounded_number_of_connections(run: Run) ->
     """Goal (BULK-2): more transfers than threads and buffers all succeed, over at most `per_member` connections."""
 
     async def main() -> None:
-        a, b = Peer(1), Peer(2)
-        async with peers(a, b):
+        async with pair() as (a, b):
             parts = [os.urandom(200_000 + i) for i in range(40)]
             there = [a.transfer(b.id, "put", payload=p) for p in parts]
             back = [b.transfer(a.id, "put", payload=p) for p in parts]
@@ -121,8 +117,7 @@ def test_errors_of_the_handler_keep_the_connection(run: Run, caplog: pytest.LogC
     used again."""
 
     async def main() -> None:
-        a, b = Peer(1), Peer(2)
-        async with peers(a, b):
+        async with pair() as (a, b):
             with pytest.raises(Full, match="no room"):
                 await a.transfer(b.id, "full", payload=b"x" * 100)
             with pytest.raises(Unavailable, match="failed while handling"):
@@ -225,8 +220,7 @@ def test_a_cancelled_dial_fails_no_other_transfer(run: Run, monkeypatch: pytest.
     monkeypatch.setattr(bulk_module, "resolve_blocking", resolve)
 
     async def main() -> None:
-        a, b = Peer(1), Peer(2)
-        async with peers(a, b):
+        async with pair() as (a, b):
             for _ in range(bulk_module.PER_MEMBER):
                 a.bulk.call(b.id, ("hang",), None, None, 10.0, lambda result: None).cancel()
             cancelled.set()
@@ -240,8 +234,7 @@ def test_a_cancelled_transfer_is_not_counted_as_timed_out(run: Run) -> None:
     """Goal: a running transfer that its caller cancels counts as failed, but not as timed out."""
 
     async def main() -> None:
-        a, b = Peer(1), Peer(2)
-        async with peers(a, b):
+        async with pair() as (a, b):
             results: list[Any] = []
             transfer = a.bulk.call(b.id, ("hang",), None, None, 60.0, results.append)
             await until(lambda: b.hanging == 1)
@@ -258,8 +251,7 @@ def test_progress_is_reported_while_bytes_move(run: Run, monkeypatch: pytest.Mon
     monkeypatch.setattr(BulkSocket, "receive_payload", piece_by_piece(pieces))
 
     async def main() -> None:
-        a, b = Peer(1), Peer(2)
-        async with peers(a, b):
+        async with pair() as (a, b):
             told: list[str] = []
             a.bulk.on_progress = told.append
             payload = os.urandom(4 << 20)
@@ -344,8 +336,7 @@ def test_a_broken_connection_fails_its_transfer_and_is_not_reused(run: Run) -> N
     """Goal: a transfer whose connection breaks fails at once, and broken idle connections are not used again."""
 
     async def main() -> None:
-        a, b = Peer(1), Peer(2)
-        async with peers(a, b):
+        async with pair() as (a, b):
             await a.transfer(b.id, "put", payload=b"x")
             hung = asyncio.create_task(a.transfer(b.id, "hang", silence_s=60))
             await until(lambda: b.hanging == 1)
@@ -412,8 +403,7 @@ def test_closing_fails_each_pending_transfer_once_and_ends_the_threads(run: Run)
     """Goal: closing ends each running and waiting transfer with one error, and ends all threads."""
 
     async def main() -> None:
-        a, b = Peer(1), Peer(2)
-        async with peers(a, b):
+        async with pair() as (a, b):
             results: list[Any] = []
             for _ in range(10):
                 a.bulk.call(b.id, ("hang",), None, None, 60, results.append)

@@ -12,7 +12,7 @@ import pytest
 from peer.errors import AtollError, Invalid, Refused, Unavailable
 from peer.rpc import link as link_module
 from peer.rpc import peers as peers_module
-from tests.support.network.rpc_world import KEY, Peer, Run, member, peers
+from tests.support.network.rpc_world import KEY, Peer, Run, member, pair, peers
 from tests.support.ports import free_port
 from tests.support.waiting import until
 
@@ -21,8 +21,7 @@ def test_calls_in_both_directions_share_one_link(run: Run) -> None:
     """Goal: the first call opens a connection, and both sides use it for their calls."""
 
     async def main() -> None:
-        a, b = Peer(1), Peer(2)
-        async with peers(a, b):
+        async with pair() as (a, b):
             assert await a.call(b.id, "echo", b"bytes") == [b"bytes"]
             assert await b.call(a.id, "echo", "str") == ["str"]
             assert a.stats.dials + b.stats.dials == 1
@@ -37,8 +36,7 @@ def test_answers_distinguishes_a_present_an_absent_and_a_silent_member(run: Run)
     silent."""
 
     async def main() -> None:
-        a, b = Peer(1), Peer(2)
-        async with peers(a, b):
+        async with pair() as (a, b):
             assert await a.peers.answers(*b.address, b.id, 5.0) is True
             assert await a.peers.answers(*b.address, member(3), 5.0) is False
             assert await a.peers.answers(*a.address, member(3), 5.0) is False
@@ -54,8 +52,7 @@ def test_messages_of_one_event_loop_turn_are_sent_in_one_write(run: Run) -> None
     """Goal: all messages of one turn of the event loop are sent in one write, and so are the replies."""
 
     async def main() -> None:
-        a, b = Peer(1), Peer(2)
-        async with peers(a, b):
+        async with pair() as (a, b):
             await a.call(b.id, "echo", 0)
             before, replies_before = a.stats.writes, b.stats.writes
             answers = await asyncio.gather(*(a.call(b.id, "echo", i) for i in range(100)))
@@ -71,8 +68,7 @@ def test_large_batches_arrive_and_an_oversized_message_raises_invalid(run: Run) 
     leaves the link usable."""
 
     async def main() -> None:
-        a, b = Peer(1), Peer(2)
-        async with peers(a, b):
+        async with pair() as (a, b):
             big = [bytes([i]) * (1 << 20) for i in range(3)]
             assert await asyncio.gather(*(a.call(b.id, "echo", x) for x in big)) == [[x] for x in big]
             many = await asyncio.gather(*(a.call(b.id, "echo", b"x" * 9000) for _ in range(100)))
@@ -91,8 +87,7 @@ def test_handler_errors_reach_the_caller(run: Run, caplog: pytest.LogCaptureFixt
     Unavailable here."""
 
     async def main() -> None:
-        a, b = Peer(1), Peer(2)
-        async with peers(a, b):
+        async with pair() as (a, b):
             with pytest.raises(AtollError) as refused:
                 await a.call(b.id, "refuse")
             assert refused.value.code == "Because"
@@ -110,8 +105,7 @@ def test_a_call_fails_at_its_deadline_and_a_late_reply_is_ignored(run: Run) -> N
     """Goal: a call without an answer fails at its deadline, and a late answer is ignored."""
 
     async def main() -> None:
-        a, b = Peer(1), Peer(2)
-        async with peers(a, b):
+        async with pair() as (a, b):
             await a.call(b.id, "echo", 0)  # so that the short deadline need not cover the handshake
             with pytest.raises(Unavailable, match="did not answer in time"):
                 await a.call(b.id, "hold", deadline_s=0.1)
@@ -130,8 +124,7 @@ def test_the_first_deadline_check_after_a_pause_times_out_no_call(run: Run) -> N
     can be read first. A later check fails the call."""
 
     async def main() -> None:
-        a, b = Peer(1), Peer(2)
-        async with peers(a, b):
+        async with pair() as (a, b):
             await a.call(b.id, "echo", 1)
             results: list[Any] = []
             a.peers.call(b.id, ("hold",), 0.0, results.append)
@@ -150,8 +143,7 @@ def test_calls_still_time_out_if_every_deadline_check_is_late(run: Run) -> None:
     """Goal: a call fails within a few turns after its deadline, even if every check of deadlines comes late."""
 
     async def main() -> None:
-        a, b = Peer(1), Peer(2)
-        async with peers(a, b):
+        async with pair() as (a, b):
             await a.call(b.id, "echo", 1)
             results: list[Any] = []
             a.peers.call(b.id, ("hold",), 0.0, results.append)
@@ -173,8 +165,7 @@ def test_requests_beyond_the_limit_of_unanswered_ones_are_refused(
     monkeypatch.setattr(link_module, "MAX_OWED", 3)
 
     async def main() -> None:
-        a, b = Peer(1), Peer(2)
-        async with peers(a, b):
+        async with pair() as (a, b):
             calls = [asyncio.create_task(a.call(b.id, "hold", i)) for i in range(5)]
             await until(lambda: sum(c.done() for c in calls) == 2)
             for reply in b.held:
@@ -191,8 +182,7 @@ def test_calls_fail_at_once_during_backoff_until_gossip_reports_the_peer(run: Ru
     gossip ends the back-off."""
 
     async def main() -> None:
-        a, b = Peer(1), Peer(2)
-        async with peers(a, b):
+        async with pair() as (a, b):
             await b.listener.close()
             with pytest.raises(Unavailable, match="cannot reach the peer at 127"):
                 await a.call(b.id, "echo", 1)
@@ -216,8 +206,7 @@ def test_an_unexpected_exception_in_a_dial_fails_the_waiting_calls_at_once(
     """Goal: an unexpected exception while connecting fails the waiting calls at once, and a later call connects again."""
 
     async def main() -> None:
-        a, b = Peer(1), Peer(2)
-        async with peers(a, b):
+        async with pair() as (a, b):
 
             async def odd(*_: Any, **__: Any) -> Any:
                 raise ValueError("odd")
@@ -239,8 +228,7 @@ def test_too_many_calls_fail_at_once(run: Run, monkeypatch: pytest.MonkeyPatch) 
     monkeypatch.setattr(peers_module, "MAX_WAITING", 3)
 
     async def main() -> None:
-        a, b = Peer(1), Peer(2)
-        async with peers(a, b):
+        async with pair() as (a, b):
             early = await asyncio.gather(*(a.call(b.id, "echo", i) for i in range(5)), return_exceptions=True)
             assert [type(x) for x in early] == [list] * 3 + [Unavailable] * 2
             results: list[Any] = []
@@ -319,8 +307,7 @@ def test_closing_fails_pending_and_later_calls(run: Run) -> None:
     """Goal: closing fails all waiting and later calls. Closing twice does no harm."""
 
     async def main() -> None:
-        a, b = Peer(1), Peer(2)
-        async with peers(a, b):
+        async with pair() as (a, b):
             results: list[Any] = []
             a.peers.call(b.id, ("hold",), 60, results.append)
             await a.peers.close()

@@ -13,7 +13,7 @@ import pytest
 from peer.errors import Refused, Unavailable
 from peer.rpc import link as link_module
 from tests.support.effort import only
-from tests.support.network.rpc_world import Peer, Run, peers
+from tests.support.network.rpc_world import Peer, Run, pair, peers
 from tests.support.waiting import until
 
 
@@ -21,8 +21,7 @@ def test_simultaneous_dials_end_with_one_link(run: Run) -> None:
     """Goal: if two peers connect to each other at once, no call is lost, and the connection opened by the lower id stays."""
 
     async def main() -> None:
-        a, b = Peer(1), Peer(2)
-        async with peers(a, b):
+        async with pair() as (a, b):
             calls = [a.call(b.id, "echo", i) for i in range(20)] + [
                 b.call(a.id, "echo", i) for i in range(20)
             ]
@@ -41,8 +40,7 @@ def test_a_replaced_link_serves_until_idle(run: Run) -> None:
     """Goal (LINK-4): a link that was replaced still answers its open calls before it closes."""
 
     async def main() -> None:
-        a, b = Peer(1), Peer(2)
-        async with peers(a, b):
+        async with pair() as (a, b):
             slow = asyncio.create_task(b.call(a.id, "hold", "x"))
             await until(lambda: bool(a.held))
             await a.peers._open_to(b.address, b.id, 5)  # the lower id dials: preferred
@@ -59,8 +57,7 @@ def test_a_retired_link_carries_no_new_call(run: Run) -> None:
     """Goal (LINK-4): if the replacing link breaks, a new one is opened. The replaced link gets no new calls."""
 
     async def main() -> None:
-        a, b = Peer(1), Peer(2)
-        async with peers(a, b):
+        async with pair() as (a, b):
             slow = asyncio.create_task(b.call(a.id, "hold", "x"))
             await until(lambda: bool(a.held))
             taking_over = await a.peers._open_to(b.address, b.id, 5)
@@ -84,8 +81,7 @@ def test_a_replaced_link_closes_at_its_time_limit_despite_a_missing_reply(
     monkeypatch.setattr(link_module, "RETIRED_MOST_S", 0.05)
 
     async def main() -> None:
-        a, b = Peer(1), Peer(2)
-        async with peers(a, b):
+        async with pair() as (a, b):
             slow = asyncio.create_task(b.call(a.id, "hold", "x", deadline_s=60))
             await until(lambda: bool(a.held) or slow.done())
             assert not slow.done(), slow
@@ -104,8 +100,7 @@ def test_a_peer_that_does_not_read_its_replies_is_disconnected(
     monkeypatch.setattr(link_module, "HARD_LIMIT_BYTES", 1 << 20)
 
     async def main() -> None:
-        a, b = Peer(1), Peer(2)
-        async with peers(a, b):
+        async with pair() as (a, b):
             await a.call(b.id, "echo", 1)
             greedy = a.peers._routes[b.id].link
             assert greedy is not None and greedy._transport is not None
@@ -129,8 +124,7 @@ def test_losing_the_connection_fails_all_calls(run: Run) -> None:
     """Goal (LINK-2): if the other process ends, each call in flight fails at once and exactly once."""
 
     async def main() -> None:
-        a, b = Peer(1), Peer(2)
-        async with peers(a, b):
+        async with pair() as (a, b):
             results: list[Any] = []
             for _ in range(10):
                 a.peers.call(b.id, ("hold",), 60, results.append)
@@ -175,8 +169,7 @@ def test_calls_fail_at_once_while_the_write_buffer_is_full(run: Run, monkeypatch
     monkeypatch.setattr(link_module, "LOW_WATER_BYTES", 16 << 10)
 
     async def main() -> None:
-        a, b = Peer(1), Peer(2)
-        async with peers(a, b):
+        async with pair() as (a, b):
             await a.call(b.id, "echo", 1)
             deaf = b.peers._routes[a.id].link
             assert deaf is not None and deaf._transport is not None
@@ -264,8 +257,7 @@ def test_a_call_to_an_address_uses_no_link_that_has_said_goodbye(run: Run, repla
     new one that is retired as soon as it is open. It uses the link that carries the other calls."""
 
     async def main() -> None:
-        a, b = Peer(1), Peer(2)
-        async with peers(a, b):
+        async with pair() as (a, b):
             if replaced:
                 b.peers.call(a.id, ("hold",), 30, lambda _: None)  # keeps the link open
                 await until(lambda: bool(a.held))

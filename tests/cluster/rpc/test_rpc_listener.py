@@ -22,7 +22,7 @@ from peer.rpc import listener as listener_module
 from peer.rpc.hello import Session
 from peer.rpc.sockets import connect
 from tests.support.effort import examples
-from tests.support.network.rpc_world import KEY, Peer, Run, member, peers
+from tests.support.network.rpc_world import KEY, Peer, Run, member, pair, peers
 from tests.support.waiting import until
 
 
@@ -51,8 +51,7 @@ def test_connections_with_a_wrong_protocol_or_key_are_closed_and_counted(run: Ru
     """Goal: connections with random bytes or another protocol are closed and counted. The peer goes on serving others."""
 
     async def main() -> None:
-        a, b = Peer(1), Peer(2)
-        async with peers(a, b):
+        async with pair() as (a, b):
             assert await raw(a, b"GET / HTTP/1.1\r\n\r\n") == b""
             assert await raw(a, b"\x00\x30" + bytes(48)) == b"\x00\x00"  # "not our key", and no more
             assert await raw(a, b"\x00\x05hello") == b""
@@ -86,8 +85,7 @@ def test_unauthenticated_connections_beyond_the_limit_are_dropped(
     monkeypatch.setattr(listener_module, "MAX_STRANGERS", 3)
 
     async def main() -> None:
-        a, b = Peer(1), Peer(2)
-        async with peers(a, b):
+        async with pair() as (a, b):
             await b.call(a.id, "echo", 1)
             silent = [socket.create_connection(a.address) for _ in range(3)]
             await until(lambda: a.stats.strangers == 3)
@@ -222,8 +220,7 @@ def test_malformed_frames_from_a_member_do_not_stop_service_to_others(
     """Goal: whatever a peer with the cluster key sends, on any kind of connection, the receiver goes on serving others."""
 
     async def main() -> None:
-        a, b = Peer(1), Peer(2)
-        async with peers(a, b):
+        async with pair() as (a, b):
             for plain, sealed in frames_sent:
                 for kind in ("calls", "bulk", "gossip"):
                     await hostile(a, plain, kind, sealed=sealed)
@@ -265,8 +262,7 @@ def test_an_exchange_raises_unavailable_if_its_handler_hangs_or_fails(
     """Goal: an exchange raises Unavailable if its handler hangs until the deadline or fails."""
 
     async def main() -> None:
-        a, b = Peer(1), Peer(2)
-        async with peers(a, b):
+        async with pair() as (a, b):
 
             async def hang(payload: bytes) -> bytes:
                 await asyncio.Event().wait()

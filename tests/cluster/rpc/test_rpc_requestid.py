@@ -13,7 +13,7 @@ from peer.errors import Unavailable
 from peer.rpc import frames
 from peer.rpc import link as link_module
 from peer.rpc.hello import REQUEST_IDS
-from tests.support.network.rpc_world import Peer, Run, member, peers
+from tests.support.network.rpc_world import Peer, Run, member, pair, peers
 from tests.support.waiting import until
 
 
@@ -35,8 +35,7 @@ def test_calls_and_transfers_carry_the_id_of_their_request(run: Run) -> None:
     connection that a request opened."""
 
     async def main() -> None:
-        a, b = Peer(1), Peer(2)
-        async with peers(a, b):
+        async with pair() as (a, b):
             for request_id in ("first", "", "x" * MOST, "last", ""):
                 assert await told(a, b, request_id) == [request_id, request_id]
             await b.call(a.id, "echo", 2)
@@ -50,8 +49,7 @@ def test_a_callback_runs_with_the_request_id_of_its_call(run: Run) -> None:
     """Goal: a call's callback runs with the call's request id, also after an error or a timeout."""
 
     async def main() -> None:
-        a, b = Peer(1), Peer(2)
-        async with peers(a, b):
+        async with pair() as (a, b):
             over: list[asyncio.Future[str]] = []
 
             def ask(request_id: str, operation: str, deadline_s: float = 5.0) -> None:
@@ -125,8 +123,7 @@ def test_a_malformed_request_id_is_ignored(nonsense: Any, monkeypatch: pytest.Mo
     """Goal: a message with a malformed request id is answered as if it had none."""
 
     async def main() -> None:
-        a, b = Peer(1), Peer(2)
-        async with peers(a, b):
+        async with pair() as (a, b):
             assert await told(a, b, nonsense) == ["", ""]
 
     asyncio.run(main())
@@ -140,8 +137,7 @@ def test_a_message_with_the_wrong_number_of_fields_is_malformed(message: list[An
     malformed."""
 
     async def main() -> None:
-        a, b = Peer(1), Peer(2)
-        async with peers(a, b):
+        async with pair() as (a, b):
             await a.call(b.id, "echo", 1)
             (link,) = a.peers._links
             link._send(frames.pack(message))

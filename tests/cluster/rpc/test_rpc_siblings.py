@@ -18,7 +18,7 @@ from peer.errors import ProtocolError, Refused, Unavailable
 from peer.rpc.bulksocket import LEND, STEP_BYTES
 from peer.rpc.siblings import Siblings
 from peer.rpc.sockets import NotListening
-from tests.support.network.rpc_world import Peer, Run, member, peers
+from tests.support.network.rpc_world import Peer, Run, member, pair, peers
 from tests.support.waiting import until
 
 CHUNK = 4 << 20
@@ -106,8 +106,7 @@ def test_only_a_sibling_is_sent_a_part_of_a_file(run: Run, machine: Machine, tmp
 
 def test_an_unsealed_payload_is_refused_over_tcp(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     async def main() -> None:
-        a, b = Peer(1), Peer(2)
-        async with peers(a, b):
+        async with pair() as (a, b):
             await round_trip(a, b)
             (connection,) = b.bulk_server._open
             monkeypatch.setattr(type(connection._session.send), "seal_into", copy)

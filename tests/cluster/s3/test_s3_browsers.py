@@ -11,25 +11,12 @@ from typing import Any
 from urllib.parse import urlsplit
 
 import pytest
-from botocore.exceptions import ClientError
 
 from tests.support.cluster.world import Answer, ClusterWorld
-from tests.support.s3.world import boto, code_of
+from tests.support.s3.world import boto, refusal
 
 PAGE = "https://app.example.org"
 _numbers = itertools.count(1)
-
-
-@pytest.fixture(scope="module")
-def s3(cluster: ClusterWorld) -> Any:
-    return boto(cluster)
-
-
-@pytest.fixture
-def box(s3: Any) -> str:
-    name = f"s3-browsers-{next(_numbers)}"
-    s3.create_bucket(Bucket=name)
-    return name
 
 
 def ask(
@@ -106,9 +93,7 @@ def test_answers_carry_the_cors_headers_of_the_first_matching_rule(
 
     s3.delete_bucket_cors(Bucket=box)
     assert ask(cluster, "OPTIONS", f"/{box}/k", wish).status == 403
-    with pytest.raises(ClientError) as unset:
-        s3.get_bucket_cors(Bucket=box)
-    assert code_of(unset) == (404, "NoSuchCORSConfiguration")
+    assert refusal(s3.get_bucket_cors, Bucket=box) == (404, "NoSuchCORSConfiguration")
 
 
 # --- forms

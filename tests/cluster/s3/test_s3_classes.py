@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import itertools
 import json
 from datetime import UTC, datetime
 from functools import partial
@@ -20,19 +19,6 @@ from tests.support.s3.programs import aws, duplicity, rclone, same
 from tests.support.s3.world import boto, code_of
 
 IA = "STANDARD_IA"
-_numbers = itertools.count(1)
-
-
-@pytest.fixture(scope="module")
-def s3(cluster: ClusterWorld) -> Any:
-    return boto(cluster)
-
-
-@pytest.fixture
-def box(s3: Any) -> str:
-    name = f"s3-classes-{next(_numbers)}"
-    s3.create_bucket(Bucket=name)
-    return name
 
 
 def listed(s3: Any, box: str) -> dict[str, str]:

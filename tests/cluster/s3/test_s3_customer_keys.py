@@ -24,7 +24,7 @@ from botocore.exceptions import ClientError
 from tests.support.api.webhook_world import Hook
 from tests.support.cluster.world import ClusterWorld
 from tests.support.s3.inside import Inside
-from tests.support.s3.world import boto, code_of, repeat_next
+from tests.support.s3.world import boto, refusal, repeat_next
 from tests.support.waiting import wait_until
 
 MIB = 1 << 20
@@ -54,12 +54,6 @@ MINE, OTHER, HEADERS = keyed("mine"), keyed("other"), headers_of(SECRETS["mine"]
 
 def crc(data: bytes) -> str:
     return b64(zlib.crc32(data).to_bytes(4, "big"))
-
-
-def refused(call: Any, **arguments: Any) -> tuple[int, str]:
-    with pytest.raises(ClientError) as error:
-        call(**arguments)
-    return code_of(error)
 
 
 def sending(client: Any, headers: dict[str, str]) -> Any:
@@ -125,14 +119,14 @@ def test_an_object_is_read_only_with_its_key(s3: Any, what: dict[str, str], size
             s3.get_object(**what, **MINE, Range=f"bytes={start}-{stop - 1}")["Body"].read()
             == content[start:stop]
         )
-    assert refused(s3.get_object, **what, **MINE, IfNoneMatch=put["ETag"])[0] == 304
+    assert refusal(s3.get_object, **what, **MINE, IfNoneMatch=put["ETag"])[0] == 304
     for key, code in (({}, NO_KEY), (OTHER, WRONG)):
-        assert refused(s3.get_object, **what, **key, IfNoneMatch=put["ETag"]) == code
-        assert refused(s3.get_object_attributes, **attributes, **key) == code
-        assert refused(s3.head_object, **what, **key)[0] == 400
-    assert refused(s3.put_object, **what, **MINE, Body=content, ChecksumCRC32=crc(b"x")) == (400, "BadDigest")
+        assert refusal(s3.get_object, **what, **key, IfNoneMatch=put["ETag"]) == code
+        assert refusal(s3.get_object_attributes, **attributes, **key) == code
+        assert refusal(s3.head_object, **what, **key)[0] == 400
+    assert refusal(s3.put_object, **what, **MINE, Body=content, ChecksumCRC32=crc(b"x")) == (400, "BadDigest")
     s3.put_object(**what, Body=b"plain", IfMatch=put["ETag"])
-    assert refused(s3.get_object, **what, **MINE) == NO_KEY
+    assert refusal(s3.get_object, **what, **MINE) == NO_KEY
 
 
 @pytest.mark.parametrize("at_the_end", [MINE, {}], ids=["completed with the key", "completed without"])
@@ -142,8 +136,8 @@ def test_parts_of_any_size_become_an_object(
     """Goal: each part needs the upload's key. A part that is sent again keeps its ETag, in this upload only."""
     upload, twin = (what | {"UploadId": s3.create_multipart_upload(**what, **MINE)["UploadId"]} for _ in "ab")
     pieces = {2: CONTENT[: 5 * MIB + 3], 7: CONTENT[5 * MIB + 3 : 5 * MIB + 99]}
-    assert refused(s3.upload_part, **upload, PartNumber=1, Body=b"x") == NO_KEY
-    assert refused(s3.upload_part, **upload, **OTHER, PartNumber=1, Body=b"x") == WRONG
+    assert refusal(s3.upload_part, **upload, PartNumber=1, Body=b"x") == NO_KEY
+    assert refusal(s3.upload_part, **upload, **OTHER, PartNumber=1, Body=b"x") == WRONG
     replaced = s3.upload_part(**upload, **MINE, PartNumber=7, Body=b"replaced")["ETag"]
     parts = []
     for number, piece in pieces.items():
@@ -155,12 +149,12 @@ def test_parts_of_any_size_become_an_object(
         map(crc, pieces.values())
     )
     assert [one.get("ChecksumCRC32") for one in s3.list_parts(**upload)["Parts"]] == [None, None]
-    assert refused(s3.list_parts, **upload, **OTHER) == WRONG
+    assert refusal(s3.list_parts, **upload, **OTHER) == WRONG
     ending, content = upload | {"MultipartUpload": {"Parts": parts}}, b"".join(pieces.values())
-    assert refused(s3.complete_multipart_upload, **ending, **OTHER) == WRONG
-    assert refused(s3.complete_multipart_upload, **ending, ChecksumCRC32=crc(content)) == NO_KEY
+    assert refusal(s3.complete_multipart_upload, **ending, **OTHER) == WRONG
+    assert refusal(s3.complete_multipart_upload, **ending, ChecksumCRC32=crc(content)) == NO_KEY
     false = {"Parts": [parts[0] | {"ChecksumCRC32": crc(b"x")}]}
-    assert refused(s3.complete_multipart_upload, **upload, **MINE, MultipartUpload=false) == (
+    assert refusal(s3.complete_multipart_upload, **upload, **MINE, MultipartUpload=false) == (
         400,
         "InvalidPart",
     )
@@ -171,7 +165,7 @@ def test_parts_of_any_size_become_an_object(
     assert s3.get_object(**what, **MINE, Range="bytes=-101")["Body"].read() == content[-101:]
     last = s3.get_object(**what, **MINE, PartNumber=2)
     assert (last["Body"].read(), last["ChecksumCRC32"]) == (pieces[7], crc(pieces[7]))
-    assert refused(s3.get_object, **what, PartNumber=2) == NO_KEY
+    assert refusal(s3.get_object, **what, PartNumber=2) == NO_KEY
 
 
 def test_an_upload_that_names_a_checksum_is_completed_only_with_the_key(
@@ -182,7 +176,7 @@ def test_an_upload_that_names_a_checksum_is_completed_only_with_the_key(
     upload = what | {"UploadId": begun["UploadId"]}
     part = s3.upload_part(**upload, **MINE, PartNumber=1, Body=b"x", ChecksumAlgorithm="SHA256")
     upload["MultipartUpload"] = {"Parts": [{"PartNumber": 1, "ETag": part["ETag"]}]}
-    assert refused(s3.complete_multipart_upload, **upload) == NO_KEY
+    assert refusal(s3.complete_multipart_upload, **upload) == NO_KEY
     composite = b64(hashlib.sha256(hashlib.sha256(b"x").digest()).digest())
     assert s3.complete_multipart_upload(**upload, **MINE)["ChecksumSHA256"] == f"{composite}-1"
 
@@ -199,8 +193,8 @@ def test_copies_get_keep_change_and_lose_keys(s3: Any, what: dict[str, str], siz
     ):
         first = s3.put_object(**source, **keyed(old), **described, Body=content, Tagging="t=1")
         copy = target | keyed(new) | {"CopySource": source}
-        assert refused(s3.copy_object, **copy, **keyed("other", "CopySource")) == (WRONG if old else NO_KEY)
-        assert not old or refused(s3.copy_object, **copy) == NO_KEY
+        assert refusal(s3.copy_object, **copy, **keyed("other", "CopySource")) == (WRONG if old else NO_KEY)
+        assert not old or refusal(s3.copy_object, **copy) == NO_KEY
         copy |= keyed(old, "CopySource")
         made = s3.copy_object(**copy, StorageClass="STANDARD_IA")["CopyObjectResult"]
         got = s3.get_object(**target, **keyed(new))
@@ -243,7 +237,7 @@ def test_a_request_that_is_sent_again_gets_the_first_answer(
     repeat_next(s3, "CopyObject")
     puts = [s3.put_object(**what, **MINE, Body=CONTENT[:99_000], IfNoneMatch="*") for _ in "ab"]
     assert (puts[0]["ETag"], puts[0]["VersionId"]) == (puts[1]["ETag"], puts[1]["VersionId"])
-    assert refused(s3.put_object, **what, **OTHER, Body=CONTENT[:99_000], IfNoneMatch="*")[0] == 412
+    assert refusal(s3.put_object, **what, **OTHER, Body=CONTENT[:99_000], IfNoneMatch="*")[0] == 412
     copies = [s3.copy_object(**what, **OTHER, CopySource=what, **keyed("mine", "CopySource")) for _ in "ab"]
     assert copies[0]["CopyObjectResult"] == copies[1]["CopyObjectResult"]
     assert len(s3.list_object_versions(Bucket=what["Bucket"])["Versions"]) == 2
@@ -265,7 +259,7 @@ def test_forms_and_presigned_urls_bring_keys_under_a_policy_that_demands_them(
         "Condition": {"Null": {f"s3:{PREFIX}algorithm": "true"}},
     }  # fmt: skip
     s3.put_bucket_policy(Bucket=what["Bucket"], Policy=json.dumps({"Statement": [denial]}))
-    assert refused(s3.put_object, **what) == (403, "AccessDenied")
+    assert refusal(s3.put_object, **what) == (403, "AccessDenied")
     for fields, status in (({}, 403), (HEADERS, 204)):
         form = s3.generate_presigned_post(
             **what, Fields=fields, Conditions=[{name: fields[name]} for name in fields]

@@ -12,27 +12,15 @@ import boto3
 import pytest
 from botocore import UNSIGNED
 from botocore.config import Config
-from botocore.exceptions import ClientError
 
 from peer.access.rules import POLICY, PRINCIPALS
 from tests.support.cluster.world import ClusterWorld
 from tests.support.s3.inside import Inside
-from tests.support.s3.world import boto, code_of, repeat_next
+from tests.support.s3.world import boto, refusal, repeat_next
 
 DENIED = (403, "AccessDenied")
 ARN = "arn:aws:s3:::"
 _numbers = itertools.count(1)
-
-
-@pytest.fixture(scope="module")
-def s3(cluster: ClusterWorld) -> Any:
-    return boto(cluster)
-
-
-@pytest.fixture(scope="module")
-def anybody(cluster: ClusterWorld) -> Any:
-    config = Config(signature_version=UNSIGNED)
-    return boto3.client("s3", endpoint_url=cluster.place(1).s3_url, region_name="us-east-1", config=config)
 
 
 @pytest.fixture(scope="module")
@@ -44,12 +32,10 @@ def other(cluster: ClusterWorld) -> Any:
 
 
 @pytest.fixture
-def box(s3: Any) -> str:
+def box(s3: Any, box: str) -> str:
     """A new bucket with the object `a`."""
-    name = f"s3-judging-{next(_numbers)}"
-    s3.create_bucket(Bucket=name)
-    s3.put_object(Bucket=name, Key="a", Body=b"hello")
-    return name
+    s3.put_object(Bucket=box, Key="a", Body=b"hello")
+    return box
 
 
 def rule(effect: str, *actions: str, **conditions: dict[str, Any]) -> dict[str, Any]:
@@ -65,12 +51,6 @@ def govern(s3: Any, box: str, *rules: dict[str, Any]) -> None:
     """Set a policy of these statements, each about the bucket and its objects."""
     statements = [one | {"Resource": [f"{ARN}{box}", f"{ARN}{box}/*"]} for one in rules]
     s3.put_bucket_policy(Bucket=box, Policy=json.dumps({"Statement": statements}))
-
-
-def refused(call: Any, **arguments: Any) -> tuple[int, str]:
-    with pytest.raises(ClientError) as error:
-        call(**arguments)
-    return code_of(error)
 
 
 def unsigned(
@@ -126,9 +106,9 @@ def test_only_the_buckets_tenant_handles_its_policy(s3: Any, anybody: Any, other
     govern(s3, box, rule("Allow", "*"))
     text = s3.get_bucket_policy(Bucket=box)["Policy"]
     for client in (anybody, other):
-        assert refused(client.put_bucket_policy, Bucket=box, Policy=f"{text} ") == (405, "MethodNotAllowed")
-        assert refused(client.get_bucket_policy, Bucket=box) == (405, "MethodNotAllowed")
-        assert refused(client.delete_bucket_policy, Bucket=box) == (405, "MethodNotAllowed")
+        assert refusal(client.put_bucket_policy, Bucket=box, Policy=f"{text} ") == (405, "MethodNotAllowed")
+        assert refusal(client.get_bucket_policy, Bucket=box) == (405, "MethodNotAllowed")
+        assert refusal(client.delete_bucket_policy, Bucket=box) == (405, "MethodNotAllowed")
     assert s3.get_bucket_policy(Bucket=box)["Policy"] == text
 
 
@@ -139,8 +119,8 @@ def test_replacing_the_headers_of_an_answer_needs_a_signature(
     s3.put_object_acl(Bucket=box, Key="a", ACL="public-read")
     for name in ("ContentType", "ContentDisposition", "ContentEncoding", "ContentLanguage", "CacheControl"):
         asked = {"Bucket": box, "Key": "a", f"Response{name}": "text/html"}
-        assert refused(anybody.get_object, **asked) == (400, "InvalidRequest")
-        assert refused(anybody.head_object, **asked)[0] == 400
+        assert refusal(anybody.get_object, **asked) == (400, "InvalidRequest")
+        assert refusal(anybody.head_object, **asked)[0] == 400
         assert other.head_object(**asked)[name] == "text/html"
 
 
@@ -152,24 +132,24 @@ def test_a_public_acl_lets_nobody_replace_or_delete_the_objects_of_others(
     s3.put_object(Bucket=box, Key="open", ACL="public-read")
     one = {"Bucket": box, "Key": "a"}
     for client in (anybody, other):
-        assert refused(client.put_object, **one, Body=b"theirs") == DENIED
-        assert refused(client.put_object, **one, IfMatch="*") == DENIED
-        assert refused(client.copy_object, **one, CopySource=f"{box}/open") == DENIED
-        assert refused(in_parts, client=client, box=box, key="a") == DENIED
-        assert refused(client.delete_object, **one) == DENIED
+        assert refusal(client.put_object, **one, Body=b"theirs") == DENIED
+        assert refusal(client.put_object, **one, IfMatch="*") == DENIED
+        assert refusal(client.copy_object, **one, CopySource=f"{box}/open") == DENIED
+        assert refusal(in_parts, client=client, box=box, key="a") == DENIED
+        assert refusal(client.delete_object, **one) == DENIED
         errors = client.delete_objects(Bucket=box, Delete={"Objects": [{"Key": "a"}]})["Errors"]
         assert [error["Code"] for error in errors] == ["AccessDenied"]
     assert unsigned(cluster, "POST", box, *form(key="a")) == 403
     assert s3.get_object(**one)["Body"].read() == b"hello"
 
     in_parts(anybody, box, "nobody's")
-    assert refused(other.delete_object, Bucket=box, Key="nobody's") == DENIED
+    assert refusal(other.delete_object, Bucket=box, Key="nobody's") == DENIED
     in_parts(other, box, "theirs")
-    assert refused(anybody.delete_object, Bucket=box, Key="theirs") == DENIED
+    assert refusal(anybody.delete_object, Bucket=box, Key="theirs") == DENIED
     other.put_object(Bucket=box, Key="theirs")
     other.delete_object(Bucket=box, Key="theirs")
     govern(s3, box, rule("Allow", "PutObject", StringEquals={"s3:RequestObjectTag/kind": "x"}))
-    assert refused(anybody.copy_object, **one, CopySource=f"{box}/open") == DENIED
+    assert refusal(anybody.copy_object, **one, CopySource=f"{box}/open") == DENIED
     anybody.put_object(**one, Tagging="kind=x")  # a policy's Allow has no such limit
 
 
@@ -191,10 +171,10 @@ def test_a_public_acl_gives_no_access_to_the_uploads_of_others(
     upload["UploadId"] = s3.create_multipart_upload(**upload)["UploadId"]
     parts = {"Parts": [{"PartNumber": 1, "ETag": s3.upload_part(**upload, PartNumber=1, Body=b"x")["ETag"]}]}
     for client in (anybody, other):
-        assert refused(client.upload_part, **upload, PartNumber=1) == DENIED
-        assert refused(client.list_parts, **upload) == DENIED
-        assert refused(client.complete_multipart_upload, **upload, MultipartUpload=parts) == DENIED
-        assert refused(client.abort_multipart_upload, **upload) == DENIED
+        assert refusal(client.upload_part, **upload, PartNumber=1) == DENIED
+        assert refusal(client.list_parts, **upload) == DENIED
+        assert refusal(client.complete_multipart_upload, **upload, MultipartUpload=parts) == DENIED
+        assert refusal(client.abort_multipart_upload, **upload) == DENIED
     s3.complete_multipart_upload(**upload, MultipartUpload=parts)
 
 
@@ -204,7 +184,7 @@ def test_attributes_need_the_right_to_read_the_object(s3: Any, anybody: Any, box
     for name, version in (("GetObject", {}), ("GetObjectVersion", {"VersionId": "null"})):
         for denied in (name, f"{name}Attributes"):
             govern(s3, box, rule("Deny", denied))
-            assert refused(s3.get_object_attributes, **asked, **version) == DENIED
+            assert refusal(s3.get_object_attributes, **asked, **version) == DENIED
         govern(s3, box, rule("Allow", name, f"{name}Attributes"))
         assert anybody.get_object_attributes(**asked, **version)["ObjectSize"] == 5
 
@@ -231,17 +211,17 @@ def test_conditions_on_tags_are_judged_by_the_tags_that_are_stored(s3: Any, box:
     begun["UploadId"] = s3.create_multipart_upload(**begun)["UploadId"]
     govern(s3, box, rule("Deny", "PutObject*", StringNotEquals={"s3:RequestObjectTag/kind": "x"}))
     copy = {"Bucket": box, "Key": "copy"}
-    assert refused(s3.copy_object, **copy, CopySource=f"{box}/a", Tagging="kind=x") == DENIED
-    assert refused(s3.copy_object, **copy, CopySource=f"{box}/tagged", TaggingDirective="REPLACE") == DENIED
+    assert refusal(s3.copy_object, **copy, CopySource=f"{box}/a", Tagging="kind=x") == DENIED
+    assert refusal(s3.copy_object, **copy, CopySource=f"{box}/tagged", TaggingDirective="REPLACE") == DENIED
     s3.copy_object(**copy, CopySource=f"{box}/a", Tagging="kind=x", TaggingDirective="REPLACE")
     s3.copy_object(**copy, CopySource=f"{box}/tagged")
-    assert refused(s3.upload_part, **begun, PartNumber=1) == DENIED
+    assert refusal(s3.upload_part, **begun, PartNumber=1) == DENIED
     in_parts(s3, box, "parts", Tagging="kind=x")
     s3.put_object_tagging(**copy, Tagging={"TagSet": [{"Key": "kind", "Value": "x"}]})
     for tags in ([], [{"Key": "kind", "Value": "y"}]):
-        assert refused(s3.put_object_tagging, **copy, Tagging={"TagSet": tags}) == DENIED
+        assert refusal(s3.put_object_tagging, **copy, Tagging={"TagSet": tags}) == DENIED
     govern(s3, box, rule("Deny", "PutObjectTagging"))
-    assert refused(s3.copy_object, **copy, CopySource=f"{box}/tagged") == DENIED
+    assert refusal(s3.copy_object, **copy, CopySource=f"{box}/tagged") == DENIED
     s3.copy_object(**copy, CopySource=f"{box}/a")
 
 
@@ -256,11 +236,11 @@ def test_conditions_on_the_acl_are_judged_by_the_acl_that_is_stored(s3: Any, oth
         rule("Deny", "Put*Acl", StringEquals={"s3:x-amz-acl": "public-read"}),
         rule("Allow", "PutObject*", StringEquals={"s3:x-amz-acl": "bucket-owner-full-control"}),
     )
-    assert refused(s3.put_object_acl, Bucket=box, Key="a", AccessControlPolicy=public) == DENIED
-    assert refused(s3.put_bucket_acl, Bucket=box, AccessControlPolicy=public) == DENIED
+    assert refusal(s3.put_object_acl, Bucket=box, Key="a", AccessControlPolicy=public) == DENIED
+    assert refusal(s3.put_bucket_acl, Bucket=box, AccessControlPolicy=public) == DENIED
     s3.put_object_acl(Bucket=box, Key="open", AccessControlPolicy=public | {"Grants": told["Grants"][1:]})
     in_parts(other, box, "parts", ACL="bucket-owner-full-control")
-    assert refused(other.create_multipart_upload, Bucket=box, Key="parts") == DENIED
+    assert refusal(other.create_multipart_upload, Bucket=box, Key="parts") == DENIED
 
 
 def test_ignored_headers_and_parameters_meet_no_condition(cluster: ClusterWorld, s3: Any, box: str) -> None:

@@ -7,10 +7,9 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import pytest
-from botocore.exceptions import ClientError
 
 from tests.support.cluster.world import ClusterWorld
-from tests.support.s3.world import boto, code_of
+from tests.support.s3.world import boto, refusal
 
 SOON = datetime.now(UTC).replace(microsecond=0) + timedelta(days=1)
 
@@ -20,13 +19,6 @@ def s3(cluster: ClusterWorld) -> Any:
     client = boto(cluster)
     client.create_bucket(Bucket="locked", ObjectLockEnabledForBucket=True)
     return client
-
-
-def refusal(act: Any, **arguments: Any) -> tuple[int, str]:
-    """The status and code with which S3 refuses this call."""
-    with pytest.raises(ClientError) as refused:
-        act(**arguments)
-    return code_of(refused)
 
 
 def test_object_lock_needs_versioning_and_gives_new_versions_the_default_retention(s3: Any) -> None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import base64
 import hashlib
-import itertools
 import random
 import zlib
 from collections.abc import Iterator
@@ -15,23 +14,7 @@ import pytest
 from botocore.exceptions import ClientError
 
 from tests.support.cluster.world import ClusterWorld
-from tests.support.s3.world import boto, code_of, repeat_next
-
-
-@pytest.fixture(scope="module")
-def s3(cluster: ClusterWorld) -> Any:
-    return boto(cluster)
-
-
-_numbers = itertools.count(1)
-
-
-@pytest.fixture
-def box(s3: Any) -> str:
-    """A new bucket for this test."""
-    name = f"s3-objects-{next(_numbers)}"
-    s3.create_bucket(Bucket=name)
-    return name
+from tests.support.s3.world import boto, code_of, refusal, repeat_next
 
 
 def test_objects_stored_through_one_peer_are_read_listed_and_deleted_through_another(
@@ -52,13 +35,9 @@ def test_objects_stored_through_one_peer_are_read_listed_and_deleted_through_ano
     assert [one["Key"] for one in page["Contents"]] == ["a b/0", "a b/300000", "a b/5"]
     for one in page["Contents"]:
         other.delete_object(Bucket="s3-first", Key=one["Key"])
-    with pytest.raises(ClientError) as gone:
-        s3.get_object(Bucket="s3-first", Key="a b/5")
-    assert code_of(gone) == (404, "NoSuchKey")
+    assert refusal(s3.get_object, Bucket="s3-first", Key="a b/5") == (404, "NoSuchKey")
     other.delete_bucket(Bucket="s3-first")
-    with pytest.raises(ClientError) as gone:
-        s3.head_bucket(Bucket="s3-first")
-    assert code_of(gone) == (404, "404")
+    assert refusal(s3.head_bucket, Bucket="s3-first") == (404, "404")
 
 
 def test_a_request_retried_by_the_sdk_succeeds_and_takes_effect_once(
@@ -71,9 +50,7 @@ def test_a_request_retried_by_the_sdk_succeeds_and_takes_effect_once(
         client.create_bucket(Bucket="s3-repeated")
         repeat_next(client, "PutObject")
         client.put_object(Bucket=box, Key="k", Body=b"once", IfNoneMatch="*")
-    with pytest.raises(ClientError) as refused:
-        s3.create_bucket(Bucket="s3-repeated")
-    assert code_of(refused) == (409, "BucketAlreadyOwnedByYou")
+    assert refusal(s3.create_bucket, Bucket="s3-repeated") == (409, "BucketAlreadyOwnedByYou")
     with pytest.raises(ClientError) as refused:
         s3.put_object(Bucket=box, Key="k", Body=b"once", IfNoneMatch="*")
     assert code_of(refused) == (412, "PreconditionFailed")
@@ -109,9 +86,7 @@ def test_a_get_obeys_ranges_conditions_and_header_overrides(s3: Any, box: str) -
         ({"IfMatch": '"other"'}, (412, "PreconditionFailed")),
         ({"IfNoneMatch": etag}, (304, "304")),
     ):
-        with pytest.raises(ClientError) as refused:
-            s3.get_object(Bucket=box, Key="k", **wrong)
-        assert code_of(refused) == expected
+        assert refusal(s3.get_object, Bucket=box, Key="k", **wrong) == expected
 
 
 def test_an_overwritten_or_deleted_object_can_be_read_by_its_version_id(s3: Any, box: str) -> None:
@@ -175,9 +150,7 @@ def test_tags_can_be_set_with_a_put_or_later_and_keep_the_etag(s3: Any, box: str
             Bucket=box, Key="k", Tagging={"TagSet": [{"Key": "z", "Value": ""}, {"Key": "z", "Value": ""}]}
         )
     assert code_of(refused) == (400, "InvalidTag")
-    with pytest.raises(ClientError) as unset:
-        s3.get_bucket_tagging(Bucket=box)
-    assert code_of(unset) == (404, "NoSuchTagSet")
+    assert refusal(s3.get_bucket_tagging, Bucket=box) == (404, "NoSuchTagSet")
     s3.put_bucket_tagging(Bucket=box, Tagging={"TagSet": [{"Key": "team", "Value": "a"}]})
     assert s3.get_bucket_tagging(Bucket=box)["TagSet"] == [{"Key": "team", "Value": "a"}]
 
@@ -242,9 +215,7 @@ def test_lifecycle_rules_are_returned_as_set_until_deleted(cluster: ClusterWorld
             s3.put_bucket_lifecycle_configuration(Bucket=box, LifecycleConfiguration={"Rules": [wrong]})
         assert refused.value.response["Error"]["Code"] == code
     s3.delete_bucket_lifecycle(Bucket=box)
-    with pytest.raises(ClientError) as gone:
-        s3.get_bucket_lifecycle_configuration(Bucket=box)
-    assert code_of(gone) == (404, "NoSuchLifecycleConfiguration")
+    assert refusal(s3.get_bucket_lifecycle_configuration, Bucket=box) == (404, "NoSuchLifecycleConfiguration")
     assert cluster.call("GET", f"/v1/buckets/{box}/lifecycle").status == 404
 
 
@@ -252,14 +223,10 @@ def test_a_header_for_an_unsupported_feature_gets_501(s3: Any, box: str) -> None
     """Goal: a header for a feature that Atoll lacks gets 501 and changes nothing. Settings that were never made have their
     default answers."""
     for wrong in ({"ServerSideEncryption": "AES256"}, {"GrantRead": "id=1"}, {"StorageClass": "GLACIER"}):
-        with pytest.raises(ClientError) as refused:
-            s3.put_object(Bucket=box, Key="k", Body=b"x", **wrong)
-        assert code_of(refused) == (501, "NotImplemented")
+        assert refusal(s3.put_object, Bucket=box, Key="k", Body=b"x", **wrong) == (501, "NotImplemented")
     assert "Contents" not in s3.list_objects_v2(Bucket=box)
     s3.put_object(Bucket=box, Key="k", Body=b"x", ACL="private", StorageClass="STANDARD")
-    with pytest.raises(ClientError) as unset:
-        s3.get_bucket_policy(Bucket=box)
-    assert code_of(unset) == (404, "NoSuchBucketPolicy")
+    assert refusal(s3.get_bucket_policy, Bucket=box) == (404, "NoSuchBucketPolicy")
     assert s3.get_bucket_request_payment(Bucket=box)["Payer"] == "BucketOwner"
 
 
@@ -275,9 +242,7 @@ def test_a_copy_keeps_everything_that_the_request_does_not_replace(s3: Any, box:
     got = s3.get_object(Bucket=box, Key="copy")
     assert got["Body"].read() == data and (got["Metadata"], got["ContentType"]) == ({"x": "1"}, "a/b")
     assert s3.get_object_tagging(Bucket=box, Key="copy")["TagSet"] == [{"Key": "t", "Value": "1"}]
-    with pytest.raises(ClientError) as refused:
-        s3.copy_object(Bucket=box, Key="a b/ü+", CopySource=source)
-    assert code_of(refused) == (400, "InvalidRequest")
+    assert refusal(s3.copy_object, Bucket=box, Key="a b/ü+", CopySource=source) == (400, "InvalidRequest")
     s3.copy_object(
         Bucket=box, Key="a b/ü+", CopySource=source, Metadata={"y": "2"}, MetadataDirective="REPLACE"
     )
@@ -340,9 +305,7 @@ def test_wrong_parts_and_aborted_uploads_create_no_object(s3: Any, box: str) -> 
         ([{"PartNumber": 1, "ETag": "0" * 32}], "InvalidPart"),
         ([], "MalformedXML"),
     ):
-        with pytest.raises(ClientError) as refused:
-            s3.complete_multipart_upload(**whose, MultipartUpload={"Parts": wrong})
-        assert code_of(refused) == (400, code)
+        assert refusal(s3.complete_multipart_upload, **whose, MultipartUpload={"Parts": wrong}) == (400, code)
     s3.abort_multipart_upload(**whose)
     with pytest.raises(ClientError) as gone:
         s3.complete_multipart_upload(**whose, MultipartUpload={"Parts": [one]})
@@ -397,9 +360,7 @@ def test_a_body_of_several_chunks_gets_its_md5_as_etag_and_wrong_digests_are_ref
     stored = put(Body=data)
     assert (stored["ETag"], stored["ChecksumCRC32"]) == (f'"{md5.hexdigest()}"', crc)
     for promise in ({"ContentMD5": base64.b64encode(md5.digest()).decode()}, {"ChecksumCRC32": crc}):
-        with pytest.raises(ClientError) as refused:
-            put(Body=data[::-1], **promise)
-        assert code_of(refused) == (400, "BadDigest")
+        assert refusal(put, Body=data[::-1], **promise) == (400, "BadDigest")
     now = s3.list_parts(**where)["Parts"][0] if as_part else s3.head_object(**where)
     assert now["ETag"] == stored["ETag"]
 

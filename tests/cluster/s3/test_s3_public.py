@@ -9,16 +9,13 @@ from typing import Any
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
-import boto3
 import pytest
-from botocore import UNSIGNED
-from botocore.config import Config
 from botocore.exceptions import ClientError
 
 from peer.s3.routes import BUCKET, OBJECT
 from tests.support.cli.runner import Atoll
 from tests.support.cluster.world import ClusterWorld
-from tests.support.s3.world import boto, code_of
+from tests.support.s3.world import boto, code_of, refusal
 from tests.support.waiting import wait_until
 from tools.clikit.profiles import write_profile
 
@@ -26,29 +23,11 @@ DENIED = (403, "AccessDenied")
 _numbers = itertools.count(1)
 
 
-@pytest.fixture(scope="module")
-def s3(cluster: ClusterWorld) -> Any:
-    return boto(cluster)
-
-
-@pytest.fixture(scope="module")
-def anybody(cluster: ClusterWorld) -> Any:
-    """An S3 client without credentials, connected to another peer."""
-    return boto3.client(
-        "s3",
-        endpoint_url=cluster.place(1).s3_url,
-        region_name="us-east-1",
-        config=Config(signature_version=UNSIGNED),
-    )
-
-
 @pytest.fixture
-def box(s3: Any) -> str:
+def box(s3: Any, box: str) -> str:
     """A new bucket for this test, with an object `site/a`."""
-    name = f"s3-public-{next(_numbers)}"
-    s3.create_bucket(Bucket=name)
-    s3.put_object(Bucket=name, Key="site/a", Body=b"page")
-    return name
+    s3.put_object(Bucket=box, Key="site/a", Body=b"page")
+    return box
 
 
 def allowing(box: str, *actions: str, under: str = "*", **more: Any) -> str:
@@ -56,13 +35,6 @@ def allowing(box: str, *actions: str, under: str = "*", **more: Any) -> str:
     resources = [f"arn:aws:s3:::{box}", f"arn:aws:s3:::{box}/{under}"]
     statement = {"Effect": "Allow", "Principal": "*", "Action": list(actions), "Resource": resources} | more
     return json.dumps({"Version": "2012-10-17", "Statement": [statement]})
-
-
-def refused(call: Any, **arguments: Any) -> tuple[int, str]:
-    """The status and code with which S3 refuses this call."""
-    with pytest.raises(ClientError) as error:
-        call(**arguments)
-    return code_of(error)
 
 
 def test_a_key_opens_only_its_users_buckets_until_it_is_revoked(cluster: ClusterWorld, box: str) -> None:
@@ -75,8 +47,8 @@ def test_a_key_opens_only_its_users_buckets_until_it_is_revoked(cluster: Cluster
     clients[0].create_bucket(Bucket=name)
     for client in clients:
         assert [one["Name"] for one in client.list_buckets()["Buckets"]] == [name]
-        assert refused(client.list_objects_v2, Bucket=box) == DENIED
-    assert refused(clients[0].create_bucket, Bucket=box) == (409, "BucketAlreadyExists")
+        assert refusal(client.list_objects_v2, Bucket=box) == DENIED
+    assert refusal(clients[0].create_bucket, Bucket=box) == (409, "BucketAlreadyExists")
 
     def closed(client: Any) -> bool:
         try:
@@ -94,7 +66,7 @@ def test_a_public_policy_opens_only_the_objects_it_names_until_it_is_deleted(
 ) -> None:
     """Goal: a policy opens exactly the objects it names, on every peer at once, until it is deleted."""
     one = {"Bucket": box, "Key": "site/a"}
-    assert refused(anybody.get_object, **one) == DENIED
+    assert refusal(anybody.get_object, **one) == DENIED
     text = allowing(box, "s3:GetObject", under="site/*")
     s3.put_bucket_policy(Bucket=box, Policy=text)
     assert s3.get_bucket_policy(Bucket=box)["Policy"] == text
@@ -102,21 +74,21 @@ def test_a_public_policy_opens_only_the_objects_it_names_until_it_is_deleted(
     assert anybody.get_object(**one)["Body"].read() == b"page"
     assert anybody.get_object(**one, Range="bytes=1-2")["Body"].read() == b"ag"
     s3.put_object(Bucket=box, Key="own", Body=b"x")
-    assert refused(anybody.get_object, Bucket=box, Key="own") == DENIED
-    assert refused(anybody.get_object, Bucket=box, Key="site/absent") == DENIED, (
+    assert refusal(anybody.get_object, Bucket=box, Key="own") == DENIED
+    assert refusal(anybody.get_object, Bucket=box, Key="site/absent") == DENIED, (
         "who may not list learns no keys"
     )
-    assert refused(anybody.put_object, **one, Body=b"") == DENIED
-    assert refused(anybody.delete_object, **one) == DENIED
-    assert refused(anybody.list_objects_v2, Bucket=box) == DENIED
-    assert refused(anybody.get_bucket_policy, Bucket=box) == DENIED
-    assert refused(anybody.list_buckets) == DENIED
-    assert refused(anybody.create_bucket, Bucket=f"{box}-new") == DENIED
+    assert refusal(anybody.put_object, **one, Body=b"") == DENIED
+    assert refusal(anybody.delete_object, **one) == DENIED
+    assert refusal(anybody.list_objects_v2, Bucket=box) == DENIED
+    assert refusal(anybody.get_bucket_policy, Bucket=box) == DENIED
+    assert refusal(anybody.list_buckets) == DENIED
+    assert refusal(anybody.create_bucket, Bucket=f"{box}-new") == DENIED
     wanted = {"Objects": [{"Key": "site/a"}]}
     assert anybody.delete_objects(Bucket=box, Delete=wanted)["Errors"][0]["Code"] == "AccessDenied"
     s3.delete_bucket_policy(Bucket=box)
-    assert refused(anybody.get_object, **one) == DENIED
-    assert refused(s3.get_bucket_policy, Bucket=box) == (404, "NoSuchBucketPolicy")
+    assert refusal(anybody.get_object, **one) == DENIED
+    assert refusal(s3.get_bucket_policy, Bucket=box) == (404, "NoSuchBucketPolicy")
 
 
 @pytest.mark.parametrize(
@@ -125,7 +97,7 @@ def test_a_public_policy_opens_only_the_objects_it_names_until_it_is_deleted(
 def test_a_policy_with_an_unknown_principal_is_refused(s3: Any, box: str, name: str) -> None:
     """Goal: a policy that names an unknown user or tenant is refused."""
     text = allowing(box, "s3:GetObject", Principal={"AWS": name})
-    assert refused(s3.put_bucket_policy, Bucket=box, Policy=text) == (400, "MalformedPolicy")
+    assert refusal(s3.put_bucket_policy, Bucket=box, Policy=text) == (400, "MalformedPolicy")
 
 
 def test_a_deny_binds_the_owner_except_for_changing_the_policy(
@@ -136,7 +108,7 @@ def test_a_deny_binds_the_owner_except_for_changing_the_policy(
     text["Statement"][0]["Effect"] = "Deny"
     s3.put_bucket_policy(Bucket=box, Policy=json.dumps(text))
     other = boto(cluster, 2)
-    assert refused(other.delete_object, Bucket=box, Key="site/a") == DENIED
+    assert refusal(other.delete_object, Bucket=box, Key="site/a") == DENIED
     assert other.get_object(Bucket=box, Key="site/a")["Body"].read() == b"page"
     other.delete_bucket_policy(Bucket=box)
     s3.delete_object(Bucket=box, Key="site/a")
@@ -145,7 +117,7 @@ def test_a_deny_binds_the_owner_except_for_changing_the_policy(
 def test_a_missing_key_gets_404_if_the_client_may_list(s3: Any, anybody: Any, box: str) -> None:
     """Goal: a missing key gets 404 if the client may list the bucket, which mirrors and package managers need."""
     s3.put_bucket_policy(Bucket=box, Policy=allowing(box, "s3:GetObject", "s3:ListBucket"))
-    assert refused(anybody.get_object, Bucket=box, Key="absent") == (404, "NoSuchKey")
+    assert refusal(anybody.get_object, Bucket=box, Key="absent") == (404, "NoSuchKey")
     assert [one["Key"] for one in anybody.list_objects_v2(Bucket=box)["Contents"]] == ["site/a"]
 
 
@@ -154,15 +126,15 @@ def test_acls_open_an_object_or_a_bucket_and_are_not_copied(s3: Any, anybody: An
     object."""
     s3.put_object(Bucket=box, Key="open", Body=b"all", ACL="public-read")
     assert anybody.get_object(Bucket=box, Key="open")["Body"].read() == b"all"
-    assert refused(anybody.get_object, Bucket=box, Key="site/a") == DENIED
+    assert refusal(anybody.get_object, Bucket=box, Key="site/a") == DENIED
     told = s3.get_object_acl(Bucket=box, Key="open")
     assert [grant["Permission"] for grant in told["Grants"]] == ["READ", "FULL_CONTROL"]
     s3.copy_object(Bucket=box, Key="copy", CopySource=f"{box}/open")
-    assert refused(anybody.get_object, Bucket=box, Key="copy") == DENIED
+    assert refusal(anybody.get_object, Bucket=box, Key="copy") == DENIED
     policy = {"Owner": told["Owner"], "Grants": told["Grants"]}
     s3.put_object_acl(Bucket=box, Key="copy", AccessControlPolicy=policy)
     both = {"Bucket": box, "Key": "copy", "AccessControlPolicy": policy}
-    assert refused(s3.put_object_acl, **both, ACL="public-read-write") == (400, "InvalidRequest")
+    assert refusal(s3.put_object_acl, **both, ACL="public-read-write") == (400, "InvalidRequest")
     assert anybody.get_object(Bucket=box, Key="copy")["Body"].read() == b"all"
     upload = {"Bucket": box, "Key": "parts"}
     upload["UploadId"] = s3.create_multipart_upload(**upload, ACL="public-read")["UploadId"]
@@ -178,16 +150,16 @@ def test_acls_open_an_object_or_a_bucket_and_are_not_copied(s3: Any, anybody: An
         ({"Type": "CanonicalUser", "ID": "ann"}, "InvalidArgument"),
     ):
         wrong = policy | {"Grants": [{"Grantee": nobody, "Permission": "READ"}]}
-        assert refused(s3.put_object_acl, Bucket=box, Key="open", AccessControlPolicy=wrong) == (400, code)
+        assert refusal(s3.put_object_acl, Bucket=box, Key="open", AccessControlPolicy=wrong) == (400, code)
     s3.put_object_acl(Bucket=box, Key="open", ACL="private")
-    assert refused(anybody.get_object, Bucket=box, Key="open") == DENIED
+    assert refusal(anybody.get_object, Bucket=box, Key="open") == DENIED
 
     s3.put_bucket_acl(Bucket=box, ACL="public-read-write")
     anybody.put_object(Bucket=box, Key="theirs", Body=b"from a stranger")
     assert len(anybody.list_objects(Bucket=box)["Contents"]) == 5
-    assert refused(s3.put_bucket_acl, Bucket=box, ACL="open") == (400, "InvalidArgument")
+    assert refusal(s3.put_bucket_acl, Bucket=box, ACL="open") == (400, "InvalidArgument")
     s3.put_bucket_acl(Bucket=box, ACL="private")
-    assert refused(anybody.list_objects, Bucket=box) == DENIED
+    assert refusal(anybody.list_objects, Bucket=box) == DENIED
 
 
 def test_the_public_access_block_refuses_new_grants_or_disables_existing_ones(
@@ -202,17 +174,17 @@ def test_the_public_access_block_refuses_new_grants_or_disables_existing_ones(
 
     block(BlockPublicPolicy=True, BlockPublicAcls=True)
     assert s3.get_public_access_block(Bucket=box)["PublicAccessBlockConfiguration"]["BlockPublicAcls"]
-    assert refused(s3.put_bucket_policy, Bucket=box, Policy=text) == DENIED
-    assert refused(s3.put_object, Bucket=box, Key="more", Body=b"", ACL="public-read") == DENIED
+    assert refusal(s3.put_bucket_policy, Bucket=box, Policy=text) == DENIED
+    assert refusal(s3.put_object, Bucket=box, Key="more", Body=b"", ACL="public-read") == DENIED
     assert anybody.get_object(Bucket=box, Key="open")["Body"].read() == b"all"
     block(IgnorePublicAcls=True)
-    assert refused(anybody.get_object, Bucket=box, Key="open") == DENIED
+    assert refusal(anybody.get_object, Bucket=box, Key="open") == DENIED
     s3.put_bucket_policy(Bucket=box, Policy=text)
     assert anybody.get_object(Bucket=box, Key="site/a")["Body"].read() == b"page"
     block(RestrictPublicBuckets=True)
-    assert refused(anybody.get_object, Bucket=box, Key="site/a") == DENIED
+    assert refusal(anybody.get_object, Bucket=box, Key="site/a") == DENIED
     s3.delete_public_access_block(Bucket=box)
-    assert refused(s3.get_public_access_block, Bucket=box) == (404, "NoSuchPublicAccessBlockConfiguration")
+    assert refusal(s3.get_public_access_block, Bucket=box) == (404, "NoSuchPublicAccessBlockConfiguration")
     assert anybody.get_object(Bucket=box, Key="site/a")["Body"].read() == b"page"
 
 
@@ -223,10 +195,10 @@ def test_a_bucket_with_enforced_ownership_refuses_acls(s3: Any, anybody: Any) ->
     told = s3.get_bucket_ownership_controls(Bucket=name)["OwnershipControls"]
     assert told == {"Rules": [{"ObjectOwnership": "BucketOwnerEnforced"}]}
     wrong = (400, "AccessControlListNotSupported")
-    assert refused(s3.put_object, Bucket=name, Key="a", Body=b"", ACL="public-read") == wrong
+    assert refusal(s3.put_object, Bucket=name, Key="a", Body=b"", ACL="public-read") == wrong
     s3.put_object(Bucket=name, Key="a", Body=b"", ACL="bucket-owner-full-control")
     s3.delete_bucket_ownership_controls(Bucket=name)
-    assert refused(s3.get_bucket_ownership_controls, Bucket=name) == (404, "OwnershipControlsNotFoundError")
+    assert refusal(s3.get_bucket_ownership_controls, Bucket=name) == (404, "OwnershipControlsNotFoundError")
     s3.put_object(Bucket=name, Key="a", Body=b"", ACL="public-read")
 
 
@@ -242,9 +214,7 @@ def test_the_command_line_sets_public_access_cors_and_lifecycle_rules(
     assert anybody.get_object(Bucket=box, Key="site/a")["Body"].read()
     assert "s3:GetObject" in atoll("bucket", "policy", box).out
     assert atoll("bucket", "policy", box, "--remove").code == 0
-    with pytest.raises(ClientError) as refused:
-        anybody.get_object(Bucket=box, Key="site/a")
-    assert code_of(refused) == DENIED
+    assert refusal(anybody.get_object, Bucket=box, Key="site/a") == DENIED
     rules = b'{"CORSRules": [{"AllowedOrigins": ["https://a.example"], "AllowedMethods": ["GET"]}]}'
     assert atoll("bucket", "cors", box, "--set", "-", stdin=rules).code == 0
     assert atoll("bucket", "cors", box).json == json.loads(rules)
@@ -274,8 +244,8 @@ def test_a_first_policy_binds_the_owner_on_all_peers_at_once(
     for client in (reader, writer):
         client.head_object(Bucket=box, Key="site/a")
     s3.put_bucket_policy(Bucket=box, Policy=allowing(box, "s3:GetObject", "s3:DeleteObject", Effect="Deny"))
-    assert refused(reader.get_object, Bucket=box, Key="site/a") == DENIED
-    assert refused(writer.delete_object, Bucket=box, Key="site/a") == DENIED
+    assert refusal(reader.get_object, Bucket=box, Key="site/a") == DENIED
+    assert refusal(writer.delete_object, Bucket=box, Key="site/a") == DENIED
 
 
 def test_a_copy_is_judged_by_the_version_that_it_names(cluster: ClusterWorld, s3: Any, box: str) -> None:
@@ -296,7 +266,7 @@ def test_a_copy_is_judged_by_the_version_that_it_names(cluster: ClusterWorld, s3
         }
 
     private, public = put("private"), put("public-read")
-    assert refused(other.copy_object, **private) == DENIED
+    assert refusal(other.copy_object, **private) == DENIED
     put("private")
     other.copy_object(**public)
     assert other.get_object(Bucket=name, Key="copy")["Body"].read() == b"public-read"
@@ -319,11 +289,11 @@ def test_a_copy_reveals_a_missing_source_only_to_clients_that_may_list(
         s3.put_bucket_policy(Bucket=box, Policy=allowing(box, "s3:GetObject", *more))
         for key in ("absent", "site/a"):
             source = {"Bucket": box, "Key": key}
-            assert refused(other.get_object, **source) == expected
-            assert refused(other.copy_object, **target, CopySource=source) == expected
-            assert refused(other.upload_part_copy, **part, CopySource=source) == expected
+            assert refusal(other.get_object, **source) == expected
+            assert refusal(other.copy_object, **target, CopySource=source) == expected
+            assert refusal(other.upload_part_copy, **part, CopySource=source) == expected
     own = {"Bucket": name, "Key": "absent"}
-    assert refused(other.copy_object, **target, CopySource=own) == (404, "NoSuchKey")
+    assert refusal(other.copy_object, **target, CopySource=own) == (404, "NoSuchKey")
 
 
 def test_a_bulk_deletion_is_judged_by_the_versions_that_it_names(s3: Any, box: str) -> None:
@@ -357,9 +327,9 @@ def test_an_acl_lets_others_write_but_not_lock(s3: Any, anybody: Any, box: str) 
     put = {"Bucket": f"{box}-locked", "Key": "k"}
     s3.create_bucket(Bucket=put["Bucket"], ACL="public-read-write", ObjectLockEnabledForBucket=True)
     anybody.put_object(**put, Tagging="a=b")
-    assert refused(anybody.put_object, **put, ObjectLockLegalHoldStatus="ON") == DENIED
+    assert refusal(anybody.put_object, **put, ObjectLockLegalHoldStatus="ON") == DENIED
     assert (
-        refused(
+        refusal(
             anybody.put_object, **put, ObjectLockMode="COMPLIANCE", ObjectLockRetainUntilDate="2099-01-01"
         )
         == DENIED
@@ -373,7 +343,7 @@ def test_a_policy_can_demand_a_tag_of_puts(s3: Any, anybody: Any, box: str) -> N
         Bucket=box, Policy=allowing(box, "s3:PutObject", "s3:PutObjectTagging", Condition=tagged)
     )
     anybody.put_object(Bucket=box, Key="k", Tagging="kind=public")
-    assert refused(anybody.put_object, Bucket=box, Key="k", Tagging="kind=secret") == DENIED
+    assert refusal(anybody.put_object, Bucket=box, Key="k", Tagging="kind=secret") == DENIED
 
 
 def test_a_key_that_only_writes_cannot_publish_an_object(cluster: ClusterWorld, box: str) -> None:
@@ -387,7 +357,7 @@ def test_a_key_that_only_writes_cannot_publish_an_object(cluster: ClusterWorld, 
     made = cluster.call("POST", "/v1/keys", json.dumps(asked).encode()).json
     writer = boto(cluster, key=(made["access_key"], made["secret_key"]))
     writer.put_object(Bucket=box, Key="new")
-    assert refused(writer.put_object_acl, Bucket=box, Key="site/a", ACL="public-read") == DENIED
+    assert refusal(writer.put_object_acl, Bucket=box, Key="site/a", ACL="public-read") == DENIED
 
 
 def test_acl_changes_are_checked_against_current_rights_not_cached_ones(
@@ -397,9 +367,9 @@ def test_acl_changes_are_checked_against_current_rights_not_cached_ones(
     s3.put_bucket_policy(Bucket=box, Policy=allowing(box, "s3:GetObject", "s3:PutBucketAcl"))
     anybody.head_object(Bucket=box, Key="site/a")
     s3.delete_bucket_policy(Bucket=box)
-    assert refused(anybody.put_bucket_acl, Bucket=box, ACL="public-read-write") == DENIED
+    assert refusal(anybody.put_bucket_acl, Bucket=box, ACL="public-read-write") == DENIED
     other = boto(cluster, 1)
     s3.put_public_access_block(Bucket=box, PublicAccessBlockConfiguration={"BlockPublicAcls": True})
-    assert refused(other.put_bucket_acl, Bucket=box, ACL="public-read") == DENIED
+    assert refusal(other.put_bucket_acl, Bucket=box, ACL="public-read") == DENIED
     s3.delete_public_access_block(Bucket=box)
     other.put_object(Bucket=box, Key="k", ACL="public-read")

@@ -14,11 +14,10 @@ from typing import Any
 from urllib.parse import urlsplit
 
 import pytest
-from botocore.exceptions import ClientError
 
 from tests.support.cluster.world import ClusterWorld
 from tests.support.s3.inside import Inside
-from tests.support.s3.world import boto, code_of
+from tests.support.s3.world import boto, refusal
 
 
 @pytest.fixture(scope="module")
@@ -27,12 +26,6 @@ def port() -> Iterator[Inside]:
     with Inside("s3.test") as inside:
         assert inside.ask("PUT", "/box").status == inside.ask("PUT", "/box/a", body=b"hello").status == 200
         yield inside
-
-
-def refused(call: Any, **arguments: Any) -> tuple[int, str]:
-    with pytest.raises(ClientError) as error:
-        call(**arguments)
-    return code_of(error)
 
 
 def crc32(data: bytes) -> str:
@@ -177,13 +170,13 @@ def test_signatures_of_version_2_work_in_headers(cluster: ClusterWorld, bucket: 
     assert [one["Key"] for one in s3.list_objects(Bucket=bucket)["Contents"]] == ["parts", key]
     assert bucket in [one["Name"] for one in s3.list_buckets()["Buckets"]]
     wrong = boto(cluster, key=(cluster.credentials[0], "wrong"), signature_version="s3")
-    assert refused(wrong.get_object, Bucket=bucket, Key=key) == (403, "SignatureDoesNotMatch")
+    assert refusal(wrong.get_object, Bucket=bucket, Key=key) == (403, "SignatureDoesNotMatch")
 
     def append(request: Any, **_: Any) -> None:
         request.url += "?tagging"
 
     s3.meta.events.register("before-send.s3.DeleteObject", append)
-    assert refused(s3.delete_object, Bucket=bucket, Key=key) == (403, "SignatureDoesNotMatch")
+    assert refusal(s3.delete_object, Bucket=bucket, Key=key) == (403, "SignatureDoesNotMatch")
 
 
 # --- buckets
@@ -193,7 +186,7 @@ def test_a_bucket_is_created_with_its_tags_or_not_at_all(cluster: ClusterWorld, 
     """Goal: CreateBucket keeps `Tags`, and creates nothing if they are invalid."""
     s3, name, tags = boto(cluster), f"{bucket}-tagged", [{"Key": "team", "Value": "a"}]
     twice = {"Tags": tags * 2}
-    assert refused(s3.create_bucket, Bucket=name, CreateBucketConfiguration=twice) == (400, "InvalidTag")
+    assert refusal(s3.create_bucket, Bucket=name, CreateBucketConfiguration=twice) == (400, "InvalidTag")
     s3.create_bucket(Bucket=name, CreateBucketConfiguration={"Tags": tags})
     assert boto(cluster, 1).get_bucket_tagging(Bucket=name)["TagSet"] == tags
 
@@ -279,11 +272,11 @@ def test_parts_are_summed_by_the_algorithm_of_their_upload(cluster: ClusterWorld
         ({"ChecksumType": "COMPOSITE"}, "BadDigest"),
         ({"ChecksumCRC32": "zz!"}, "InvalidRequest"),
     ):
-        assert refused(completed, s3=s3, upload=upload, part=part, **wrong) == (400, code)
+        assert refusal(completed, s3=s3, upload=upload, part=part, **wrong) == (400, code)
     assert completed(s3, upload, part, ChecksumCRC32=crc32(b"part"))["ChecksumCRC32"] == crc32(b"part")
     upload = begun(s3, bucket, "composite", ChecksumAlgorithm="SHA256")
     other = {"PartNumber": 1, "Body": b"part", "ChecksumAlgorithm": "CRC32"}
-    assert refused(s3.upload_part, **upload, **other) == (400, "InvalidRequest")
+    assert refusal(s3.upload_part, **upload, **other) == (400, "InvalidRequest")
     assert "Parts" not in s3.list_parts(**upload)
     done = completed(s3, upload, s3.upload_part(**upload, PartNumber=1, Body=b"part"))
     assert done["ChecksumSHA256"] == f"{sha256(hashlib.sha256(b'part').digest())}-1"

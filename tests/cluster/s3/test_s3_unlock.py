@@ -9,12 +9,11 @@ from typing import Any
 
 import msgpack
 import pytest
-from botocore.exceptions import ClientError
 
 from peer.accounts.records import UNLOCK, AccessKey, Grant, decode, encode
 from tests.support.cli.runner import Atoll
 from tests.support.cluster.world import ClusterWorld
-from tests.support.s3.world import boto, code_of, repeat_next
+from tests.support.s3.world import boto, refusal, repeat_next
 
 BOX = USER = "unlocking"
 SOON = datetime.now(UTC).replace(microsecond=0) + timedelta(days=2)
@@ -51,12 +50,6 @@ def locked(client: Any, key: str) -> dict[str, str]:
     return {"Bucket": BOX, "Key": key, "VersionId": version}
 
 
-def refused(call: Any, **arguments: Any) -> tuple[int, str]:
-    with pytest.raises(ClientError) as error:
-        call(**arguments)
-    return code_of(error)
-
-
 def bulk(client: Any, one: dict[str, str]) -> Any:
     named = {"Objects": [{"Key": one["Key"], "VersionId": one["VersionId"]}]}
     return client.delete_objects(Bucket=BOX, Delete=named, BypassGovernanceRetention=True)
@@ -66,14 +59,14 @@ def test_a_key_that_may_write_locks_but_does_not_unlock(cluster: ClusterWorld, o
     """Goal: a stolen backup key ends no lock, by any request. It still sets and extends locks."""
     backup = client_of(cluster, create_key(cluster, grants=WRITES).json)
     one = locked(backup, "in/kept")
-    assert refused(backup.put_object_legal_hold, **one, LegalHold={"Status": "OFF"}) == DENIED
+    assert refusal(backup.put_object_legal_hold, **one, LegalHold={"Status": "OFF"}) == DENIED
     assert owner.get_object_legal_hold(**one)["LegalHold"] == {"Status": "ON"}
     for client in (owner, backup):  # without a hold, nothing is lifted
         client.put_object_legal_hold(**one, LegalHold={"Status": "OFF"})
     forced = one | {"BypassGovernanceRetention": True}
     for retention in ({}, {"Mode": "GOVERNANCE", "RetainUntilDate": SOON - DAY}):
-        assert refused(backup.put_object_retention, **forced, Retention=retention) == DENIED
-    assert refused(backup.delete_object, **forced) == DENIED
+        assert refusal(backup.put_object_retention, **forced, Retention=retention) == DENIED
+    assert refusal(backup.delete_object, **forced) == DENIED
     assert [error["Code"] for error in bulk(backup, one)["Errors"]] == ["AccessDenied"]
     longer = {"Mode": "GOVERNANCE", "RetainUntilDate": SOON + DAY}
     backup.put_object_retention(**forced, Retention=longer)
@@ -94,7 +87,7 @@ def test_a_key_with_the_right_unlocks_where_it_may_write(
     assert f"read {BOX}; write, unlock {BOX}/in/" in atoll("key", "list", "--user", USER).out
     client = client_of(cluster, key)
     first, second, outside = locked(owner, "in/a"), locked(owner, "in/b"), locked(owner, "out")
-    assert refused(client.put_object_legal_hold, **outside, LegalHold={"Status": "OFF"}) == DENIED
+    assert refusal(client.put_object_legal_hold, **outside, LegalHold={"Status": "OFF"}) == DENIED
     for one in (first, second):
         client.put_object_legal_hold(**one, LegalHold={"Status": "OFF"})
     shorter = {"Mode": "GOVERNANCE", "RetainUntilDate": SOON - DAY}

@@ -24,7 +24,7 @@ from tests.support.backup.drills import site
 from tests.support.cli.runner import Atoll
 from tests.support.cluster.world import ClusterWorld
 from tests.support.s3.customer_keys import HEADERS, OBJECTS, SSE_C, put_objects, seen
-from tests.support.s3.world import boto, code_of
+from tests.support.s3.world import boto, refusal
 from tests.support.waiting import wait_until
 
 NEEDED = (400, "CustomerKeyNeeded")
@@ -66,12 +66,6 @@ def atoll(world: ClusterWorld, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
     atoll = Atoll(tmp_path, monkeypatch)
     atoll.use_real(world, 0)
     return atoll
-
-
-def refused(call: Any, **arguments: Any) -> tuple[int, str]:
-    with pytest.raises(ClientError) as error:
-        call(**arguments)
-    return code_of(error)
 
 
 def blocking(kind: str) -> dict[str, Any]:
@@ -196,10 +190,10 @@ def test_a_blocked_bucket_takes_no_new_ones_and_serves_those_it_has(
     old, new = {"Bucket": bucket, "Key": "old"}, {"Bucket": bucket, "Key": "new"}
     s3.put_object(**old, Body=b"from before", **SSE_C)
     assert atoll("bucket", "setting", bucket, "sse-c", "--set", "-", stdin=b'{"blocked": true}').code == 0
-    assert refused(s3.put_object, **new, Body=b"x", **SSE_C) == DENIED
-    assert refused(s3.create_multipart_upload, **new, **SSE_C) == DENIED
-    assert refused(s3.copy_object, **new, CopySource="box/plain", **SSE_C) == DENIED
-    assert refused(s3.copy_object, **new, CopySource=f"{bucket}/old", **SSE_C, **SOURCE_KEY) == DENIED
+    assert refusal(s3.put_object, **new, Body=b"x", **SSE_C) == DENIED
+    assert refusal(s3.create_multipart_upload, **new, **SSE_C) == DENIED
+    assert refusal(s3.copy_object, **new, CopySource="box/plain", **SSE_C) == DENIED
+    assert refusal(s3.copy_object, **new, CopySource=f"{bucket}/old", **SSE_C, **SOURCE_KEY) == DENIED
     assert post_form(s3, bucket) == 403
     for act, source in ((client.copy, (bucket, "old")), (client.move, ("box", "small"))):
         with pytest.raises(Denied):
@@ -230,8 +224,8 @@ def test_only_a_rule_that_names_a_type_changes_the_block(s3: Any, bucket: str) -
     blocked = {"BlockedEncryptionTypes": {"EncryptionType": ["SSE-C"]}}
     both = {"Rules": [usual | blocked]}
     kms = {"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "aws:kms"}} | blocked]}
-    assert refused(s3.put_bucket_encryption, Bucket=bucket, ServerSideEncryptionConfiguration=kms)[0] == 501
-    assert refused(s3.get_bucket_encryption, Bucket=bucket)[0] == 404
+    assert refusal(s3.put_bucket_encryption, Bucket=bucket, ServerSideEncryptionConfiguration=kms)[0] == 501
+    assert refusal(s3.get_bucket_encryption, Bucket=bucket)[0] == 404
     for rules in (both, {"Rules": [usual]}):
         s3.put_bucket_encryption(Bucket=bucket, ServerSideEncryptionConfiguration=rules)
         assert rule() == usual | blocked | {"BucketKeyEnabled": False}

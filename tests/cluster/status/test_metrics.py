@@ -74,8 +74,7 @@ def test_metrics_public_opens_only_the_metrics_path(tmp_path: Path) -> None:
                 assert world.call("GET", path, authorised=False).status == 401
             assert world.stop(0) == 0
             world.forget_connections()
-            world.start(0)
-            world.wait_ready(0)
+            world.restart(0)
 
 
 def test_metric_names_follow_the_prometheus_conventions(cluster: ClusterWorld) -> None:

@@ -71,10 +71,6 @@ def heads(bucket: str = "bench") -> Heads:
     return Heads(bucket, ACCESS_KEY, SECRET_KEY)
 
 
-def ends(cluster: FakeCluster) -> list[Endpoint]:
-    return [Endpoint.of(url) for url in cluster.urls]
-
-
 def target(cluster: FakeCluster, bucket: str = "bench") -> Target:
     return asyncio.run(find_target(cluster.urls[:1], ACCESS_KEY, SECRET_KEY, bucket, pinned=False))
 

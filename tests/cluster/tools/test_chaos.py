@@ -96,8 +96,7 @@ def test_an_audit_finds_what_an_owner_lacks(world: ClusterWorld) -> None:
     assert len({member for member, _ in lacking(world)}) == 1
     assert len(lacking(world)) == 5, "three registers and two chunks"
     assert 70_000 < found.bytes < 75_000 and found.objects == 3
-    world.start(2)
-    world.wait_ready(2)
+    world.restart(2)
     assert len(lacking(world)) == 5, "its workers are paused"
     settle(world)
 
@@ -121,8 +120,7 @@ def test_a_deep_audit_finds_flipped_bits(world: ClusterWorld) -> None:
         key, value = database.execute("select k, v from rows where k >= x'03' limit 1").fetchone()
         database.execute("update rows set v = ? where k = ?", (value[:-1] + bytes((value[-1] ^ 1,)), key))
     assert len(lacking(world)) == 1
-    world.start(1)
-    world.wait_ready(1)
+    world.restart(1)
 
 
 def test_an_audit_counts_a_register_without_an_intact_copy(world: ClusterWorld, tmp_path: Path) -> None:

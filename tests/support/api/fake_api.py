@@ -12,7 +12,7 @@ import json
 import logging
 import threading
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
@@ -31,7 +31,6 @@ KEPT = ("x-atoll-meta-", "cache-control", "content-encoding", "x-atoll-cut")
 ACCESS_KEY = "ATOLLROOT"
 SECRET_KEY = "s3cret/of+the=root"
 CHUNK_BYTES = 64 * 1024
-Handler = Callable[[web.Request, list[str]], Any]
 
 
 @dataclass
@@ -664,3 +663,9 @@ def fake_cluster(peers: int = 3, replicas: int = 3, bucket: str = "") -> Iterato
         if bucket:
             cluster.buckets[bucket], cluster.shards[bucket] = {}, 64
         yield cluster
+
+
+def with_box() -> Iterator[FakeCluster]:
+    """For `cluster = pytest.fixture(with_box)`."""
+    with fake_cluster(bucket="box") as running:
+        yield running

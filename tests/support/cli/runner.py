@@ -69,6 +69,13 @@ class Atoll:
         return Ran(code, out.getvalue(), err.getvalue().decode())
 
 
+def on_cluster(cluster: ClusterWorld, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Atoll:
+    """For `atoll = pytest.fixture(on_cluster)`: a runner whose profile names the shared cluster."""
+    atoll = Atoll(tmp_path, monkeypatch)
+    atoll.use_real(cluster)
+    return atoll
+
+
 def started_peers(monkeypatch: pytest.MonkeyPatch) -> list[PeerConfig]:
     """Return a list that collects the configurations with which `atoll peer` would start. No peer is started."""
     configs: list[PeerConfig] = []

@@ -25,12 +25,16 @@ def register(page: Page, name: str) -> None:
     load_rest(page)
 
 
+def submit_sign_in(page: Page, name: str) -> None:
+    page.get_by_label("Name or e-mail").fill(name)
+    page.get_by_label("Password", exact=True).fill(PASSWORD)
+    page.keyboard.press("Enter")
+
+
 def enter(page: Page, name: str) -> None:
     """Sign in and wait for the control room."""
     until(page, "Sign in")
-    page.get_by_label("Name or e-mail").fill(name)
-    page.get_by_label("Password").fill(PASSWORD)
-    page.keyboard.press("Enter")
+    submit_sign_in(page, name)
     until(page, "May another peer fail?")
 
 

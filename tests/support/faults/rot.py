@@ -10,7 +10,7 @@ from contextlib import closing
 from pathlib import Path
 
 from peer.replication.chunks.rows import decode_chunk_row
-from peer.storage.records import HEADER_BYTES
+from peer.storage.records import HEADER_BYTES, Extent
 from tests.support.cluster.world import ClusterWorld
 from tests.support.waiting import wait_until
 
@@ -61,3 +61,12 @@ def rot_records(world: ClusterWorld, peer: int, table: str, names: Iterable[byte
                 with files[extent.segment].open("r+b", buffering=0) as file:
                     os.pwrite(file.fileno(), b"rot!", extent.offset + HEADER_BYTES + extent.length // 2)
                     os.fsync(file.fileno())
+
+
+def flip(disk: Path, extent: Extent, at: int) -> None:
+    """Flip a bit, `at` bytes behind the start of the payload."""
+    (path,) = (disk / "segments").glob(f"{extent.segment:08d}.*")
+    with path.open("r+b", buffering=0) as file:
+        (byte,) = os.pread(file.fileno(), 1, extent.offset + HEADER_BYTES + at)
+        os.pwrite(file.fileno(), bytes([byte ^ 1]), extent.offset + HEADER_BYTES + at)
+        os.fsync(file.fileno())

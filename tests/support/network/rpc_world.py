@@ -187,3 +187,11 @@ async def peers(*made: Peer) -> AsyncIterator[None]:
         await until(lambda: len(asyncio.all_tasks()) == 1)
         assert not [t.name for t in threading.enumerate() if t.name.startswith("bulk")]
         assert not any(p.replica_buffers.stats.lent for p in made)
+
+
+@contextlib.asynccontextmanager
+async def pair() -> AsyncIterator[tuple[Peer, Peer]]:
+    """Two `peers` with the default options."""
+    a, b = Peer(1), Peer(2)
+    async with peers(a, b):
+        yield a, b

@@ -146,6 +146,5 @@ def while_peers_die(world: ClusterWorld, work: Callable[[], T]) -> T:
         while not result.done():
             victim = next(victims)
             world.kill(victim)
-            world.start(victim)
-            world.wait_ready(victim)
+            world.restart(victim)
         return result.result()

@@ -5,7 +5,9 @@ from __future__ import annotations
 from typing import Any
 
 import boto3
+import pytest
 from botocore.config import Config
+from botocore.exceptions import ClientError
 
 from tests.support.cluster.world import ClusterWorld
 
@@ -31,6 +33,13 @@ def code_of(error: Any) -> tuple[int, str]:
     """Status and code of a ClientError."""
     told = error.value.response if hasattr(error, "value") else error.response
     return told["ResponseMetadata"]["HTTPStatusCode"], told["Error"]["Code"]
+
+
+def refusal(call: Any, **arguments: Any) -> tuple[int, str]:
+    """The status and code with which S3 refuses this call."""
+    with pytest.raises(ClientError) as error:
+        call(**arguments)
+    return code_of(error)
 
 
 def repeat_next(client: Any, action: str) -> None:

@@ -33,6 +33,7 @@ from peer.storage.records import (
 )
 from peer.storage.segmentdir import SegmentDir
 from ring.code import MAX_DATA, MAX_PARITY
+from tests.support.faults.rot import flip
 from tests.support.replication.world import member
 from tests.support.storage.real_store import TAG, Owner, owner_in
 
@@ -72,14 +73,6 @@ async def fetch(owner: Owner, name: bytes, wanted: range) -> tuple[Any, bytes, i
     with lease:
         assert reply[1] == len(DATA) * (1 if name == NAME else 2)
         return reply[0], bytes(lease.data), owner.files.stats["read_bytes"] - before
-
-
-def flip(directory: Path, extent: Extent, at: int) -> None:
-    """Flip a bit, `at` bytes behind the start of the payload."""
-    (path,) = (directory / "segments").glob(f"{extent.segment:08d}.*")
-    with path.open("r+b", buffering=0) as file:
-        (byte,) = os.pread(file.fileno(), 1, extent.offset + HEADER_BYTES + at)
-        os.pwrite(file.fileno(), bytes([byte ^ 1]), extent.offset + HEADER_BYTES + at)
 
 
 @KINDS

@@ -23,9 +23,6 @@ from tests.support.effort import examples, few
 from tests.support.s3.inside import ACCESS_KEY, HOST, Answer, Inside, presigned, request_of
 from tests.support.s3.valid import OPERATIONS, Place, Request, valid
 
-NAMESPACE = "http://s3.amazonaws.com/doc/2006-03-01/"
-LATER = "2030-01-01T00:00:00Z"
-
 
 def test_any_utf8_key_can_be_stored_listed_read_copied_and_deleted() -> None:
     """Goal: every key of 1 to 1,024 bytes of UTF-8 can be stored, listed, read, copied and deleted, and is never confused

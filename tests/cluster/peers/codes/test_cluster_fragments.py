@@ -13,11 +13,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from botocore.exceptions import ClientError
 
 from tests.support.cluster.machine_world import MachineWorld
 from tests.support.cluster.world import ClusterWorld
-from tests.support.s3.world import boto, code_of
+from tests.support.s3.world import boto, refusal
 from tests.support.waiting import wait_until
 
 CHUNK = 512 << 10
@@ -83,9 +82,7 @@ def use(world: ClusterWorld, s3: Any, name: str, seed: int) -> list[tuple[str, s
         Bucket=plain, Key="a", Body=old, ObjectLockMode="COMPLIANCE", ObjectLockRetainUntilDate=until
     )["VersionId"]
     s3.put_object(Bucket=plain, Key="a", Body=new)
-    with pytest.raises(ClientError) as refused:
-        s3.delete_object(Bucket=plain, Key="a", VersionId=locked)
-    assert code_of(refused)[0] == 403
+    assert refusal(s3.delete_object, Bucket=plain, Key="a", VersionId=locked)[0] == 403
     s3.copy_object(Bucket=plain, Key="copy", CopySource={"Bucket": plain, "Key": "a", "VersionId": locked})
     s3.copy_object(Bucket=secret, Key="copy", CopySource={"Bucket": plain, "Key": "a"})
     where = {"Bucket": plain, "Key": "parts"}
@@ -101,9 +98,7 @@ def use(world: ClusterWorld, s3: Any, name: str, seed: int) -> list[tuple[str, s
     ).encode()  # less than two such objects take on the disks
     assert world.call("PATCH", f"/v1/buckets/{secret}", limits).status == 200
     s3.put_object(Bucket=secret, Key="a", Body=old)
-    with pytest.raises(ClientError) as refused:
-        s3.put_object(Bucket=secret, Key="b", Body=new)
-    assert code_of(refused)[1] == "QuotaExceeded"
+    assert refusal(s3.put_object, Bucket=secret, Key="b", Body=new)[1] == "QuotaExceeded"
     return [
         (plain, "a", old, {"VersionId": locked}), (plain, "a", new, {}), (plain, "copy", old, {}),
         (plain, "parts", large + new[7:], {}), (secret, "copy", new, {}), (secret, "a", old, {}),

@@ -132,8 +132,7 @@ def test_a_peer_that_lost_its_database_rejoins_under_a_new_id_with_its_chunks(
     said, old = said_from_here(world, 1), node_of(world, "peer-2")["id"]
     held = stored(world, 1)["live_bytes"]
     world.stop(1)  # writes the database's log back, so that the damage cannot be repaired from it
-    world.start(1)
-    world.wait_ready(1)
+    world.restart(1)
     world.kill(1)
     lose(database(world, 1))
     with world.client(0, 2) as client, Writer(client, "kept", f"{lose.__name__}/") as writer:
@@ -193,8 +192,7 @@ def test_a_peer_restored_from_an_old_copy_rejoins_under_a_new_id(world: ClusterW
     said, old = said_from_here(world, 1), node_of(world, "peer-2")["id"]
     world.stop(1)
     shutil.copytree(directory, tmp_path / "copy")
-    world.start(1)
-    world.wait_ready(1)
+    world.restart(1)
     with world.client(1, pin=True) as client:
         client.put("kept", "since", b"then")
     world.kill(1)
@@ -247,8 +245,7 @@ def test_a_peer_on_an_empty_mount_point_exits_and_creates_no_files(
     assert not any(directory.iterdir())
     directory.rmdir()
     (tmp_path / "disk").rename(directory)
-    world.start(1)
-    world.wait_ready(1)
+    world.restart(1)
     wait_settled(world, [0, 1, 2], 3)
     assert node_of(world, "peer-2")["id"] == old
 

@@ -134,8 +134,7 @@ def test_of_two_machines_the_earlier_clock_decides_what_is_destroyed(tmp_path):
         version = fill(world)
         world.kill(1)
         clock.set(days=400)
-        world.start(1)
-        world.wait_ready(1)
+        world.restart(1)
         assert_nothing_is_destroyed(world, 1, version)
 
         clock.set(days=-400)  # so it is the right clock that is ahead
@@ -159,8 +158,7 @@ def test_a_lone_machine_doubts_a_leap_and_says_so(tmp_path):
         clock.set(days=400)
         assert_nothing_is_destroyed(world, 0, version)
         world.kill(0)
-        world.start(0)
-        world.wait_ready(0)
+        world.restart(0)
         assert_nothing_is_destroyed(world, 0, version)
         [warning] = clock_warnings(world)
         assert "leapt 400 days" in warning["message"] and "24 h" in warning["message"]
@@ -182,8 +180,7 @@ def test_a_peer_goes_by_the_clocks_of_peers_that_are_not_upgraded_yet(tmp_path):
         world.stop(2)
         clock.set(days=400)
         world.code = None
-        world.start(2)
-        world.wait_ready(2)
+        world.restart(2)
         assert_nothing_is_destroyed(world, 2, version)
         assert is_now(parsedate_to_datetime(world.call("GET", "/health", peer=2).headers["date"]))
 
@@ -226,13 +223,11 @@ def test_what_a_lone_machine_stores_while_its_clock_is_behind_does_not_expire_ea
         store_for_a_day(world, "old")
         clock.set(days=0.5)
         world.stop(0)
-        world.start(0)
-        world.wait_ready(0)
+        world.restart(0)
         wait_for_two_passes(world, 0)
         world.stop(0)
         clock.set(days=-9_000)
-        world.start(0)
-        world.wait_ready(0)
+        world.restart(0)
         assert is_now(store_for_a_day(world, "new") - timedelta(days=0.5))
         wait_until(lambda: ["behind" in one["message"] for one in clock_warnings(world)] == [True])
 

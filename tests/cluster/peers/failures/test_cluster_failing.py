@@ -31,8 +31,7 @@ def test_internal_errors_are_logged_only_by_their_peer_and_shown_in_status(tmp_p
     with ClusterWorld(tmp_path / "cluster") as world:
         assert world.stop(2) == 0
         world.code = broken
-        world.start(2)
-        world.wait_ready(2)
+        world.restart(2)
         with world.client(0, 1) as client:
             client.create_bucket("bucket")
             for number in range(WRITES):

@@ -208,8 +208,7 @@ def test_the_space_of_small_objects_shows_as_used_and_comes_back_for_large_ones(
             assert put(world, "small", b"1").status == 507
             world.code = None
             world.stop(0)
-            world.start(0)
-            world.wait_ready(0)
+            world.restart(0)
         log = world.place(0).directory / "rows" / "atoll.db-wal"  # reused; it grows again after a shrinking
         wait_until(lambda: shutil.disk_usage(disk).free + log.stat().st_size > 140 * MIB, "the space is back")
         wait_until(lambda: verdict(world) == ("healthy", []) and used() < 8 * MIB, "status says so")

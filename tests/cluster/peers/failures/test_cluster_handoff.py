@@ -56,8 +56,7 @@ def test_a_returning_peer_catches_up_from_hints_alone(world: ClusterWorld) -> No
     for keeper in (0, 2):
         world.restart(keeper)
     assert {one["state"] for one in workers(world, 0, "anti-entropy").values()} == {"paused"}
-    world.start(1)
-    world.wait_ready(1)
+    world.restart(1)
     wait_until(lambda: queues() == [0, 0, 0], "no hint is left at any peer")
     rows, chunks = rows_and_chunks(world, 1)
     for peer in (0, 2):
@@ -86,8 +85,7 @@ def test_a_worker_command_names_the_peer_that_it_did_not_reach(world: ClusterWor
     world.kill(2)
     told = command(world, "anti-entropy/pause")
     assert [one["node"] for one in told["failed"]] == ["peer-3"] and len(told["workers"]) == 2
-    world.start(2)
-    world.wait_ready(2)
+    world.restart(2)
     wait_until(lambda: len(workers(world, 0, "anti-entropy")) == 3, "everybody answers")
     assert workers(world, 0, "anti-entropy")["peer-3"]["state"] != "paused"
     assert command(world, "anti-entropy/resume")["failed"] == []
@@ -115,8 +113,7 @@ def test_a_put_whose_coordinator_dies_half_way_leaves_the_former_object(world: C
             connection.close()
         assert world.call("GET", path).body == before
         assert world.call("PUT", path, after, peer=2).status == 200
-        world.start(1)
-        world.wait_ready(1)
+        world.restart(1)
         for peer in range(3):
             assert world.call("GET", path, peer=peer).body == after
 

@@ -121,8 +121,7 @@ def test_chunks_of_deleted_segments_count_as_lost_and_are_stored_again(world: Cl
     directory = world.place(2).directory
     for segment in (directory / "segments").iterdir():
         segment.unlink()
-    world.start(2)
-    world.wait_ready(2)
+    world.restart(2)
     assert world.call("GET", "/v1/buckets/lost/objects/first", peer=2).body == body
     lost = counted(world, 2, "lost")
     assert lost > 0
@@ -157,8 +156,7 @@ def test_a_peer_that_was_away_fetches_what_it_missed(world: ClusterWorld) -> Non
         assert answer.status == 200
     for number in range(5):
         assert world.call("DELETE", f"/v1/buckets/missed/objects/{number}").status == 204
-    world.start(1)
-    world.wait_ready(1)
+    world.restart(1)
     wait_until(
         lambda: world.call("GET", "/v1/cluster", peer=1).json["verdict"] == "healthy", "all is well again"
     )

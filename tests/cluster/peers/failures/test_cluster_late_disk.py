@@ -78,8 +78,7 @@ def test_a_peer_whose_segment_disk_is_mounted_late_loses_nothing(
         held, before = live(world), [rows(world, peer) for peer in range(3)]
         world.kill(1)
         away(world, 1, tmp_path / "disk")
-        world.start(1)
-        world.wait_ready(1)
+        world.restart(1)
         wait_until(lambda: healthy(world) and live(world) == held, "it holds everything again")
         wait_for_passes(world)
         assert [rows(world, peer) for peer in range(3)] == before
@@ -91,8 +90,7 @@ def test_a_peer_whose_segment_disk_is_mounted_late_loses_nothing(
         else:
             world.kill(1)
             appears(world, 1, tmp_path / "disk")
-        world.start(1)
-        world.wait_ready(1)
+        world.restart(1)
         wait_until(lambda: healthy(world) and live(world) == held, "it holds everything again")
         wait_until(lambda: references(world, 1) == references(world, 0), "with all references")
         fetched = world.json_of("/v1/cluster/nodes/self", peer=1)["storage"]["append_bytes"]
@@ -102,8 +100,7 @@ def test_a_peer_whose_segment_disk_is_mounted_late_loses_nothing(
         for victim in range(3):
             world.kill(victim)
             check(world, *({0, 1, 2} - {victim}))
-            world.start(victim)
-            world.wait_ready(victim)
+            world.restart(victim)
             wait_until(lambda: healthy(world), "it is back")
         record_property("bytes held", held[1])
         record_property("bytes fetched", fetched)

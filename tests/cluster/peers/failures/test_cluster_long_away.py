@@ -105,8 +105,7 @@ def test_a_peer_that_returns_after_a_long_absence_resurrects_no_deleted_object(
                 purge(world)
             assert rows_of_the_gone(world, others) == 2 * len(GONE), "tombstones wait for who is away"
         kept = set().union(*(chunks_on(world, peer) for peer in others))
-        world.start(1)
-        world.wait_ready(1)
+        world.restart(1)
         wait_settled(world, peers, len(peers))
         assert (node_of(world, "peer-2")["id"] == old) == (not removed)
         check(world, peers)

@@ -198,8 +198,7 @@ def test_damaged_rows_are_restored_from_the_other_owners(
             world.stop(1)
             with closing(sqlite3.connect(database)) as rows, rows:
                 rows.execute("delete from chunks where k in (select k from chunks limit 5)")
-            world.start(1)
-            world.wait_ready(1)
+            world.restart(1)
             wait_until(lambda: scrubbed(world, 1).get("strays", 0) >= 5, "the extents are let go")
             wait_until(
                 lambda: contents(world, 1) == contents(world, 0) == contents(world, 2), "they are fetched"
@@ -222,8 +221,7 @@ def test_a_peer_that_lost_its_chunk_rows_reuses_the_chunks_in_its_segments(
         world.stop(1)
         with closing(sqlite3.connect(world.place(1).directory / "rows" / "atoll.db")) as rows, rows:
             lost = sum(rows.execute(f"delete from {table}").rowcount for table in ("chunks", "refs"))
-        world.start(1)
-        world.wait_ready(1)
+        world.restart(1)
         wait_until(lambda: live(world) == held and told(world) == ("healthy", []), "it holds what it held")
         wait_until(lambda: references(world, 1) == references(world, 0), "the references are back")
         fetched = world.json_of("/v1/cluster/nodes/self", peer=1)["storage"]["append_bytes"]

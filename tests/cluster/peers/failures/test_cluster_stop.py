@@ -254,8 +254,7 @@ def test_a_rolling_restart_under_load_fails_no_request(
             assert world.stop(peer) == 0
             for one in (reader, writer, *ledgers):
                 one.wait_for(5)
-            world.start(peer)
-            world.wait_ready(peer)
+            world.restart(peer)
     assert reader.failure is None, f"a read failed: {reader.failure!r}"
     assert not [doubt for ledger in ledgers for doubt in ledger.doubts]
     with world.client() as client:

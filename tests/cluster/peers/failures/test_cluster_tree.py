@@ -77,8 +77,7 @@ def outlives(world: ClusterWorld, tree: Path, scratch: Path, figure: Figure) -> 
             read_back(world, tree, scratch / "back", peer=2)
         writer.wait_for(20)
         with timed(figure, "peer 2 ready again"):
-            world.start(1)
-            world.wait_ready(1)
+            world.restart(1)
     with (
         timed(figure, "all that was written meanwhile read through peer 2"),
         world.client(1, pin=True) as client,

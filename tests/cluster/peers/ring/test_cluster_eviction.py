@@ -45,10 +45,8 @@ def test_a_dead_peer_is_removed_automatically(tmp_path: Path) -> None:
         for victim, reader in ((0, 2), (2, 3), (3, 0)):
             world.kill(victim)
             check_old(world, reader)
-            world.start(victim)
-            world.wait_ready(victim)
-        world.start(1)
-        world.wait_ready(1)
+            world.restart(victim)
+        world.restart(1)
         wait_settled(world, [0, 1, 2, 3], 4)
         assert node_of(world, "peer-2")["id"] != old
         check_old(world, 1)

@@ -178,8 +178,7 @@ def test_the_key_is_replaced_under_load_and_a_peer_that_was_away_comes_back(tmp_
                 assert world.call("GET", "/v1/cluster/ring", headers=header).status == status
 
             write_above(files_of(world, 2), new)
-            world.start(2)
-            world.wait_ready(2)
+            world.restart(2)
             writer.wait_for(3)
         healthy(world)
         with world.client(2, pin=True) as returned:
@@ -266,8 +265,7 @@ def test_status_tells_of_an_interrupted_replacement_until_its_remedy_is_followed
             thread.submit(world.call, "POST", "/v1/cluster/key/rotate", b"{}")
             wait_until(lambda: len(read_cluster_keys(file)) == 1, "the new key is in use")
             world.kill(0)
-        world.start(0)
-        world.wait_ready(0)
+        world.restart(0)
         wait_until(lambda: "(cluster_key)" in world.atoll("status").stdout, "status warns")
         assert "`atoll ring rotate-key`" in world.atoll("status").stdout
         assert world.atoll("ring", "rotate-key").returncode == 0

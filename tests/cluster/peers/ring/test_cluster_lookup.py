@@ -102,8 +102,7 @@ def test_a_dead_peers_copies_are_unknown_then_missing_until_it_fetches_them(worl
     assert any(len(chunk["copies"]) == 4 for chunk in told["object"]["chunks"]), (
         "somebody keeps it in its place"
     )
-    world.start(3)
-    world.wait_ready(3)
+    world.restart(3)
     wait_until(
         lambda: world.json_of("/v1/cluster/nodes")["nodes"][3]["state"] == "alive", "it is known to live"
     )

@@ -59,8 +59,7 @@ def test_peers_that_change_address_one_at_a_time_find_each_other(world: MovingWo
         know_each_other(world)
         assert world.stop(peer) == 0
         world.move(peer, f"127.0.0.{21 + peer}")
-        world.start(peer)
-        world.wait_ready(peer)
+        world.restart(peer)
     all_together(world, "turns")
 
 
@@ -94,8 +93,7 @@ def test_a_copy_of_a_running_peer_exits_even_if_the_original_has_moved(
     refused(world, copy)
     assert world.stop(1) == 0
     world.move(1, "127.0.0.52")
-    world.start(1)
-    world.wait_ready(1)
+    world.restart(1)
     refused(world, copy)
     all_together(world, "copied")
     assert "started as this peer" not in world.place(1).log.read_text()

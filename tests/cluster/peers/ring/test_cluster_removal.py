@@ -70,8 +70,7 @@ def test_a_peer_that_dies_while_it_leaves_is_still_removed(tmp_path: Path, worke
         world.start(1)
         wait_until(lambda: not world.running(1), "it ends as it was asked to", CHANGE_S)
         assert world.stop(1) == 0
-        world.start(1)
-        world.wait_ready(1)
+        world.restart(1)
         wait_settled(world, [0, 1, 2, 3], 4)
         assert node_of(world, "peer-2")["id"] != old
         audit(world, [0, 1, 2, 3])
@@ -112,8 +111,7 @@ def test_adding_replicas_is_refused_or_undone_without_enough_live_peers(tmp_path
         wait_until(lambda: state(world, "peer-4") == "dead", "peer-4 is known to be dead", CHANGE_S)
         refused = world.atoll("ring", "set-replicas", "4", "--yes")
         assert refused.returncode == 6 and "start peer-4" in refused.stderr
-        world.start(3)
-        world.wait_ready(3)
+        world.restart(3)
         wait_settled(world, [0, 1, 2, 3], 4)
         with paused(world, "transition", "peer-1"):
             assert world.atoll("ring", "set-replicas", "4", "--yes").returncode == 0

@@ -85,8 +85,7 @@ def test_a_keeper_of_hints_leaves_only_when_they_are_delivered(tmp_path: Path) -
             for number in range(40):
                 client.put(BUCKET, f"missed/{number}", content(number, LARGE if number % 10 == 0 else SMALL))
         wait_until(lambda: keeps(world, "peer-1") > 0, "hints are kept", CHANGE_S)
-        world.start(1)
-        world.wait_ready(1)
+        world.restart(1)
         wait_until(lambda: state(world, "peer-2") == "alive", "peer-2 is back", CHANGE_S)
         assert world.atoll("node", "remove", "peer-1", "--confirm", "peer-1", peer=2).returncode == 0
         wait_until(lambda: moved(world) == {"changes_missed", "leaving"}, "all else is done", CHANGE_S)
@@ -134,8 +133,7 @@ def test_a_dead_peer_removed_by_an_operator_rejoins_under_a_new_id(tmp_path: Pat
             wait_settled(world, [0, 2, 3], 3)
         check_old(world, 3)
         audit(world, [0, 2, 3])
-        world.start(1)
-        world.wait_ready(1)
+        world.restart(1)
         wait_settled(world, [0, 1, 2, 3], 4)
         assert node_of(world, "peer-2")["id"] != old
         check_old(world, 1)
@@ -173,8 +171,7 @@ def test_a_join_completes_although_each_peer_is_killed_in_the_joint_epoch(tmp_pa
                 for victim in (0, 3, 1, 2):
                     world.kill(victim)
                     writer.wait_for(2)
-                    world.start(victim)
-                    world.wait_ready(victim)
+                    world.restart(victim)
                     wait_until(
                         lambda victim=victim: world.json_of("/v1/cluster", peer=victim)["epoch"] == joint,
                         "it goes on",
