@@ -1,4 +1,4 @@
-# `make run` shows a live three-peer cluster; `make check` runs the quick tests, `make test` a test of every promise.
+# `make run` shows a live three-peer cluster; `make test` runs the quick tests, `make test-rest` the others of CI.
 # The Pythons that Atoll is tested with. PYTHON is the first of them that works here and can make an environment.
 TESTED := 3.14 3.13 3.12 3.11
 USABLE := import ensurepip, sqlite3, ssl, sys, sysconfig; sys.exit(sysconfig.get_config_var("Py_GIL_DISABLED") or 0)
@@ -8,39 +8,53 @@ BIN    := $(VENV)/bin
 STAMP  := $(VENV)/.installed
 DEV    := $(VENV)/.installed-dev
 FUZZ   := $(VENV)/.installed-fuzz
-TESTS  := -m pytest -n 6 --dist loadgroup --no-loadscope-reorder --max-worker-restart 0
+CORES  := $(shell nproc)
+SPREAD := --dist loadgroup --no-loadscope-reorder --max-worker-restart 0
+# $(call tests,ENVIRONMENT,MARKERS,FILES): two workers for each core, since tests of real peers often wait; then those that run alone.
+# pytest exits with 5 if it selects nothing.
+tests   = $1/bin/python -m pytest -n $$((2 * $(CORES))) $(SPREAD) -m "($2) and not alone" $3; together=$$?; \
+  $1/bin/python -m pytest -m "($2) and alone" $3; case $$together$$? in 00|05|50) ;; 55) exit 5;; *) exit 1;; esac
 CONDA  := micromamba create --yes --quiet --channel conda-forge --prefix
 # Where this is set, every peer and every command of the tests would compile all of Atoll anew, half of a start's work.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: run check test compiled test-slow test-changed test-outside test-soak test-figures test-full test-newest test-oldest test-pythons acceptance s3-tests test-deps clients containers processors guest windows lint types lock dist picture screens clean
+.PHONY: run check test test-rest coverage mutants compiled test-slow test-changed test-outside test-soak test-figures test-full test-newest test-oldest test-pythons acceptance s3-tests test-deps clients containers processors guest windows lint types lock dist picture screens clean
 
 run: $(STAMP)
 	$(BIN)/atoll dev
 
-# First what takes one processor each, side by side. `compiled` is what otherwise each worker would do anew after a checkout.
-test: $(DEV)
-	@$(MAKE) --no-print-directory --jobs=2 --output-sync=target lint types compiled
-	$(BIN)/python $(TESTS)
+# `check` is the part that needs no socket and no process.
+test: QUICK := @tests/quick.txt
+check: QUICK := tests/unit
+test check: $(DEV)
+	@$(MAKE) --no-print-directory --jobs=2 --output-sync=target types lint compiled ONLY=$(QUICK)
+	PYTHONHASHSEED=0 $(BIN)/python -m pytest -n $(CORES) $(SPREAD) -m quick $(QUICK)
 
-# What needs no socket and no process.
-check: $(DEV)
-	@$(MAKE) --no-print-directory --jobs=2 --output-sync=target lint types
-	$(BIN)/python -m pytest -n 2 --dist loadgroup --no-loadscope-reorder tests/unit
+test-rest: test-deps compiled
+	$(call tests,$(VENV),rest,$(ONLY))
+	$(if $(ONLY),,@$(MAKE) --no-print-directory test-pythons PYTHONS=$(firstword $(TESTED)))
 
+# What each worker would otherwise do anew after a checkout.
 compiled: $(DEV)
-	@$(BIN)/python -m pytest --collect-only -q >/dev/null || true
+	@$(BIN)/python -m pytest --collect-only -q $(ONLY) >/dev/null || true
 
-# The tests that `make test` leaves out, by their markers. `ONLY=tests/cluster/backup` runs those of some folders or files.
+# The power of CI's tests. `mutants` reads the results of `coverage`; with `SEED=` and `ONLY="7 42"` it repeats single ones.
+coverage: test-deps $(DEV)
+	$(BIN)/python -m tests.support.power.coverage sh -c '$(call tests,$(VENV),quick or rest,$(ONLY))'
+
+mutants: $(DEV)
+	$(BIN)/python -m tests.support.power.mutants $(SEED) $(ONLY)
+
+# The tests that CI leaves out, by their markers. `ONLY=tests/cluster/backup` runs those of some folders or files.
 test-slow: compiled
-	$(BIN)/python $(TESTS) -m slow $(ONLY)
+	$(call tests,$(VENV),slow,$(ONLY))
 
-# The slow tests of the rooms that differ from SINCE. pytest exits with 5 if those have none.
+# The rest and the slow tests of the rooms that differ from SINCE.
 SINCE ?= $(shell git rev-parse --verify --quiet --abbrev-ref origin/main || echo main)
 test-changed: $(DEV)
 	@files=$$($(BIN)/python -m tests.support.changed $(SINCE)) || exit; \
-	echo "$$(echo $$files | wc -w) test files concern the changes since $(SINCE); only their slow tests run."; \
-	[ -z "$$files" ] || $(BIN)/python $(TESTS) -m slow $$files || [ $$? = 5 ]
+	echo "$$(echo $$files | wc -w) test files concern the changes since $(SINCE); those of make test are left out."; \
+	[ -z "$$files" ] || ($(call tests,$(VENV),rest or slow,$$files)) || [ $$? = 5 ]
 
 test-outside: $(DEV) clients containers processors windows
 	$(BIN)/python -m pytest -m outside $(ONLY)
@@ -56,14 +70,14 @@ test-soak: $(DEV) $(FUZZ)
 test-figures: $(DEV) clients
 	$(SIZE) $(BIN)/python -m pytest -m figures $(ONLY)
 
-# All five kinds, one test at a time, each at its full size.
+# All kinds, one test at a time, each at its full size.
 test-full: $(DEV) $(FUZZ) lint types clients containers processors windows
 	$(SIZE) $(BIN)/python -m pytest -m ""
 
 # The suite with the newest and the oldest versions that pyproject.toml allows, instead of the locked ones.
 test-newest test-oldest: test-%: .venv-%/.installed
 	.venv-$*/bin/python -m pip list --format freeze --exclude-editable
-	.venv-$*/bin/python $(TESTS)
+	$(call tests,.venv-$*,quick or rest)
 
 # A short tour on conda-forge's Pythons and the system's, each installed as `make run` does it.
 PYTHONS ?= $(TESTED) system
@@ -173,7 +187,7 @@ dist: $(DEV) .venv-dist/.installed
 	$(CONDA) ./.venv-dist kubernetes-helm actionlint shellcheck
 	@touch $@
 
-# Newer versions for everybody: resolve them, then commit the files once `make test` has passed.
+# Newer versions for everybody: resolve them, then commit the files once `.ci/run` has passed.
 COMPILE := uv pip compile --universal --python-version 3.11 --generate-hashes \
   --no-annotate --custom-compile-command "make lock" --upgrade --quiet
 lock: $(DEV)

@@ -14,20 +14,16 @@ from typing import Any
 
 import pytest
 import uvloop
-from hypothesis import settings
 
 from peer.base import failures
 from peer.client import Client
 from tests.support.client.adapter import BlockingAsyncClient
 from tests.support.cluster.world import ClusterWorld
-from tests.support.effort import examples, only
+from tests.support.effort import only
 from tests.support.guest.qemu import run_deferred
 from tests.support.network.rpc_world import Run
 
-settings.register_profile(
-    "atoll", deadline=None, max_examples=examples(100)
-)  # no deadline: machines are busy
-settings.load_profile("atoll")
+pytest_plugins = ["tests.support.targets"]
 gc.disable()  # until all tests are imported, which creates many objects but no garbage
 
 
@@ -101,12 +97,6 @@ LONG = (
 )  # fmt: skip
 """The files that take longest, the worst first. They begin first, so that no worker still has one when the others are
 done."""
-
-
-def pytest_itemcollected(item: pytest.Item) -> None:
-    """Give each test one purpose: a fixture's `slow` parameter does not put a test of another purpose among the slow."""
-    if any(map(item.get_closest_marker, ("outside", "soak", "figures"))):
-        item.own_markers = [mark for mark in item.own_markers if mark.name != "slow"]
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:

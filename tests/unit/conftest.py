@@ -1,6 +1,8 @@
-"""Keeps unit tests without sockets and processes."""
+"""Keeps unit tests without sockets and processes, and fixes their random bytes."""
 
 import os
+import random
+import secrets
 import socket
 import subprocess
 
@@ -17,4 +19,7 @@ def no_sockets_and_no_processes():
         patch.setattr(socket.socket, "connect", refuse)
         patch.setattr(subprocess.Popen, "__init__", refuse)
         patch.setattr(os, "fork", refuse)
+        draw = random.Random(random.random()).randbytes
+        patch.setattr(os, "urandom", draw)
+        patch.setattr(secrets, "token_bytes", draw)
         yield
