@@ -19,6 +19,7 @@ from tools.clikit.audience import Audience
 
 _TEXTS = (FIXTURES / "model-stories.txt").read_text().strip().split("\n\n")
 STORIES = {title.removeprefix("# "): lines for title, *lines in map(str.splitlines, _TEXTS)}
+ON_THREE_PEERS = STORIES.pop("a coded file is read while one of three peers is dead")
 COSTLY = ["cuts", "lag"]
 """Features that found a new cluster every few steps."""
 
@@ -30,12 +31,23 @@ def model(tmp_path_factory):
 
 
 @pytest.mark.parametrize("title", STORIES)
-def test_a_story_that_once_failed(model, title):
+def test_a_story(model, title):
     model.replay(STORIES[title])
     assert model.story == STORIES[title], "a step was not possible"
 
 
-@pytest.mark.parametrize("seed", only(range(6), range(6, 30)))
+def test_a_story_on_three_peers(tmp_path):
+    with model_in(tmp_path, peers=3) as model:
+        model.replay(ON_THREE_PEERS)
+        assert model.story == ON_THREE_PEERS, "a step was not possible"
+
+
+def test_every_step_is_in_a_story():
+    """Seeds do not count, because each new step changes what they draw."""
+    assert {line.split()[0] for story in (*STORIES.values(), ON_THREE_PEERS) for line in story} == set(STEPS)
+
+
+@pytest.mark.parametrize("seed", only([4], [seed for seed in range(30) if seed != 4]))
 def test_a_fixed_seed(model, seed):
     """Goal: the first six together have every feature that is not costly."""
     model.explore(seed, [name for name in FEATURES if name not in COSTLY][seed::6] if seed < 6 else ())
