@@ -23,10 +23,12 @@ from peer.replication import fields as f
 from peer.replication.chunks.confirm import WRITE, WRITE_FRAGMENT
 from peer.replication.chunks.ranges import GET_RANGE, answer_range, decode_range
 from peer.replication.chunks.store import ChunkStore, answer_to
+from peer.replication.chunks.timings import COMMIT_S, STALLED_S
 from peer.replication.fragments import holder
 from peer.replication.fragments.names import fragment_name
 from peer.replication.messages import ACK, Abstain, Ack, Failed, Missing, PartOk, Refusal
 from peer.replication.replica import Replica
+from peer.rpc.bulkclient import PROGRESS_S
 from peer.rpc.bulkserver import Answer
 from peer.rpc.bulksocket import LEND
 from peer.storage.chunkfiles import ChunkFiles
@@ -34,9 +36,8 @@ from peer.storage.records import NAME_BYTES, TRAILER_BYTES, Extent, any_header, 
 
 log = logging.getLogger(__name__)
 
-COMMIT_S = 10.0
-"""Seconds that a transfer waits for the commit of a row, or for a newer epoch."""
 BUFFER_S = 5.0
+assert PROGRESS_S < STALLED_S, "a transfer that moves is reported before it counts as stalled"
 
 Lent = tuple[Ack | PartOk | Refusal, tuple[int, int, int] | None]
 

@@ -1,5 +1,6 @@
 """Chunks: immutable bytes named by their hash, a copy at each of their owners.
 
+    timings       the timeouts and delays of a put, and their order
     rows          how the rows of chunks and references are encoded
     store         the chunks one peer holds: put, read, refer, remove
     unsynced      what the store has written and not yet synced, and its flushes

@@ -16,6 +16,7 @@ from typing import NamedTuple
 from peer.errors import AtollError, Full, NotFound, ProtocolError, Refused, Unavailable
 from peer.replication.chunks.shared import Shared, failure_of
 from peer.replication.chunks.store import FULL_MESSAGE, OtherEpoch
+from peer.replication.chunks.timings import BUSY_AFTER_S, MAX_ASKS
 from peer.replication.env import Reply, answer_later
 from peer.replication.messages import BUSY, Confirm, ConfirmOk, NoRoom, Stale
 from peer.replication.quorum import answer_of
@@ -26,9 +27,6 @@ WRITE, WRITE_FRAGMENT = "write", "write-fragment"
 """Kinds of bulk transfers: as the puts of a chunk and of a fragment, but answered when the bytes are written."""
 MAX_WRITES = 256
 """In one message."""
-BUSY_AFTER_S = 1.0
-"""A peer that is still flushing then answers BUSY, and is asked again. That tells a slow disk from a silent peer."""
-MAX_ASKS = 30
 
 
 class Written(NamedTuple):

@@ -32,6 +32,7 @@ from peer.replication.chunks.refer import NAMES_MOST, Refer
 from peer.replication.chunks.rows import NAME_END
 from peer.replication.chunks.shared import Bulk, ChunkRing, Shared, has_none
 from peer.replication.chunks.store import ChunkStore
+from peer.replication.chunks.timings import HASH_S
 from peer.replication.chunks.window import Window
 from peer.replication.env import Env, Reply, Work, here
 from peer.replication.fragments.coordinator import Fragments
@@ -43,7 +44,6 @@ from peer.replication.messages import ACK, Ack
 from ring.code import LEAST_BYTES
 from ring.levels import ADD_REFS_LEVEL, CODES_LEVEL
 
-HASH_S = 60.0
 REPAIR_S = 10.0
 REPAIRS_MOST = 256
 

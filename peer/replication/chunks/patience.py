@@ -13,17 +13,14 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterable
 
+from peer.replication.chunks.timings import FADE_S, LOOK_S, QUIET_S
+from peer.replication.chunks.timings import MAX_BUSY_S as MAX_WAIT_S
 from peer.replication.env import Env
 from peer.replication.selection import LastHeard
 
 COMPARABLE = 4
 """A busy holder takes up to this many times as long as the prompt ones."""
-FADE_S = 10.0
 SOUND_BYTES_PER_S = 40e6
-QUIET_S = 3.0
-"""Below `selection.SILENT_S`, so that a fallback can still save the put."""
-MAX_WAIT_S = 8.0
-LOOK_S = 0.25
 
 
 class Load:

@@ -25,25 +25,19 @@ from peer.replication.chunks.patience import Patience
 from peer.replication.chunks.receipts import Receipt
 from peer.replication.chunks.shared import Shared, Transferred, error_of, newest_tag, silent_ones, summary_of
 from peer.replication.chunks.store import SMALL_BYTES, Ended
+from peer.replication.chunks.timings import (
+    CALL_S,
+    DEGRADED_FALLBACK_S,
+    FALLBACK_S,
+    SEND_S,
+    SILENT_STRAGGLE_S,
+    STALLED_S,
+    STRAGGLE_S,
+)
 from peer.replication.env import Cancellable
 from peer.replication.messages import Ack, Answer, Missing
 from peer.replication.quorum import call
 from peer.replication.selection import Watchdog
-
-SEND_S = 60.0
-"""A transfer to an owner fails if none of its bytes has moved for this long; the owner's disk may be slow. If no
-majority can be reached, the put gives up sooner (`selection`)."""
-CALL_S = 5.0
-STRAGGLE_S, SILENT_STRAGGLE_S = 1.0, 0.05
-"""How long a transfer may continue once a majority has the chunk. The first is for an owner that may only be slow, the
-second for one that has been silent for a while (`Shared.stragglers`). Each transfer occupies a buffer. With the longer
-time, transfers to a silent owner would occupy all buffers and stop this peer's puts, until gossip declared the owner
-dead."""
-FALLBACK_S = 1.5
-"""If an owner has not answered this long after the put began, and there is no majority yet, a fallback is asked as well.
-This time and STRAGGLE_S are longer for an owner that is only busy (BUSY-1)."""
-DEGRADED_FALLBACK_S = 0.3
-"""As FALLBACK_S, for an owner that reports itself as degraded."""
 
 
 class Put:
@@ -387,11 +381,11 @@ class Put:
     def _cut_stragglers(self) -> None:
         """Cancel the bulk transfers that still run some time after the put has ended, and send no further bytes. Only a
         running write to this peer's own disk may then keep the buffer. Members that have not answered and made no progress
-        for STRAGGLE_S / 2 count as stragglers for later puts."""
+        for STALLED_S count as stragglers for later puts."""
         self._release()
         self._cut = True
         for member in sorted(self._pending):
-            if self._shared.heard.silent_s(member, self._began_s) >= STRAGGLE_S / 2:
+            if self._shared.heard.silent_s(member, self._began_s) >= STALLED_S:
                 self._shared.stragglers.late(member)
         if self._pending:
             for one in self._running:

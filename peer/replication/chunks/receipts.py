@@ -8,13 +8,9 @@ from dataclasses import dataclass, field
 from peer.errors import Full, Unavailable
 from peer.replication.chunks.confirm import Written, confirm_page
 from peer.replication.chunks.shared import Shared
+from peer.replication.chunks.timings import GATHER_S, LATE_S
 from peer.replication.env import Signal
 from peer.replication.selection import SILENT_S
-
-GATHER_S = 0.4
-"""How long a member's CONFIRM waits for its writes that are still under way, so that one flush covers all."""
-LATE_S = SILENT_S + 0.2
-"""Members are late if none was asked or has answered for so long. By then the calls to silent ones have failed."""
 
 
 @dataclass(slots=True)

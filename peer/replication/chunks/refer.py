@@ -11,8 +11,8 @@ from collections.abc import Sequence
 from functools import partial
 
 from peer.replication import messages
-from peer.replication.chunks.put import CALL_S
 from peer.replication.chunks.shared import Shared
+from peer.replication.chunks.timings import CALL_S
 from peer.replication.messages import Answer, Items
 from peer.replication.quorum import call
 

@@ -50,6 +50,7 @@ from peer.replication.chunks.rows import (
     encode_chunk_row,
     encode_reference,
 )
+from peer.replication.chunks.timings import TAKE_S
 from peer.replication.chunks.unsynced import Ended as Ended
 from peer.replication.chunks.unsynced import Unsynced, UnsyncedRecord
 from peer.replication.env import Env, Reply, Ring, RowStore, Write, answer_later, warm_rows
@@ -59,7 +60,6 @@ from peer.storage.records import NAME_BYTES, Extent, described, sum_in
 
 log = logging.getLogger(__name__)
 
-TAKE_S = 5.0
 WARM_S = 20.0
 SMALL_BYTES = 256 * 1024
 """Chunks up to this size are sent in a message. For so few bytes a bulk transfer, with a thread at each end, would cost

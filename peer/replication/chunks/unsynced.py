@@ -15,10 +15,10 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from peer.errors import AtollError
+from peer.replication.chunks.timings import FLUSH_AFTER_S as MAX_WAIT_S
 from peer.replication.env import Cancellable, Env, RowStore
 from peer.storage.records import Extent
 
-MAX_WAIT_S = 5.0
 MAX_BYTES = 128 << 20
 """A hard disk writes this much in the time of about twenty flushes with their commits."""
 MAX_RECORDS = 256

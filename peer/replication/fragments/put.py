@@ -19,9 +19,9 @@ from peer.replication import messages
 from peer.replication.chunks.confirm import WRITE_FRAGMENT
 from peer.replication.chunks.get import TAKE_S
 from peer.replication.chunks.patience import Patience
-from peer.replication.chunks.put import CALL_S, FALLBACK_S, SEND_S, STRAGGLE_S
 from peer.replication.chunks.shared import Shared, Transferred, error_of
 from peer.replication.chunks.store import SMALL_BYTES, Ended, OtherEpoch
+from peer.replication.chunks.timings import BEHIND_S, CALL_S, SEND_S, STALLED_S, STRAGGLE_S
 from peer.replication.env import Cancellable, Signal
 from peer.replication.fragments.holder import PUT_FRAGMENT, PutFragment
 from peer.replication.fragments.memory import data_place, parity_place, sum_of
@@ -31,9 +31,6 @@ from peer.replication.messages import Answer, Items
 from peer.replication.quorum import call
 from peer.replication.selection import SILENT_S, Watchdog
 from peer.storage.records import TRAILER_BYTES, pack_trailer
-
-BEHIND_S = FALLBACK_S
-"""How long a needed holder may be behind the k-th, unless it is only busy (BUSY-1)."""
 
 
 class Encoded(ExitStack):
@@ -316,7 +313,7 @@ class FragmentPut:
             self._cut()
 
     def _cut(self) -> None:
-        for member in self._silent_for(STRAGGLE_S / 2):
+        for member in self._silent_for(STALLED_S):
             if member != self._shared.me:
                 self._shared.stragglers.late(member)
         self._encoded.cancel()

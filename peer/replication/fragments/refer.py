@@ -8,11 +8,10 @@ from typing import NamedTuple
 
 from peer.errors import AtollError, Refused, Unavailable
 from peer.replication import messages
-from peer.replication.chunks.put import CALL_S
 from peer.replication.chunks.shared import Shared, error_of
+from peer.replication.chunks.timings import BEHIND_S, CALL_S
 from peer.replication.env import Signal
 from peer.replication.fragments.holder import REFERENCES_MOST
-from peer.replication.fragments.put import BEHIND_S
 from peer.replication.fragments.seating import Seating
 from peer.replication.messages import Answer, Items
 from peer.replication.quorum import call

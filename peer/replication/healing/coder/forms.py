@@ -15,8 +15,8 @@ from peer.errors import Refused
 from peer.replication import messages
 from peer.replication.chunks.confirm import Written
 from peer.replication.chunks.coordinator import Chunks
-from peer.replication.chunks.put import CALL_S
 from peer.replication.chunks.shared import error_of
+from peer.replication.chunks.timings import CALL_S
 from peer.replication.fragments.coordinator import Failures
 from peer.replication.fragments.refer import Confirmed, Reference
 from peer.replication.garbage.orphans import live_sets

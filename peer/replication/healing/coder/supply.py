@@ -13,7 +13,7 @@ from peer.errors import AtollError, Corrupt, NotFound
 from peer.replication.chunks.confirm import Written
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.chunks.rows import chunk_partition
-from peer.replication.chunks.unsynced import MAX_WAIT_S
+from peer.replication.chunks.timings import FLUSH_AFTER_S
 from peer.replication.fragments.coordinator import Failures
 from peer.replication.fragments.refer import Reference
 from peer.replication.healing.coder.forms import Form
@@ -25,7 +25,7 @@ from ring.code import tolerated_losses
 
 DOUBT_S = 10.0
 """If the pauses of a run that waits for repair have grown to this, its references may be dead."""
-UNSEEN_S = 2 * MAX_WAIT_S
+UNSEEN_S = 2 * FLUSH_AFTER_S
 """For so long after its search, a place may still say that it lacks what it fetches (WRITE-1)."""
 ASKED_MOST = 16
 
