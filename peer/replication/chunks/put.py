@@ -7,7 +7,8 @@ owner fetches the chunk later.
 
 An owner that may hold the bytes already is first asked to add a reference (ADD_REF), and gets the bytes only if it
 lacks them. They are stored in this peer's own `ChunkStore`, or sent to another peer: in a message if they are few, else
-by bulk transfer.
+by bulk transfer. The put holds its lease while any member may still need the bytes, because a failed transfer goes on to
+a fallback. Transfers and writes read them under leases of their own (BUF-1).
 
 In a `window`, a slot counts as filled when its bytes are written. The put then leaves a receipt, and keeps no hints.
 """
@@ -49,35 +50,27 @@ class Put:
     ) -> None:
         """`attempt` and `back` are the chunk's reference (`Chunks.put`); `receipts` as in `Chunks.write`."""
         self._shared = shared
-        self._ring = shared.ring
-        self._name = name
-        self._attempt = attempt
-        self._back = back
+        self._reference = name, attempt, back
         self._lease: Lease | None = None
         self._length = 0
-        self._users = (
-            0  # transfers that read the buffer, or may need it later; each reader has its own lease, too
-        )
         self._copy = b""  # a copy of the bytes, if they are sent in messages
-        self._owners = shared.owners_of(name)
+        self._owners = owners = shared.owners_of(name)
         self._fallbacks: list[str] = []  # not asked yet
         self._need = need = shared.majority(name)
         self._filled: set[str] = set()  # slots
-        self._failed: set[str] = set()  # slots whose owner did not take the chunk
-        self._pending: dict[str, str] = {}  # member that has not answered yet -> slot
-        self._asking: set[str] = set()  # members asked with ADD_REF that have not answered yet
+        self._pending = dict(zip(owners, owners, strict=True))  # member that has not answered yet -> slot
+        self._needs_buffer = set(owners)  # those of them for which the lease is held
         self._running: list[Cancellable] = []
         self._failures: list[tuple[str, AtollError]] = []
         self._future = shared.env.future()
         self._held_back = False  # this peer stores its own copy only if it is needed for the majority
-        self._silent: set[str] = set()  # owners that have been silent lately
         self._cut = False
         self._began_s = shared.env.now()
         self._receipts = receipts
         self._receipt: Receipt | None = None
         if receipts is not None:
             records = dict.fromkeys(self._owners, name)
-            self._receipt = Receipt(name, self._ring.tag, records, lambda slots: len(slots) >= need)
+            self._receipt = Receipt(name, shared.ring.tag, records, lambda slots: len(slots) >= need)
 
     async def run(self, lease: Lease | None = None) -> None:
         """Take over `lease`, and return once a majority of the slots is filled; other transfers continue for a moment.
@@ -85,18 +78,19 @@ class Put:
         with lease or nullcontext():
             if lease is not None:
                 self._lease, self._length = lease, lease.length
-                self._fallbacks += self._shared.fallbacks_of(self._name)
+                self._fallbacks += self._shared.fallbacks_of(self._reference[0])
             await self._run()
         if self._receipts is not None and self._receipt is not None:
             self._receipts.append(self._receipt)
 
     async def _run(self) -> None:
-        shared, ring = self._shared, self._ring
-        self._begin()
+        shared = self._shared
+        silent = {o for o in self._owners if o != shared.me and shared.stragglers.avoided(o)}
+        self._begin(silent)
         timers: list[Cancellable] = []
         if self._fallbacks:
             timers.append(Patience(shared.load, FALLBACK_S, self._pending.keys, self._replace_late))
-            if not ring.degraded.isdisjoint(self._owners):
+            if not shared.ring.degraded.isdisjoint(self._owners):
                 timers.append(shared.env.call_later(DEGRADED_FALLBACK_S, self._replace_degraded))
         if self._held_back:
             timers.append(shared.env.call_later(FALLBACK_S, lambda: self._own_copy(wanted=True)))
@@ -112,7 +106,7 @@ class Put:
                 timer.cancel()
             self._own_copy(wanted=False)
             if self._pending:
-                if self._silent.issuperset(self._pending):
+                if silent.issuperset(self._pending):
                     shared.env.call_later(SILENT_STRAGGLE_S, self._cut_stragglers)
                 else:
                     Patience(shared.load, STRAGGLE_S, self._pending.keys, self._cut_stragglers)
@@ -130,52 +124,36 @@ class Put:
 
     # --- to the owners
 
-    def _begin(self) -> None:
+    def _begin(self, silent: set[str]) -> None:
         """Ask each owner to take the chunk. One that seems out of reach counts as failed at once, so that a fallback is
         asked; it is still tried if there are bytes to send and the chunk has no fallbacks. This peer's own copy is held
         back if the peer is degraded and the other owners suffice (`_can_be_spared`)."""
-        shared, ring = self._shared, self._ring
-        self._silent = {o for o in self._owners if o != shared.me and shared.stragglers.avoided(o)}
-        ask_first = (
-            self._lease is None or shared.me not in self._owners or shared.holds(shared.store, self._name)
-        )
+        shared, ring = self._shared, self._shared.ring
+        name, _, _ = self._reference
+        ask_first = self._lease is None or shared.me not in self._owners or shared.holds(shared.store, name)
         can_pass = bool(self._fallbacks) or self._lease is None
-        self._users += 1  # until all owners are asked: one that fails at once must not release the buffer
         for owner in self._owners:
-            self._pending[owner] = owner
-        for owner in self._owners:
-            if can_pass and (owner in self._silent or not ring.may_be_alive(owner)):
+            if can_pass and (owner in silent or not ring.may_be_alive(owner)):
                 self._answered(owner, Unavailable("it does not answer"))
             elif owner == shared.me and self._can_be_spared(owner):
                 self._held_back = True
-                self._users += 1
             elif ask_first:
                 self._add_ref(owner)
             else:
                 self._send_bytes(owner)
-        self._end_use()
 
     def _add_ref(self, member: str) -> None:
         """Ask a member to add a reference to the bytes that it holds. If it lacks them, go on with `_send_bytes`,
         unless the put's transfers were cancelled meanwhile."""
-        self._users += 1  # the bytes may have to be sent next
-        self._asking.add(member)
 
         def replied(reply: Answer[Ack]) -> None:
-            """Send the bytes if the member lacks them and was not cut off; else note its answer."""
-            if member not in self._asking:  # cut off meanwhile: the buffer may be in use for something else
-                return self._answered(member, error_of(reply))
-            self._asking.discard(member)
-            if isinstance(reply, Missing):
+            if isinstance(reply, Missing) and not self._cut:
                 self._send_bytes(member)
             else:
                 self._answered(member, error_of(reply))
-            return self._end_use()
 
-        message = messages.AddRef(
-            self._ring.tag, self._name, self._attempt, self._back, self._for_owner(member)
-        )
-        call(self._ring.send, member, message, CALL_S, replied)
+        message = messages.AddRef(self._shared.ring.tag, *self._reference, self._for_owner(member))
+        call(self._shared.ring.send, member, message, CALL_S, replied)
 
     def _for_owner(self, member: str) -> str:
         """The owner for which this member stands in; "" for an owner itself."""
@@ -196,22 +174,20 @@ class Put:
 
     def _defer(self, member: str) -> bool:
         """Decide whether a member that gets the bytes shall answer when they are written."""
-        if self._receipt is None or not self._ring.can_confirm(member):
+        if self._receipt is None or not self._shared.ring.can_confirm(member):
             return False
         self._receipt.deferred.add(member)
         return True
 
     def _store(self, me: str, lease: Lease) -> None:
         """Store the chunk on this peer's own disk."""
-        self._users += 1
         store, answered, instead_of = self._shared.store, partial(self._answered, me), self._for_owner(me)
-        reference = self._name, self._attempt, self._back
-        defer = self._defer(me)
+        reference, defer = self._reference, self._defer(me)
 
         def written(error: AtollError | None) -> None:
             if defer or error is not None:
                 answered(error)
-            self._end_use()
+            self._release_for(me)
 
         def start(its: Lease, ended: Ended) -> None:
             if defer:
@@ -229,23 +205,20 @@ class Put:
         """Send a small chunk in a message. The bytes are copied once for all members."""
         if not self._copy:
             self._copy = bytes(lease.data)
-        instead_of = self._for_owner(member)
-        message = messages.StoreChunk(
-            self._ring.tag, self._name, self._attempt, self._back, self._copy, instead_of, self._defer(member)
-        )
-        self._ring.send(member, message, CALL_S, lambda reply: self._answered(member, error_of(reply)))
+        ring, instead_of = self._shared.ring, self._for_owner(member)
+        message = messages.StoreChunk(ring.tag, *self._reference, self._copy, instead_of, self._defer(member))
+        ring.send(member, message, CALL_S, lambda reply: self._answered(member, error_of(reply)))
+        self._release_for(member)
 
     def _transfer(self, member: str, lease: Lease) -> None:
         """Send a larger chunk from the buffer, by bulk transfer."""
-        self._users += 1
         kind = WRITE if self._defer(member) else "put"
-        header: tuple[object, ...] = (kind, self._ring.tag, self._name, self._attempt, self._back)
+        header: tuple[object, ...] = (kind, self._shared.ring.tag, *self._reference)
         if instead_of := self._for_owner(member):
             header += (instead_of,)
 
         def sent(_: Lease, result: Transferred) -> None:
             self._answered(member, error_of(result if isinstance(result, AtollError) else result[0]))
-            self._end_use()
 
         call = self._shared.bulk.call
         self._running.append(call(member, header, lease.data, None, SEND_S, lease.share().until(sent)))
@@ -258,6 +231,8 @@ class Put:
         self._count(member, error)
         if self._receipt is not None:
             self._receipt.waits_for(self._pending)
+        if member in self._needs_buffer:
+            self._release_for(member)  # last, so that a fallback can take its place
 
     def _count(self, member: str, error: AtollError | None) -> None:
         """Note that a member has taken the chunk (`error` None), or has not. End the put once a majority of
@@ -276,12 +251,12 @@ class Put:
             self._filled.add(slot)
             if len(self._filled) == self._need and not self._future.done():
                 self._future.set_result(True)
-                self._hint(*sorted(self._failed - set(self._pending.values())))
+                if self._failures:
+                    self._hint(*sorted(set(self._owners).difference(self._pending.values())))
                 self._own_copy(wanted=False)
             return
         self._failures.append((member, error))
         if member == slot:
-            self._failed.add(slot)
             self._shared.counts["missed"] += 1
         given_up = self._future.done() and len(self._filled) < self._need
         if given_up or slot in self._filled or slot in self._pending.values() or self._ask_fallback(slot):
@@ -298,10 +273,10 @@ class Put:
     def _hint(self, *slots: str) -> None:
         """Keep a hint for each of these owners whose slot is empty: it lacks this chunk and its reference. A hint may
         be dropped (HINT-3)."""
-        store = self._shared.store
+        store, (name, attempt, back) = self._shared.store, self._reference
         for slot in slots:
             if slot not in self._filled and self._receipt is None:  # CONFIRM-5
-                store.hints.missed_chunk(slot, store.key_of(self._name) + self._attempt, self._back)
+                store.hints.missed_chunk(slot, store.key_of(name) + attempt, back)
 
     def _give_up(self) -> None:
         """End the put, because too few owners make progress (`Watchdog`)."""
@@ -319,10 +294,11 @@ class Put:
             able = [member for member in self._fallbacks if self._copy and member != self._shared.me]
         if not able or self._cut:
             return False
-        ring = self._ring
+        ring = self._shared.ring
         member = min(able, key=lambda one: (not ring.may_be_alive(one), one in ring.degraded))
         self._fallbacks.remove(member)
         self._pending[member] = slot
+        self._needs_buffer.add(member)
         self._shared.counts["fallbacks"] += 1
         self._add_ref(member)
         return True
@@ -337,7 +313,7 @@ class Put:
     def _replace_degraded(self) -> None:
         """Called after DEGRADED_FALLBACK_S: unless the put has ended, ask a fallback for each degraded owner that has
         not answered. Does nothing if all remaining fallbacks are degraded."""
-        degraded = self._ring.degraded
+        degraded = self._shared.ring.degraded
         if self._future.done() or degraded.issuperset(self._fallbacks):
             return
         for member, slot in list(self._pending.items()):
@@ -350,7 +326,7 @@ class Put:
         """Whether this peer is degraded and a majority of the owners is neither degraded nor believed dead. Its own
         copy would occupy a buffer for as long as its slow disk takes, and a peer without buffers cannot serve
         clients."""
-        ring = self._ring
+        ring = self._shared.ring
         prompt = [o for o in self._owners if o != me and ring.may_be_alive(o) and o not in ring.degraded]
         return me in ring.degraded and len(prompt) >= self._need
 
@@ -364,25 +340,20 @@ class Put:
                 self._add_ref(me)
             else:
                 self._answered(me, Unavailable("its disk is slow"))
-            self._end_use()
 
     # --- the end of the buffer's use
 
-    def _end_use(self) -> None:
-        self._users -= 1
-        if self._users == 0:
-            self._release()
-
-    def _release(self) -> None:
-        """End the put's own lease, as no further member will be sent bytes from the buffer."""
-        if self._lease is not None and self._lease.held:
+    def _release_for(self, *members: str) -> None:
+        """Note that these members no longer need the buffer, and end the put's lease if none does."""
+        self._needs_buffer.difference_update(members)
+        if not self._needs_buffer and self._lease is not None and self._lease.held:
             self._lease.release()
 
     def _cut_stragglers(self) -> None:
         """Cancel the bulk transfers that still run some time after the put has ended, and send no further bytes. Only a
         running write to this peer's own disk may then keep the buffer. Members that have not answered and made no progress
         for STALLED_S count as stragglers for later puts."""
-        self._release()
+        self._release_for(*self._needs_buffer)
         self._cut = True
         for member in sorted(self._pending):
             if self._shared.heard.silent_s(member, self._began_s) >= STALLED_S:
@@ -390,4 +361,3 @@ class Put:
         if self._pending:
             for one in self._running:
                 one.cancel()
-            self._asking.clear()

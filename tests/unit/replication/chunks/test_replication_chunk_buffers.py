@@ -194,6 +194,17 @@ def test_an_owner_that_asks_after_the_buffer_was_released_gets_a_hint_and_no_byt
     simulate_stores(scenario, peers=5)
 
 
+def test_a_put_keeps_its_buffer_for_the_fallback_of_the_last_owner_to_answer() -> None:
+    async def scenario(world: World, *stores: Store) -> None:
+        first, _, last, fallback = owners_first(stores, name_of(LARGE))
+        last.files.full, last.files.append_s = True, STRAGGLE_S / 4
+        await first.put(LARGE)
+        await asyncio.sleep(STRAGGLE_S / 2)
+        assert fallback.holds(name_of(LARGE)) and first.lent == 0
+
+    simulate_stores(scenario, peers=4)
+
+
 def test_reads_wait_for_a_buffer_while_all_are_lent() -> None:
     """Goal (P8): while all buffers are lent, reads wait for one, and all of them succeed."""
 
