@@ -230,7 +230,7 @@ class BulkService:
                 except NotFound:
                     continue  # its bytes were moved after its row was read
                 except Corrupt as error:
-                    self._loop.call_soon_threadsafe(store.quarantine, name, extent)
+                    self._loop.call_soon_threadsafe(store.damage.quarantine, name, extent)
                     return Failed("Corrupt", str(error)), None
                 if part is not None:
                     return answer_range(lease, name, lease.length, part), lease.hand_on()

@@ -74,10 +74,10 @@ async def _compare(parts: Assembly, adopting: bool) -> bool:
 
     def named() -> Iterator[tuple[bytes, Extent]]:
         """Yield the chunks that rows name, those marked as lost included, and note the latter in `before`. Calls
-        `found_damaged` for each lost or quarantined chunk. Damaged rows are skipped."""
+        `note_marked` for each lost or quarantined chunk. Damaged rows are skipped."""
         for store in stores:
             for name, extent in named_extents(
-                rows, store.found_damaged, lambda name: before.update({name: None}), [store.tables]
+                rows, store.damage.note_marked, lambda name: before.update({name: None}), [store.tables]
             ):
                 if name in before:
                     before[name] = extent
@@ -103,7 +103,7 @@ async def _compare(parts: Assembly, adopting: bool) -> bool:
     if lost:
         await parts.census.forget_newest()
     for store in stores:
-        for both, keep in ((lost, store.lost), (again, store.found_again)):
+        for both, keep in ((lost, store.damage.lost), (again, store.damage.found_again)):
             some = [one for one in both if parts.store.of(one[0]) is store]
             for at in range(0, len(some), 1000):
                 await durable(env, partial(keep, some[at : at + 1000]))

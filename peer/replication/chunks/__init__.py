@@ -2,6 +2,8 @@
 
     timings       the timeouts and delays of a put, and their order
     rows          how the rows of chunks and references are encoded
+    index         where each chunk is on the disk, and which rows are being committed
+    damage        quarantines chunks, marks them as lost, and adopts found ones
     store         the chunks one peer holds: put, read, refer, remove
     unsynced      what the store has written and not yet synced, and its flushes
     shared        what the puts and gets of one peer share: the ways to the owners

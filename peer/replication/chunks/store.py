@@ -2,7 +2,8 @@
 
 A chunk is an extent in a segment file, and a row that names the extent. Each reference to the chunk is another row,
 which says for which attempt at a put the chunk is kept. All bytes are stored with `ChunkStore.put` or `write`, whether they
-come from this peer as the coordinator of a put, from another coordinator, or from a repair. CHUNK-4 is in `get`.
+come from this peer as the coordinator of a put, from another coordinator, or from a repair.
+CHUNK-3 is in `damage`, CHUNK-4 in `get`.
 
 FRAG-1  A second `ChunkStore` holds the fragments. Each has references of its own, and all rules below hold for it. So no
     answer of another peer is needed to keep a fragment.
@@ -11,7 +12,6 @@ CHUNK-1  A chunk's row commits only after its bytes are synced; the row decides 
 CHUNK-2  If two puts store the same chunk on a peer, only one extent gets a row. While the first put commits, the second
     waits; then it adds its reference and releases its own extent. A callback that waits for this must not raise, or
     those behind it would never run.
-CHUNK-3  A damaged chunk is quarantined only if its row, read again, still names the damaged extent.
 CHUNK-5  An extent is released once: when its row has been replaced or deleted, durably.
 CHUNK-6  If a chunk is kept for an owner that is out of reach, the hint for that owner is in the same commit. The chunk
     is dropped only after the owner has confirmed that it holds the bytes and the reference.
@@ -24,18 +24,21 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import logging
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
-from typing import Any, Protocol
+from operator import attrgetter
+from typing import Any
 
 from blake3 import blake3
 
-from peer.base.buffers import Buffer, BufferPool, Lease
+from peer.base.buffers import BufferPool, Lease
 from peer.base.lanes import Lane
 from peer.errors import AtollError, Corrupt, Full, NotFound, ReadOnly, Refused, Unavailable
 from peer.replication import messages
+from peer.replication.chunks.damage import Damage
+from peer.replication.chunks.index import ChunkIndex
+from peer.replication.chunks.index import Disk as Disk
 from peer.replication.chunks.rows import (
     COPIES,
     FRAGMENTS,
@@ -44,7 +47,6 @@ from peer.replication.chunks.rows import (
     LOST,
     QUARANTINED,
     Tables,
-    chunk_key,
     decode_chunk_row,
     decode_reference,
     encode_chunk_row,
@@ -56,9 +58,7 @@ from peer.replication.chunks.unsynced import Unsynced, UnsyncedRecord
 from peer.replication.env import Env, Reply, Ring, RowStore, Write, answer_later, warm_rows
 from peer.replication.hints import Hints
 from peer.replication.messages import ACK, BUSY, IS_FULL, READ_ONLY, Ack, Failed, Items, NoRoom, Refusal
-from peer.storage.records import NAME_BYTES, Extent, described, sum_in
-
-log = logging.getLogger(__name__)
+from peer.storage.records import NAME_BYTES, Extent
 
 WARM_S = 20.0
 SMALL_BYTES = 256 * 1024
@@ -71,54 +71,9 @@ LEEWAY, LEEWAY_TO_SHRINK = 0.5, 0.75
 """By what share of the floor the coder may pass it (SEG-11); further with a record that will replace a larger one here. With
 one limit, a peer could fill up with fragments that free space only elsewhere, and then never shrink. The last quarter is the
 ballast's."""
-_CURE = {COPIES: "another owner's copy is fetched", FRAGMENTS: "it is rebuilt from the others"}
-_COUNTS = ("stored", "referenced", "quarantined", "duplicates", "lost", "dropped", "removed", "removed_bytes")
 
 Append = Callable[..., None]
 """As `Disk.append`."""
-
-
-class Disk(Protocol):
-    """One peer's chunk files, as the event loop uses them. Nothing blocks, and every `done` runs on the loop.
-    `peer.storage.chunkfiles` describes `named`, `abandon` and `unnamed`."""
-
-    def name_of(self, buffer: Buffer, length: int, done: Callable[[bytes], None]) -> None:
-        """Pass the payload's hash, which is the chunk's name, to `done`, possibly before this returns."""
-
-    def append(
-        self, buffer: Buffer, length: int, name: bytes, done: Callable[[Extent | AtollError], None], *,
-        leeway: float = 0, sync: bool = True,
-    ) -> None:  # fmt: skip
-        """Write the payload; `done` gets its extent once it is synced, or an error. `named` or `abandon` must follow
-        for the extent. A fragment's `name` is followed by its sum. `leeway`: see SEG-11. Without `sync`, `done` is called
-        when the write has returned, and the method `sync` must precede `named`."""
-
-    def sync(self, extents: Sequence[Extent], done: Ended) -> None:
-        """Sync written extents. `done` is called after this has returned; with an error only if the process is ending."""
-
-    def read(
-        self, extent: Extent, name: bytes, buffer: Buffer, done: Callable[[int | AtollError], None]
-    ) -> None:
-        """Read the chunk into `buffer` and check it against `name`. `done` gets its length, or an error."""
-
-    def read_range(
-        self, extent: Extent, name: bytes, buffer: Buffer, done: Callable[[int | AtollError], None], wanted: range
-    ) -> None:  # fmt: skip
-        """As `read`, but only the `wanted` bytes of the payload, and a fragment's trailer, need be read and checked."""
-
-    def read_unverified(
-        self, extent: Extent, name: bytes, buffer: Buffer, done: Callable[[int | AtollError], None]
-    ) -> None:
-        """As `read`, but a fragment's bytes need not be checked."""
-
-    def named(self, extent: Extent) -> None:
-        """Note that the row that names the extent is durable."""
-
-    def abandon(self, extent: Extent) -> None:
-        """Note that no row will name this appended extent, so its space can be freed."""
-
-    def unnamed(self, extent: Extent) -> None:
-        """Note that the row no longer names the extent, durably. Its space is freed once no reader needs it."""
 
 
 class OtherEpoch(Refused):
@@ -144,7 +99,7 @@ def refusal_for(error: AtollError) -> Refusal:
     return Failed(error.code, str(error))
 
 
-class ChunkStore:
+class ChunkStore(ChunkIndex):
     """The chunks of one peer. Methods take a chunk's name (`name`) or its row key (`chunk`), which is partition and name.
 
     All methods run on the event loop, except `find`, `touch`, and `put` or `write` with `append`, which any thread may call.
@@ -157,9 +112,7 @@ class ChunkStore:
         self, env: Env, rows: RowStore, disk: Disk, ring: Ring, pool: BufferPool, hints: Hints, tables: Tables = COPIES
     ) -> None:  # fmt: skip
         """`pool`: the buffers for receiving replicas."""
-        self.tables = tables
-        self.name_end = tables.name_end
-        """A reference's key is the chunk's key, of this length, followed by the attempt."""
+        super().__init__(rows, ring, tables)
         self.fragments: ChunkStore = (
             self if tables is FRAGMENTS else ChunkStore(env, rows, disk, ring, pool, hints, FRAGMENTS)
         )
@@ -174,35 +127,13 @@ class ChunkStore:
         self.on_touch: Callable[[bytes, bool], None] = lambda key, gained: None
         """Called with a chunk's key after a commit that wrote or dropped references to it. `gained`: the reference is
         new."""
-        self.on_change: Callable[[bytes], None] = lambda key: None
-        """Called with a chunk's key when the chunk is stored again or quarantined, or when references to it are
-        deleted and `before_drop` is not called. `lost` and `found_again` do not call it."""
-        self.on_write: Callable[[str, bytes], None] = lambda table, key: None
-        """Called after a commit with a row that may be garbage now, or no longer: a reference that was written, or a chunk
-        that lost a reference, was adopted or was deleted."""
         self.before_drop: Callable[[bytes], Callable[[], None]] = self._changer
         """Called with the key of a reference that counts (`references`) before its deletion is queued. The result is
         called once that is durable."""
-        self.before_change: Callable[[bytes], None] = lambda key: None
-        """Called with a chunk's key before a commit is queued that replaces or deletes its row. Raises as a read."""
-        self.beside_chunk: Callable[[Extent], list[Write]] = lambda extent: []
-        """Returns further writes for the commit of a row that names this new extent. Raises as a read."""
-        self.is_gone: Callable[[Extent], bool] | None = None
-        """Whether an extent's bytes cannot be there, so that its chunk is lost. None: the rows say that themselves."""
-        self.damaged = 0
-        """The number of chunks whose bytes are lost or quarantined on this peer and have not been stored again."""
-        self.held_bytes = 0
-        """The payloads of the extents that this store's rows name; too few while a start still counts them."""
-        self.counts = dict.fromkeys(_COUNTS, 0)
-        self.changes = 0
-        """Grows with each commit that adds or deletes references, or adds a chunk."""
+        self.damage = Damage(self, rows, disk)
         self._env = env
-        self._rows = rows
         self._disk = disk
-        self._ring = ring
         self._pool = pool
-        self._committing: dict[bytes, list[Callable[[], None]]] = {}
-        """By the name of a chunk whose row is being committed: the functions to call after that."""
         self._referring: set[bytes] = set()
         """Keys of new reference rows that are being committed."""
         self._pending: Counter[bytes] = Counter()
@@ -210,6 +141,12 @@ class ChunkStore:
         self._dropping: dict[bytes, list[Callable[[], None]]] = {}
         """By the key of a reference that is being deleted: the functions to call after that."""
         self._had_rows: bool | None = None
+
+    # The earlier names of the methods of `damage`.
+    quarantine, rewrite, adopt, lost, found_again, found_damaged = (
+        property(attrgetter(f"damage.{name}"))
+        for name in ("quarantine", "rewrite", "adopt", "lost", "found_again", "note_marked")
+    )
 
     def of(self, name: bytes) -> ChunkStore:
         """The store for a record's name: this one for a chunk, `fragments` for a fragment."""
@@ -359,7 +296,7 @@ class ChunkStore:
         key = self.key_of(name)
         refused: AtollError | None = self._no_room(instead_of, extent.length)
         try:
-            (state, old), new = self._row(name), self._is_new(key + attempt)
+            (state, old), new = self.state_of(name), self._is_new(key + attempt)
             if state not in (0, LIVE):
                 self.before_change(key)
             writes: list[Any] = [] if state == LIVE else self.beside_chunk(extent)
@@ -385,8 +322,7 @@ class ChunkStore:
                         self._release(old)
                 else:
                     self._disk.abandon(extent)
-                for resume in self._committing.pop(name):
-                    resume()
+                self.unlock(name)
             done(error)
 
         self._refer(key + attempt, back, writes, new, committed, instead_of, extent.length)
@@ -395,7 +331,7 @@ class ChunkStore:
             self._disk.abandon(extent)
         else:
             self.counts["stored"] += 1
-            self._committing[name] = []
+            self.lock(name)
 
     def refer(self, name: bytes, attempt: bytes, back: bytes, done: Ended, instead_of: str = "") -> None:
         """Add a reference to a chunk that this peer holds. Calls `done(None)` when it is durable, or `done(error)`:
@@ -586,12 +522,6 @@ class ChunkStore:
 
     # --- reading
 
-    def find(self, name: bytes) -> Extent | None:
-        """The extent that a chunk's durable row names; None if this peer does not hold the chunk, its row fails its
-        checksum, or its bytes are lost or quarantined. Raises Corrupt or Unavailable if the rows cannot be read."""
-        state, extent = self._row(name)
-        return extent if state == LIVE else None
-
     def touch(self, name: bytes, attempt: bytes = b"") -> None:
         """Read the rows of a chunk's copy and fragments, and of their references for `attempt` (COLD-2). Of a fragment's
         store: those of that fragment."""
@@ -692,7 +622,7 @@ class ChunkStore:
                     return self.read(name, lease, done, verify=verify, wanted=wanted)
             elif isinstance(result, Corrupt):
                 with contextlib.suppress(Corrupt, Unavailable):  # the next read, or scrub, tries again
-                    self.quarantine(name, extent)
+                    self.damage.quarantine(name, extent)
             return done(lease, result)
 
         if wanted is not None:
@@ -712,26 +642,6 @@ class ChunkStore:
         else:
             self._unsynced.after(lambda record: record.name == name, then)
 
-    def key_of(self, name: bytes) -> bytes:
-        """The row key of the chunk with this name."""
-        return chunk_key(name, self._ring.epoch.partition_power)
-
-    def _row(self, name: bytes) -> tuple[int, Extent | None]:
-        """The (state, extent) in a chunk's row; (0, None) if there is no row or it fails its checksum. Raises Corrupt
-        or Unavailable if the rows cannot be read."""
-        key = self.key_of(name)
-        return self._state(key, self._rows.get(self.tables.chunks, key))
-
-    def _state(self, key: bytes, row: bytes | None) -> tuple[int, Extent | None]:
-        if row is None:
-            return 0, None
-        try:
-            state, extent = decode_chunk_row(key, row)
-        except Corrupt:
-            return 0, None
-        is_gone = self.is_gone
-        return LOST if is_gone is not None and is_gone(extent) else state, extent
-
     # --- references
 
     def references(self, start: bytes, end: bytes, limit: int) -> list[tuple[bytes, bool]]:
@@ -744,17 +654,6 @@ class ChunkStore:
             (key, key[:name_end] in live and key not in self._referring and _back(key, row) is not None)
             for key, row in page
         ]
-
-    def _live(self, chunks: list[bytes]) -> set[bytes]:
-        """Those of these ascending keys that `find` finds. One scan takes half the time of a lookup for each."""
-        if not chunks:
-            return set()
-        rows = dict(self._rows.scan(self.tables.chunks, chunks[0], chunks[-1] + b"\0", 2 * len(chunks)))
-        return {  # rows without references may have ended the scan early
-            key
-            for key in chunks
-            if self._state(key, rows.get(key) or self._rows.get(self.tables.chunks, key))[0] == LIVE
-        }
 
     def back_of(self, key: bytes) -> bytes | None:
         """The back pointer of a reference, given its key; None if the row does not exist or is damaged."""
@@ -848,7 +747,7 @@ class ChunkStore:
         """
         if self._rows.get(self.tables.chunks, chunk) is None:
             return done(None)
-        state, extent = self._row(chunk[2:])  # unknown if the row is damaged: scrub finds the bytes
+        state, extent = self.state_of(chunk[2:])  # unknown if the row is damaged: scrub finds the bytes
         writes: list[Any] = [(self.tables.chunks, chunk, None)]
         if references is None:
             if self.referenced(chunk):
@@ -871,7 +770,7 @@ class ChunkStore:
             others = [attempt for attempt, _ in self.references_of(chunk, 2) if chunk + attempt != reference]
             if others or chunk in self._pending:
                 return self.drop([reference], lambda error: None)
-            state, extent = self._row(name)
+            state, extent = self.state_of(name)
             writes: list[Any] = [(self.tables.refs, reference, None), (self.tables.chunks, chunk, None)]
             return self._remove(chunk, state, extent, writes, lambda size: None)
 
@@ -883,7 +782,7 @@ class ChunkStore:
         commit fails."""
         name = chunk[2:]
         self.before_change(chunk)
-        self._committing[name] = []
+        self.lock(name)
 
         def committed(error: AtollError | None) -> None:
             """Unless the commit failed, release the extent and call `on_change`. Then resume waiting calls, and call
@@ -898,8 +797,7 @@ class ChunkStore:
                     self._release(extent)
                 if len(writes) > 1:  # references go with it
                     self.on_change(chunk)
-            for resume in self._committing.pop(name, []):
-                resume()
+            self.unlock(name)
             done(gone if error is None else None)
 
         self._rows.commit(writes, committed)
@@ -907,134 +805,6 @@ class ChunkStore:
     def _release(self, extent: Extent) -> None:
         self._disk.unnamed(extent)  # CHUNK-5
         self.held_bytes -= extent.length
-
-    # --- damage, and what a start finds
-
-    def quarantine(self, name: bytes, extent: Extent, done: Callable[[], None] = lambda: None) -> None:
-        """Mark a chunk as quarantined, because a read found the bytes in `extent` damaged. Does nothing if its row is
-        being committed, is not LIVE, or names another extent by now (CHUNK-3). `done` is called at the end, also if
-        nothing is done or the commit fails. Raises Corrupt or Unavailable, without calling `done`, if the rows cannot
-        be read."""
-        if name in self._committing or self.find(name) != extent:
-            return done()
-        self.before_change(self.key_of(name))
-        self.counts["quarantined"] += 1
-        log.warning("%s is damaged on this disk; %s", described(name), _CURE[self.tables])
-        # until this is durable, puts must wait, or they would count the damaged bytes as a copy (CHUNK-2)
-        self._committing[name] = []
-        key = self.key_of(name)
-
-        def committed(error: AtollError | None) -> None:
-            """Count the chunk as damaged unless the commit failed. Call `on_change`, the waiting calls and `done`."""
-            self.damaged += error is None
-            self.on_change(key)
-            for resume in self._committing.pop(name):
-                resume()
-            done()
-
-        return self._rows.commit(
-            [(self.tables.chunks, key, encode_chunk_row(key, QUARANTINED, extent))], committed
-        )
-
-    def rewrite(self, name: bytes, extent: Extent, lease: Lease, done: Callable[[], None]) -> None:
-        """Take over `lease`, into whose buffer the record at `extent` was read and verified, and put a new record in its
-        place, for the sake of its sums (RANGE-2). If that fails, or the row has changed meanwhile, nothing happens. Then
-        `done` is called."""
-        key = self.key_of(name)
-
-        def appended(_: Lease, new: Extent | AtollError) -> None:
-            if isinstance(new, AtollError):
-                return done()
-            with contextlib.suppress(Corrupt, Unavailable):
-                if name not in self._committing and self.find(name) == extent:
-                    self.before_change(key)
-                    row = (self.tables.chunks, key, encode_chunk_row(key, LIVE, new))
-                    self._rows.commit([*self.beside_chunk(new), row], partial(committed, new))
-                    self._committing[name] = []
-                    return None
-            self._disk.abandon(new)
-            return done()
-
-        def committed(new: Extent, error: AtollError | None) -> None:
-            if error is None:
-                self._disk.named(new)
-                self._disk.unnamed(extent)  # CHUNK-5
-            else:
-                self._disk.abandon(new)
-            for resume in self._committing.pop(name):
-                resume()
-            done()
-
-        total = sum_in(lease.buffer) if self.tables is FRAGMENTS else b""
-        self._disk.append(lease.buffer, extent.length, name + total, lease.until(appended))
-
-    def adopt(self, name: bytes, extent: Extent, done: Callable[[bool | AtollError], None]) -> None:
-        """Add a row for a verified record that was found in a segment. `done` gets True when the row is durable, False
-        if the chunk has a row already or a commit of its row is under way, or an error. A row that is damaged or says
-        that the bytes are lost is replaced. Raises Corrupt or Unavailable, without calling `done`, if the rows cannot
-        be read."""
-        state = self._row(name)[0]
-        if name in self._committing or state not in (0, LOST):
-            return done(False)
-        key = self.key_of(name)
-        self._committing[name] = []
-
-        def committed(error: AtollError | None) -> None:
-            """If a lost chunk is live again, update `damaged` and call `on_change`. Then call `done` and the waiting
-            calls."""
-            self.changes += 1
-            self.on_write(self.tables.chunks, key)
-            self.held_bytes += extent.length if error is None else 0
-            if error is None and state == LOST:
-                self.damaged -= 1
-                self.on_change(key)
-            done(True if error is None else error)
-            for resume in self._committing.pop(name):
-                resume()
-
-        return self._rows.commit([(self.tables.chunks, key, encode_chunk_row(key, LIVE, extent))], committed)
-
-    def found_damaged(self) -> None:
-        """Count a chunk that is marked as lost or quarantined. Called at the start, for each such row."""
-        self.damaged += 1
-
-    def found_again(self, extents: Iterable[tuple[bytes, Extent]], done: Ended) -> None:
-        """Mark these chunks, each (name, extent), as live again. An earlier start had not found their bytes, for
-        example because a disk was not mounted. The bytes are not verified now; each read verifies them. `done` is
-        called when the change is durable or has failed."""
-        keys = [(self.key_of(name), extent) for name, extent in extents]
-
-        def committed(error: AtollError | None) -> None:
-            """Unless the commit failed, stop counting the chunks as damaged. Then call `done`."""
-            if error is None:
-                self.damaged -= len(keys)
-            done(error)
-
-        self._rows.commit(
-            [(self.tables.chunks, key, encode_chunk_row(key, LIVE, at)) for key, at in keys], committed
-        )
-
-    def lost(self, extents: Iterable[tuple[bytes, Extent]], done: Ended) -> None:
-        """Mark these chunks, each (name, extent), as lost, because a start found rows whose bytes are not there. `done`
-        is called when that is durable or has failed. Once it is durable, no reference can be added until the bytes are
-        stored again. There are no extents to release. Raises Corrupt or Unavailable, without calling `done`, if the
-        rows cannot be read."""
-        writes: list[Write] = []
-        live = 0
-        for name, extent in extents:
-            key = self.key_of(name)
-            live += self._row(name)[0] == LIVE
-            writes.append((self.tables.chunks, key, encode_chunk_row(key, LOST, extent)))
-
-        def committed(error: AtollError | None) -> None:
-            """Unless the commit failed, count the chunks as lost, and those that were live as damaged. Then call
-            `done`."""
-            if error is None:
-                self.damaged += live
-                self.counts["lost"] += len(writes)
-            done(error)
-
-        self._rows.commit(writes, committed)
 
 
 def _back(key: bytes, row: bytes) -> bytes | None:

@@ -298,7 +298,7 @@ class Read:
         log.error("fragment %d of chunk %s on %s is wrong", wrong.seat, self._name.hex(), wrong.member)
         store, name = self._shared.store.fragments, fragment_name(wrong.k, wrong.seat, self._name)
         if wrong.member == self._shared.me and (extent := store.find(name)) is not None:
-            store.quarantine(name, extent)
+            store.damage.quarantine(name, extent)
 
     async def _gather(
         self, k: int, sources: Callable[[], Sequence[Source]], length: int, wanted: range | None

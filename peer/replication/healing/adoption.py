@@ -111,7 +111,7 @@ class Adoption(Worker):
                 self._disk.adopt(extent)
             named.set_result(result)
 
-        self._store.of(name).adopt(name, extent, committed)
+        self._store.of(name).damage.adopt(name, extent, committed)
         result = await named
         if isinstance(result, AtollError):
             raise result

@@ -393,7 +393,7 @@ class Scrub(Worker):
             if named is not None and isinstance(error, Corrupt):
                 self.detail["bad_chunks"] += 1
                 quarantined = self.env.future()
-                store.quarantine(name, extent, partial(quarantined.set_result, None))
+                store.damage.quarantine(name, extent, partial(quarantined.set_result, None))
                 await quarantined
             await self._repair_chunk(store, key, row)
             break
@@ -412,7 +412,7 @@ class Scrub(Worker):
                 and not sums_fit(lease.buffer.record, name, length, range(length))
             ):
                 log.warning("the sums of %s are damaged on this disk; it is written anew", described(name))
-                return store.rewrite(name, extent, lease, lambda: ended.set_result(result))
+                return store.damage.rewrite(name, extent, lease, lambda: ended.set_result(result))
             return ended.set_result(result)
 
         with await self._pool.take(TAKE_S) as lease:
