@@ -24,7 +24,7 @@ class Record(tuple[object, ...]):
     _fields: ClassVar[tuple[str, ...]] = ()
     _field_defaults: ClassVar[dict[str, object]] = {}
 
-    def __init_subclass__(cls, code: int | None = None) -> None:
+    def __init_subclass__(cls, code: int | str | None = None) -> None:
         own = [name for name in inspect.get_annotations(cls) if not name.startswith("_")]
         cls._code = cls._code if code is None else (code,)
         cls._fields = (*cls._fields, *own)

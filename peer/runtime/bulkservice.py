@@ -1,8 +1,6 @@
 """Serves bulk transfers: stores a chunk that has arrived, or sends one. Runs in the thread of the transfer.
 
-A transfer begins with a header: an array of its kind and the fields of `Put` or `Get`, or of their like for fragments
-(`peer.replication.fragments.holder`) and ranges (`peer.replication.chunks.ranges`).
-`peer.rpc.bulkserver` receives the header and the payload, and sends the answer.
+`peer.rpc.bulkserver` receives the header (`peer.replication.chunks.headers`) and the payload, and sends the answer.
 """
 
 from __future__ import annotations
@@ -14,23 +12,21 @@ import os
 from collections.abc import Callable, Iterator
 from concurrent.futures import CancelledError, Future
 from functools import partial
-from typing import Any, NamedTuple
+from typing import Any
 
 from peer.base.buffers import HEADER_BYTES, Buffer, BufferPool, Lease
 from peer.base.failures import FAILURES
 from peer.errors import AtollError, Corrupt, NotFound, ProtocolError
-from peer.replication import fields as f
-from peer.replication.chunks.confirm import WRITE, WRITE_FRAGMENT
-from peer.replication.chunks.ranges import GET_RANGE, answer_range, decode_range
+from peer.replication.chunks import headers
+from peer.replication.chunks.headers import GetChunk, GetFragment, GetRange, PutChunk, PutFragment
+from peer.replication.chunks.ranges import answer_range
 from peer.replication.chunks.store import ChunkStore, answer_to
 from peer.replication.chunks.timings import COMMIT_S, STALLED_S
 from peer.replication.fragments import holder
-from peer.replication.fragments.names import fragment_name
 from peer.replication.messages import ACK, Abstain, Ack, Failed, Missing, PartOk, Refusal
 from peer.replication.replica import Replica
 from peer.rpc.bulkclient import PROGRESS_S
 from peer.rpc.bulkserver import Answer
-from peer.rpc.bulksocket import LEND
 from peer.storage.chunkfiles import ChunkFiles
 from peer.storage.records import NAME_BYTES, TRAILER_BYTES, Extent, any_header, payload_name, unpack_trailer
 
@@ -40,28 +36,6 @@ BUFFER_S = 5.0
 assert PROGRESS_S < STALLED_S, "a transfer that moves is reported before it counts as stalled"
 
 Lent = tuple[Ack | PartOk | Refusal, tuple[int, int, int] | None]
-
-
-class Put(NamedTuple):
-    """Store the payload. Answered with `Ack` when the row and the reference are durable. `instead_of` as in
-    `messages.AddRef`; `by_coder` (from format level 5 on) as in `ChunkStore.put`."""
-
-    tag: f.Tag
-    name: f.ChunkName
-    attempt: f.Attempt
-    back: f.Back
-    instead_of: f.InsteadOf = ""
-    by_coder: f.Flag = False
-
-
-class Get(NamedTuple):
-    """Send a chunk. Answered with `Ack` and the payload, which is verified first, or with `Missing`."""
-
-    tag: f.Tag
-    name: f.ChunkName
-
-
-_PUT, _GET = f.Decoder("put", Put, grows=False), f.Decoder("get", Get, grows=False)
 
 
 class BulkService:
@@ -103,16 +77,17 @@ class BulkService:
         ):
             return Failed("AccessDenied", f"{sender or 'a stranger'} is no member of this ring"), None
         try:
-            if kind in ("put", WRITE) and payload is not None:
-                return self._put(sender, _PUT(header), payload, kind == WRITE), None
-            if kind in (holder.PUT_FRAGMENT, WRITE_FRAGMENT) and payload is not None:
-                put = holder.decode_put(header)
-                return self._put_fragment(sender, put, payload, kind == WRITE_FRAGMENT), None
-            if kind in ("get", holder.GET_FRAGMENT, LEND):
-                return self._get(*_wanted(header))
-            if kind == GET_RANGE:
-                name, part = decode_range(header)
-                return self._get(name, unverified=False, part=part)
+            match request := headers.decode(header):
+                case PutChunk() if payload is not None:
+                    return self._put(sender, request, payload), None
+                case PutFragment() if payload is not None:
+                    return self._put_fragment(sender, request, payload), None
+                case GetChunk():
+                    return self._get(request.name, unverified=False)
+                case GetFragment():
+                    return self._get(request.record, request.unverified)
+                case GetRange():
+                    return self._get(request.name, unverified=False, part=range(request.start, request.stop))
         except ProtocolError as error:
             FAILURES.refused(sender, error)
             return Failed(error.code, str(error)), None
@@ -128,15 +103,16 @@ class BulkService:
         with contextlib.ExitStack() as held:
             answer: Lent = Missing(), None
             with contextlib.suppress(AtollError, OSError):
-                if sender in {member.id for member in self._replica.epoch.everybody}:
-                    name, _ = _wanted(header)
+                get, members = headers.decode(header), self._replica.epoch.everybody
+                if isinstance(get, GetChunk | GetFragment) and sender in {member.id for member in members}:
+                    name = get.record if isinstance(get, GetFragment) else get.name
                     if (extent := self._store.of(name).find(name)) is not None:
                         part = held.enter_context(self._files.lent(extent))
                         answer = (ACK, part) if len(name) == NAME_BYTES else _lent_fragment(*part)
             yield answer
 
-    def _put(self, sender: str, put: Put, payload: Lease, unconfirmed: bool) -> Ack | Refusal:
-        """Store a chunk that has arrived, and answer when it is durable, or with `unconfirmed` written. If the sender's
+    def _put(self, sender: str, put: PutChunk, payload: Lease) -> Ack | Refusal:
+        """Store a chunk that has arrived, and answer when it is durable, or for `WriteChunk` written. If the sender's
         epoch is newer, try to learn it first (MSG-1).
 
         Returns the store's answer (`answer_to`), ABSTAIN while this peer's identity is not confirmed (MSG-2), or FAILED
@@ -146,11 +122,9 @@ class BulkService:
             return Failed("Corrupt", "the received bytes do not match the chunk's name")
         if put.tag > self._replica.tag:
             self._catch_up(put.tag, sender)
-        return self._keep(put, put.name, payload, unconfirmed, instead_of=put.instead_of)
+        return self._keep(put, put.name, payload, instead_of=put.instead_of)
 
-    def _put_fragment(
-        self, sender: str, put: holder.PutFragment, payload: Lease, unconfirmed: bool
-    ) -> Ack | Refusal:
+    def _put_fragment(self, sender: str, put: PutFragment, payload: Lease) -> Ack | Refusal:
         """As `_put`."""
         if put.tag > self._replica.tag:
             self._catch_up(put.tag, sender)
@@ -158,17 +132,16 @@ class BulkService:
             name = holder.complete(put, payload, self._replica.epoch)
         except Corrupt as error:
             return answer_to(error)
-        return self._keep(put, name, payload, unconfirmed, sum=put.sum)
+        return self._keep(put, name, payload, sum=put.sum)
 
-    def _keep(
-        self, put: Put | holder.PutFragment, name: bytes, payload: Lease, unconfirmed: bool, **more: Any
-    ) -> Ack | Refusal:
+    def _keep(self, put: PutChunk | PutFragment, name: bytes, payload: Lease, **more: Any) -> Ack | Refusal:
         if not self._replica.identity.confirmed:
             return Abstain("its identity is not confirmed yet")
         if self._store.cold:
             with contextlib.suppress(AtollError):  # the commit reports it
                 self._store.of(name).touch(name, put.attempt)
         stored: Future[AtollError | None] = Future()
+        unconfirmed = isinstance(put, headers.UNCONFIRMED)
         store = self._store.of(name).write if unconfirmed else self._store.of(name).put
         store(
             payload,
@@ -236,15 +209,6 @@ class BulkService:
                     return answer_range(lease, name, lease.length, part), lease.hand_on()
                 return ACK if store is self._store else holder.strip(lease, lease.length), lease.hand_on()
         return Missing(), None
-
-
-def _wanted(header: list[Any]) -> tuple[bytes, bool]:
-    """The name of the chunk or fragment that a get asks for, and whether it may be unverified. A LEND has the fields of
-    either kind of get."""
-    if header[0] == "get" or (header[0] == LEND and len(header) <= 1 + len(Get._fields)):
-        return _GET(header).name, False
-    get = holder.decode_get(header)
-    return fragment_name(get.k, get.seat, get.name), get.unverified
 
 
 def _lent_fragment(fd: int, offset: int, length: int) -> Lent:

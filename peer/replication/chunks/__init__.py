@@ -1,6 +1,7 @@
 """Chunks: immutable bytes named by their hash, a copy at each of their owners.
 
     timings       the timeouts and delays of a put, and their order
+    headers       the requests of bulk transfers
     rows          how the rows of chunks and references are encoded
     index         where each chunk is on the disk, and which rows are being committed
     damage        quarantines chunks, marks them as lost, and adopts found ones

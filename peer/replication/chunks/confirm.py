@@ -23,8 +23,6 @@ from peer.replication.quorum import answer_of
 from peer.replication.selection import SILENT_S
 from peer.storage.records import FRAGMENT_NAME_BYTES, NAME_BYTES
 
-WRITE, WRITE_FRAGMENT = "write", "write-fragment"
-"""Kinds of bulk transfers: as the puts of a chunk and of a fragment, but answered when the bytes are written."""
 MAX_WRITES = 256
 """In one message."""
 

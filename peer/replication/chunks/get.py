@@ -15,6 +15,7 @@ from functools import partial
 
 from peer.base.buffers import BufferPool, Lease
 from peer.errors import AtollError, Corrupt, Lost, NotFound, Unavailable
+from peer.replication.chunks.headers import GetChunk, LendChunk
 from peer.replication.chunks.ranges import fetch_range
 from peer.replication.chunks.shared import Shared, Transferred, error_of, has_none, silent_ones, summary_of
 from peer.replication.env import Cancellable
@@ -156,7 +157,7 @@ class Get:
 
             return shared.store.name_of(lease.buffer, length, lease.until(named))
 
-        header = ("lend" if lend else "get", shared.ring.tag, self.name)
+        header = (LendChunk if lend else GetChunk)(shared.ring.tag, self.name)
         return self._running.append(
             shared.bulk.call(member, header, None, lease.buffer, READ_S, lease.until(received))
         )

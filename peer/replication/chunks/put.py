@@ -21,7 +21,7 @@ from functools import partial
 from peer.base.buffers import Lease
 from peer.errors import AtollError, Full, NotFound, Unavailable
 from peer.replication import messages
-from peer.replication.chunks.confirm import WRITE
+from peer.replication.chunks.headers import PutChunk, WriteChunk
 from peer.replication.chunks.patience import Patience
 from peer.replication.chunks.receipts import Receipt
 from peer.replication.chunks.shared import Shared, Transferred, error_of, newest_tag, silent_ones, summary_of
@@ -212,10 +212,8 @@ class Put:
 
     def _transfer(self, member: str, lease: Lease) -> None:
         """Send a larger chunk from the buffer, by bulk transfer."""
-        kind = WRITE if self._defer(member) else "put"
-        header: tuple[object, ...] = (kind, self._shared.ring.tag, *self._reference)
-        if instead_of := self._for_owner(member):
-            header += (instead_of,)
+        kind = WriteChunk if self._defer(member) else PutChunk
+        header = kind(self._shared.ring.tag, *self._reference, self._for_owner(member))
 
         def sent(_: Lease, result: Transferred) -> None:
             self._answered(member, error_of(result if isinstance(result, AtollError) else result[0]))

@@ -7,41 +7,16 @@ the wanted bytes, with one sum of them, which the receiver checks. So the receiv
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Annotated, Any, NamedTuple
 
 from peer.base.buffers import Lease
 from peer.base.erasure import fragment_bytes
-from peer.errors import AtollError, Corrupt, ProtocolError
-from peer.replication import fields as f
+from peer.errors import AtollError, Corrupt
+from peer.replication.chunks.headers import GetRange
 from peer.replication.chunks.shared import Shared, Transferred, error_of
 from peer.replication.env import Cancellable
 from peer.replication.messages import PartOk
-from peer.storage.records import FRAGMENT_NAME_BYTES, NAME_BYTES, TRAILER_BYTES, range_sum, unpack_trailer
+from peer.storage.records import NAME_BYTES, TRAILER_BYTES, range_sum, unpack_trailer
 from ring.levels import SEEKS_LEVEL
-
-GET_RANGE = "get-range"
-_Offset = Annotated[int, f.whole(0, 2**31 - 1)]
-
-
-class GetRange(NamedTuple):
-    """Send bytes [start, stop) of a copy or a fragment, as far as it has them. Answered with `PartOk`
-    and the payload, or as the get of a chunk."""
-
-    tag: f.Tag
-    name: Annotated[bytes, f.data(NAME_BYTES, FRAGMENT_NAME_BYTES)]
-    start: _Offset
-    stop: _Offset
-
-
-_decode = f.Decoder(GET_RANGE, GetRange, grows=False)
-
-
-def decode_range(header: list[Any]) -> tuple[bytes, range]:
-    """The record's name and the wanted bytes. Raises ProtocolError."""
-    _, name, start, stop = _decode(header)
-    if len(name) not in (NAME_BYTES, FRAGMENT_NAME_BYTES) or start >= stop:
-        raise ProtocolError(f"{GET_RANGE}: no range of a chunk or of a fragment")
-    return name, range(start, stop)
 
 
 def partial_range(shared: Shared, length: int, wanted: range | None) -> range | None:
@@ -90,6 +65,6 @@ def fetch_range(
         shared.counts["corrupt"] += 1
         return done(lease, Corrupt(f"{member} sent bytes that are not the range"))
 
-    header = (GET_RANGE, *GetRange(shared.ring.tag, name, wanted.start, wanted.stop))
+    header = GetRange(shared.ring.tag, name, wanted.start, wanted.stop)
     into = lease.buffer if place is None else place
     return shared.bulk.call(member, header, None, into, silence_s, lease.until(received))

@@ -11,6 +11,7 @@ from peer.base.lanes import Lane
 from peer.base.memory import PLENTY, Budget
 from peer.errors import AtollError, Corrupt, Full, NotFound, ReadOnly, Refused, Unavailable
 from peer.replication import messages
+from peer.replication.chunks.headers import Header
 from peer.replication.chunks.ownwrites import OwnWrites
 from peer.replication.chunks.patience import Load
 from peer.replication.chunks.spread import Spread
@@ -60,7 +61,7 @@ class Bulk(Protocol):
     """Called with a member's id some times a second while bytes move to or from it. `Shared` sets it."""
 
     def call(
-        self, member_id: str, header: tuple[Any, ...], payload: memoryview | None,
+        self, member_id: str, header: Header, payload: memoryview | None,
         into: Buffer | memoryview | None, silence_s: float, done: Done,
     ) -> Cancellable:  # fmt: skip
         """Send `header` and `payload`. The payload of the answer is received into `into`: a buffer, or the start

@@ -14,8 +14,9 @@ from functools import partial
 from peer.base.buffers import BufferPool, Lease
 from peer.base.caches import remember
 from peer.errors import AtollError
-from peer.replication.chunks.confirm import WRITE, WRITE_FRAGMENT, Written, confirm_writes
+from peer.replication.chunks.confirm import Written, confirm_writes
 from peer.replication.chunks.get import HEDGE_READ_S, TAKE_S
+from peer.replication.chunks.headers import PutChunk, PutFragment, WriteChunk, WriteFragment
 from peer.replication.chunks.receipts import Receipt
 from peer.replication.chunks.shared import Shared, newest_tag
 from peer.replication.chunks.store import Ended
@@ -178,8 +179,8 @@ class Fragments:
                     put = shared.store.write if defer else shared.store.put
                     put(its, name, attempt, back, done, tag=tag, by_coder=by_coder)
                 else:
-                    kind = WRITE if defer else "put"
-                    send(shared, member, (kind, tag, name, attempt, back, "", by_coder), its.data, its, done)
+                    kind = WriteChunk if defer else PutChunk
+                    send(shared, member, kind(tag, name, attempt, back, "", by_coder), its.data, its, done)
 
         writes = [Written(member, tag, name, attempt) for member in members]
         return await self._each(writes, store, failures, unconfirmed)
@@ -204,13 +205,11 @@ class Fragments:
             if seating is None or seating.k != k or seating.holders.get(index, shared.me) == shared.me:
                 return False
             part = holder.strip(lease, size)
-            put = holder.PutFragment(
-                seating.tag, k, index, name, part.length, part.sum, attempt, back, by_coder
-            )
 
             def store(member: str, done: Ended, defer: bool) -> None:
-                kind = WRITE_FRAGMENT if defer else holder.PUT_FRAGMENT
-                send(shared, member, (kind, *put), lease.data, lease, done)
+                kind = WriteFragment if defer else PutFragment
+                put = kind(seating.tag, k, index, name, part.length, part.sum, attempt, back, by_coder)
+                send(shared, member, put, lease.data, lease, done)
 
             write = Written(seating.holders[index], seating.tag, fragment, attempt)
             took = await self._each([write], store, failures, unconfirmed)

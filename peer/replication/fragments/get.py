@@ -20,9 +20,9 @@ from peer.base.buffers import PAGE_BYTES, Lease
 from peer.base.erasure import combine, fragment_bytes
 from peer.errors import AtollError, Corrupt, NotFound
 from peer.replication.chunks.get import READ_S, TAKE_S
+from peer.replication.chunks.headers import GetFragment, LendFragment
 from peer.replication.chunks.shared import Shared, Transferred, error_of, silent_ones
 from peer.replication.env import Cancellable, Signal
-from peer.replication.fragments.holder import GET_FRAGMENT
 from peer.replication.fragments.memory import data_place, parity_place, sum_of
 from peer.replication.fragments.names import fragment_name
 from peer.replication.messages import PartOk
@@ -72,9 +72,9 @@ def fetch(
             return done(Received(size, part.length, part.sum))
         return done(Corrupt(f"{source.member} sent bytes that are not the fragment"))
 
-    header = ("lend" if lend else GET_FRAGMENT, shared.ring.tag, source.k, source.seat, name)  # FRAG-3
-    flags = () if lend or verify else (True,)
-    return shared.bulk.call(source.member, (*header, *flags), None, place, READ_S, lease.until(received))
+    kind = LendFragment if lend else GetFragment
+    header = kind(shared.ring.tag, source.k, source.seat, name, unverified=not (lend or verify))  # FRAG-3
+    return shared.bulk.call(source.member, header, None, place, READ_S, lease.until(received))
 
 
 class Gather:

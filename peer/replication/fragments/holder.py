@@ -1,4 +1,4 @@
-"""What a peer answers about the fragments that it holds, and the headers of their bulk transfers.
+"""What a peer answers about the fragments that it holds.
 
 FRAG-3  Every request names k and index. A holder answers for exactly that fragment, never for one of an earlier seat:
     two peers with the same fragment would count as two fragments.
@@ -7,13 +7,12 @@ FRAG-3  Every request names k and index. A holder answers for exactly that fragm
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Annotated, NamedTuple
 
 from peer.base.buffers import Lease
 from peer.base.erasure import fragment_bytes
 from peer.errors import AtollError, Corrupt, ProtocolError
-from peer.replication import fields as f
 from peer.replication import messages
+from peer.replication.chunks.headers import PutFragment
 from peer.replication.chunks.store import ChunkStore, refusal_for
 from peer.replication.env import Reply
 from peer.replication.fragments.names import COPY, fragment_name
@@ -22,37 +21,7 @@ from peer.storage.records import TRAILER_BYTES, pack_trailer, payload_name, sum_
 from ring.epoch import Epoch
 from ring.levels import CODES_LEVEL
 
-PUT_FRAGMENT, GET_FRAGMENT = "put-fragment", "get-fragment"
 REFERENCES_MOST = 256
-
-
-class PutFragment(NamedTuple):
-    """Store the payload, a fragment without its trailer. Answered as the put of a chunk. `length` is the chunk's."""
-
-    tag: f.Tag
-    k: f.K
-    seat: f.Index
-    name: f.ChunkName
-    length: Annotated[int, f.whole(1, 2**32 - 1)]
-    sum: f.ChunkName
-    attempt: f.Attempt
-    back: f.Back
-    by_coder: f.Flag = False
-
-
-class GetFragment(NamedTuple):
-    """Send a fragment without its trailer. Answered with `PartOk` and the payload, or `Missing`.
-    With `unverified` the holder need not check the sum."""
-
-    tag: f.Tag
-    k: f.K
-    seat: f.Index
-    name: f.ChunkName
-    unverified: f.Flag = False
-
-
-decode_put = f.Decoder(PUT_FRAGMENT, PutFragment, grows=False)
-decode_get = f.Decoder(GET_FRAGMENT, GetFragment, grows=False)
 
 
 def complete(put: PutFragment, payload: Lease, epoch: Epoch) -> bytes:
@@ -60,9 +29,9 @@ def complete(put: PutFragment, payload: Lease, epoch: Epoch) -> bytes:
     ProtocolError if this ring has no such fragments."""
     size = payload.length
     if epoch.format_level < CODES_LEVEL:
-        raise ProtocolError(f"{PUT_FRAGMENT}: a ring of format level {epoch.format_level} has no fragments")
+        raise ProtocolError(f"put-fragment: a ring of format level {epoch.format_level} has no fragments")
     if put.length > epoch.chunk_bytes or size != fragment_bytes(put.length, put.k):
-        raise ProtocolError(f"{PUT_FRAGMENT}: {size} bytes are no fragment of {put.length} with k = {put.k}")
+        raise ProtocolError(f"put-fragment: {size} bytes are no fragment of {put.length} with k = {put.k}")
     payload.select(size + TRAILER_BYTES)[size:] = pack_trailer(put.name, put.k, put.seat, put.length)
     if payload_name(payload.data) != put.sum:
         raise Corrupt("the received bytes do not match the fragment's sum")

@@ -10,20 +10,18 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 from contextlib import ExitStack
 from functools import partial
-from typing import Any
 
 from peer.base.buffers import Lease
 from peer.base.erasure import combine, fragment_bytes
 from peer.errors import AtollError, Full, ReadOnly, Unavailable
 from peer.replication import messages
-from peer.replication.chunks.confirm import WRITE_FRAGMENT
 from peer.replication.chunks.get import TAKE_S
+from peer.replication.chunks.headers import Header, PutFragment, WriteFragment
 from peer.replication.chunks.patience import Patience
 from peer.replication.chunks.shared import Shared, Transferred, error_of
 from peer.replication.chunks.store import SMALL_BYTES, Ended, OtherEpoch
 from peer.replication.chunks.timings import BEHIND_S, CALL_S, SEND_S, STALLED_S, STRAGGLE_S
 from peer.replication.env import Cancellable, Signal
-from peer.replication.fragments.holder import PUT_FRAGMENT, PutFragment
 from peer.replication.fragments.memory import data_place, parity_place, sum_of
 from peer.replication.fragments.names import fragment_name
 from peer.replication.fragments.seating import Seating
@@ -96,11 +94,11 @@ class Encoded(ExitStack):
                 lease.select(len(view) + TRAILER_BYTES)
                 self._store_own(lease, index, tag, done, defer)
                 return
-            put = PutFragment(
+            kind = WriteFragment if defer else PutFragment
+            put = kind(
                 tag, k, index, self._name, self._length, total, self._attempt, self._back, self._by_coder
             )
-            kind = WRITE_FRAGMENT if defer else PUT_FRAGMENT
-            self._running.append(send(shared, member, (kind, *put), view, lease, done))
+            self._running.append(send(shared, member, put, view, lease, done))
 
     def _store_own(self, lease: Lease, index: int, tag: int, done: Ended, defer: bool) -> None:
         store, (_, total), by_coder = self._shared.store.fragments, self._fragments[index], self._by_coder
@@ -130,14 +128,14 @@ class Encoded(ExitStack):
 
 
 def send(
-    shared: Shared, member: str, header: tuple[Any, ...], payload: memoryview, lease: Lease, done: Ended
-) -> Cancellable:  # fmt: skip
+    shared: Shared, member: str, header: Header, payload: memoryview, lease: Lease, done: Ended
+) -> Cancellable:
     """Take over `lease`, and send `payload`, which lies in its buffer, to be stored."""
 
     def sent(_: Lease, result: Transferred) -> None:
         done(error_of(result if isinstance(result, AtollError) else result[0]))
 
-    return shared.bulk.call(member, header, payload, None, SEND_S, lease.until(sent))
+    return shared.bulk.call(member, header.in_full(), payload, None, SEND_S, lease.until(sent))
 
 
 class FragmentPut:

@@ -18,14 +18,13 @@ from blake3 import blake3
 from peer.base.buffers import Buffer, BufferPool, Lease
 from peer.errors import AtollError, Corrupt, Full, NotFound
 from peer.replication import fields
-from peer.replication.chunks.confirm import WRITE, WRITE_FRAGMENT
+from peer.replication.chunks import headers
 from peer.replication.chunks.coordinator import Chunks
-from peer.replication.chunks.ranges import GET_RANGE, answer_range, decode_range
+from peer.replication.chunks.ranges import answer_range
 from peer.replication.chunks.rows import LIVE, chunk_key, decode_chunk_row, named_extents
 from peer.replication.chunks.store import ChunkStore, answer_to
 from peer.replication.env import Env, Write, answer_later
 from peer.replication.fragments import holder
-from peer.replication.fragments.names import fragment_name
 from peer.replication.hints import Hints
 from peer.replication.messages import ABSTAIN, DECODERS, FAILED, MISSING, OK
 from peer.rpc.bulksocket import LEND, LONGEST_S
@@ -291,17 +290,18 @@ class SimBulk:
             env.call_later(quarter / 4, lambda: transfer.ended or self.on_progress(member_id))
 
     def serve(self, message: Bulk, reply: Callable[[Any], None]) -> None:
-        header, data = message.header, message.data
-        if header[0] in ("put", holder.PUT_FRAGMENT, WRITE, WRITE_FRAGMENT):
-            answer_later(self._store.peer.env, partial(self._put, header, data), reply, "bulk put")
-        elif header[0] == GET_RANGE:
-            self._get_range(*decode_range(header), reply)
+        header = headers.decode(message.header)
+        if isinstance(header, headers.GetChunk):
+            self._get(header.name, reply)
+        elif isinstance(header, headers.GetFragment):
+            self._get(header.record, reply, lend=message.header[0] == LEND or header.unverified)
+        elif isinstance(header, headers.GetRange):
+            self._get_range(header.name, range(header.start, header.stop), reply)
         else:
-            name = header[2] if len(header) == 3 else fragment_name(*header[2:5])
-            self._get(name, reply, lend=(header[0] == LEND and len(header) > 3) or len(header) > 5)
+            answer_later(self._store.peer.env, partial(self._put, header, message.data), reply, "bulk put")
 
-    async def _put(self, header: list[Any], data: bytes, reply: Callable[[Any], None]) -> None:
-        tag = header[1]
+    async def _put(self, put: Any, data: bytes, reply: Callable[[Any], None]) -> None:
+        tag, attempt, back = put.tag, put.attempt, put.back
         store = self._store
         replica = store.peer.replica
         if tag > replica.tag:
@@ -311,19 +311,12 @@ class SimBulk:
         with store.replica_pool.take_blocking(0) as lease:
             lease.fill(data)
             more: dict[str, Any]
-            if header[0] in ("put", WRITE):
-                name, attempt, back, more = (
-                    header[2],
-                    header[3],
-                    header[4],
-                    {"instead_of": "".join(header[5:6])},
-                )
+            if isinstance(put, headers.PutChunk):
+                name, more = put.name, {"instead_of": put.instead_of}
             else:
-                put = holder.decode_put(header)
-                name = holder.complete(put, lease, replica.epoch)
-                attempt, back, more = put.attempt, put.back, {"sum": put.sum}
+                name, more = holder.complete(put, lease, replica.epoch), {"sum": put.sum}
             its = store.chunks.store.of(name)
-            keep = its.write if header[0] in (WRITE, WRITE_FRAGMENT) else its.put
+            keep = its.write if isinstance(put, headers.UNCONFIRMED) else its.put
             return keep(
                 lease, name, attempt, back, lambda error: reply((answer_to(error), None)), tag=tag, **more
             )

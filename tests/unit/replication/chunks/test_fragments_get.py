@@ -9,7 +9,7 @@ import pytest
 
 from peer.errors import Corrupt, Unavailable
 from peer.replication.chunks.get import HEDGE_READ_S
-from peer.replication.chunks.ranges import GET_RANGE
+from peer.replication.chunks.headers import GetRange
 from peer.replication.fragments.names import fragment_name
 from peer.replication.messages import LOCATE, Repair
 from tests.support.replication.chunks import BULK, Store, name_of
@@ -44,7 +44,7 @@ async def read(store: Store, wanted: range | None = None) -> bytes:
 
 def fetched(store: Store) -> list[int]:
     """The indexes of the fragments that a store has asked for since the last call."""
-    indexes = sorted(header[2][1] if header[0] == GET_RANGE else header[3] for header in store.bulk.headers)
+    indexes = sorted(get.name[1] if isinstance(get, GetRange) else get.seat for get in store.bulk.headers)
     store.bulk.headers.clear()
     return indexes
 

@@ -12,7 +12,8 @@ import pytest
 
 from peer.errors import Full, NotFound, ProtocolError, Unavailable
 from peer.replication.chunks import window
-from peer.replication.chunks.confirm import MAX_WRITES, WRITE_FRAGMENT, Written
+from peer.replication.chunks.confirm import MAX_WRITES, Written
+from peer.replication.chunks.headers import WriteFragment
 from peer.replication.chunks.store import SMALL_BYTES, OtherEpoch
 from peer.replication.messages import CONFIRM, STALE
 from peer.rpc.bulksocket import FRAGMENT_KINDS
@@ -295,7 +296,7 @@ def test_a_confirmation_says_why_it_fails_and_adds_no_reference() -> None:
 
 
 def test_written_fragments_get_the_threads_and_buffers_of_fragments() -> None:
-    assert WRITE_FRAGMENT in FRAGMENT_KINDS
+    assert WriteFragment._code[0] in FRAGMENT_KINDS
 
 
 @pytest.mark.parametrize("deleted", ["reference", "chunk"])

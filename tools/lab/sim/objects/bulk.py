@@ -9,14 +9,12 @@ from typing import Annotated, Any, NamedTuple
 from peer.base.buffers import Buffer, BufferPool, Lease
 from peer.errors import AtollError, NotFound, ProtocolError, Unavailable
 from peer.replication import fields
-from peer.replication.chunks.confirm import WRITE, WRITE_FRAGMENT
-from peer.replication.chunks.ranges import GET_RANGE, GetRange, answer_range
+from peer.replication.chunks.headers import UNCONFIRMED, GetFragment, GetRange, PutChunk, PutFragment, decode
+from peer.replication.chunks.ranges import answer_range
 from peer.replication.chunks.store import ChunkStore, answer_to
 from peer.replication.fragments import holder
-from peer.replication.fragments.names import fragment_name
 from peer.replication.messages import DECODERS, FAILED, MISSING, OK
 from peer.rpc.link import Reply
-from peer.runtime.bulkservice import Put
 from tools.lab.sim.cluster.peers import SimPeer
 
 BULK, BULK_PUT, BULK_FRAGMENT, BULK_RANGE = 90, 96, 97, 89  # the simulator's own operations
@@ -38,12 +36,10 @@ class BulkPut(NamedTuple):
     payload: fields.Value
 
 
-BulkFragment = holder.GetFragment
-_PUT = fields.Decoder("put", Put, grows=False)
 assert not DECODERS.keys() & {BULK, BULK_PUT, BULK_FRAGMENT, BULK_RANGE}, "a real operation has this number"
 DECODERS[BULK] = fields.Decoder("BULK", Bulk, grows=False)
 DECODERS[BULK_PUT] = fields.Decoder("BULK_PUT", BulkPut, grows=False)
-DECODERS[BULK_FRAGMENT] = holder.decode_get
+DECODERS[BULK_FRAGMENT] = fields.Decoder("BULK_FRAGMENT", GetFragment, grows=False)
 DECODERS[BULK_RANGE] = fields.Decoder("BULK_RANGE", GetRange, grows=False)
 
 
@@ -87,7 +83,7 @@ class SimBulk:
         serve: Callable[..., None] = self._peer.live_replica.serve  # these are no messages of real peers
         serve(Bulk, partial(self.serve, store))
         serve(BulkPut, partial(self._put, store))
-        serve(BulkFragment, partial(self._get_fragment, store), votes=False)
+        serve(GetFragment, partial(self._get_fragment, store), votes=False)
         serve(GetRange, partial(self._get_range, store), votes=False)
 
     def call(
@@ -99,7 +95,7 @@ class SimBulk:
         transfer = Transfer(done)
 
         def send() -> None:
-            if header[0] == GET_RANGE:
+            if isinstance(header, GetRange):
                 message = (BULK_RANGE, *header[1:])
             elif payload is None:
                 message = (BULK if len(header) == 3 else BULK_FRAGMENT, *header[1:])
@@ -155,11 +151,11 @@ class SimBulk:
             return store.read(name, lease, read, verify=verify, wanted=wanted)
 
     def _get_range(self, store: ChunkStore, message: GetRange, reply: Reply) -> None:
-        tag, name, start, stop = message
-        self.serve(store.of(name), Bulk(tag, name), reply, wanted=range(start, stop))
+        name, wanted = message.name, range(message.start, message.stop)
+        self.serve(store.of(name), Bulk(message.tag, name), reply, wanted=wanted)
 
-    def _get_fragment(self, store: ChunkStore, message: BulkFragment, reply: Reply) -> None:
-        wanted = Bulk(message.tag, fragment_name(*message[1:4]))
+    def _get_fragment(self, store: ChunkStore, message: GetFragment, reply: Reply) -> None:
+        wanted = Bulk(message.tag, message.record)
         self.serve(store.fragments, wanted, reply, verify=not message.unverified)
 
     def _put(self, store: ChunkStore, message: BulkPut, reply: Reply) -> None:
@@ -168,17 +164,14 @@ class SimBulk:
             return reply(_NO_BUFFER)
         with lease:
             lease.fill(message.payload)
-            put: Put | holder.PutFragment
+            put = decode(message.header)
             more: dict[str, Any]
-            if message.header[0] in (holder.PUT_FRAGMENT, WRITE_FRAGMENT):
-                put = holder.decode_put(message.header)
+            if isinstance(put, PutFragment):
                 name, more = holder.complete(put, lease, self._peer.live_replica.epoch), {"sum": put.sum}
             else:
-                put = _PUT(message.header)
+                assert isinstance(put, PutChunk)
                 name, more = put.name, {"instead_of": put.instead_of}
-            keep = (
-                store.of(name).write if message.header[0] in (WRITE, WRITE_FRAGMENT) else store.of(name).put
-            )
+            keep = store.of(name).write if isinstance(put, UNCONFIRMED) else store.of(name).put
             return keep(
                 lease, name, put.attempt, put.back, lambda error: reply(answer_to(error)), tag=put.tag,
                 by_coder=put.by_coder, **more,
