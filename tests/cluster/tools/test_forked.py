@@ -93,6 +93,14 @@ def test_settings_that_python_reads_at_its_start_take_effect() -> None:
     assert json.loads(told.stdout)["warnings"] == ["error"]
 
 
+def test_copied_peers_get_their_own_settings_of_python_and_those_of_env() -> None:
+    launcher = [sys.executable, "-I", "-S", forked.LAUNCHER, str(os.getpid())]
+    env = ["/usr/bin/env", "-u", "ATOLL_SMTP", "PYTHONWARNINGS=error"]
+    words = [*launcher, *env, sys.executable, "-m", "tests.cluster.tools.test_forked"]
+    told = json.loads(forked.run(words, env=peer_environment(), capture_output=True).stdout)
+    assert told["warnings"] == ["error"] and "ATOLL_SMTP" not in told["environment"]
+
+
 def test_a_missing_working_directory_raises_file_not_found(tmp_path: Path) -> None:
     """Goal: a missing working directory raises FileNotFoundError, as with `subprocess`."""
     with pytest.raises(FileNotFoundError):

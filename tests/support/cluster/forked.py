@@ -9,11 +9,12 @@ differs, and part of its memory is shared.
 Python documents no way to give a `subprocess.Popen` another process than the one it executes. So `Popen` overrides an
 internal method. If a new Python calls that with other arguments, every command is executed, and `test_forked.py` fails.
 
-Other commands are executed normally, as are those that run under another program (`strace`) or with other settings of
-Python. Tests of how a program starts use `subprocess`.
+Other commands are executed normally, as are those that run under a program other than `env`. Tests of how a program starts
+use `subprocess`.
 
-`python -m tests.support.cluster.forked DESCRIPTOR ROOM` is the process that is copied. Each process that starts others
-has its own. It has one thread, no event loop, and nothing open but its socket and a pipe.
+`python forked.py DESCRIPTOR ROOM` is the process that is copied. It has one thread, no event loop, and nothing open but its
+socket and a pipe. Peers with other settings of Python (an earlier version, a sitecustomize, a preloaded library) get
+their own.
 """
 
 from __future__ import annotations
@@ -32,22 +33,23 @@ import subprocess
 import sys
 import threading
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from importlib import import_module
 from typing import Any
 
-from tools.dev.cluster import LAUNCHER
-from tools.dev.launch import PR_SET_PDEATHSIG
-from tools.dev.layout import peer_environment
+if __name__ != "__main__":  # which may find an earlier version of Atoll
+    from tools.dev.cluster import LAUNCHER
+    from tools.dev.layout import peer_environment
 
+PR_SET_PDEATHSIG = 1
 PR_SET_CHILD_SUBREAPER = 36
 MESSAGE_BYTES = 200_000
+MAX_ORIGINALS = 4
 IMPORTED = (
-    "uvloop", "peer.runtime.run", "tools.cli.machine.peer_command", "tools.cli.cluster.status",
-    "tools.cli.cluster.commands", "tools.cli.cluster.repair",
-    "tools.cli.machine.recover", "tools.cli.data.buckets", "tools.cli.data.objects", "tools.cli.machine.serve_command",
-    "peer.machine.supervisor",
+    "uvloop", "cryptography.hazmat.backends.openssl", "peer.runtime.run", "peer.machine.supervisor", "peer.tls.authority",
 )  # fmt: skip
-"""The modules that peers and the most frequent commands of tests need. Commands import others themselves."""
+COMMANDS = ("peer", "serve", "status", "ring", "repair", "recover", "ls", "cat", "backup")
+"""With IMPORTED, what peers and the most frequent commands of tests need. Commands import the rest themselves."""
 READ_AT_START = ("PYTHON", "LC_", "LANG", "TZ", "LD_", "MALLOC_", "SSL_", "OPENSSL_", "AIOHTTP_")
 """The beginnings of variables that Python and libraries read only at their start."""
 INHERITED = (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM, signal.SIGUSR1, signal.SIGUSR2)
@@ -87,10 +89,19 @@ class Popen(subprocess.Popen):
         """Create the process as a copy. Returns False if this command has to be executed."""
         words, mortal = _launched(given["args"])
         environment = dict(os.environ if given["env"] is None else given["env"])
+        if words[0] == "/usr/bin/env":
+            del words[0]
+            while words[0] == "-u":
+                environment.pop(words[1], None)
+                del words[:2]
+            while "=" in words[0]:
+                environment.update([words.pop(0).split("=", 1)])
         directory = os.path.abspath(given["cwd"] or "")
         usual = all(given[name] == value for name, value in USUAL.items())
         copies = usual and words[:2] == [sys.executable, "-m"] and os.path.isdir(directory)
-        if not (copies and ORIGINAL.suits(environment)):
+        # An original pays only if it is copied again, as for peers, which all have the launcher.
+        is_repeated = mortal or _read_at_start(environment) == _read_at_start(peer_environment())
+        if not (copies and is_repeated):
             return False
         ends = [given[name] for name in ("p2cread", "c2pwrite", "errwrite")]
         wanted = {
@@ -98,7 +109,7 @@ class Popen(subprocess.Popen):
             "environment": environment, "parent": os.getpid(), "mortal": mortal,
             "ignored": [number for number in INHERITED if signal.getsignal(number) == signal.SIG_IGN],
         }  # fmt: skip
-        self.pid = ORIGINAL.copy(wanted, [number if end == -1 else end for number, end in enumerate(ends)])
+        self.pid = ORIGINALS.copy(wanted, [number if end == -1 else end for number, end in enumerate(ends)])
         self._child_created = True
         self._close_pipe_fds(*(given[name] for name in PIPES))
         return True
@@ -134,25 +145,23 @@ def _launched(command: Sequence[Any]) -> tuple[list[str], bool]:
     return (words[5:], True) if words[:5] == launcher else (words, False)
 
 
-class Original:
-    """The process that is copied, as the caller's side sees it. It is started when it is first needed."""
+class Originals:
+    """The processes that are copied, as the caller's side sees them. Each is started when it is first needed."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
-        self._door: socket.socket | None = None
-        self._pid = 0
-        self._settings: dict[str, str] = {}
-
-    def suits(self, environment: Mapping[str, str]) -> bool:
-        """Whether Python and its libraries would start in the same way with this environment."""
-        with self._lock:
-            self._start()
-            return _read_at_start(environment) == self._settings
+        self._running: dict[frozenset, tuple[socket.socket, subprocess.Popen]] = {}
+        """By their settings; the least recently used comes first."""
+        os.register_at_fork(after_in_child=self._running.clear)  # a forked process needs its own
+        atexit.register(self._keep, 0)
 
     def copy(self, wanted: dict[str, Any], streams: list[int]) -> int:
         """Create a copy that is a child of this process; return its pid."""
         with self._lock:
-            door = self._start()
+            settings = _read_at_start(wanted["environment"])
+            original = self._running.pop(settings, None) or self._start(wanted["environment"])
+            door, _ = self._running[settings] = original
+            self._keep(MAX_ORIGINALS)
             # The copy's parent ends at once. The kernel then gives the copy to this process, which is a subreaper now.
             libc.prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
             try:
@@ -164,32 +173,28 @@ class Original:
             raise RuntimeError("the process that others are copied from has ended; its last words are above")
         return int(told)
 
-    def _start(self) -> socket.socket:
-        if self._door is None or self._pid != os.getpid():
-            self._pid = os.getpid()  # a forked process needs its own
-            environment = peer_environment()
-            self._settings = _read_at_start(environment)
-            self._door, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-            with theirs:
-                self._process = subprocess.Popen(
-                    [sys.executable, "-m", "tests.support.cluster.forked", str(theirs.fileno()), ROOM],
-                    env=environment, stdin=subprocess.DEVNULL, pass_fds=[theirs.fileno()],
-                )  # fmt: skip
-            atexit.register(self._end, self._pid)
-        return self._door
+    @staticmethod
+    def _start(environment: Mapping[str, str]) -> tuple[socket.socket, subprocess.Popen]:
+        door, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        with theirs:
+            command = [sys.executable, "-P", __file__, str(theirs.fileno()), ROOM]
+            return door, subprocess.Popen(
+                command, env=environment, stdin=subprocess.DEVNULL, pass_fds=[theirs.fileno()]
+            )
 
-    def _end(self, pid: int) -> None:
-        if self._door is not None and pid == os.getpid():
-            self._door.shutdown(socket.SHUT_RDWR)
-            self._door.close()
-            self._process.wait()
+    def _keep(self, count: int) -> None:
+        while len(self._running) > count:
+            door, process = self._running.pop(next(iter(self._running)))
+            door.close()
+            process.kill()
+            process.wait()
 
 
-ORIGINAL = Original()
+ORIGINALS = Originals()
 
 
-def _read_at_start(environment: Mapping[str, str]) -> dict[str, str]:
-    return {name: value for name, value in environment.items() if name.startswith(READ_AT_START)}
+def _read_at_start(environment: Mapping[str, str]) -> frozenset[tuple[str, str]]:
+    return frozenset(item for item in environment.items() if item[0].startswith(READ_AT_START))
 
 
 # --- the process that is copied
@@ -198,12 +203,16 @@ def _read_at_start(environment: Mapping[str, str]) -> dict[str, str]:
 def main() -> None:
     """Create copies until the socket closes. Each copy runs its module and ends with it."""
     door = socket.socket(fileno=int(sys.argv[1]))
+    gc.disable()
+    for name in COMMANDS:
+        import_module("tools.cli.root").cli.get_command(None, name)
     for name in IMPORTED:
-        import_module(name)
+        with suppress(ModuleNotFoundError):  # in an earlier version
+            import_module(name)
     generators = _generators()
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C is meant for the tests, which then end this process
-    gc.collect()
     gc.freeze()  # garbage collection would write to the memory that the copies share
+    gc.enable()
     wanted = _serve(door)
     if wanted is None:
         return

@@ -72,7 +72,7 @@ class MovingWorld(ClusterWorld):
 
     def name(self, hosts: dict[str, str]) -> None:
         """Set the addresses of these host names. All others are unknown. Only peers that start after the first call know
-        names: they have to be executed, which takes longer."""
+        names: they need another process to be copied from, which takes longer."""
         self._environment |= self._hooked
         fresh = self._names.with_suffix(".new")
         fresh.write_text(json.dumps(hosts))
