@@ -6,7 +6,10 @@ import asyncio
 import time
 from collections.abc import Callable
 
+from tests.support.effort import few
+
 POLL_S, POLL_MOST_S = 0.02, 0.25
+MAX_PAUSE_S = few(1, 0)  # at their full sizes, tests measure how long they wait
 DEADLINE_S = 180.0
 """On a very busy machine, three peers have taken most of a minute to start."""
 """For conditions that an idle machine fulfils within a second. It is long, so that no test fails on a busy one."""
@@ -25,13 +28,15 @@ def wait_until(
     holds: Callable[[], object], what: str = "it did not happen", deadline_s: float = DEADLINE_S
 ) -> None:
     """Wait until `holds()`, without an event loop. Raise AssertionError with `what` at the deadline."""
-    began_s = time.monotonic()
+    began_s = checked_s = time.monotonic()
     while not holds():
         assert time.monotonic() < began_s + deadline_s, f"not within {deadline_s:g} s: {what}"
-        pause(began_s)
+        pause(began_s, time.monotonic() - checked_s)
+        checked_s = time.monotonic()
 
 
-def pause(began_s: float) -> None:
+def pause(began_s: float, check_s: float = 0.0) -> None:
     """Sleep before the next check of a condition that a test has waited for since `began_s`: a tenth of that time, so that
-    the checks use little CPU time."""
-    time.sleep(min(max((time.monotonic() - began_s) / 10, POLL_S), POLL_MOST_S))
+    the checks use little CPU time. After a check that took long, such as one of a cluster's health, up to a third."""
+    waited_s = time.monotonic() - began_s
+    time.sleep(max(POLL_S, min(waited_s / 10, POLL_MOST_S), min(waited_s / 3, 50 * check_s, MAX_PAUSE_S)))

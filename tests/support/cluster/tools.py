@@ -133,13 +133,14 @@ class Paced(Background):
         self._brisk -= 1
         return not self._stop.wait(PACE_S if self._brisk >= 0 else SLOW_PACE_S)
 
-    def wait_for(self, steps: int) -> None:
-        """Wait until the client has made so many more steps, or its last, or has failed."""
-        goal = min(self._progress() + steps, self._max_steps)
+    def wait_for(self, steps: int, *others: Paced) -> None:
+        """Wait until this client and `others` have each made so many more steps, or their last, or have failed."""
+        goals = {client: min(client._progress() + steps, client._max_steps) for client in (self, *others)}
 
         def look() -> bool:
-            self._brisk = BRISK_STEPS
-            return self.failure is not None or self._progress() >= goal
+            for client in goals:
+                client._brisk = BRISK_STEPS
+            return all(client.failure or client._progress() >= goal for client, goal in goals.items())
 
         wait_until(look, f"{steps} more steps of the {self._thread.name}", 2 * DEADLINE_S)
 

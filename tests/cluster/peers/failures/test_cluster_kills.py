@@ -43,11 +43,9 @@ def kill_in_turn(world: ClusterWorld, bucket: str, rounds: int, figure: Figure) 
             for size in (700, 40_000, 2 * MIB + 5)
         ]
         for turn in range(3 * rounds):
-            for busy in (*readers, *writers):
-                busy.wait_for(3)
+            readers[0].wait_for(3, *readers, *writers)
             world.kill(turn % 3)
-            for busy in (*readers, *writers):
-                busy.wait_for(5)
+            readers[0].wait_for(5, *readers, *writers)
             world.start(turn % 3)
             world.wait_ready(turn % 3)
     for reader in readers:

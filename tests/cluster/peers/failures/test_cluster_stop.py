@@ -249,11 +249,9 @@ def test_a_rolling_restart_under_load_fails_no_request(
         writer = stack.enter_context(Writer(client, "stop", "w/", size=40_000, most=100_000))
         ledgers = [stack.enter_context(Ledger(client, "stop", who)) for who in range(3)]
         for peer in (0, 1, 2):
-            for one in (reader, writer, *ledgers):
-                one.wait_for(few(5, 20))
+            reader.wait_for(few(5, 20), writer, *ledgers)
             assert world.stop(peer) == 0
-            for one in (reader, writer, *ledgers):
-                one.wait_for(5)
+            reader.wait_for(5, writer, *ledgers)
             world.restart(peer)
     assert reader.failure is None, f"a read failed: {reader.failure!r}"
     assert not [doubt for ledger in ledgers for doubt in ledger.doubts]

@@ -104,24 +104,20 @@ def test_a_rolling_upgrade_under_load_loses_no_acknowledged_write(
             reader = stack.enter_context(Reader(client, "upgraded", STEADY, 1))
             writer = stack.enter_context(Writer(client, "upgraded", "w/", size=40_000, most=100_000))
             ledgers = [stack.enter_context(Ledger(client, "upgraded", who)) for who in range(2)]
-            busy = (reader, writer, *ledgers)
             for peer in range(3):
-                for one in busy:
-                    one.wait_for(5)
+                reader.wait_for(5, writer, *ledgers)
                 upgrade(world, peer)
                 works_both_ways(world, "upgraded", f"up-{peer}")
             replace_code(world, 0, earlier)
             works_both_ways(world, "upgraded", "back")
             assert world.atoll("ring", "upgrade", "--yes", peer=1).returncode == 6
             upgrade(world, 0)
-            for one in busy:
-                one.wait_for(5)
+            reader.wait_for(5, writer, *ledgers)
             assert world.atoll("ring", "upgrade", "--yes", peer=1).returncode == 0
             for peer in range(3):
                 wait_until(lambda peer=peer: level(world, peer) == READS, "it has the newest format level")  # type: ignore[misc]
             works_both_ways(world, "upgraded", "raised")
-            for one in busy:
-                one.wait_for(5)
+            reader.wait_for(5, writer, *ledgers)
             check_watch(watch, tmp_path / "watch")
         assert reader.failure is None, f"a read failed: {reader.failure!r}"
         assert world.stop(0) == 0
@@ -214,7 +210,6 @@ def test_accounts_versions_and_encryption_outlive_a_rolling_upgrade(tmp_path: Pa
                     secret = world.call("GET", "/v1/buckets/safe/objects/secret", headers=session, peer=asked)
                     assert secret.status == (403 if asked <= peer else 404), "only new peers obey a Deny here"
                 wait_until(partial(names_the_deny, peer), "the status does not name the bucket", HEALTHY_S)
-                reader.wait_for(5)
-                writer.wait_for(5)
+                reader.wait_for(5, writer)
         assert reader.failure is None, f"a read failed: {reader.failure!r}"
         assert writer.check(ada)
