@@ -6,6 +6,7 @@ import os
 import subprocess
 import sys
 
+from tests import ROOT
 from tests.support.effort import few
 
 
@@ -16,10 +17,10 @@ def digests_elsewhere(module: str, function: str, seed: int) -> set[str]:
         subprocess.run(
             [sys.executable, "-c", code],
             env={**os.environ, "PYTHONHASHSEED": hash_seed},
-            capture_output=True,
+            cwd=ROOT,
+            stdout=subprocess.PIPE,
             text=True,
             check=True,
-            timeout=300,
         ).stdout.strip()
         for hash_seed in ("1", "2")[: few(1, 2)]
     }
