@@ -19,6 +19,9 @@ from tools.lab.sim.backup.world import ENOUGH_BACKUP_SEEDS, BackupOptions, backu
 from tools.lab.sim.batch import run_seeds
 from tools.lab.sim.command import sim
 
+FIRST_SEED = {"noted_ignored": 1, "read_before_listing": 1}
+"""Their schedules need a key that the leader does not copy, and seed 0 has none."""
+
 
 def test_a_short_run_under_faults() -> None:
     """Goal (BACKUP-1, BACKUP-2): claims are true, files are pruned but not too early, and the backup ends complete."""
@@ -49,7 +52,7 @@ def test_many_runs_under_faults() -> None:
 def test_a_missing_safeguard_is_caught(name: str) -> None:
     """Goal (negative controls): without the safeguard a check fails within a few seeds. With it the same seed passes."""
     control = BACKUP_CONTROLS[name]
-    caught = control.hunt()
+    caught = control.hunt(FIRST_SEED.get(name, 0))
     assert caught is not None, f"nobody noticed within {control.seeds} seeds: {control.breaks}"
     assert control.run(caught[0], unsafe=False).problems == []
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from functools import cache
 
 import pytest
 
@@ -11,6 +12,7 @@ from tools.lab.sim.chunks.controls import CHUNK_CONTROLS
 from tools.lab.sim.chunks.world import run_chunk_seed
 
 SEEDS = few(10, 40)
+run_once = cache(run_chunk_seed)
 
 
 def test_chunks_survive_crashes() -> None:
@@ -18,7 +20,7 @@ def test_chunks_survive_crashes() -> None:
     chunk."""
     counts: Counter[str] = Counter()
     for seed in range(SEEDS):
-        result = run_chunk_seed(seed)
+        result = run_once(seed)
         assert not result.problems, f"seed {seed}: {result.problems[:3]}"
         counts.update(result.outcomes)
     for name in ("stored", "deleted", "read", "read after a crash", "crash", "adopted", "fragments"):
@@ -32,11 +34,10 @@ def test_a_dropped_rule_on_the_order_of_disk_operations_is_caught(name: str) -> 
     seeds. With the rule the same seed passes."""
     caught = CHUNK_CONTROLS[name].hunt()
     assert caught is not None, CHUNK_CONTROLS[name].breaks
-    assert not run_chunk_seed(caught[0]).problems
+    assert not run_once(caught[0]).problems
 
 
 @pytest.mark.slow
 def test_the_same_seed_gives_the_same_run() -> None:
     """Goal: the same seed gives the same run."""
-    assert run_chunk_seed(3).outcomes == run_chunk_seed(3).outcomes
-    assert run_chunk_seed(3).digest == run_chunk_seed(3).digest
+    assert run_chunk_seed(3) == run_chunk_seed(3)
