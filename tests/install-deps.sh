@@ -18,7 +18,7 @@ command -v age >/dev/null || need+=(age)
 command -v restic >/dev/null || need+=(restic)
 command -v duplicity >/dev/null || need+=(duplicity)
 /usr/bin/python3 -c "import boto3" 2>/dev/null || need+=(python3-boto3)  # for duplicity
-command -v chromium >/dev/null || need+=(chromium fonts-noto-core)
+command -v chromium-headless-shell >/dev/null || need+=(chromium-headless-shell fonts-noto-core)
 command -v mkfs.ext4 >/dev/null || need+=(e2fsprogs)
 PATH=$PATH:/usr/sbin command -v nginx >/dev/null || need+=(nginx-light)
 PATH=$PATH:/usr/sbin command -v ip >/dev/null || need+=(iproute2)

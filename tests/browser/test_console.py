@@ -14,10 +14,8 @@ from playwright.sync_api import Browser, Page
 
 from tests.support.cluster.tools import MIB
 from tests.support.cluster.world import ClusterWorld
-from tests.support.console.browser import CHROMIUM, MISSING, page_of, until, violations
+from tests.support.console.browser import page_of, until, violations
 from tests.support.console.steps import PASSWORD, choose, register, submit_sign_in, upload
-
-pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
 
 
 def check_reading(page: Page) -> None:

@@ -18,11 +18,10 @@ from tests.support.backup.drills import backed_up, site, succeed
 from tests.support.cluster.steps import command
 from tests.support.cluster.tools import MIB, content
 from tests.support.cluster.world import ClusterWorld
-from tests.support.console.browser import CHROMIUM, MISSING, browsers, page_of, until, violations
+from tests.support.console.browser import browsers, page_of, until, violations
 from tests.support.console.steps import PASSWORD, submit_sign_in
 from tests.support.faults.rot import rot_copies
 
-pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
 HOST = "nas.test"
 """Browsers treat 127.0.0.1 as secure, but not a name for it."""
 

@@ -17,13 +17,12 @@ from peer.bucketsettings.table import SETTINGS
 from tests.support.api.webhook_world import Hook
 from tests.support.cli.runner import Atoll
 from tests.support.cluster.world import ClusterWorld
-from tests.support.console.browser import CHROMIUM, MISSING, page_of, until, violations
+from tests.support.console.browser import page_of, until, violations
 from tests.support.console.steps import PASSWORD, Owner, choose, enter, upload
 from tests.support.s3.world import boto
 from tests.support.waiting import wait_until
 from tools.clikit.profiles import write_profile
 
-pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
 ROUTED = [one.name for one in SETTINGS if one.type is not None]
 SPLIT = """atoll() { printf '%s\\0' "$(cat)" "$@" '<end>'; }; """
 

@@ -8,11 +8,11 @@ import pytest
 from playwright.sync_api import Browser
 
 from tests.support.cluster.world import ClusterWorld
-from tests.support.console.browser import CHROMIUM, MISSING, page_of, until
+from tests.support.console.browser import page_of, until
 from tests.support.console.steps import PASSWORD, enter
 from tests.support.released.closed_fixture import HOME
 
-pytestmark = [pytest.mark.skipif(not CHROMIUM, reason=MISSING), pytest.mark.slow]
+pytestmark = pytest.mark.slow
 
 
 def test_a_closed_drive_does_not_look_empty(browser: Browser, tmp_path: Path) -> None:

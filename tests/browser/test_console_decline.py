@@ -8,10 +8,10 @@ import pytest
 from playwright.sync_api import Browser
 
 from tests.support.cluster.world import ClusterWorld
-from tests.support.console.browser import CHROMIUM, MISSING, page_of, until
+from tests.support.console.browser import page_of, until
 from tests.support.console.steps import Owner
 
-pytestmark = [pytest.mark.skipif(not CHROMIUM, reason=MISSING), pytest.mark.slow]
+pytestmark = pytest.mark.slow
 
 
 def test_a_recipient_removes_a_share(cluster: ClusterWorld, browser: Browser) -> None:

@@ -15,14 +15,13 @@ import pytest
 from playwright.sync_api import Browser, Page, expect
 
 from tests.support.cluster.world import ClusterWorld
-from tests.support.console.browser import CHROMIUM, MISSING, PATIENCE_S, page_of, until, violations
+from tests.support.console.browser import PATIENCE_S, page_of, until, violations
 from tests.support.console.photos import photo
 from tests.support.console.steps import Owner, choose, register, upload
 from tests.support.s3.customer_keys import SSE_C
 from tests.support.s3.world import boto
 from tests.support.screens.content import picture
 
-pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
 BUCKET = "details-dan"
 _folders = count()
 

@@ -9,12 +9,12 @@ import pytest
 from playwright.sync_api import expect
 
 from tests.support.cluster.world import ClusterWorld
-from tests.support.console.browser import CHROMIUM, MISSING, browsers, load_rest, page_of, until
+from tests.support.console.browser import browsers, load_rest, page_of, until
 from tests.support.console.photos import photo
 from tests.support.console.steps import Owner, choose
 from tests.support.released.earlier import BEFORE_RENAMES, earlier_code, replace_code
 
-pytestmark = [pytest.mark.skipif(not CHROMIUM, reason=MISSING), pytest.mark.slow]
+pytestmark = pytest.mark.slow
 HOME = "/v1/buckets/<drive>"
 
 

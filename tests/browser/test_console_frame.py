@@ -11,14 +11,14 @@ import pytest
 from playwright.sync_api import Browser, Page, Route, expect
 
 from tests.support.cluster.world import ClusterWorld
-from tests.support.console.browser import CHROMIUM, MISSING, PATIENCE_S, load_rest, page_of, until
+from tests.support.console.browser import PATIENCE_S, load_rest, page_of, until
 from tests.support.console.first_view import first_view
 from tests.support.console.steps import PASSWORD, Owner, enter, upload
 from tests.support.ports import free_base
 from tests.support.screens.__main__ import dev_cluster, kill
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.skipif(not CHROMIUM, reason=MISSING), pytest.mark.slow]
+pytestmark = pytest.mark.slow
 PATIENCE_MS = PATIENCE_S * 1000
 LISTING = re.compile(r"/objects\?")
 SPILLS = """selector => [...document.querySelectorAll(selector)]

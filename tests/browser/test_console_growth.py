@@ -15,11 +15,10 @@ import pytest
 from peer.replication import meta
 from peer.status.timeline import growth
 from tests.support.cluster.world import ClusterWorld
-from tests.support.console.browser import CHROMIUM, MISSING, browsers, page_of, until, violations
+from tests.support.console.browser import browsers, page_of, until, violations
 from tests.support.console.steps import PASSWORD, enter
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
 MIB = 1 << 20
 
 

@@ -14,13 +14,11 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from cryptography.x509 import load_pem_x509_certificate
 
 from tests.support.cluster.world import ClusterWorld
-from tests.support.console.browser import CHROMIUM, MISSING, PATIENCE_S, browsers, page_of, until
+from tests.support.console.browser import PATIENCE_S, browsers, page_of, until
 from tests.support.console.steps import choose, register, upload
 from tests.support.dav.client import Dav, basic
 from tests.support.screens.scenes import device_key
 from tests.support.waiting import wait_until
-
-pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
 
 
 class HostsWorld(ClusterWorld):

@@ -10,13 +10,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-import pytest
-
-from tests.support.console.browser import CHROMIUM, MISSING, browsers, page_of, until, violations
+from tests.support.console.browser import browsers, page_of, until, violations
 from tests.support.effort import few
 from tests.support.ports import free_base
-
-pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
 
 
 @contextmanager

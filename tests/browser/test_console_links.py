@@ -11,12 +11,11 @@ import pytest
 from playwright.sync_api import Browser, Page
 
 from tests.support.cluster.world import ClusterWorld
-from tests.support.console.browser import CHROMIUM, MISSING, drop, load_rest, page_of, until, violations
+from tests.support.console.browser import drop, load_rest, page_of, until, violations
 from tests.support.console.photos import photo
 from tests.support.console.steps import Owner, upload
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
 NEW_LINK = "/v1/shares"
 
 

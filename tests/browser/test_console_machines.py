@@ -7,10 +7,8 @@ from pathlib import Path
 import pytest
 
 from tests.support.cluster.machine_world import MachineWorld
-from tests.support.console.browser import CHROMIUM, MISSING, browsers, page_of, until
+from tests.support.console.browser import browsers, page_of, until
 from tests.support.console.steps import register, upload
-
-pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
 
 
 @pytest.mark.slow

@@ -11,13 +11,12 @@ from playwright.sync_api import Browser, Page, Route, expect
 
 from tests.support.cluster.held_moves import held, world_with_held_moves
 from tests.support.cluster.world import ClusterWorld
-from tests.support.console.browser import CHROMIUM, MISSING, load_rest, page_of, until, violations
+from tests.support.console.browser import load_rest, page_of, until, violations
 from tests.support.console.steps import Owner, choose, submit_sign_in
 from tests.support.released.earlier import BEFORE_MOVES, earlier_code, replace_code
 from tests.support.s3.world import boto
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
 OBJECTS = "/v1/buckets/<drive>/objects"
 PHOTOS = [f"IMG_{number:02}.txt" for number in range(20)]
 

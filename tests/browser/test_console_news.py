@@ -9,10 +9,10 @@ import pytest
 from playwright.sync_api import Browser
 
 from tests.support.cluster.world import ClusterWorld
-from tests.support.console.browser import CHROMIUM, MISSING, page_of, until, violations
+from tests.support.console.browser import page_of, until, violations
 from tests.support.console.steps import PASSWORD, Owner
 
-pytestmark = [pytest.mark.skipif(not CHROMIUM, reason=MISSING), pytest.mark.slow]
+pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize("width", [1440, 390])

@@ -10,11 +10,11 @@ import pytest
 from playwright.sync_api import Page, Route
 
 from tests.support.cluster.world import ClusterWorld
-from tests.support.console.browser import CHROMIUM, MISSING, browsers, page_of, until, violations
+from tests.support.console.browser import browsers, page_of, until, violations
 from tests.support.console.steps import PASSWORD, submit_sign_in
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.skipif(not CHROMIUM, reason=MISSING), pytest.mark.slow]
+pytestmark = pytest.mark.slow
 
 
 def post(cluster: ClusterWorld, path: str, body: object) -> Any:

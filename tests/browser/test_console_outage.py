@@ -8,10 +8,8 @@ from pathlib import Path
 import pytest
 
 from tests.support.cluster.world import ClusterWorld
-from tests.support.console.browser import CHROMIUM, MISSING, browsers, page_of, until, violations
+from tests.support.console.browser import browsers, page_of, until, violations
 from tests.support.console.steps import PASSWORD, enter
-
-pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
 
 
 @pytest.mark.slow

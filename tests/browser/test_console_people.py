@@ -11,13 +11,12 @@ import pytest
 from playwright.sync_api import Browser, Page, Route, expect
 
 from tests.support.cluster.world import ClusterWorld
-from tests.support.console.browser import CHROMIUM, MISSING, load_rest, page_of, until, violations
+from tests.support.console.browser import load_rest, page_of, until, violations
 from tests.support.console.photos import photo
 from tests.support.console.steps import PASSWORD, Owner, choose, upload
 from tests.support.released.earlier import BEFORE_ROTATION, earlier_code, replace_code
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
 LIST = "virtual-list"
 
 

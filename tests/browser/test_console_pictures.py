@@ -11,14 +11,12 @@ import pytest
 from playwright.sync_api import Browser, Page, Route, expect
 
 from tests.support.cluster.world import ClusterWorld
-from tests.support.console.browser import CHROMIUM, MISSING, PATIENCE_S, page_of, until, violations
+from tests.support.console.browser import PATIENCE_S, page_of, until, violations
 from tests.support.console.media import heic, video
 from tests.support.console.photos import CAMERA, photo
 from tests.support.console.steps import Owner, choose
 from tests.support.effort import few
 from tests.support.waiting import wait_until
-
-pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
 
 
 def store(owner: Owner, key: str, content: bytes) -> None:

@@ -12,12 +12,11 @@ import pytest
 from playwright.sync_api import Browser, Page
 
 from tests.support.cluster.world import ClusterWorld
-from tests.support.console.browser import CHROMIUM, MISSING, load_rest, page_of, until, violations
+from tests.support.console.browser import load_rest, page_of, until, violations
 from tests.support.console.steps import choose, submit_sign_in, upload
 from tests.support.released.earlier import BEFORE_RENAMES, earlier_code, replace_code
 from tests.support.screens.content import PASSWORD, Content, home_policy
 
-pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
 FILES = ("top.txt", "home/ben/secret.txt")
 
 

@@ -15,12 +15,11 @@ from playwright.sync_api import Browser, Page
 from peer.oidc.remote import AGAIN_S
 from tests.support.accounts.provider import Provider, mock_provider
 from tests.support.cluster.world import ClusterWorld
-from tests.support.console.browser import CHROMIUM, MISSING, page_of, until, violations
+from tests.support.console.browser import page_of, until, violations
 from tests.support.console.steps import submit_sign_in
 from tests.support.screens.content import Content
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
 slow = pytest.mark.slow
 
 

@@ -6,10 +6,10 @@ import pytest
 from playwright.sync_api import Browser
 
 from tests.support.cluster.world import ClusterWorld
-from tests.support.console.browser import CHROMIUM, MISSING, load_rest, page_of, until, violations
+from tests.support.console.browser import load_rest, page_of, until, violations
 from tests.support.console.steps import Owner
 
-pytestmark = [pytest.mark.skipif(not CHROMIUM, reason=MISSING), pytest.mark.slow]
+pytestmark = pytest.mark.slow
 
 
 def test_a_guest_sends_files_and_the_owner_sees_how_much_has_arrived(

@@ -12,10 +12,9 @@ import pytest
 from playwright.sync_api import Browser, Page, Route
 
 from tests.support.cluster.world import ClusterWorld
-from tests.support.console.browser import CHROMIUM, MISSING, PATIENCE_S, drop, page_of, until
+from tests.support.console.browser import PATIENCE_S, drop, page_of, until
 from tests.support.console.steps import Owner
 
-pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
 HOLD_UPLOADS = "() => { Worker.prototype.postMessage = () => {}; }"
 """Until a reload, the worker gets no file. Aborting its requests would not do: one that is under way when the page
 closes can reach the peer."""

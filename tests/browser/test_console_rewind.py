@@ -11,11 +11,10 @@ import pytest
 from playwright.sync_api import Browser, Page, Route, expect
 
 from tests.support.cluster.world import ClusterWorld
-from tests.support.console.browser import CHROMIUM, MISSING, load_rest, page_of, until, violations
+from tests.support.console.browser import load_rest, page_of, until, violations
 from tests.support.console.steps import Owner, choose
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
 HOME = "/v1/buckets/<drive>"
 
 

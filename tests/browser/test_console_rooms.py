@@ -4,14 +4,11 @@ from __future__ import annotations
 
 import json
 
-import pytest
-
 from tests.support.cluster.world import ClusterWorld
-from tests.support.console.browser import CHROMIUM, MISSING, browsers, page_of, until, violations
+from tests.support.console.browser import browsers, page_of, until, violations
 from tests.support.console.steps import PASSWORD, enter
 
 
-@pytest.mark.skipif(not CHROMIUM, reason=MISSING)
 def test_an_operator_can_change_the_ring_and_a_viewer_can_only_look(
     cluster: ClusterWorld, bucket: str
 ) -> None:

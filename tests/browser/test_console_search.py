@@ -9,13 +9,13 @@ from playwright.sync_api import Browser, expect
 
 from tests.support.api.steps import Api
 from tests.support.cluster.world import ClusterWorld
-from tests.support.console.browser import CHROMIUM, MISSING, page_of, until, violations
+from tests.support.console.browser import page_of, until, violations
 from tests.support.console.media import heic, video
 from tests.support.console.photos import photo
 from tests.support.console.steps import PASSWORD, Owner, choose, submit_sign_in
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.skipif(not CHROMIUM, reason=MISSING), pytest.mark.slow]
+pytestmark = pytest.mark.slow
 
 
 def share(owner: Owner, **what: object) -> str:

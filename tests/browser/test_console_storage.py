@@ -13,11 +13,10 @@ import pytest
 from playwright.sync_api import Browser, Page, Route, expect
 
 from tests.support.cluster.world import ClusterWorld
-from tests.support.console.browser import CHROMIUM, MISSING, drop, page_of, until, violations
+from tests.support.console.browser import drop, page_of, until, violations
 from tests.support.console.steps import Owner, choose, upload
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
 KB = 1000
 DRIVE = "/v1/buckets/<drive>"
 

@@ -17,13 +17,12 @@ from playwright.sync_api import Browser, Page
 from tests.support.cli.runner import Atoll
 from tests.support.cluster.tools import MIB
 from tests.support.cluster.world import ClusterWorld
-from tests.support.console.browser import CHROMIUM, MISSING, drop, page_of, until, violations
+from tests.support.console.browser import drop, page_of, until, violations
 from tests.support.console.steps import Owner
 from tests.support.s3.programs import Program, rclone
 from tests.support.waiting import wait_until
 from tools.clikit.profiles import write_profile
 
-pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
 IN_2019_NS = 1_556_971_201_123_956_789
 """4 May 2019. Rounded to milliseconds it is later than if it is truncated."""
 

@@ -15,12 +15,11 @@ from playwright.sync_api import Browser, Page, Route, expect
 from tests.support.cluster.steps import write
 from tests.support.cluster.tools import MIB
 from tests.support.cluster.world import ClusterWorld
-from tests.support.console.browser import CHROMIUM, MISSING, drop, page_of, until
+from tests.support.console.browser import drop, page_of, until
 from tests.support.console.steps import Owner, upload
 from tests.support.effort import few
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
 PART = 16 * MIB  # the size of the page's parts
 LONG_S = 1200.0  # long enough for gigabytes on a slow machine
 

@@ -20,7 +20,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from cryptography.x509 import load_pem_x509_certificate
 
 from tests.support.cluster.tools import MIB
-from tests.support.console.browser import CHROMIUM, MISSING, browsers, load_rest, page_of, until
+from tests.support.console.browser import browsers, load_rest, page_of, until
 from tests.support.dav.client import basic
 from tests.support.deploy.proxy_world import CLIENT, DOMAIN, FILES, S3, Machines, Proxy, proxy_for
 from tests.support.s3.programs import aws, rclone, same
@@ -221,7 +221,6 @@ def test_events_arrive_one_by_one(proxy: Proxy) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(not CHROMIUM, reason=MISSING)
 def test_the_page_keeps_its_user_over_a_reload_and_follows_the_death_of_its_peer(
     proxy: Proxy, tmp_path: Path
 ) -> None:

@@ -22,7 +22,7 @@ from tests.support.api.fake_api import fake_cluster
 from tests.support.cli.runner import Atoll
 from tests.support.cluster.machine_world import ACCESS, SECRET, MachineWorld
 from tests.support.cluster.world import ClusterWorld
-from tests.support.console.browser import CHROMIUM, MISSING, browsers, page_of, until
+from tests.support.console.browser import browsers, page_of, until
 from tests.support.console.steps import PASSWORD, submit_sign_in
 from tests.support.released.earlier import (
     BEFORE_RELEASE,
@@ -40,8 +40,6 @@ from tests.support.waiting import wait_until
 from tools.dev.layout import peer_environment
 from tui.app import TopApp
 from tui.model import COLOURS
-
-pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
 
 
 @contextmanager

@@ -9,13 +9,12 @@ import pytest
 
 from peer.console.pages import pages
 from tests.support.cluster.world import ClusterWorld
-from tests.support.console.browser import CHROMIUM, MISSING, browsers, violations
+from tests.support.console.browser import browsers, violations
 from tests.support.effort import FULL, few
 from tests.support.screens.content import fill
 from tests.support.screens.scenes import SCENES
 from tests.support.screens.taking import Stage
 
-pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
 CHECKED_ELSEWHERE = {"drive-preview", "drive-share", "you", "peer"}
 """Other tests run axe on these screens."""
 DARK = {"sign-in", "drive-selected", "overview", "ring"}

@@ -18,10 +18,9 @@ from playwright.sync_api import Browser, Page
 
 from tests import ROOT
 from tests.support.cli.runner import Atoll
-from tests.support.console.browser import CHROMIUM, MISSING, browsers, page_of, until
+from tests.support.console.browser import browsers, page_of, until
 from tests.support.deploy.proxy_world import Machines, proxy_for
 
-pytestmark = pytest.mark.skipif(CHROMIUM is None, reason=MISSING)
 PASSWORD = "correct horse"
 FILES = {
     "index.html": b'<link rel=stylesheet href=a.css><img src=a.svg><script type=module src="a.js"></script>',

@@ -10,33 +10,29 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+import pytest
 from axe_playwright_python.base import AXE_SCRIPT, AxeResults
 from playwright.sync_api import Browser, Page, expect, sync_playwright
 
-CHROMIUM = os.environ.get("CHROMIUM") or shutil.which("chromium") or shutil.which("chromium-browser")
-MISSING = "chromium is not installed; `make test-deps` installs it"
+PROGRAMS = ("chromium-headless-shell", "chromium", "chromium-browser")
+"""The first is the same engine without the browser's own interface, which costs CPU time for each window."""
+CHROMIUM = os.environ.get("CHROMIUM") or next(filter(None, map(shutil.which, PROGRAMS)), None)
 PATIENCE_S = 120.0
 expect.set_options(timeout=PATIENCE_S * 1000)
 PLAIN_CHOOSER = "delete window.showOpenFilePicker"
 """Playwright can answer only the file dialogs of <input>."""
-QUIET = ("--disable-background-networking", "--disable-component-update", "--disable-sync")
-UNWANTED = (
-    "WebUIOmniboxPopup", "WebUIOmniboxAimPopup", "SpareRendererForSitePerProcess",
-    "AimEnabled", "AvoidCorsURLLoaderRestartOnRedirect", "AvoidUnnecessaryBeforeUnloadCheckSync",
-    "DestroyProfileOnBrowserClose", "HttpsFirstBalancedModeAutoEnable", "HttpsUpgrades", "LensOverlay", "MediaRouter",
-    "NetworkTimeServiceQuerying", "OptimizationHints", "PaintHolding", "PreconnectToSearch",
-    "SuppressFullscreenFromUnfocusedView", "ThirdPartyStoragePartitioning",
-)  # fmt: skip
-"""Features of Chromium. Those of the first line cost most of a CPU-second for each window. The others are those that
-Playwright disables, whose list this one replaces."""
-FRUGAL = ("--disable-gpu", "--disable-software-rasterizer", f"--disable-features={','.join(UNWANTED)}")
+FRUGAL = ("--disable-gpu", "--disable-software-rasterizer", "--js-flags=--no-turbofan --no-maglev")
+"""Pages live too briefly for V8's optimising compilers to pay."""
+os.environ.setdefault("NODE_COMPILE_CACHE", str(Path(__file__).with_name("__pycache__")))  # for Playwright
 
 
 @contextmanager
 def browsers(*more: str) -> Iterator[Browser]:
-    """Yield a browser that is closed with the block. `more`: further options of Chromium."""
+    """Yield a browser that is closed with the block, or skip the test. `more`: further options of Chromium."""
+    if not CHROMIUM:
+        pytest.skip("chromium is not installed; `make test-deps` installs it")
     with sync_playwright() as playwright:
-        browser = playwright.chromium.launch(executable_path=CHROMIUM, args=[*QUIET, *FRUGAL, *more])
+        browser = playwright.chromium.launch(executable_path=CHROMIUM, args=[*FRUGAL, *more])
         try:
             yield browser
         finally:
@@ -93,7 +89,7 @@ def violations(page: Page, *rules: str) -> str:
     """Report the problems of accessibility that axe finds; "" if there are none. `rules` limits the check to these."""
     if page.evaluate("typeof axe") == "undefined":
         page.evaluate(AXE_SCRIPT)
-    wanted = {"resultTypes": ["violations"]} | ({"runOnly": list(rules)} if rules else {})
+    wanted = {"reporter": "no-passes"} | ({"runOnly": list(rules)} if rules else {})
     found = AxeResults(page.evaluate("wanted => axe.run(wanted)", wanted))
     return f"{page.url}\n{found.generate_report()}" if found.violations_count else ""
 
