@@ -13,7 +13,7 @@ from playwright.sync_api import Browser, BrowserContext, Page
 
 from tests.support.console.browser import PATIENCE_S, PLAIN_CHOOSER, until
 from tests.support.screens.content import PASSWORD, Content
-from tests.support.screens.scenes import Scene, stay
+from tests.support.screens.scenes import Scene
 from tests.support.waiting import wait_until
 
 SMALLER = (("pngquant", "--force", "--ext", ".png", "256"), ("optipng", "-quiet", "-o5"))
@@ -74,19 +74,23 @@ class Stage:
             page.close()
 
     def tour(self, scenes: Iterable[Scene], *, fresh: bool) -> Iterator[tuple[Scene, Page]]:
-        """Go to one screen after the other. Unless `fresh`, a page also serves for the next screen, if nothing was done
-        on it and it does not show that screen's words already."""
+        """Go to one screen after the other. Unless `fresh`, a page also serves for the next screen, if it can be cleared of
+        dialogs and of that screen's words."""
         with ExitStack() as stack:
             page, who = None, ""
             for scene in scenes:
-                if page and who == scene.who and scene.seen not in page.inner_text("body"):
+                if page and who == scene.who and who and not fresh and self._clear(page, scene):
                     self._go(page, scene)
                 else:
                     stack.close()
                     page, who = stack.enter_context(self.opened(scene)), scene.who
                 yield scene, page
-                if fresh or scene.steps is not stay:
-                    page = None
+
+    def _clear(self, page: Page, scene: Scene) -> bool:
+        page.keyboard.press("Escape")
+        page.goto(f"{self._url}/#/~buckets/no-such-bucket")
+        text = until(page, "There is no bucket")
+        return scene.seen not in text and not page.locator("dialog[open], .viewer").count()
 
     def _go(self, page: Page, scene: Scene) -> None:
         place = scene.place.format(**self._content.drives)
