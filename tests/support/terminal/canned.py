@@ -14,6 +14,7 @@ from textual.pilot import Pilot
 
 from peer.client import Event
 from tests.support.terminal.headless import SKIPPED_S, run_quickly
+from tests.support.waiting import DEADLINE_S
 from tui.app import TopApp
 from tui.state import State
 
@@ -175,7 +176,7 @@ async def tell(app: TopApp, pilot: Pilot[None], *events: Event) -> None:
     screen(app)  # renders every widget
 
 
-async def until(pilot: Pilot[None], holds: Callable[[], bool], deadline_s: float = 20.0) -> None:
+async def until(pilot: Pilot[None], holds: Callable[[], bool], deadline_s: float = DEADLINE_S) -> None:
     """Wait until this holds, while the app's workers run. Raises AssertionError with the screen if it does not."""
     try:
         async with asyncio.timeout(deadline_s):
@@ -188,8 +189,8 @@ async def until(pilot: Pilot[None], holds: Callable[[], bool], deadline_s: float
 
 
 async def finished(app: TopApp) -> None:
-    """Wait until the actions that the user started have ended, for ten seconds at most."""
-    async with asyncio.timeout(10):
+    """Wait until the actions that the user started have ended."""
+    async with asyncio.timeout(DEADLINE_S):
         for worker in [one for one in app.workers if one.name != "events"]:
             await worker.wait()
 

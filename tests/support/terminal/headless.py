@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import selectors
 import time
 from collections.abc import Coroutine
@@ -10,7 +11,9 @@ from typing import Any
 from unittest.mock import patch
 
 from textual._compositor import Compositor
+from textual._wait import SLEEP_IDLE
 from textual.css.stylesheet import Stylesheet
+from textual.widgets._footer import FooterKey
 
 SKIPPED_S = 0.025
 """Textual waits 1/60 s for a frame, and 1/50 s to see whether it is idle. Longer waits take real time, so that the deadlines
@@ -18,25 +21,20 @@ of a real client mean what they say."""
 
 
 class _Skipping(selectors.DefaultSelector):
-    """Where nothing is ready and the next timer is near, moves the clock instead of waiting."""
+    """A clock that counts waiting but not computing, so that a slow machine draws the same frames. Skips short waits."""
 
-    ahead_s = 0.0
+    now_s = 0.0
+    turns = 0
 
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
-        if timeout is None or timeout > SKIPPED_S:
-            return super().select(timeout)
-        if not (ready := super().select(0)):
-            self.ahead_s += timeout
+        self.turns += 1
+        began_s = time.monotonic()
+        is_short = timeout is not None and timeout <= SKIPPED_S
+        if not (ready := super().select(0 if is_short else timeout)):
+            self.now_s += timeout or 1e-6
+        elif not is_short:
+            self.now_s += time.monotonic() - began_s
         return ready
-
-
-class _Loop(asyncio.SelectorEventLoop):
-    def __init__(self) -> None:
-        self._skipping = _Skipping()
-        super().__init__(self._skipping)
-
-    def time(self) -> float:
-        return time.monotonic() + self._skipping.ahead_s
 
 
 _render_update = Compositor.render_update
@@ -60,10 +58,22 @@ def _parsed_once(sheet: Stylesheet, *source: Any, **options: Any) -> Any:
 
 def run_quickly(main: Coroutine[Any, Any, None]) -> None:
     """Like `asyncio.run`. Widgets are rendered only when a test reads the screen."""
+    clock = _Skipping()
+    loop = asyncio.SelectorEventLoop(clock)
     with (
-        asyncio.Runner(loop_factory=_Loop) as runner,
-        patch("textual._time.get_time", runner.get_loop().time),
+        patch.object(loop, "time", lambda: clock.now_s),
+        asyncio.Runner(loop_factory=lambda: loop) as runner,
+        patch("textual._time.get_time", loop.time),
+        patch("textual._wait.monotonic", loop.time),
+        # A pilot's pause ends when the loop turns only for the pilot, however fast the processor is.
+        patch("textual._wait.process_time", lambda: clock.turns * SLEEP_IDLE / 3.5),
+        # Saves styling each key twice more before it takes the footer's value.
+        patch.object(FooterKey.compact, "_default", False),
         patch.object(Compositor, "render_update", _only_screenshots),
         patch.object(Stylesheet, "_parse_rules", _parsed_once),
     ):
-        runner.run(main)
+        gc.disable()  # most of an app's objects live as long as it does
+        try:
+            runner.run(main)
+        finally:
+            gc.enable()
