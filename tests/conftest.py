@@ -19,7 +19,7 @@ from peer.base import failures
 from peer.client import Client
 from tests.support.client.adapter import BlockingAsyncClient
 from tests.support.cluster.world import ClusterWorld
-from tests.support.effort import only
+from tests.support.effort import few, only
 from tests.support.guest.qemu import run_deferred
 from tests.support.network.rpc_world import Run
 
@@ -31,10 +31,10 @@ gc.disable()  # until all tests are imported, which creates many objects but no 
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterWorld]:
     """Three peers that all tests share. No test kills or restarts one, and each uses its own buckets.
 
-    Chunks of 64 KiB make it cheap to create objects with many chunks and with manifests. The ring has the default number of
-    partitions.
+    Chunks of 64 KiB make it cheap to create objects with many chunks and with manifests. The ring has 512 partitions, so
+    that their numbers exceed a byte; the default of 4,096 makes the start three times as costly.
     """
-    options = ["--chunk-size", "64KiB", "--partition-power", "12"]
+    options = ["--chunk-size", "64KiB", "--partition-power", str(few(9, 12))]
     with ClusterWorld(tmp_path_factory.mktemp("cluster"), 3, options=options) as world:
         yield world
 

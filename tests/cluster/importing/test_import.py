@@ -12,7 +12,6 @@ from pathlib import Path
 from typing import Any
 
 import boto3
-import botocore.session
 import pytest
 from botocore.exceptions import ClientError
 from moto.server import ThreadedMotoServer
@@ -35,14 +34,6 @@ def atoll(cluster: ClusterWorld, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
     write_profile("test", [cluster.api_url(peer) for peer in range(3)], *cluster.credentials, True)
     (tmp_path / "keys.json").write_text(json.dumps({"access_key": "AKIAOTHER", "secret_key": "other"}))
     return runner
-
-
-@pytest.fixture(scope="module", autouse=True)
-def one_description_of_s3() -> Iterator[None]:
-    """Let all sessions of boto3 share one loader, as reading the description of S3 takes longer than an import."""
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(botocore.session, "create_loader", functools.cache(botocore.session.create_loader))
-        yield
 
 
 @pytest.fixture(scope="module")
