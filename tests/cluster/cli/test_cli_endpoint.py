@@ -156,6 +156,7 @@ def test_login_does_not_store_a_session_in_the_profile_of_another_cluster(
     assert atoll("ls", "--endpoint", cluster.api_url(1)).code == 0
 
 
+@pytest.mark.alone
 def test_a_frozen_peer_of_the_profile_delays_a_command_only_briefly(atoll: Atoll, one: Listener) -> None:
     """Goal: with --endpoint at another member, the full deadline of a request is not spent on the profile's peer."""
     with socket.create_server(("127.0.0.1", 0)) as frozen:

@@ -118,6 +118,7 @@ def fragments_by_k(disks: list[Path]) -> list[set[int]]:
     return found
 
 
+@pytest.mark.alone
 def test_a_released_cluster_is_upgraded_coded_grown_recoded_and_exported_without_one_machine(
     tmp_path: Path, large_path: Path, record_property: Callable[[str, object], None]
 ) -> None:

@@ -168,6 +168,7 @@ class Responder(threading.Thread):
                     self.answered.set()
 
 
+@pytest.mark.alone
 def test_an_ack_that_arrives_while_the_event_loop_is_blocked_causes_no_suspicion() -> None:
     """Goal: an answer that arrived while the event loop was blocked still counts after its deadline, whichever callback runs
     first."""

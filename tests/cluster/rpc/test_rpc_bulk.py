@@ -273,6 +273,7 @@ def test_progress_is_reported_while_bytes_move(run: Run, monkeypatch: pytest.Mon
     run(main())
 
 
+@pytest.mark.alone
 def test_a_slow_transfer_succeeds_while_its_bytes_move(monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal (BULK-4): a slow transfer succeeds although it takes longer than `silence_s`, as its bytes keep moving. So does
     one that waits behind it. If the receiver stops reading, both fail."""

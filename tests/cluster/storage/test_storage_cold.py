@@ -247,6 +247,7 @@ def test_three_peers_stay_healthy_while_a_client_lists_a_cold_bucket(tmp_path: P
 
 
 @pytest.mark.slow
+@pytest.mark.alone
 def test_a_disk_whose_commits_queue_behind_reads_is_not_slow(tmp_path: Path) -> None:
     objects = 200_000
     with filled(tmp_path, 1, objects) as (world, (disk,)), ThreadPoolExecutor(64) as clients:

@@ -67,6 +67,19 @@ def cluster() -> Iterator[FakeCluster]:
         yield fake
 
 
+@pytest.fixture(autouse=True)
+def no_collection_before_each_round(monkeypatch: pytest.MonkeyPatch) -> None:
+    """With the heap of a worker of pytest, it takes longer than the round."""
+    monkeypatch.setattr("gc.collect", lambda *_: 0)
+
+
+def limited(source: Get | List, requests: int) -> Get | List:
+    """Make an endless source end after so many requests."""
+    endless, left = source.next, iter(range(requests, 0, -1))
+    source.next = lambda endpoint: endless(endpoint) if next(left, 0) else None
+    return source
+
+
 def heads(bucket: str = "bench") -> Heads:
     return Heads(bucket, ACCESS_KEY, SECRET_KEY)
 
@@ -443,7 +456,7 @@ def test_wrong_bytes_and_refusals_are_errors(cluster: FakeCluster) -> None:
         await Load(10).run([Put(aim.heads, bodies, iter(["x"]), 100)], [[aim.under_load[1]]], None)
         cluster.peers[0].plan("flip", "503", "drop")
         source = Get(aim.heads, bodies, ["x"], 100, verify=True)
-        return await Load(10).run([source], [[aim.under_load[0]]], 0.6)
+        return await Load(10).run([limited(source, 10)], [[aim.under_load[0]]], None)
 
     cluster.peers[0].faults.clear()
     one = asyncio.run(story())
@@ -461,14 +474,16 @@ def test_a_listing_is_read_to_its_last_page_and_a_wrong_key_count_is_an_error(cl
         await aim.make_bucket()
         shared = iter(names)
         await Load(10).run([Put(aim.heads, bodies, shared, 1)], aim.spread(1), None)
-        return await Load(10).run([List(aim.heads, "list/", 10, total, verify=verify)], aim.spread(1), 0.15)
+        source = List(aim.heads, "list/", 10, total, verify=verify)
+        return await Load(10).run([limited(source, 6)], aim.spread(1), None)
 
     for verify in (False, True):
         right = asyncio.run(story(25, verify))
-        assert not right.errors and right.ops >= 3 and right.units >= 25
+        assert not right.errors and (right.ops, right.units) == (6, 50)
     assert asyncio.run(story(26, False)).errors["wrong number of keys"] > 0
 
 
+@pytest.mark.alone
 def test_a_request_to_a_silent_peer_ends_at_its_deadline() -> None:
     """Goal: a request to a peer that never answers ends at its deadline, and the run goes on."""
     with silent_server() as port:

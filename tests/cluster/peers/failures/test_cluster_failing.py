@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import time
 from pathlib import Path
 
 from tests import ROOT
 from tests.support.cluster.world import ClusterWorld
+from tests.support.waiting import wait_until
 
 BROKEN = f"""
 import sys
@@ -36,9 +36,8 @@ def test_internal_errors_are_logged_only_by_their_peer_and_shown_in_status(tmp_p
             client.create_bucket("bucket")
             for number in range(WRITES):
                 client.put("bucket", f"key-{number}", b"value")
-        until_s = time.monotonic() + DEADLINE_S
-        while "software_failing" not in (told := world.atoll("status").stdout):
-            assert time.monotonic() < until_s, told
+        wait_until(lambda: "software_failing" in world.atoll("status").stdout, "status warns", DEADLINE_S)
+        told = world.atoll("status").stdout
         assert "peer-3: its software fails: TypeError at peer/replication/registers/acceptor.py:" in told
         metrics = world.call("GET", "/metrics", peer=2).body.decode()
         assert float(metrics.partition("\natoll_software_failures_total ")[2].partition("\n")[0]) >= WRITES

@@ -163,6 +163,7 @@ def test_a_stopping_server_reads_the_rest_of_a_request_body() -> None:
     asyncio.run(asyncio.wait_for(scenario(), WAIT_S))
 
 
+@pytest.mark.alone
 def test_a_stalled_download_is_cut_off_after_one_drain_time_not_two() -> None:
     """Goal: a slow download is cut off after the drain time, and not after twice that time."""
 
