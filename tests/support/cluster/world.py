@@ -124,7 +124,8 @@ class ClusterWorld:
     # --- life
 
     def start_all(self) -> None:
-        """Found the cluster, let the others join, and wait until all are ready."""
+        """Found the cluster, let the others join, and wait until all are ready and the ring is final. Before that, the
+        loss of one peer of three can leave the former ring of two without a majority."""
         self.start(0)
         self.wait_ready(0)
         others = range(1, self.layout.peers)
@@ -133,6 +134,7 @@ class ClusterWorld:
         for index in others:
             self.wait_ready(index)
         self.wait_all_alive()
+        self._wait_until(self._all_final, READY_S, "the joins are complete")
 
     def start(self, index: int, *more: str) -> None:
         """Start a peer, which founds, joins or restarts, with further options `more`. Returns at once; see `wait_ready`."""
@@ -412,6 +414,10 @@ class ClusterWorld:
             if len(nodes) < self.layout.peers or any(node["state"] != "alive" for node in nodes):
                 return False
         return True
+
+    def _all_final(self) -> bool:
+        rings = (self.json_of("/v1/cluster/ring", peer=index) for index in range(self.layout.peers))
+        return all(ring["epoch"]["kind"] == "final" for ring in rings)
 
     def _wait_until(self, holds: Callable[[], bool], deadline_s: float, what: str, index: int = 0) -> None:
         """Wait for a condition. Raises DevError with the last lines of the log of peer `index` if it does not hold in
