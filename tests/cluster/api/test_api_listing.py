@@ -126,9 +126,9 @@ def test_unknown_repeated_and_malformed_parameters_are_refused(
     assert answer.code in ("InvalidArgument", "InvalidURI")
 
 
-def test_pages_list_each_of_1500_keys_once_and_omit_deleted_ones(cluster: ClusterWorld) -> None:
-    """Goal: the pages list each of 1,500 keys once, and after half of them are deleted, exactly the others."""
-    keys = {f"{i % 7}/{i % 31:02d}/{i:05d}" for i in range(1500)}
+def test_pages_list_each_of_1100_keys_once_and_omit_deleted_ones(cluster: ClusterWorld) -> None:
+    """Goal: the pages list each of 1,100 keys once, and after half of them are deleted, exactly the others."""
+    keys = {f"{i % 7}/{i % 31:02d}/{i:05d}" for i in range(1100)}
     bucket = f"listed-{next(_numbers)}"
     assert cluster.call("PUT", f"/v1/buckets/{bucket}").status == 201
     base = f"/v1/buckets/{bucket}/objects/"

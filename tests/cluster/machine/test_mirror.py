@@ -56,8 +56,8 @@ class Nas:
         self.goes_on()
 
     def goes_on(self) -> None:
+        self.working[0].wait_for(5, *self.working)
         for one in self.working:
-            one.wait_for(5)
             assert one.failure is None, f"{one.failure!r}"
 
     def check(self) -> None:
