@@ -14,6 +14,7 @@ from typing import Any
 
 import pytest
 
+from tests import ROOT
 from tests.support.cluster import forked
 from tools.dev.layout import peer_environment
 
@@ -93,12 +94,14 @@ def test_settings_that_python_reads_at_its_start_take_effect() -> None:
     assert json.loads(told.stdout)["warnings"] == ["error"]
 
 
-def test_copied_peers_get_their_own_settings_of_python_and_those_of_env() -> None:
+def test_copied_peers_obey_env_and_the_latest_sitecustomize(tmp_path: Path) -> None:
     launcher = [sys.executable, "-I", "-S", forked.LAUNCHER, str(os.getpid())]
-    env = ["/usr/bin/env", "-u", "ATOLL_SMTP", "PYTHONWARNINGS=error"]
+    env = ["/usr/bin/env", "-u", "ATOLL_SMTP", f"PYTHONPATH={ROOT}:{tmp_path}"]
     words = [*launcher, *env, sys.executable, "-m", "tests.cluster.tools.test_forked"]
-    told = json.loads(forked.run(words, env=peer_environment(), capture_output=True).stdout)
-    assert told["warnings"] == ["error"] and "ATOLL_SMTP" not in told["environment"]
+    for mark in ("first", "second"):
+        (tmp_path / "sitecustomize.py").write_text(f"import sys; sys.warnoptions.append({mark!r})")
+        told = json.loads(forked.run(words, env=peer_environment(), capture_output=True).stdout)
+        assert told["warnings"] == [mark] and "ATOLL_SMTP" not in told["environment"]
 
 
 def test_a_missing_working_directory_raises_file_not_found(tmp_path: Path) -> None:

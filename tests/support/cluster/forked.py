@@ -35,6 +35,7 @@ import threading
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from importlib import import_module
+from pathlib import Path
 from typing import Any
 
 if __name__ != "__main__":  # which may find an earlier version of Atoll
@@ -159,7 +160,7 @@ class Originals:
     def copy(self, wanted: dict[str, Any], streams: list[int]) -> int:
         """Create a copy that is a child of this process; return its pid."""
         with self._lock:
-            settings = _read_at_start(wanted["environment"])
+            settings = _read_at_start(wanted["environment"]) | _files_at_start(wanted["environment"])
             original = self._running.pop(settings, None) or self._start(wanted["environment"])
             door, _ = self._running[settings] = original
             self._keep(MAX_ORIGINALS)
@@ -196,6 +197,16 @@ ORIGINALS = Originals()
 
 def _read_at_start(environment: Mapping[str, str]) -> frozenset[tuple[str, str]]:
     return frozenset(item for item in environment.items() if item[0].startswith(READ_AT_START))
+
+
+def _files_at_start(environment: Mapping[str, str]) -> set[tuple[Path, int]]:
+    """When a preloaded library, a sitecustomize and the files beside it were written. Tests change them between starts,
+    and pytest gives the path of one test's folder to the next."""
+    files = [Path(name) for name in environment.get("LD_PRELOAD", "").split()]
+    for folder in map(Path, environment.get("PYTHONPATH", "").split(os.pathsep)):
+        if (folder / "sitecustomize.py").exists():
+            files += folder.iterdir()
+    return {(file, file.stat().st_mtime_ns) for file in files if file.is_file()}
 
 
 # --- the process that is copied

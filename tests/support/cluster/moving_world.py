@@ -33,11 +33,11 @@ class MovingWorld(ClusterWorld):
     """Peer `n` is at the address `hosts[n]`. All peers use the same ports."""
 
     def __init__(self, directory: Path, **more: Any) -> None:
-        directory.mkdir(parents=True, exist_ok=True)
-        (directory / "sitecustomize.py").write_text(HOOK)
+        (hook := directory / "hook").mkdir(parents=True, exist_ok=True)
+        (hook / "sitecustomize.py").write_text(HOOK)
         self._names = directory / "hosts.json"
         self._names.write_text("{}")
-        path = os.pathsep.join((peer_environment()["PYTHONPATH"], str(directory)))
+        path = os.pathsep.join((peer_environment()["PYTHONPATH"], str(hook)))
         self._hooked = {"TEST_HOSTS": str(self._names), "PYTHONPATH": path}
         super().__init__(directory, **more)
         self.hosts = [f"127.0.0.{11 + peer}" for peer in range(self.layout.peers)]
