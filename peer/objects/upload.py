@@ -64,6 +64,14 @@ class Body(Protocol):
         requests wait for buffers."""
 
 
+class EmptyBody:
+    async def read(self, *, few: bool = False) -> bytes:
+        return b""
+
+    def holds_buffer(self, yes: bool) -> None:
+        pass
+
+
 @dataclass(frozen=True, slots=True)
 class Sealed:
     """What a surface adds once the body has ended: an ETag to use instead of Atoll's own, and checksums to store."""

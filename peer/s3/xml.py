@@ -75,9 +75,7 @@ def element(name: str, *content: str | int | bool | None, attributes: Mapping[st
 
 
 def _text(one: str | int | bool) -> str:
-    """A value as XML content. Text is escaped unless it is `Xml`; a boolean becomes `true` or `false`."""
-    if isinstance(one, Xml):
-        return one
+    """A value that is not `Xml` as XML content. Text is escaped; a boolean becomes `true` or `false`."""
     if isinstance(one, str):
         return escaped(one)
     return str(one).lower()  # true and false

@@ -31,6 +31,7 @@ from peer.objects.heads import Attributes, Head
 from peer.objects.listing import Listing, list_objects
 from peer.objects.names import check_key
 from peer.objects.store import ObjectPut
+from peer.objects.upload import EmptyBody
 
 DEADLINE_S: Final = 240.0
 """Below the five minutes after which rclone and proxies give up."""
@@ -40,17 +41,9 @@ DELETIONS_AT_ONCE, COPIES_AT_ONCE = 32, 8
 VACANT: Final = Conditions(if_none_match=frozenset("*"))
 
 
-class _Empty:
-    async def read(self, *, few: bool = False) -> bytes:
-        return b""
-
-    def holds_buffer(self, yes: bool) -> None:
-        pass
-
-
 async def store_empty(permit: Permit, attributes: Attributes, conditions: Conditions | None = VACANT) -> None:
     put = ObjectPut(attributes, 0, permit.guard(conditions))
-    await permit.objects.write(permit.ask.bucket, permit.ask.key, _Empty(), put)
+    await permit.objects.write(permit.ask.bucket, permit.ask.key, EmptyBody(), put)
 
 
 async def create(call: Call, folder: Place, conditions: Conditions | None = VACANT) -> None:

@@ -36,6 +36,7 @@ from peer.objects.heads import Attributes
 from peer.objects.listing import list_objects
 from peer.objects.names import check_key
 from peer.objects.store import DeleteMarker, ObjectPut
+from peer.objects.upload import EmptyBody
 
 NAME_BYTES: Final = 240
 """With the addition, a name fits into the 255 bytes of file systems."""
@@ -67,16 +68,8 @@ async def keep_folder(permit: Permit, link: Link) -> None:
     """Store the object that stands for the link's folder: a link can follow a rename only with an object (GUEST-5)."""
     with suppress(AtollError):  # it is there; or else the link works without it
         await permit.objects.write(
-            link.bucket, link.key, _Nothing(), ObjectPut(Attributes(DEFAULT_TYPE), 0, _NEW)
+            link.bucket, link.key, EmptyBody(), ObjectPut(Attributes(DEFAULT_TYPE), 0, _NEW)
         )
-
-
-class _Nothing:
-    async def read(self, *, few: bool = False) -> bytes:
-        return b""
-
-    def holds_buffer(self, yes: bool) -> None:
-        pass
 
 
 class Arrival:
