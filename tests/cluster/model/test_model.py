@@ -47,7 +47,7 @@ def test_every_step_is_in_a_story():
     assert {line.split()[0] for story in (*STORIES.values(), ON_THREE_PEERS) for line in story} == set(STEPS)
 
 
-@pytest.mark.parametrize("seed", only([4], [seed for seed in range(30) if seed != 4]))
+@pytest.mark.parametrize("seed", only(range(6), range(6, 30)))
 def test_a_fixed_seed(model, seed):
     """Goal: the first six together have every feature that is not costly."""
     model.explore(seed, [name for name in FEATURES if name not in COSTLY][seed::6] if seed < 6 else ())
