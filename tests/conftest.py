@@ -86,30 +86,20 @@ def nothing_has_failed() -> None:
     failures.FAILURES._refusals.clear()
 
 
-SHARED = ("ring_churn", "sim_objects", "sim_world")
-"""Files whose tests may run on different workers. All tests of another file run on one worker, as they share fixtures."""
-LONG = (
-    "sim_objects", "sim_world", "cluster_amnesia", "cluster_removal", "console", "screens", "cluster_ring",
-    "cluster_eviction", "cluster_ailing", "cluster_upgrade", "tui_ring", "ring_churn", "cluster_tls", "cluster_stop",
-    "cluster_scrub", "tui_objects", "cluster_kills", "cluster_refusals", "cluster_encryption", "console_lab",
-    "api_events", "console_rooms", "cluster_stalls", "bench", "import_faults", "import", "tui_app", "console_uploads",
-    "cluster_memory", "cluster_full", "tui_repair", "tui_actions", "cluster_long_away", "tui_dialog", "ring_placement",
-)  # fmt: skip
-"""The files that take longest, the worst first. They begin first, so that no worker still has one when the others are
-done."""
-
-
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    places = {f"test_{name}.py": place for place, name in enumerate(LONG)}
-    items.sort(key=lambda item: places.get(item.path.name, len(LONG)))
+    """Run each file on one worker, as its tests share fixtures. Files that use the shared cluster come last, because it
+    takes CPU time even while idle."""
+    last = {item.path for item in items if "cluster" in item.fixturenames and item.get_closest_marker("rest")}
+    items.sort(key=lambda item: item.path in last)
     for item in items:
-        if item.path.stem.removeprefix("test_") not in SHARED:
+        if item.path.parent.name != "sim":
             item.add_marker(pytest.mark.xdist_group(item.path.stem))
 
 
 def pytest_collection_finish() -> None:
     """Enable garbage collection, but exclude all objects that the imports created: checking them takes a quarter of a
     second."""
+    gc.set_threshold(20_000)  # simulations create millions of objects that live briefly
     gc.enable()
     gc.collect()
     gc.freeze()

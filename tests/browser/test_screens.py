@@ -24,7 +24,7 @@ def test_axe_finds_no_accessibility_problem_on_the_screens_of_a_healthy_cluster(
     cluster: ClusterWorld,
 ) -> None:
     """Goal: axe finds nothing wrong on any screen, except that costly scenes and those with a peer down are left out. The
-    dark theme is checked for contrast alone, because it differs only in its colours. `make test` leaves out
+    dark theme is checked for contrast alone, because it differs only in its colours. CI leaves out
     CHECKED_ELSEWHERE, and checks the dark theme only on DARK."""
     content = fill(cluster, "-screens", small=True)
     cheap = (scene for scene in SCENES if not scene.costly and not scene.down)

@@ -19,6 +19,7 @@ from peer.status.standing import DISK_CODES
 from tests import ROOT
 from tests.support.documents import anchors, every_option, fences, health_codes, parse, prose
 from tests.support.sources import assert_none, sources
+from tests.support.targets import QUICK
 from tools.clikit import exits
 
 DOCUMENTS = [
@@ -204,7 +205,7 @@ def test_named_tests_exist() -> None:
     assert_none(name for name in named if not fnmatch.filter(sources("tests"), f"*/{name}.py"))
 
 
-def test_each_guarantee_names_a_test() -> None:
+def test_each_guarantee_names_a_test_of_make_test() -> None:
     """Goal: the README and the table agree. The next test finds the named functions."""
     promises, table = (
         (ROOT / page).read_text().partition("\n## Guarantees\n")[2].partition("\n## ")[0]
@@ -212,6 +213,9 @@ def test_each_guarantee_names_a_test() -> None:
     )
     tested = re.findall(r"^\| ([^|]+) \| `test_\w+\.py::test_\w+` \|", table, re.MULTILINE)
     assert tested and set(tested) == set(re.findall(r"^- \*\*(.+?)\.?\*\*", promises, re.MULTILINE))
+    paths = {path.rpartition("/")[2]: path for path in sources("tests")}
+    tests = [paths[file] + name for file, name in re.findall(r"`(test_\w+\.py)(::\w+)`", table)]
+    assert_none(test for test in tests if not QUICK.match(test))
 
 
 def test_the_test_functions_that_a_page_names_exist() -> None:

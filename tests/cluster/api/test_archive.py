@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import io
 import re
-import shutil
 import subprocess
 import unicodedata
 import zipfile
@@ -90,8 +89,7 @@ def test_other_programs_read_an_archive(tmp_path: Path) -> None:
         assert "a (2)\r\n    was “a”" in told and "“../up”" in told and "päper" not in told
         assert found.infolist()[0].date_time[0] == 2026
     (tmp_path / "a.zip").write_bytes(whole)
-    if shutil.which("unzip"):
-        subprocess.run(["unzip", "-tq", tmp_path / "a.zip"], check=True, capture_output=True)
+    subprocess.run(["unzip", "-tq", tmp_path / "a.zip"], check=True, capture_output=True)
 
 
 @pytest.mark.slow
@@ -122,5 +120,4 @@ def test_file_sizes_and_offsets_can_exceed_4_gib(tmp_path: Path) -> None:
     with zipfile.ZipFile(path) as found:
         assert [one.file_size for one in found.infolist()] == [size, 3]
         assert found.read("small") == b"abc"
-    if shutil.which("unzip"):
-        subprocess.run(["unzip", "-tq", path], check=True, capture_output=True)
+    subprocess.run(["unzip", "-tq", path], check=True, capture_output=True)

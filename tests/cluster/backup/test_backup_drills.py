@@ -36,7 +36,7 @@ from tests.support.s3.comparison import Account
 
 
 def targets(usual: str) -> Any:
-    """Run a test with each kind of target; in `make test` with `usual` alone, and with short periods."""
+    """Run a test with each kind of target; in CI with `usual` alone, and with short periods."""
     marks = dict.fromkeys(("folder", "atoll"), pytest.mark.slow)
     marks |= dict.fromkeys(("minio", "garage", "seaweedfs"), pytest.mark.outside)
     cases = [
@@ -81,7 +81,7 @@ def test_a_lost_cluster_is_restored_up_to_the_claimed_time(
             claimed = claim_of(old)
             old.kill_all()
     assert claimed is not None and not old.place(0).directory.exists()
-    if "://" in target.address and shutil.which("rclone") and shutil.which("age"):
+    if "://" in target.address:
         assert fetch_by_the_manual(target) == b"third"
 
     with site(tmp_path / "new", brisk=brisk) as new:

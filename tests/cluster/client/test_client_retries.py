@@ -110,7 +110,7 @@ def _stage(request: pytest.FixtureRequest, kind: Any, world: ClusterWorld, relay
 
 @pytest.fixture(params=only([Client], [BlockingAsyncClient]), ids=["blocking", "async"])
 def kind(request: pytest.FixtureRequest) -> Any:
-    """Both clients run the same operations, so `make test` has only a few tests of the asynchronous one (BOTH)."""
+    """Both clients run the same operations, so CI has only a few tests of the asynchronous one (BOTH)."""
     return request.param
 
 

@@ -209,12 +209,11 @@ def test_who_deleted_and_why_not(scene):
     scene.line(item=True, key="spared", status=400)
     scene.send("POST", "/v1/buckets/missing/delete", {"objects": [{"key": "x"}]}, ROOT)
     scene.line(item=True, bucket="missing", key="x", status=404)
-    if shutil.which("jq"):
-        who, why = (
-            subprocess.check_output(["jq", "-c", program], input=scene.text(), text=True)
-            for program in re.findall(r"jq -c '(.*)' access.log", MANUAL)
-        )
-        assert who.count("\n") == 2 and "/move" in who and "statement 1" in why
+    who, why = (
+        subprocess.check_output(["jq", "-c", program], input=scene.text(), text=True)
+        for program in re.findall(r"jq -c '(.*)' access.log", MANUAL)
+    )
+    assert who.count("\n") == 2 and "/move" in who and "statement 1" in why
 
 
 def test_a_lock_is_named_with_its_version(scene):

@@ -8,6 +8,7 @@ from __future__ import annotations
 import ast
 import os
 import random
+import shutil
 import signal
 import subprocess
 import sys
@@ -21,7 +22,7 @@ from pathlib import Path
 from tests import ROOT
 from tests.support.power.coverage import RESULTS, Recorded, probes_of, tests_of
 from tests.support.power.mutations import Mutation, mutations
-from tests.support.power.probes import Probe, sources, store
+from tests.support.power.probes import PACKAGES, Probe, sources, store
 
 CRITICAL = (
     "peer/access/",
@@ -117,7 +118,12 @@ def main(seed: int, *numbers: int) -> None:
     def judge(number: int) -> str:
         path, mutation = drawn[number]
         tests = covering(path, mutation.statement, probes, recorded)
-        result = verdict(path, mutation, tests, Path(caches, threading.current_thread().name))
+        cache = Path(caches, threading.current_thread().name)
+        if not cache.exists():  # compiling the libraries would use up the mutant's time
+            shutil.copytree(RESULTS / "bytecode", cache)
+            for package in PACKAGES:
+                shutil.rmtree(f"{cache}{ROOT / package}")
+        result = verdict(path, mutation, tests, cache)
         print(f"{number:2} {path}:{mutation}\n   {result}", flush=True)
         return result.partition(":")[0]
 

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from importlib.machinery import SourceFileLoader
 from importlib.util import cache_from_source
+from itertools import zip_longest
 from pathlib import Path
 from unittest.mock import patch
 
@@ -55,11 +56,11 @@ def add_probes(path: str, tree: ast.Module, probes: list[Probe]) -> None:
 
     def probed(body: list[ast.stmt], owner: ast.AST, kind: str) -> list[ast.stmt]:
         result = [hit(body[0] if body else owner, kind)]
-        for statement in body:
+        for statement, following in zip_longest(body, body[1:]):
             probes[-1].statements.append(statement.lineno)
             result.append(statement)
-            if descend(statement) and statement is not body[-1]:
-                result.append(hit(statement, "block"))
+            if descend(statement) and following:
+                result.append(hit(following, "block"))
         return result
 
     def hit(place: ast.AST, kind: str) -> ast.stmt:
