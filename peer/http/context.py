@@ -161,9 +161,9 @@ class Call(Generic[ContextT_co]):
         """The client's network, and the first 200 characters of its User-Agent."""
         return Origin(network_of(self.request.remote), self.request.headers.get("User-Agent", "")[:200])
 
-    def argument(self, name: str) -> str:
-        """Return a query parameter; "" if it is missing."""
-        return self.query.get(name, "")
+    def argument(self, name: str, default: str = "") -> str:
+        """Return a query parameter; `default` if it is missing."""
+        return self.query.get(name, default)
 
     def only(self, *names: str) -> None:
         """Raises Invalid if the query has a parameter other than these."""

@@ -91,10 +91,7 @@ class BulkService:
         except ProtocolError as error:
             FAILURES.refused(sender, error)
             return Failed(error.code, str(error)), None
-        return (
-            Failed("NotImplemented", f"bulk operation {kind!r} is not implemented by this version"),
-            None,
-        )
+        return Failed("NotImplemented", f"bulk operation {kind!r} is not implemented by this version"), None
 
     @contextlib.contextmanager
     def lend(self, sender: str, header: list[Any]) -> Iterator[Lent]:

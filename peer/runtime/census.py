@@ -155,4 +155,4 @@ class Census:
             if self._lost <= 10:
                 log.error("the bytes of %s are gone: %s", described(key[2:]), why)
         if why is not None or state != LIVE:
-            store.damage.note_marked()
+            store.damage.found_damaged()

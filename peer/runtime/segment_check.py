@@ -74,10 +74,10 @@ async def _compare(parts: Assembly, adopting: bool) -> bool:
 
     def named() -> Iterator[tuple[bytes, Extent]]:
         """Yield the chunks that rows name, those marked as lost included, and note the latter in `before`. Calls
-        `note_marked` for each lost or quarantined chunk. Damaged rows are skipped."""
+        `found_damaged` for each lost or quarantined chunk. Damaged rows are skipped."""
         for store in stores:
             for name, extent in named_extents(
-                rows, store.damage.note_marked, lambda name: before.update({name: None}), [store.tables]
+                rows, store.damage.found_damaged, lambda name: before.update({name: None}), [store.tables]
             ):
                 if name in before:
                     before[name] = extent

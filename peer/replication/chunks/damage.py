@@ -103,7 +103,7 @@ class Damage:
 
         return self._rows.commit([self._row(key, LIVE, extent)], committed)
 
-    def note_marked(self) -> None:
+    def found_damaged(self) -> None:
         """Count a chunk that is marked as lost or quarantined. Called at the start, for each such row."""
         self._index.damaged += 1
 

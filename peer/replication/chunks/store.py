@@ -145,7 +145,7 @@ class ChunkStore(ChunkIndex):
     # The earlier names of the methods of `damage`.
     quarantine, rewrite, adopt, lost, found_again, found_damaged = (
         property(attrgetter(f"damage.{name}"))
-        for name in ("quarantine", "rewrite", "adopt", "lost", "found_again", "note_marked")
+        for name in ("quarantine", "rewrite", "adopt", "lost", "found_again", "found_damaged")
     )
 
     def of(self, name: bytes) -> ChunkStore:
