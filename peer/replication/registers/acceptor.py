@@ -172,7 +172,8 @@ class Acceptor:
             entry.promised = ballot
         else:
             weight = self._weight(key, accepted)
-            self.promises.remember(key, Entry(ballot, accepted.ballot, accepted.side_id, weight))
+            held = NONE if key in self._purging else accepted.ballot  # the entry outlives the tombstone
+            self.promises.remember(key, Entry(ballot, held, accepted.side_id, weight))
         full = self._now() < self._full_until_s or not self._rows.roomy
         reply(messages.PrepareOk(accepted.ballot, accepted.value, side, full, self.floors.floor(key)))
 

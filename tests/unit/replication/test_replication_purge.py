@@ -24,7 +24,7 @@ from ring.changes import drained
 from ring.epoch import Epoch
 from tests.support.replication.owner import Owner
 from tests.support.replication.purging import purging, rows_of
-from tests.support.replication.world import KEY, SPACE, Peer, World, error_of, simulate
+from tests.support.replication.world import KEY, SPACE, Peer, World, ballot_at, error_of, simulate
 from tests.support.waiting import until
 from tools.lab.sim.control import answering
 from tools.lab.sim.objects.controls import OBJECT_CONTROLS
@@ -67,6 +67,27 @@ def test_a_purge_removes_tombstones_keeps_other_rows_and_leaves_equal_digests() 
         await until(lambda: rows_of(*peers) == 3, 300)
 
     simulate(scenario)
+
+
+@pytest.mark.parametrize("prepared", [False, True])
+def test_a_write_during_the_purge_of_its_key_replaces_no_row(prepared: bool) -> None:
+    """Goal (DIGEST-1): the purge takes the tombstone out of the digest, so the write must not do that again."""
+    owner = Owner()
+    old, new = ballot_at(1), ballot_at(2**60)
+
+    async def scenario() -> None:
+        await owner.accept(old, None)
+        owner.crash()  # now the tombstone is only on the disk
+        await owner.prepare(new, SPACE.row_key(b"other"))  # so that the next prepare needs no commit
+        commits: list[tuple[bytes, bytes | None, bytes]] = []
+        owner.acceptor.on_commit = lambda *commit: commits.append(commit)
+        assert owner.acceptor.purge(partition_in(KEY), old, [(KEY, old)], lambda _: None) == 1
+        if prepared:
+            assert (await owner.prepare(new))[0] == OK
+        await owner.accept(new, b"value")
+        assert commits == [(KEY, None, new)]
+
+    owner.run(scenario())
 
 
 def test_a_hint_replayed_after_the_purge_changes_nothing() -> None:
