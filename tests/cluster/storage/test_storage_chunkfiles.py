@@ -451,6 +451,22 @@ def test_a_creation_that_fails_despite_room_does_not_make_the_peer_full(
     store(files, 1000)
 
 
+@pytest.mark.parametrize("number", [errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EIO])
+def test_a_read_that_lacks_descriptors_or_memory_reports_no_damage(
+    opened: Opener, monkeypatch: pytest.MonkeyPatch, number: int
+) -> None:
+    """Goal: only an error of the disk is Corrupt, for which the caller quarantines the chunk."""
+    files = opened()
+    name, extent = store(files, 1000)
+
+    def refuse(*_: object) -> None:
+        raise OSError(number, os.strerror(number))
+
+    monkeypatch.setattr(files._files, "readable", refuse)
+    with pytest.raises(Corrupt if number == errno.EIO else Unavailable):
+        files.read(extent, name, Buffer(256 * KIB))
+
+
 def test_on_a_full_tmpfs_appends_raise_full_and_deletions_make_room(tmp_path: Path) -> None:
     """On a small full tmpfs appends raise Full, all acknowledged chunks can be read, and deletions make room."""
     with small_tmpfs(tmp_path, "4m") as mount:

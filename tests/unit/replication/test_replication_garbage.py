@@ -258,6 +258,24 @@ def test_a_reference_whose_commit_is_pending_keeps_the_chunk() -> None:
     simulate_stores(scenario)
 
 
+def test_a_chunk_stays_if_other_owners_have_a_reference_that_cannot_be_copied() -> None:
+    """Goal (GARBAGE-2): this owner lacks the reference, and the others' rows of it are damaged."""
+
+    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+        orphans = collected(a, b, c, walks=False)[0].garbage.orphans
+        name = await a.put(SMALL)
+        await until(lambda: all(store.holds(name) for store in (a, b, c)))
+        key = chunk_key(name, POWER)
+        a.chunks.store.drop([key + b"attempt1"], lambda _: None)
+        await until(lambda: not a.references(name))
+        for store in (b, c):
+            rot(store.peer.disk, "refs", key + b"attempt1")
+        orphans.add(key, 0.0)
+        assert await orphans.step() == (1, 0) and a.holds(name)
+
+    simulate_stores(scenario)
+
+
 def test_a_returning_owner_does_not_restore_dropped_references() -> None:
     """Goal: references that were dropped while an owner was away are not copied from it when it returns. It drops
     them, too."""

@@ -293,6 +293,25 @@ def test_a_crash_of_one_peer_brings_a_walk_on_all_and_a_stop_does_not(clean: boo
     simulate(scenario)
 
 
+@pytest.mark.parametrize("delivered", [True, False])
+def test_a_stop_brings_a_walk_only_if_a_report_is_on_its_way(delivered: bool) -> None:
+    """Goal (LAPSE-2): the next process would not send that report again."""
+
+    async def scenario(cluster: Cluster) -> None:
+        await cluster.put(b"key", b"some bytes")
+        await cluster.put(b"kept", b"other bytes")
+        await cluster.rests()
+        walked = cluster.walked()
+        with cluster.world.late(1.0, DROP) as reports:
+            await cluster.objects.delete("plain", b"key")
+            await until(lambda: cluster.rows("chunks") == 3 if delivered else reports.hits > 0, 60)
+            cluster.peers[0].garbage.summary()
+        await asyncio.sleep(2 * HOUR_S)
+        assert (cluster.walked() == walked) is delivered
+
+    simulate(scenario)
+
+
 @pytest.mark.parametrize("room", [0, 1000], ids=["overflowing", "noted"])
 def test_changes_are_dealt_with_whether_or_not_they_can_be_noted(
     room: int, monkeypatch: pytest.MonkeyPatch

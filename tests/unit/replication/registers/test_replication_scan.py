@@ -8,7 +8,7 @@ from dataclasses import replace
 from itertools import islice
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from peer.errors import Unavailable
@@ -437,6 +437,7 @@ async def hold(peer: Peer, rows: dict[bytes, bytes]) -> None:
     st.integers(1, 40),
     st.integers(1, 250),
 )
+@example(sizes=[None] * 100, limit=10, walk=30)
 @settings(deadline=None, max_examples=examples(60))
 def test_answers_with_rows_and_with_digests_cover_the_same_range(
     sizes: list[int | None], limit: int, walk: int
