@@ -115,12 +115,14 @@ class Cluster:
         return [{name: dict(rows) for name, rows in peer.disk.tables.items()} for peer in self.world.peers]
 
 
-def in_cluster(number: int, scenario: Callable[[Cluster], Awaitable[T]], *, master: bool = True) -> T:
+def in_cluster(
+    number: int, scenario: Callable[[Cluster], Awaitable[T]], *, master: bool = True, generation: int = 0
+) -> T:
     results = []
 
     async def run(world: World, *stores: Store) -> None:
         epoch = ring_of(*(peer.member for peer in world.peers))
-        epoch = replace(epoch, format_level=READS, cluster_id=f"{number:02x}" * 16)
+        epoch = replace(epoch, format_level=READS, cluster_id=f"{number:02x}" * 16, generation=generation)
         await asyncio.gather(*(peer.start(epoch) for peer in world.peers))
         await asyncio.sleep(100 * number)
         results.append(await scenario(Cluster(world, stores[0], number, master)))

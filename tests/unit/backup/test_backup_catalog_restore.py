@@ -260,6 +260,20 @@ def test_before_its_objects_a_bucket_only_protects_them() -> None:
     in_cluster(NEW, scenario)
 
 
+def test_a_restore_of_another_time_does_not_open_a_bucket_that_a_restore_of_everything_has_closed() -> None:
+    """Goal: BACKUP-7."""
+    bucket = one_bucket("paused")
+
+    async def scenario(it: Cluster) -> None:
+        await it.step("begin", **NOTE)
+        await it.step("bucket", bucket, everything=True, close=True, **NOTE)
+        for note, expected in ((NOTE | {"at_us": 1}, ("left", True)), (NOTE, ("restored", False))):
+            (done,) = await it.step("bucket-done", bucket, **note)
+            assert (done.outcome, (await it.buckets.find("paused", fresh=True)).is_closed) == expected
+
+    in_cluster(NEW, scenario)
+
+
 def test_one_bucket_into_the_running_cluster() -> None:
     async def scenario(it: Cluster) -> None:
         async def restore(name: str, **note: Any) -> Any:

@@ -300,6 +300,19 @@ async def test_a_flipped_bit_is_found_by_a_restore_and_a_check_and_then_mended(
 
 
 @run
+async def test_damaged_content_is_current_although_a_superseded_record_names_it_too() -> None:
+    """Goal: only current damage withdraws the claim, and is mended."""
+    world = CopierWorld(PLAIN)
+    world.put(KEY, b"some data")
+    await world.sync(KEY)
+    world.tag(KEY, "null", "private")
+    await world.sync(KEY)
+    flip(world, name := files_of(world, Content)[0])
+    (damage,) = (await world.copier.verify(await world.folder(KEY))).damaged
+    assert (damage.name, damage.current) == (name, True)
+
+
+@run
 async def test_a_record_that_was_moved_to_another_key_is_damaged() -> None:
     world = CopierWorld()
     world.put(KEY, b"data")
