@@ -44,7 +44,8 @@ def pytest_itemcollected(item: pytest.Item) -> None:
     target = target_of(item)
     item.own_markers = [mark for mark in item.own_markers if mark.name not in DEADLINES_S]
     item.add_marker(target)
-    item.add_marker(pytest.mark.timeout(DEADLINES_S[target] * (10 if FULL else 1)))
+    if item.config.getoption("timeout") is None:
+        item.add_marker(pytest.mark.timeout(DEADLINES_S[target] * (10 if FULL else 1)))
 
 
 @pytest.hookimpl(wrapper=True)
@@ -66,6 +67,7 @@ def pytest_runtest_makereport(item: pytest.Item):
     report = yield
     if (
         report.skipped
+        and not hasattr(report, "wasxfail")
         and target_of(item) in ("quick", "rest")
         and not MACHINE_LACKS.match(report.longrepr[2])
     ):

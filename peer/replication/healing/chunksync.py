@@ -228,10 +228,13 @@ class ChunkDataset:
             return False
         return True
 
-    async def fetch_reference(self, key: bytes, back: bytes, pulled: Pulled) -> None:
-        """Store this reference durably, and fetch its chunk if that is missing here. Adds to `pulled`. Raises Corrupt
-        (no member holds the chunk), Unavailable, Full or ReadOnly."""
-        ended = await self.write_reference(key, back, pulled)
+    async def fetch_reference(
+        self, key: bytes, back: bytes, pulled: Pulled, also: Sequence[str] = ()
+    ) -> None:
+        """Store this reference durably, and fetch its chunk if that is missing here. `also` are members besides the
+        owners that may have the bytes. Adds to `pulled`. Raises Corrupt (no member holds the chunk), Unavailable, Full
+        or ReadOnly."""
+        ended = await self.write_reference(key, back, pulled, also)
         await pulled.unconfirmed.confirm()
         if error := ended.result():
             raise error
@@ -239,8 +242,7 @@ class ChunkDataset:
     async def write_reference(
         self, key: bytes, back: bytes, pulled: Pulled, also: Sequence[str] = ()
     ) -> Outcome:
-        """As `fetch_reference`, but return once the bytes are written, and leave the rest to `pulled.unconfirmed`.
-        `also` are members besides the owners that may have the bytes."""
+        """As `fetch_reference`, but return once the bytes are written, and leave the rest to `pulled.unconfirmed`."""
         await pulled.unconfirmed.make_room()
         row_key = self._row_key(key)
         if row_key is None:
