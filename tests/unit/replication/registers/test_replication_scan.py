@@ -206,6 +206,18 @@ def test_a_key_on_one_owner_is_stored_by_a_majority_before_it_is_listed() -> Non
     simulate(scenario)
 
 
+def test_a_key_that_a_majority_lacks_is_listed_only_if_it_can_be_read_afterwards() -> None:
+    """Goal (SCAN-1): that two owners answer without the key proves a tombstone on the third, but no value."""
+
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+        await a.plant(b"left behind", world.ballot(), THREE.row_key(b"key"))
+        listed = dict((await page(a)).entries)
+        a.crash()
+        assert listed.get(b"key") == await c.get(THREE.row_key(b"key"))
+
+    simulate(scenario)
+
+
 def test_a_listing_returns_the_values_with_the_highest_ballots() -> None:
     """Goal (SCAN-1): a listing returns the newest value, also if the owner that sends rows has an older one."""
 
