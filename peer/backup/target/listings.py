@@ -91,8 +91,12 @@ class Listing:
         return sum(entry.size for entry in self._folder.entries.values())
 
     async def newest(self) -> Entry | None:
-        """By the target's clock."""
-        return max(self._folder.entries.values(), key=lambda entry: entry.modified_us, default=None)
+        """By the target's clock, which may be coarse: of the same time, a content is the older file (COPIER-2)."""
+        ranked = (
+            (entry.modified_us, not isinstance(file, Content), entry)
+            for file, entry in self._folder.entries.items()
+        )
+        return max(ranked)[-1] if self._folder.entries else None
 
     async def windows(self) -> AsyncIterator[Folder]:
         """Each slot is in one, with all its files."""
@@ -183,9 +187,10 @@ class _Spilled(Listing):
 
     async def newest(self) -> Entry | None:
         files = (
-            "select name, size, listed_us from contents union all select name, size, listed_us from changes"
+            "select name, size, listed_us, 0 as later from contents"
+            " union all select name, size, listed_us, 1 from changes"
         )
-        query = f"select min(name), size, listed_us from ({files}) where listed_us = (select max(listed_us) from ({files}))"
+        query = f"select name, size, listed_us from ({files}) order by listed_us desc, later desc, name desc limit 1"
         return (await self._entries(query, [()]))[0] if self.files else None
 
     async def windows(self) -> AsyncIterator[Folder]:

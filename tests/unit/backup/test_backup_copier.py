@@ -67,6 +67,7 @@ def flip(world: CopierWorld, name: str) -> None:
 @settings(max_examples=examples(50))
 @given(steps)
 @example([("put", 2, True), ("lose", 0, True), ("cut", 2, True), ("remove", 0, True)])
+@example([("put", 0, True), ("lose", 1, False), ("remove", 0, True)])
 @run
 async def test_sums_are_equal_exactly_if_a_sync_writes_nothing(history: list[tuple[str, int, bool]]) -> None:
     world = CopierWorld()
@@ -75,6 +76,7 @@ async def test_sums_are_equal_exactly_if_a_sync_writes_nothing(history: list[tup
         for last in (False, True) if syncs else ():
             items, folder, before = await world.read(KEY), await world.folder(KEY), len(world.memory.log)
             equal = folder.summand() == sum(world.copier.summand("photos", KEY, item) for item in items)
+            equal &= not folder.unrecorded()  # COPIER-5: a comparison looks for these besides the sums
             assert (await world.sync(KEY)).files == len(world.memory.log) - before
             assert equal == (len(world.memory.log) == before) and (equal or not last)
             wanted = [None if item.size is None else bytes(item.size) for item in items]
@@ -143,6 +145,17 @@ async def test_a_plain_backup_neither_copies_nor_removes_what_has_become_encrypt
     world.put(KEY, b"secret")
     world.keys[KEY]["null"].state["encrypted"] = True
     assert (await world.sync(KEY)).files == 0
+
+
+@run
+async def test_a_sync_that_finds_its_work_just_done_names_a_witness() -> None:
+    """Goal (WITNESS-1): the writer may have died before it told the leader."""
+    world = CopierWorld()
+    world.put(KEY, b"some data")
+    await world.sync(KEY)
+    assert list((await world.sync(KEY)).witnesses) == files_of(world, Record)
+    world.now_us += DAY_US
+    assert not (await world.sync(KEY)).witnesses
 
 
 @run
