@@ -277,17 +277,20 @@ def test_another_peer_leads_when_the_leader_returns_in_a_version_without_backups
 
 def test_while_it_is_held_a_backup_copies_but_neither_records_deletions_nor_claims() -> None:
     """Goal (BACKUP-3): a generation that no operator has confirmed."""
+    long = 10**1000  # the name of its folder is shortened, so a comparison does not know the key
 
     async def schedule(world: BackupWorld) -> None:
         await put(world, 0)
+        await put(world, long)
         assert await world.until_complete()
         await world._set(world._backup._replace(generation=1))
         await ask(world, lambda store: store.objects.delete(BUCKETS[0], b"0"))
+        await ask(world, lambda store: store.objects.delete(BUCKETS[0], b"%d" % long))
         await put(world, 1)
         assert not await world.until_complete(20.0) and report(world)["held"] and contents(world, 1)
         assert not any("_deleted_" in name for name in world.target.files)
         await world._set(world._backup._replace(generation=0))
-        assert await world.until_complete() and any("_deleted_" in name for name in world.target.files)
+        assert await world.until_complete() and sum("_deleted_" in name for name in world.target.files) == 2
 
     run(schedule)
 

@@ -11,6 +11,7 @@ from unittest.mock import patch
 
 import pytest
 
+from peer.backup.leader.comparison import Comparison
 from peer.backup.leader.coverage import Coverage
 from peer.backup.objects import BucketArea
 from peer.backup.target.folders import Folder
@@ -154,14 +155,37 @@ def test_a_claim_alone_would_leave_holes() -> None:
         assert any(problem.startswith("a hole") for seed in range(12) for problem in problems_of(seed))
 
 
+async def refuse(store: MemoryStore, name: str, *more: object, put_stream=MemoryStore.put_stream) -> None:
+    if "_content_" in name:
+        raise TargetError("this content is not taken")
+    await put_stream(store, name, *more)
+
+
+def test_no_time_is_exact_while_a_comparison_fills_a_gap() -> None:
+    """Goal (COVER-1): a key that the journals have lost is deleted just before the comparison would find it."""
+    compare = Comparison.run
+
+    async def schedule(world: BackupWorld) -> None:
+        async def overtaken(comparison: Comparison) -> None:
+            await ask(world, lambda store: store.objects.delete(BUCKETS[0], b"0"))
+            await compare(comparison)
+            await put(world, 1)  # it cannot be copied, so no later round is claimed
+
+        world.target.faults.delay_s = 0.0
+        with patch.object(MemoryStore, "put_stream", refuse), patch.object(Comparison, "run", overtaken):
+            await put(world, 0)
+            put_us = world._true_us()
+            for peer in world.cluster.peers:
+                peer.crash()
+            for peer in world.cluster.peers:
+                peer.start()
+            assert await world.until_complete() and not contents(world, 0)
+            assert cover_of(world).exact_us < put_us
+
+    run(schedule)
+
+
 def test_pruning_waits_for_the_new_name_and_says_so() -> None:
-    put_stream = MemoryStore.put_stream
-
-    async def refuse(store: MemoryStore, name: str, *more: object) -> None:
-        if "_content_" in name:
-            raise TargetError("this content is not taken")
-        await put_stream(store, name, *more)
-
     async def schedule(world: BackupWorld) -> None:
         await put(world, 0)
         assert await world.until_complete()

@@ -145,6 +145,19 @@ def test_an_idle_backup_notices_that_its_target_went_back() -> None:
     run(schedule, look_s=20.0)
 
 
+def test_no_claim_is_written_while_the_witnesses_cannot_be_read() -> None:
+    async def schedule(world: BackupWorld) -> None:
+        await waited_for(world)
+        before = claims(world)
+        with patch("peer.backup.leader.watch.is_there", side_effect=TargetError("no answer", "slow")):
+            await put(world, 0)
+            leader(world).want_claim()
+            await asyncio.sleep(15)
+        assert contents(world, 0) and claims(world) == before
+
+    run(schedule)
+
+
 def test_lost_answers_to_claims_and_their_thinning_are_not_taken_for_a_loss() -> None:
     stored = MemoryStore.put
 

@@ -9,6 +9,7 @@ import shutil
 import subprocess
 import sys
 import threading
+import time
 import tracemalloc
 from collections.abc import AsyncIterator, Callable, Coroutine
 from pathlib import Path
@@ -203,13 +204,22 @@ asyncio.run(FolderStore({str(root)!r}).put_stream("a/file", blocks(), 0))
     assert inside(root) == {"b"}
 
 
-def test_a_cancelled_write_leaves_nothing(store: FolderStore, root: Path) -> None:
+def test_a_cancelled_write_leaves_nothing(
+    store: FolderStore, root: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    unlink = os.unlink
+
+    def slow_unlink(*arguments: Any, **more: Any) -> None:
+        time.sleep(0.05)
+        unlink(*arguments, **more)
+
     async def blocks() -> AsyncIterator[bytes]:
         yield bytes(folder_store.BLOCK_BYTES + 1)
         asyncio.current_task().cancel()
         await asyncio.sleep(0)  # a step of the store that is done already need not suspend the task
         yield b"y"
 
+    monkeypatch.setattr(os, "unlink", slow_unlink)
     with pytest.raises(asyncio.CancelledError):
         asyncio.run(store.put_stream("a/b", blocks(), 2))
     assert not inside(root)

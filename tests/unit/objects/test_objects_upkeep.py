@@ -194,6 +194,24 @@ def test_old_versions_and_delete_markers_expire() -> None:
     simulate(scenario, ENABLED)
 
 
+def test_a_pass_over_changed_keys_reads_all_pages_of_a_history(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(upkeep, "ROWS_A_PAGE", 2)
+
+    async def scenario(cluster: Cluster) -> None:
+        await cluster.set_rules({"expire_old": {"days": 1, "keep": 2}})
+        await cluster.run()
+        for _ in range(7):
+            await cluster.put(b"key")
+        await asyncio.sleep(2 * DAY_S)
+        for worker in cluster.upkeep:
+            worker._next_s = 0.0  # `start` would have it read everything
+            while await worker.step():
+                pass
+        assert len(await cluster.keys(HISTORY)) == 2
+
+    simulate(scenario, ENABLED)
+
+
 def test_a_stale_owner_does_not_count_removed_versions_towards_keep() -> None:
     """Goal (UPKEEP-2): if the peer that judges has missed the removal of newer versions, these do not count for `keep`, and
     no further version is deleted."""
