@@ -12,7 +12,8 @@ import pytest
 from peer.access.gate import Permit
 from peer.access.rules import POLICY
 from peer.accounts.links import LinkTarget
-from peer.accounts.records import UNNARROWED, Limits
+from peer.accounts.records import ACTIVE, DISABLED, UNNARROWED, Limits
+from peer.accounts.users import NewUser
 from peer.api.dav import folders, saving
 from peer.api.dav.guard import Guard
 from peer.moves import runner
@@ -218,6 +219,16 @@ def test_a_share_follows_its_folder_and_ends_with_it(drive):
     assert drive.do("DELETE b") == 204
     drive.fill("b/1")
     assert drive.do("GET b/1", key=eve) == 404
+
+
+def test_the_share_of_a_disabled_user_hinders_no_move_and_follows_later(drive):
+    drive.fill(*TREE)
+    eve, users = drive.share("a/"), drive.accounts.users
+    bob = drive.key_of(drive.run(users.create(NewUser("bob", tenant=drive.ann.tenant))))
+    drive.run(users.set_state(drive.ann.id, DISABLED))
+    assert (drive.do("MOVE a b", key=bob), drive.do("GET b/1", key=eve)) == (201, 404)
+    drive.run(users.set_state(drive.ann.id, ACTIVE))
+    assert drive.do("GET b/1", key=eve) == 200
 
 
 def test_an_editor_works_in_and_out_of_a_share_and_destroys_nothing(drive):
