@@ -280,6 +280,7 @@ def test_the_past_of_a_target_is_what_it_listed_then(
             assert await store.has_versions("later/file")
         for at_us, files in {0: {}, **states}.items():
             async with opened(account, f"{bucket}/p", at_us) as past:
+                assert {name: await past.read(name, 20) for name in files} == files, "before any listing"
                 for name in {*names, "later/file"} - files.keys():
                     with pytest.raises(TargetError, match="not there at that time"):
                         await past.read(name, 20)
