@@ -13,7 +13,8 @@ from hypothesis.internal.conjecture import providers
 from tests import ROOT
 from tests.support.effort import FULL, examples
 
-QUICK = re.compile(rf"({'|'.join((ROOT / 'tests/quick.txt').read_text().split())})\b")
+_NAMED, *_IGNORED = (ROOT / "tests/quick.txt").read_text().strip().split("\n--ignore=")
+QUICK = re.compile(rf"(?!{'|'.join(_IGNORED)})({'|'.join(_NAMED.split())})\b")
 DEADLINES_S = {"soak": 0, "figures": 12 * 3600, "outside": 3 * 3600, "slow": 3600, "rest": 1200, "quick": 400}
 """Of a test's markers, the first in this order is its target. A soak is as long as its caller says."""
 MACHINE_LACKS = re.compile(

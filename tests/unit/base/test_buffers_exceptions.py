@@ -222,7 +222,6 @@ def quiet() -> Iterator[None]:
     "name",
     [pytest.param(name, marks=() if name == "s3 get" else pytest.mark.slow) for name in STORIES],
 )
-@pytest.mark.rest
 def test_all_buffers_come_back_after_an_exception_at_any_place(name: str, quiet: None) -> None:
     places: dict[Place, None] = {}
     world, pools, act = STORIES[name]()

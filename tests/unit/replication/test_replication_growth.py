@@ -158,7 +158,6 @@ def costs(keys: int) -> dict[str, int]:
 
 
 @pytest.mark.parametrize("keys", [120, pytest.param(1200, marks=pytest.mark.slow)])
-@pytest.mark.rest
 def test_one_change_costs_the_same_in_a_small_and_in_a_large_store(keys: int) -> None:
     """Goal (GARBAGE-3, GARBAGE-4, UPKEEP-4, PURGE-2): the request's own reads are included."""
     small, large = costs(30), costs(keys)

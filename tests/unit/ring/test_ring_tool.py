@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import re
 
-import pytest
 from click.testing import CliRunner
 
 from tests import ROOT
@@ -46,7 +45,6 @@ def test_an_invalid_option_exits_with_code_2_and_is_named() -> None:
     assert "--size" in result.stderr
 
 
-@pytest.mark.rest
 def test_the_documented_table_of_space_is_what_the_command_prints() -> None:
     """Goal: erasure.md has the table of `--space`, in which a new disk moves at most 1.2 times its share."""
     result = CliRunner().invoke(ring_table, ["--space"])

@@ -118,7 +118,6 @@ def test_an_upload_of_one_small_part(port: Distant, versions: bool, earlier: boo
     assert port.ok("GET", "/box/key").body == b"small"
 
 
-@pytest.mark.rest
 def test_a_thousand_keys_are_deleted_in_twenty_round_trips(port: Distant) -> None:
     """Goal: with versions, the keys share round trips and commits, and all delete markers move into history."""
     port.ok("PUT", "/box?versioning", VERSIONS)

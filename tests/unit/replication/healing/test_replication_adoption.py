@@ -41,6 +41,7 @@ class Store:
     def __init__(self) -> None:
         self.names: set[bytes] = set()
         self.refused = False
+        self.damage = self
 
     def of(self, name: bytes) -> Store:
         return self
