@@ -276,6 +276,7 @@ def test_a_busy_port_is_named_and_nothing_is_written(tmp_path: Path, above: int)
         (["--join", "nas 1:x"], 2, "give HOST or HOST:PEERPORT"),
         ([f"disk{number}" for number in range(63)], 2, "a machine can have 64"),
         (["--apply", "missing.toml"], 2, "missing.toml"),
+        (["--access-log", "missing/log"], 1, "--access-log"),
     ],
 )
 def test_wrong_options_are_named_and_nothing_is_written(

@@ -252,10 +252,3 @@ def test_logrotate_loses_no_line(scene, tmp_path):
     wait_until(
         lambda: len(scene.lines(bucket="rotated")) == 400 and scene.file.exists(), "all lines are written"
     )
-
-
-def test_serve_refuses_a_bad_path_before_it_writes(tmp_path):
-    with MachineWorld(tmp_path, start=False) as world:
-        machine = world.machines[0].start("--access-log", str(tmp_path / "missing" / "log"))
-        assert machine.exit_code() and "--access-log" in machine.log
-        assert not list(machine.disks[0].iterdir())

@@ -234,17 +234,6 @@ def test_a_directory_with_foreign_files_is_refused_and_unchanged(tmp_path: Path)
     assert list(files_below(tmp_path)) == ["letter.txt"]
 
 
-def test_an_empty_directory_is_refused_without_found_or_join(tmp_path: Path) -> None:
-    """Goal: an empty directory is refused without --found or --join, as it may be the mount point of a missing disk."""
-    ran = forked.run(
-        [sys.executable, "-m", "tools.cli", "peer", "--data", str(tmp_path)],
-        env=peer_environment(), capture_output=True, text=True, timeout=REFUSED_S,
-    )  # fmt: skip
-    assert ran.returncode == 2
-    assert "--found" in ran.stderr and "--join" in ran.stderr
-    assert list(tmp_path.iterdir()) == []
-
-
 def test_an_old_copy_never_votes(world: ClusterWorld, tmp_path: Path) -> None:
     """Goal: a peer whose directory was replaced by an older copy never counts towards a majority, however often it is
     started, and cannot rejoin without a majority. With its newer directory it works again."""

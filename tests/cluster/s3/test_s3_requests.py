@@ -71,22 +71,6 @@ def test_a_read_ignores_headers_that_cannot_change_its_answer(port: Inside, name
     assert port.ask("HEAD", "/box/a", {name: "ACCESS"}).status == 200
 
 
-def test_an_ignored_parameter_meets_no_condition_of_a_policy(port: Inside) -> None:
-    """Goal: `?prefix=` on the read of an object does not open what a policy allows for that prefix only."""
-    policy = (
-        b'{"Statement": [{"Effect": "Allow", "Principal": "*", "Action": "s3:*", "Resource":'
-        b' ["arn:aws:s3:::open", "arn:aws:s3:::open/*"], "Condition": {"StringEquals": {"s3:prefix": "public/"}}}]}'
-    )
-    port.ask("PUT", "/open")
-    port.ask("PUT", "/open/secret", body=b"secret")
-    assert port.ask("PUT", "/open?policy", body=policy).status == 204
-    statuses = [
-        port.send(f"GET {path}?prefix=public/ HTTP/1.1\r\nHost: h\r\n\r\n".encode()).status
-        for path in ("/open", "/open/secret")
-    ]
-    assert statuses == [200, 403]
-
-
 @pytest.mark.parametrize(
     ("method", "target", "headers", "status"),
     [

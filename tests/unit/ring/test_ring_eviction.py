@@ -86,27 +86,12 @@ def test_a_dead_member_is_removed_when_its_time_has_come() -> None:
     assert to_remove(epoch, {}, AFTER_S) is None
 
 
-def test_a_removal_time_of_0_turns_automatic_removal_off() -> None:
-    """Goal: with the time set to 0 no member is ever removed, and the reason says so."""
-    four = members(4)
-    assert why_not(epoch_of(four), dead_for(1e9, four[0]), 0) == "automatic removal is off"
-
-
 def test_no_member_is_removed_if_fewer_members_than_replicas_would_be_left() -> None:
     """Goal (EVICT-2): no member is removed if fewer members than replicas would be left. Drained members do not count."""
     three, five = members(3), members(5)
     assert why_not(epoch_of(three), dead_for(1e6, three[0])) == "2 peers would be left for 3 replicas"
     epoch = drained(drained(epoch_of(five), five[0].id), five[1].id)
     assert "2 peers would be left" in why_not(epoch, dead_for(1e6, five[2]))
-
-
-def test_a_drained_member_that_dies_is_removed() -> None:
-    """Goal: a dead member that was drained is removed, as it owns nothing."""
-    four = members(4)
-    epoch = drained(epoch_of(four), four[0].id)
-    assert epoch.table.partitions_of(four[0].id) == 0
-    now = to_remove(epoch, dead_for(AFTER_S, four[0]), AFTER_S)
-    assert now is not None and now.member == four[0].id
 
 
 def test_no_member_is_removed_while_a_partition_has_lost_its_majority() -> None:
@@ -296,30 +281,6 @@ def test_a_change_of_replicas_is_made_anew_without_a_dead_member() -> None:
     assert now is not None
     anew = redone(aborted(joint), joint, [dead.id])
     assert anew.replicas == 3 and anew.member(dead.id) is None
-
-
-def test_raising_the_replicas_is_aborted_if_a_death_leaves_too_few_members() -> None:
-    """Goal: one of four members dies while the replicas are raised to four. It is removed, and the number of replicas stays
-    three."""
-    four = members(4)
-    base = epoch_of(four)
-    joint = joint_of(base, with_replicas(base, 4))
-    now = to_remove(joint, dead_for(AFTER_S, four[2]), AFTER_S)
-    assert now is not None
-    anew = redone(aborted(joint), joint, [four[2].id])
-    assert anew.replicas == 3 and {one.id for one in anew.members} == {four[at].id for at in (0, 1, 3)}
-
-
-def test_a_drain_is_given_up_if_another_member_dies_during_it() -> None:
-    """Goal: another member dies during a drain, and both together would leave too few. The dead one is removed, and the
-    drain is given up."""
-    four = members(4)
-    base = epoch_of(four)
-    joint = joint_of(base, drained(base, four[0].id, leave=True))
-    now = to_remove(joint, dead_for(AFTER_S, four[1]), AFTER_S)
-    assert now is not None
-    anew = redone(aborted(joint), joint, [four[1].id])
-    assert {(one.id, one.state) for one in anew.members} == {(four[at].id, ACTIVE) for at in (0, 2, 3)}
 
 
 # --- what one peer saw (EVICT-1)

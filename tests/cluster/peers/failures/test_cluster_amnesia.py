@@ -242,6 +242,7 @@ def test_a_peer_on_an_empty_mount_point_exits_and_creates_no_files(
     command = [sys.executable, "-m", "tools.cli", "peer", "--data", str(directory)]
     ran = forked.run(command, env=peer_environment(), capture_output=True, text=True, timeout=ENDS_S)
     assert ran.returncode == 2 and "If a disk belongs there, mount it" in ran.stderr
+    assert "--found" in ran.stderr and "--join" in ran.stderr
     assert not any(directory.iterdir())
     directory.rmdir()
     (tmp_path / "disk").rename(directory)

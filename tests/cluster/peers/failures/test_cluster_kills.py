@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import signal
 from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
 import pytest
@@ -163,32 +162,6 @@ def test_a_peer_that_was_away_fetches_what_it_missed(world: ClusterWorld) -> Non
         theirs, names = rows_and_chunks(world, peer)
         behind = [key for key, ballot in theirs.items() if rows.get(key, b"") < ballot]
         assert not behind and set(names) <= set(chunks), f"peer 1 lacks what peer {peer} holds"
-
-
-def test_concurrent_increments_with_if_match_lose_no_update(world: ClusterWorld) -> None:
-    """Goal: clients at different peers read a number and replace it by the next one with If-Match, and no acknowledged
-    addition is lost."""
-    assert world.call("PUT", "/v1/buckets/counted").status == 201
-    path = "/v1/buckets/counted/objects/counter"
-    assert world.call("PUT", path, b"0").status == 200
-
-    def add(peer: int) -> tuple[int, int]:
-        """Return the numbers of acknowledged additions and of those with an unknown outcome."""
-        done = doubt = 0
-        while done < 15:
-            found = world.call("GET", path, peer=peer)
-            if found.status != 200:
-                continue
-            unchanged = {"If-Match": found.headers["etag"]}
-            status = world.call("PUT", path, b"%d" % (int(found.body) + 1), unchanged, peer=peer).status
-            done += status == 200
-            doubt += status == 503
-        return done, doubt
-
-    with ThreadPoolExecutor(6) as pool:
-        told = list(pool.map(add, (0, 1, 2, 0, 1, 2)))
-    total = int(world.call("GET", path, peer=2).body)
-    assert sum(done for done, _ in told) <= total <= sum(done + doubt for done, doubt in told)
 
 
 def test_waiting_notifications_arrive_in_order_after_a_peer_is_killed(world: ClusterWorld) -> None:

@@ -217,6 +217,7 @@ def test_a_drained_member_that_dies_is_removed() -> None:
         healed = Healed(world)
         await a.replica.change_ring(lambda base: drained(base, d.id))
         await until(lambda: len(healed.members(a, b, c)[0]) == 4 and a.replica.epoch.kind == "final")
+        assert a.replica.epoch.table.partitions_of(d.id) == 0
         healed.dies(d)
         await until(lambda: healed.members(a, b, c) == [{a.id, b.id, c.id}] * 3, AFTER_S + 20)
 

@@ -9,7 +9,6 @@ from typing import Any
 import pytest
 
 from peer.errors import Unavailable
-from peer.replication import hints as hints_module
 from peer.replication.agreement.proposals import renumbered
 from peer.replication.healing.chunksync import ChunkDataset
 from peer.replication.hints import REGISTER
@@ -313,24 +312,6 @@ def test_confirming_an_older_change_does_not_delete_the_hint_about_a_newer_one()
         assert healers.kept == 1
         assert await a.peer.ask(HINTED, c.peer.id, [(item, second.ballot)]) == (0,)
         assert healers.kept == 0
-
-    simulate_stores(scenario)
-
-
-def test_hints_beyond_the_limit_are_dropped_and_counted(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Goal (HINT-3, P8): hints for one owner are bounded. Further ones are dropped and counted, and the writes succeed."""
-    monkeypatch.setattr(hints_module, "KEYS_MOST", 10)
-
-    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
-        healers = Healers(world, a, b, c)
-        healers.lose(c)
-        for key in keys(25):
-            await a.peer.put(b"missed", key)
-        await until(lambda: a.chunks.hints.counts["dropped"] == 15)
-        assert healers.kept == 10 and len(a.peer.disk.tables["hints"]) == 10
-        healers.find()
-        await until(lambda: healers.kept == 0)
-        assert sum(c.peer.holds(key) == b"missed" for key in keys(25)) == 10
 
     simulate_stores(scenario)
 

@@ -69,6 +69,7 @@ def test_dropped_hints_are_counted_and_covered_by_anti_entropy(monkeypatch: pyte
         hints = a.chunks.hints
         await until(lambda: hints.counts["dropped"] == 25)
         assert hints.total == hints.counts["kept"] == 5 and hints.dropped_at_s is not None
+        assert healers.kept == len(a.peer.disk.tables["hints"]) == 5
         healers.find()
         await until(lambda: healers.kept == 0)
 

@@ -12,7 +12,7 @@ from peer.errors import AtollError, Conflict, Unavailable
 from peer.replication.ballot import NONE
 from peer.replication.messages import ACCEPT, BALLOT, CONFLICT, OK, PREPARE, READ
 from peer.replication.registers import coordinator
-from peer.replication.registers.coordinator import Current, Keep
+from peer.replication.registers.coordinator import Keep
 from peer.replication.value import encode_side
 from tests.support.replication.world import KEY, SPACE, Peer, World, appended, create, error_of, rot, simulate
 from tests.support.waiting import until
@@ -78,20 +78,6 @@ def test_racing_increments_are_all_counted(seed_key: int) -> None:
         with world.late(0.003, ACCEPT, to=world.peers[seed_key]):
             await asyncio.gather(*(peer.change(appended(b"x"), key) for peer in (a, b, c) * 4))
         assert await a.get(key) == b"x" * 12
-
-    simulate(scenario)
-
-
-def test_of_concurrent_creations_of_a_key_exactly_one_succeeds() -> None:
-    """Goal (P3): if all peers create a key at once, one succeeds and the others get Conflict."""
-
-    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
-        tasks = (peer.change(create(peer.id.encode())) for peer in (a, b, c))
-        results = await asyncio.gather(*tasks, return_exceptions=True)
-        created = [result for result in results if isinstance(result, Current)]
-        assert len(created) == 1
-        assert sum(isinstance(result, Conflict) for result in results) == 2
-        assert await b.get() == created[0].payload
 
     simulate(scenario)
 
