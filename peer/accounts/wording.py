@@ -112,7 +112,7 @@ def _name(kind: str, who: str) -> str:
 
 
 def _deed(kind: str, about: str, detail: str) -> str:
-    words = _PARTICULAR.get((kind, about)) or DEEDS.get(kind) or f"request {kind} {{}}"
+    words = _PARTICULAR.get((kind, about)) or DEEDS.get(kind) or "request {kind} {}"
     if kind.startswith(
         "cluster."
     ):  # `about` is the request's path, and rows of earlier versions have no detail
@@ -126,7 +126,7 @@ def _deed(kind: str, about: str, detail: str) -> str:
         about = f"of {_files(about)}"
     if detail and kind.endswith(".change"):
         detail = f"({detail})"
-    return f"{words.format(about).strip()} {detail}".strip()
+    return f"{words.format(about, kind=kind).strip()} {detail}".strip()
 
 
 def _files(about: str) -> str:

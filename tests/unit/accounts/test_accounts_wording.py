@@ -33,6 +33,7 @@ from peer.accounts.wording import DEEDS, sentence
         (("cluster.code", "ann", "/v1/cluster/ring/code"), "ann changed the erasure code"),
         (("user.create", "ann", "{0}"), "ann created the user {0}"),
         (("later.kind", "ann", "x"), "ann requested later.kind x"),
+        (("cluster.{verb} {} {", "ann", "/v1/cluster/workers/x"), "ann requested cluster.{verb} {} { x"),
     ],
 )
 def test_a_row_says_what_happened(row: tuple[str, ...], text: str) -> None:
