@@ -13,7 +13,7 @@ SPREAD := --dist loadgroup --no-loadscope-reorder --max-worker-restart 0
 # $(call tests,ENVIRONMENT,MARKERS,FILES): two workers for each core, since tests of real peers often wait; then those that run alone.
 # pytest exits with 5 if it selects nothing.
 tests   = $1/bin/python -m pytest -n $$((2 * $(CORES))) $(SPREAD) -m "($2) and not alone" $3; together=$$?; \
-  $1/bin/python -m pytest -m "($2) and alone" $3; case $$together$$? in 00|05|50) ;; 55) exit 5;; *) exit 1;; esac
+  $1/bin/python -m pytest -m "($2) and alone" $3; case $$together$$? in 00|05|50) ;; 55) exit 5;; *) echo "FAILED: see above"; exit 1;; esac
 CONDA  := micromamba create --yes --quiet --channel conda-forge --prefix
 # Where this is set, every peer and every command of the tests would compile all of Atoll anew, half of a start's work.
 unexport PYTHONDONTWRITEBYTECODE

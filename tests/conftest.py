@@ -7,6 +7,7 @@ import gc
 import itertools
 import os
 import shutil
+import tarfile
 from collections import Counter
 from collections.abc import Generator, Iterator
 from pathlib import Path
@@ -24,6 +25,8 @@ from tests.support.guest.qemu import run_deferred
 from tests.support.network.rpc_world import Run
 
 pytest_plugins = ["tests.support.targets"]
+if hasattr(tarfile, "data_filter"):  # Debian 12's Python lacks it
+    tarfile.TarFile.extraction_filter = staticmethod(tarfile.data_filter)
 gc.disable()  # until all tests are imported, which creates many objects but no garbage
 
 

@@ -6,7 +6,6 @@ import http.client
 import shutil
 import subprocess
 import sys
-import tarfile
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
@@ -106,8 +105,7 @@ def check(made: Made, atoll: Atoll) -> Callable[..., tuple[int, Any]]:
 
 
 def test_the_inventory_that_version_0_13_0_wrote_is_read(atoll: Atoll, tmp_path: Path) -> None:
-    with tarfile.open(ROOT / "tests/data/backup-1-inventory.tar.xz") as archive:
-        archive.extractall(tmp_path, filter="data")
+    shutil.unpack_archive(ROOT / "tests/data/backup-1-inventory.tar.xz", tmp_path)
     check = checking(Target(str(tmp_path / "target"), tmp_path, ""))
     assert atoll(*check, "--all").code == 0
     shutil.rmtree(tmp_path / "target/photos/2026")

@@ -33,8 +33,8 @@ def test_a_peer_that_is_process_1_exits_with_0_on_sigterm(tmp_path: Path) -> Non
     handles."""
     port = free_base(1)
     name = ["unshare", "--pid", "--fork", "--kill-child"]
-    if shutil.which("unshare") is None or subprocess.run([*name, "true"], capture_output=True).returncode:
-        pytest.skip("no process namespaces here: that needs root, and unshare of util-linux")
+    if subprocess.run([*name, "true"], capture_output=True).returncode:
+        pytest.skip("no process namespaces here: that needs root")
     command = [sys.executable, "-m", "tools.cli", "peer", "--data", str(tmp_path / "data"), "--found"]
     with subprocess.Popen(
         [*name, *command, "--port", str(port), "--replicas", "1"],

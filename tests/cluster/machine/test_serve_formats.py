@@ -20,7 +20,7 @@ tests/data/level-12.tar.xz is one disk with "kept/a" and "kept/tls". A policy de
 from __future__ import annotations
 
 import os
-import tarfile
+import shutil
 from contextlib import closing
 from http.client import HTTPConnection
 from pathlib import Path
@@ -87,8 +87,7 @@ def test_a_disk_of_format_level_4_keeps_its_given_key_applied_file_and_wanted_co
     (tmp_path / "apply.toml").write_text(FILE)
     with MachineWorld(tmp_path, disks=2, environment={"GIVEN": GIVEN}, start=False) as world:
         machine = world.machines[0]
-        with tarfile.open(FIXTURES / "level-4.tar.xz") as archive:
-            archive.extractall(machine.disks[0], filter="data")
+        shutil.unpack_archive(FIXTURES / "level-4.tar.xz", machine.disks[0])
         machine.start("--apply", str(tmp_path / "apply.toml"))
         world.wait_healthy()
         with Client(machine.url, access_key="given", secret_key=GIVEN, patience_s=PATIENCE_S) as client:
@@ -101,8 +100,7 @@ def test_disks_of_format_level_5_restore_their_objects_without_the_segments_of_o
     """Goal: records, rows, seats and the parity are stored formats."""
     with MachineWorld(tmp_path, disks=3, start=False) as world:
         machine = world.machines[0]
-        with tarfile.open(FIXTURES / "level-5.tar.xz") as archive:
-            archive.extractall(machine.place, filter="data")
+        shutil.unpack_archive(FIXTURES / "level-5.tar.xz", machine.place)
         segments = machine.disks[0] / "segments"
         seats = [tuple(name[:2]) for name, _ in OfflineSegments(segments).scan()]
         assert len(seats) == len(CODED) and {(2, 0), (2, 1)} <= set(seats)
@@ -117,8 +115,7 @@ def test_disks_of_format_level_5_restore_their_objects_without_the_segments_of_o
 def test_a_disk_of_format_level_6_keeps_its_policies_provider_and_root_key(tmp_path: Path) -> None:
     with MachineWorld(tmp_path, disks=1, start=False) as world:
         machine = world.machines[0]
-        with tarfile.open(FIXTURES / "level-6.tar.xz") as archive:
-            archive.extractall(machine.disks[0], filter="data")
+        shutil.unpack_archive(FIXTURES / "level-6.tar.xz", machine.disks[0])
         machine.start().wait_ready()
         assert machine.call("GET", "/v1/buckets").status == 403, "the first root key stays replaced"
         with Client(machine.url, access_key="second", secret_key=GIVEN, patience_s=PATIENCE_S) as root:
@@ -135,8 +132,7 @@ def test_disks_of_format_level_7_have_fitting_sums_and_list_their_keys(tmp_path:
     """Goal: the sums of blocks and the index of keys are stored formats. A get would not show sums that no longer fit."""
     with MachineWorld(tmp_path, disks=3, start=False) as world:
         machine = world.machines[0]
-        with tarfile.open(level_fixture.FIXTURE) as archive:
-            archive.extractall(machine.place, filter="data")
+        shutil.unpack_archive(level_fixture.FIXTURE, machine.place)
         for segments in (disk / "segments" for disk in machine.disks):
             records = list(OfflineSegments(segments).scan())
             assert len(records) == level_fixture.RECORDS
@@ -159,8 +155,7 @@ def test_disks_of_format_level_7_have_fitting_sums_and_list_their_keys(tmp_path:
 def test_a_disk_of_format_level_8_opens_what_its_former_keys_have_sealed_and_marked(tmp_path: Path) -> None:
     with MachineWorld(tmp_path, disks=1, start=False) as world:
         machine = world.machines[0]
-        with tarfile.open(key_fixture.FIXTURE) as archive:
-            archive.extractall(machine.disks[0], filter="data")
+        shutil.unpack_archive(key_fixture.FIXTURE, machine.disks[0])
         machine.start().wait_ready()
         for access, secret in key_fixture.KEYS.items():
             with Client(machine.url, access_key=access, secret_key=secret, patience_s=PATIENCE_S) as ann:
@@ -173,8 +168,7 @@ def test_a_disk_of_format_level_8_opens_what_its_former_keys_have_sealed_and_mar
 def test_a_disk_of_format_level_9_keeps_its_shares_also_under_another_cluster_key(tmp_path: Path) -> None:
     with MachineWorld(tmp_path, disks=1, start=False) as world:
         machine = world.machines[0]
-        with tarfile.open(share_fixture.FIXTURE) as archive:
-            archive.extractall(machine.disks[0], filter="data")
+        shutil.unpack_archive(share_fixture.FIXTURE, machine.disks[0])
         assert share_fixture.has_sample(machine.disks[0])
         machine.start().wait_ready()
         file = machine.disks[0] / KEY_FILE
@@ -198,8 +192,7 @@ def test_a_disk_of_format_level_10_keeps_keys_of_clients_compression_classes_and
 ) -> None:
     with MachineWorld(tmp_path, disks=1, start=False) as world:
         machine = world.machines[0]
-        with tarfile.open(content_fixture.FIXTURE) as archive:
-            archive.extractall(machine.disks[0], filter="data")
+        shutil.unpack_archive(content_fixture.FIXTURE, machine.disks[0])
         machine.start().wait_ready()
         s3 = content_fixture.s3_at(machine)
         seen(s3, "home", objects=content_fixture.SECRET)
@@ -220,8 +213,7 @@ def test_a_disk_of_format_level_10_keeps_keys_of_clients_compression_classes_and
 @pytest.mark.slow
 def test_a_disk_of_format_level_11_tells_its_own_backup_from_a_newer_one(tmp_path: Path) -> None:
     with MachineWorld(tmp_path, disks=1, start=False) as world:
-        with tarfile.open(serial_fixture.FIXTURE) as archive:
-            archive.extractall(fixture := tmp_path / "fixture", filter="data")
+        shutil.unpack_archive(serial_fixture.FIXTURE, fixture := tmp_path / "fixture")
         (fixture / "disk").rename(world.machines[0].disks[0])
         world.machines[0].start().wait_ready()
         assert "usb: held" in serial_fixture.back_up(world, fixture / "newer")
@@ -232,8 +224,7 @@ def test_a_disk_of_format_level_11_tells_its_own_backup_from_a_newer_one(tmp_pat
 @pytest.mark.slow
 def test_a_disk_of_format_level_12_keeps_a_deny_by_the_version_of_tls(tmp_path: Path) -> None:
     with MachineWorld(tmp_path, disks=1, start=False) as world:
-        with tarfile.open(FIXTURES / "level-12.tar.xz") as archive:
-            archive.extractall(world.machines[0].disks[0], filter="data")
+        shutil.unpack_archive(FIXTURES / "level-12.tar.xz", world.machines[0].disks[0])
         world.machines[0].start().wait_ready()
         with world.client() as client:
             assert client.get("kept", "a").read() == b"a"
@@ -245,8 +236,7 @@ def test_a_disk_of_format_level_12_keeps_a_deny_by_the_version_of_tls(tmp_path: 
 def test_a_disk_of_format_level_13_finishes_its_move(tmp_path: Path) -> None:
     with MachineWorld(tmp_path, disks=1, start=False) as world:
         machine = world.machines[0]
-        with tarfile.open(move_fixture.FIXTURE) as archive:
-            archive.extractall(machine.disks[0], filter="data")
+        shutil.unpack_archive(move_fixture.FIXTURE, machine.disks[0])
         machine.start().wait_ready()
         wait_until(lambda: machine.json_of("/v1/moves")["moves"][0]["state"] == "done", "it is done", 120.0)
         (move,) = machine.json_of("/v1/moves")["moves"]
@@ -257,8 +247,7 @@ def test_a_disk_of_format_level_13_finishes_its_move(tmp_path: Path) -> None:
 def test_a_disk_of_format_level_14_keeps_a_bucket_closed(tmp_path: Path) -> None:
     with MachineWorld(tmp_path, disks=1, start=False) as world:
         machine = world.machines[0]
-        with tarfile.open(closed_fixture.FIXTURE) as archive:
-            archive.extractall(machine.disks[0], filter="data")
+        shutil.unpack_archive(closed_fixture.FIXTURE, machine.disks[0])
         machine.start().wait_ready()
         assert machine.call("GET", "/v1/buckets/home/objects").json["error"]["code"] == "BucketRestoring"
         wait_until(

@@ -30,7 +30,7 @@ class Wired(Operator):
             self.network = self.enter_context(Network(3))
             self.repair()
         except NotAllowed as error:
-            pytest.skip(f"no network namespaces with a firewall: {error}")
+            pytest.skip(f"no network namespaces with a firewall here: {error}")
         world = self.world = self.enter_context(MachineWorld(self.home, 3, 0, start=False))
         hosts = [self.network.address(number) for number in range(3)]
         for number, before in enumerate(world.machines):

@@ -163,7 +163,7 @@ def checkout(commit: str, target: Path) -> Path:
     if subprocess.run(command, capture_output=True).returncode:
         pytest.skip("the earlier version is not in this clone; fetch it with: git fetch --unshallow")
     with tarfile.open(archive) as packed:
-        packed.extractall(target, filter="data")
+        packed.extractall(target)
     return target
 
 

@@ -19,6 +19,8 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 
+import click
+
 from tests import ROOT
 from tests.support.power.coverage import RESULTS, Recorded, probes_of, tests_of
 from tests.support.power.mutations import Mutation, mutations
@@ -101,7 +103,10 @@ def verdict(path: str, mutation: Mutation, tests: list[str], cache: Path) -> str
     )
 
 
-def main(seed: int, *numbers: int) -> None:
+@click.command()
+@click.argument("seed", type=int)
+@click.argument("numbers", type=click.IntRange(0, MUTANTS - 1), nargs=-1)
+def main(seed: int, numbers: tuple[int, ...]) -> None:
     paths = [path for path in sources() if path.startswith(CRITICAL)]
     measured = RESULTS / "probes.json"
     if not measured.exists() or any(
@@ -114,6 +119,7 @@ def main(seed: int, *numbers: int) -> None:
     drawn = random.Random(seed).sample(possible, MUTANTS)
     print(f"{MUTANTS} of {len(possible):,} mutants. To repeat them: make mutants SEED={seed}", flush=True)
     probes, recorded = probes_of(RESULTS), list(tests_of(RESULTS))
+    print(f"They meet only the {len(recorded):,} tests of the last `make coverage`.", flush=True)
 
     def judge(number: int) -> str:
         path, mutation = drawn[number]
@@ -133,4 +139,4 @@ def main(seed: int, *numbers: int) -> None:
 
 
 if __name__ == "__main__":
-    main(*map(int, sys.argv[1:]))
+    main()

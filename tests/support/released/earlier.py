@@ -89,7 +89,7 @@ def earlier_code(target: Path, commit: str = RELEASED) -> Path:
         why = problem.stderr.decode(errors="replace").strip()
         pytest.skip(f"the earlier version is not in this clone ({why}); fetch it with: git fetch --unshallow")
     with tarfile.open(fileobj=io.BytesIO(packed)) as archive:
-        archive.extractall(target, filter="data")
+        archive.extractall(target)
     about = target / "peer" / "__init__.py"
     about.write_text(VERSION.sub(rf'__version__ = "\1+{commit[:7]}"', about.read_text()))
     (target / "sitecustomize.py").write_text(SITECUSTOMIZE)

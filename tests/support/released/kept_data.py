@@ -8,8 +8,8 @@ The peer founded a cluster, ran with a second peer, took over all data when that
 
 from __future__ import annotations
 
+import shutil
 import subprocess
-import tarfile
 import tempfile
 from contextlib import closing
 from pathlib import Path
@@ -75,8 +75,7 @@ def check(client: Client) -> None:
 
 def unpacked(directory: Path) -> ClusterWorld:
     """Unpack the directory; return the cluster of this one peer, which is not started yet."""
-    with tarfile.open(ARCHIVE) as archive:
-        archive.extractall(directory, filter="data")
+    shutil.unpack_archive(ARCHIVE, directory)
     return ClusterWorld(directory, 1, replicas=1, tls="auto")
 
 

@@ -40,8 +40,7 @@ def make(directory: Path) -> None:
         machine.start().wait_ready()
         client.put("kept", "a", b"new")
         back_up(world, shutil.copytree(packed / "same", packed / "newer"))
-    with tarfile.open(directory / "disk.tar.xz") as archive:
-        archive.extractall(packed / "disk", filter="data")
+    shutil.unpack_archive(directory / "disk.tar.xz", packed / "disk")
     with tarfile.open(FIXTURE, "w:xz") as archive:
         archive.add(packed, ".")
 

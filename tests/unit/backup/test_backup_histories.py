@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import gc
-import tarfile
+import shutil
 from contextlib import closing
 from pathlib import Path
 from typing import Any, cast
@@ -65,8 +65,7 @@ def test_memory_does_not_grow_with_the_versions_of_a_key(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, null: bool
 ) -> None:
     versions, counts, create = 100, [], Folder.__init__
-    with tarfile.open(ROOT / "tests/data/backup-1-inventory.tar.xz") as archive:
-        archive.extractall(tmp_path, filter="data")
+    shutil.unpack_archive(ROOT / "tests/data/backup-1-inventory.tar.xz", tmp_path)
     target, identity = tmp_path / "target", tmp_path / "identity.txt"
     identities = for_identities(identity.read_text())
     world = CopierWorld(for_recipient(*identities.opens.values()))
