@@ -18,7 +18,8 @@ QUICK = re.compile(rf"(?!{'|'.join(_IGNORED)})({'|'.join(_NAMED.split())})\b")
 DEADLINES_S = {"soak": 0, "figures": 12 * 3600, "outside": 3 * 3600, "slow": 3600, "rest": 1200, "quick": 400}
 """Of a test's markers, the first in this order is its target. A soak is as long as its caller says."""
 MACHINE_LACKS = re.compile(
-    r"(?!.*No such file or directory: ').*\b(here|root|this (build|file system|processor))\b"
+    r"(?s)(?!.*(No such file or directory: '|not found|missing|not installed))"
+    r".*\b(here|root|this (build|file system|processor))\b"
 )
 """The reasons for which CI may skip a test. A missing program is none."""
 
@@ -66,11 +67,17 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 @pytest.hookimpl(wrapper=True, tryfirst=True)
 def pytest_runtest_makereport(item: pytest.Item):
     report = yield
-    if (
-        report.skipped
-        and not hasattr(report, "wasxfail")
-        and target_of(item) in ("quick", "rest")
-        and not MACHINE_LACKS.match(report.longrepr[2])
-    ):
+    return _unskipped(report) if target_of(item) in ("quick", "rest") else report
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_make_collect_report():
+    """A module that skips itself has no target, so it counts as one of CI."""
+    return _unskipped((yield))
+
+
+def _unskipped(report):
+    is_skip = report.skipped and isinstance(report.longrepr, tuple)  # an expected failure has a traceback
+    if is_skip and not MACHINE_LACKS.match(report.longrepr[2]):
         report.outcome, report.longrepr = "failed", report.longrepr[2].removeprefix("Skipped: ")
     return report

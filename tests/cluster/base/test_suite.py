@@ -18,6 +18,9 @@ VERDICTS = """
 import asyncio, pytest
 def test_program(): pytest.skip("strace: install with: make test-deps")
 def test_mkfs(): pytest.skip("cannot make a disk here: [Errno 2] No such file or directory: 'mkfs.ext4'")
+def test_here(): pytest.skip("strace is missing here")
+@pytest.mark.xfail
+def test_known(): assert False
 def test_root(): pytest.skip("mounting a small disk needs root")
 @pytest.mark.slow
 def test_slow(): pytest.skip("strace is missing")
@@ -41,11 +44,21 @@ def test_killed():
 
 def test_a_missing_program_and_a_hang_fail(tmp_path):
     (tmp_path / "test_a.py").write_text(VERDICTS)
-    command = [sys.executable, "-m", "pytest", "-v", "-p", "tests.support.targets"]
+    (tmp_path / "test_b.py").write_text("import pytest; pytest.importorskip('nothing_such')")
+    command = [
+        sys.executable,
+        "-m",
+        "pytest",
+        "-v",
+        "--continue-on-collection-errors",
+        "-p",
+        "tests.support.targets",
+    ]
     environment = os.environ | {"PYTEST_ADDOPTS": "", "PYTEST_PLUGINS": ""}
     printed = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True).stdout
     for line in ("program FAILED", "mkfs FAILED", "root SKIPPED", "slow SKIPPED", "hang FAILED"):
         assert f"test_{line}" in printed
+    assert all(line in printed for line in ("test_here FAILED", "test_known XFAIL", "ERROR test_b.py"))
 
 
 @pytest.mark.slow
