@@ -21,7 +21,7 @@ from functools import lru_cache
 from typing import Any, Final, NamedTuple
 from urllib.parse import quote, unquote_to_bytes
 
-from peer.access.vocabulary import ACTION, DENIABLE, KEY, LACKING, OF_BUCKET, OF_SENDER, names, row_of
+from peer.access.vocabulary import ACTION, DENIABLE, KEY, LACKING, OF_BUCKET, OF_SENDER, WORKS, names, row_of
 from peer.base.documents import BadDocument, parse_json
 from peer.errors import Invalid
 from ring.levels import RIGHTS_LEVEL, TLS_VERSION_LEVEL
@@ -49,6 +49,8 @@ OF_HEADERS: Final = (REQUEST_TAGS, OF_LOCK, "s3:x-amz-")
 COPY_SOURCE: Final = "s3:x-amz-copy-source"
 OF_LISTINGS: Final = frozenset(("s3:prefix", "s3:delimiter", "s3:max-keys"))
 """The keys for which only LISTINGS have a value."""
+KEYS: Final = names(KEY, WORKS)
+"""The keys that the conditions of all policies may have, in lower case."""
 ACTIONS: Final = names(ACTION) - names(ACTION, DENIABLE)
 """The actions that a policy may name, in lower case: those of S3, and those that only MinIO has."""
 _ON_OBJECT: Final = re.compile(

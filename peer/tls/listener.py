@@ -72,6 +72,11 @@ class TlsListener:
             for sock in self.sockets
         ]
 
+    @property
+    def half_open(self) -> int:
+        """How many handshakes are under way."""
+        return len(self._half_open)
+
     def close(self) -> None:
         """Stop listening, and drop handshakes that are not done. Established connections stay open. Idempotent."""
         for task in (*self._accepting, *self._half_open):

@@ -8,6 +8,8 @@ from importlib import import_module
 import click
 
 from peer.base.moved import MOVED
+from peer.replication.chunks import ranges
+from peer.replication.fragments import holder
 from tests.support.released import surface
 from tests.support.released.surface import RECORD, Surface
 from tests.support.sources import assert_none, sources
@@ -51,6 +53,13 @@ def test_incompatible_changes_are_noticed() -> None:
     assert released.broken_by(function(lambda bucket, key, check: None))
     assert released.broken_by(function(lambda key, bucket: None))
     assert released.broken_by(function(lambda bucket, name: None))
+
+
+def test_released_headers_leave_their_kind_to_the_caller() -> None:
+    get = holder.GetFragment(7, 2, 0, bytes(32), True)
+    assert holder.decode_get([holder.GET_FRAGMENT, *get]) == get == (7, 2, 0, bytes(32), True)
+    part = ranges.GetRange(7, bytes(32), 3, 5)
+    assert ranges.decode_range([ranges.GET_RANGE, *part]) == (bytes(32), range(3, 5))
 
 
 def test_a_moved_module_is_imported_by_its_released_name() -> None:

@@ -98,6 +98,11 @@ _DECODERS: dict[object, f.Decoder[Header]] = {
 }
 
 
+def without_kind(header: type[Header]) -> Any:
+    """The header as it was released in other modules, where the caller puts the kind before it."""
+    return type(header.__name__, (header,), {"_code": ()})
+
+
 def decode(array: Sequence[Any]) -> Header | None:
     """Check a received header; None if its kind is unknown. A lend is returned as its get. Raises ProtocolError."""
     kind = array[0] if array and isinstance(array[0], str) else None

@@ -7,16 +7,25 @@ the wanted bytes, with one sum of them, which the receiver checks. So the receiv
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import Any, cast
 
 from peer.base.buffers import Lease
 from peer.base.erasure import fragment_bytes
 from peer.errors import AtollError, Corrupt
-from peer.replication.chunks.headers import GetRange
+from peer.replication.chunks import headers
 from peer.replication.chunks.shared import Shared, Transferred, error_of
 from peer.replication.env import Cancellable
 from peer.replication.messages import PartOk
 from peer.storage.records import NAME_BYTES, TRAILER_BYTES, range_sum, unpack_trailer
 from ring.levels import SEEKS_LEVEL
+
+GET_RANGE, GetRange = "get-range", headers.without_kind(headers.GetRange)  # released names
+
+
+def decode_range(header: list[Any]) -> tuple[bytes, range]:
+    """The record's name and the wanted bytes. Raises ProtocolError."""
+    get = cast(headers.GetRange, headers.decode([GET_RANGE, *header[1:]]))
+    return get.name, range(get.start, get.stop)
 
 
 def partial_range(shared: Shared, length: int, wanted: range | None) -> range | None:
@@ -65,6 +74,6 @@ def fetch_range(
         shared.counts["corrupt"] += 1
         return done(lease, Corrupt(f"{member} sent bytes that are not the range"))
 
-    header = GetRange(shared.ring.tag, name, wanted.start, wanted.stop)
+    header = headers.GetRange(shared.ring.tag, name, wanted.start, wanted.stop)
     into = lease.buffer if place is None else place
     return shared.bulk.call(member, header, None, into, silence_s, lease.until(received))

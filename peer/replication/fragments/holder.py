@@ -11,8 +11,8 @@ from collections.abc import Callable
 from peer.base.buffers import Lease
 from peer.base.erasure import fragment_bytes
 from peer.errors import AtollError, Corrupt, ProtocolError
-from peer.replication import messages
-from peer.replication.chunks.headers import PutFragment
+from peer.replication import fields, messages
+from peer.replication.chunks import headers
 from peer.replication.chunks.store import ChunkStore, refusal_for
 from peer.replication.env import Reply
 from peer.replication.fragments.names import COPY, fragment_name
@@ -23,8 +23,14 @@ from ring.levels import CODES_LEVEL
 
 REFERENCES_MOST = 256
 
+# Released names.
+PUT_FRAGMENT, GET_FRAGMENT = "put-fragment", "get-fragment"
+PutFragment, GetFragment = map(headers.without_kind, (headers.PutFragment, headers.GetFragment))
+decode_put = fields.Decoder(PUT_FRAGMENT, PutFragment, grows=False)
+decode_get = fields.Decoder(GET_FRAGMENT, GetFragment, grows=False)
 
-def complete(put: PutFragment, payload: Lease, epoch: Epoch) -> bytes:
+
+def complete(put: headers.PutFragment, payload: Lease, epoch: Epoch) -> bytes:
     """Append the trailer to a fragment that has arrived, check its sum, and return its name. Blocks. Raises Corrupt, or
     ProtocolError if this ring has no such fragments."""
     size = payload.length
