@@ -3,6 +3,7 @@
 records   what the API sends to clients
 report    what a peer tells other peers about itself
 backups   what a peer knows of each backup
+advice    what an operator should do, and its sentences
 
 Records are TypedDicts: they are the JSON or msgpack that is sent, and the fields of a newer peer pass through. Fields are
 only ever added. Imports only the base.

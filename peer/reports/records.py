@@ -9,6 +9,7 @@ from typing import Annotated, Final, Literal, NotRequired, TypedDict
 from msgspec import Meta
 
 from peer.base.shapes import Count, Time, about
+from peer.reports.advice import Step
 
 Positive = Annotated[int, Meta(ge=1)]
 Amount = Annotated[float, Meta(ge=0)]
@@ -267,6 +268,8 @@ class Reason(TypedDict):
     """The machine that it is about, as a whole or by one of its disks."""
     remedy: NotRequired[str]
     """What to do, if that depends on more than the code."""
+    steps: NotRequired[list[Step]]
+    """`remedy` as a value."""
     removable: NotRequired[bool]
     """True if the cluster can go on without this peer or machine, which is down; otherwise absent."""
 
@@ -372,6 +375,7 @@ class Remedy(TypedDict):
     removable: NotRequired[bool]
     why: str
     remedy: str
+    steps: NotRequired[list[Step]]
 
 
 class Summary(TypedDict):

@@ -176,6 +176,8 @@ def _remedies(cluster: ClusterFacts) -> list[Remedy]:
             "why": first["message"].partition(CALLED_AT)[0],
             "remedy": own or _remedy(cluster, code, subjects),
         }
+        if "steps" in first:
+            entry["steps"] = first["steps"]
         if first.get("removable"):
             entry["removable"] = True
         spare = code in OF_DISKS and first not in cluster["reasons"]

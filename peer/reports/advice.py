@@ -1,0 +1,97 @@
+"""Advice as a value: what to do, to what, with which command. Its sentences are derived from it. Pure.
+
+ADVICE-1  Steps are done in order. One with `otherwise` begins an alternative to all before it, for those who cannot do them.
+ADVICE-2  A step that can lose data is only the last alternative, and only where no other step would do.
+"""
+
+from collections import defaultdict
+from typing import Final, Literal, TypedDict, Unpack
+
+from peer.base.shapes import Count
+from peer.base.words import size_text
+
+Action = Literal[
+    "wait",
+    "run",
+    "start",
+    "start_empty",
+    "restart",
+    "connect",
+    "mount",
+    "remount",
+    "replace",
+    "drop",
+    "free",
+    "add_disks",
+    "add_machine",
+    "give_key",
+    "renew",
+    "recover",
+    "restore",
+]
+
+
+class Details(TypedDict, total=False):
+    machine: str
+    path: str
+    """A disk of that machine."""
+    backup: str
+    """The backup whose disk is meant, in place of `path`."""
+    command: str
+    count: Count
+    bytes: Count
+    """The least size of each disk, or how much to free."""
+    purpose: str
+    """Of `run`, what the command does; of `wait`, what for."""
+    otherwise: str
+    """The case for which this step and the next ones replace all earlier ones, such as `the disk is broken`."""
+
+
+class Step(Details):
+    do: Action
+
+
+class Advice(TypedDict):
+    """The fields that advice adds to a reason."""
+
+    remedy: str
+    steps: list[Step]
+
+
+_SENTENCES: Final[dict[Action, str]] = {
+    "wait": "wait until {purpose}",
+    "run": "{purpose}: `{command}`",
+    "start": "start {machine} again",
+    "start_empty": "start {machine} with empty disks",
+    "restart": "restart `atoll serve` on {machine}",
+    "connect": "check the network cable, address and firewall of {machine}",
+    "mount": "mount {disk}",
+    "remount": "unmount {disk}, check it, and mount it again",
+    "replace": "replace {disk}: unmount it, and mount an empty disk{least} in its place",
+    "drop": "restart `atoll serve` on {machine} without {path}",
+    "free": "free space on {disk}",
+    "add_disks": "add {disks}{least} to `atoll serve` on {machine}",
+    "add_machine": "add a machine, and run there: `{command}`",
+    "give_key": "restart {machine} with the master key (--encryption-key-file)",
+    "renew": "renew the TLS certificate of {machine}",
+    "recover": "stop `atoll serve` on {machine}, run `{command}`, and start it again",
+    "restore": "start a new cluster on empty disks, and restore your backup into it: `atoll backup restore`",
+}
+
+
+def step(do: Action, **details: Unpack[Details]) -> Step:
+    return {"do": do, **details}
+
+
+def advice(*steps: Step) -> Advice:
+    return {"remedy": " ".join(map(_sentence, steps)), "steps": list(steps)}
+
+
+def _sentence(step: Step) -> str:
+    words = defaultdict[str, object](str, step)
+    disk = f"the disk of the backup {step['backup']}" if "backup" in step else step.get("path")
+    words["disk"] = " on ".join(filter(None, (disk, step.get("machine"))))
+    words["disks"] = "a disk" if step.get("count", 1) == 1 else f"{step['count']} disks"
+    words["least"] = f" of at least {size_text(step['bytes'])}" if "bytes" in step else ""
+    text = _SENTENCES[step["do"]].format_map(words)
+    return f"If {step['otherwise']}, {text}." if "otherwise" in step else f"{text[0].upper()}{text[1:]}."
