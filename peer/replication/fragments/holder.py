@@ -25,7 +25,8 @@ REFERENCES_MOST = 256
 
 # Released names.
 PUT_FRAGMENT, GET_FRAGMENT = "put-fragment", "get-fragment"
-PutFragment, GetFragment = map(headers.without_kind, (headers.PutFragment, headers.GetFragment))
+PutFragment = headers.without_kind(headers.PutFragment)
+GetFragment = headers.without_kind(headers.GetFragment)
 decode_put = fields.Decoder(PUT_FRAGMENT, PutFragment, grows=False)
 decode_get = fields.Decoder(GET_FRAGMENT, GetFragment, grows=False)
 
