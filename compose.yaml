@@ -22,7 +22,7 @@ x-peer: &peer
   security_opt: ["no-new-privileges:true"]
   logging: {driver: json-file, options: {max-size: 10m, max-file: "3"}}
   healthcheck:
-    test: ["CMD", "atoll", "health", "--ready"]
+    test: ["CMD", "python", "-m", "tools.container.serving"]
     interval: 15s
     timeout: 10s
     start_period: 60s

@@ -34,6 +34,9 @@ from ring.epoch import Epoch
 from ring.eviction import sees_majority
 from ring.members import DRAINING, Member
 
+DISK_FULL = "the disk is below its free-space floor"
+DISK_READ_ONLY = "the disk is read-only"
+
 
 class ClusterView:
     """What one peer knows about the cluster.
@@ -181,9 +184,9 @@ class ClusterView:
         if (epoch := self._replica.epochs.current) is not None:
             reasons += self._apart(epoch, cut_from(info))
         if info.get("full"):
-            reasons.append("the disk is below its free-space floor")
+            reasons.append(DISK_FULL)
         if read_only(info):
-            reasons.append("the disk is read-only")
+            reasons.append(DISK_READ_ONLY)
         if info.get("healing", {}).get("recovering"):
             reasons.append("merging the data of the other surviving peers")
         if why := lacks_master(info):

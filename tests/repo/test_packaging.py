@@ -98,8 +98,7 @@ def test_containers_have_health_checks_no_extra_rights_and_loopback_ports() -> N
         assert service["security_opt"] == ["no-new-privileges:true"]
         if name in PEERS:
             check = service["healthcheck"]["test"]
-            assert check[:2] == ["CMD", "atoll"] and "--ready" in check
-            parse(check[2:])
+            assert check == ["CMD", "python", "-m", "tools.container.serving"]
             assert parse_time(service["stop_grace_period"]) > DRAIN_S + 10
             ports += service["ports"]
     assert len(set(ports)) == 6 and all(port.startswith("127.0.0.1:") for port in ports)

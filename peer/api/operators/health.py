@@ -12,6 +12,7 @@ from peer.api.context import ApiContext, Call
 from peer.api.declare import JSON, Answer, Reply, route
 from peer.base.shapes import about
 from peer.errors import NotFound
+from peer.status.cluster import DISK_FULL, DISK_READ_ONLY
 
 
 class Alive(Struct):
@@ -68,18 +69,24 @@ async def health(call: Call) -> Alive:
 
 @route("HEAD /ready", "health", Action.Anybody, id="readyHead", answers=_READY, any_query=True)
 @route("GET /ready", "health", Action.Anybody, answers=_READY, any_query=True)
-async def ready(call: Call) -> Reply[Ready]:
+async def ready(
+    call: Call,
+    *,
+    reads: Annotated[bool, about("For load balancers: a full or read-only disk is no reason.")] = False,
+) -> Reply[Ready]:
     """Whether this peer is a confirmed member that takes writes.
 
     Under `atoll serve`: whether the machine has finished its start, and one of its peers is ready.
     """
-    found = _readiness(call.context)
+    found = _readiness(call.context, reads)
     return Reply(found, 200 if found.ready else 503)
 
 
-def _readiness(context: ApiContext) -> Ready:
+def _readiness(context: ApiContext, reads: bool = False) -> Ready:
     cluster, shared = context.cluster, context.shared
     reasons, full = cluster.ready()[1], cluster.disk_full
+    if reads:
+        reasons = [one for one in reasons if one not in (DISK_FULL, DISK_READ_ONLY)]
     if reasons and shared is not None and shared.sibling_is_ready():
         reasons, full = [], False
     waits = () if shared is None else shared.waits()

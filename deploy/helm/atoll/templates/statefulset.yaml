@@ -123,8 +123,9 @@ spec:
             periodSeconds: 30
             timeoutSeconds: 10
             failureThreshold: 6
+          # A pod with full disks still serves reads and deletions.
           readinessProbe:
-            httpGet: {path: /ready, port: api, scheme: {{ upper $scheme }}}
+            httpGet: {path: "/ready?reads=true", port: api, scheme: {{ upper $scheme }}}
             periodSeconds: 5
             timeoutSeconds: 5
           {{- if $several }}
