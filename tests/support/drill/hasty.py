@@ -1,0 +1,34 @@
+"""`python -m tests.support.drill.hasty ...` is `atoll ...` with short timers, in the network namespace DRILL_NETWORK and
+with the host name DRILL_NAME."""
+
+from __future__ import annotations
+
+import ctypes
+import os
+import runpy
+import socket
+from importlib import import_module
+
+CLONE_NEWUTS, CLONE_NEWNET = 0x04000000, 0x40000000
+TIMERS_S = {
+    "peer.backup.leader.pace.CLAIM_S": 5,
+    "peer.backup.leader.troubles.TRY_S": 2,
+    "peer.machine.supervisor.LATE_S": 15,
+    "peer.machine.supervisor.STOP_S": 5,
+    "peer.replication.healing.antientropy.PASS_EVERY_S": 20,
+    "peer.runtime.advertise.LOOK_EVERY_S": 1,
+    "peer.runtime.twin.HANGS_S": 18,
+    "peer.runtime.twin.READ_ONLY_S": 3,
+    "peer.status.backups.FAILS_LONG_S": 10,
+}
+libc = ctypes.CDLL(None, use_errno=True)
+
+if __name__ == "__main__":
+    with open(f"/var/run/netns/{os.environ['DRILL_NETWORK']}") as network:
+        assert libc.setns(network.fileno(), CLONE_NEWNET) == libc.unshare(CLONE_NEWUTS) == 0
+    socket.sethostname(os.environ["DRILL_NAME"])
+    for timer, seconds in TIMERS_S.items():
+        module, _, name = timer.rpartition(".")
+        assert getattr(import_module(module), name) > seconds
+        setattr(import_module(module), name, seconds)
+    runpy.run_module("tests.support.cluster.alert_world", run_name="__main__", alter_sys=True)

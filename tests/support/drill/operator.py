@@ -1,0 +1,177 @@
+"""An operator who does exactly what the steps of advice say (ADVICE-1), as far as the hardware allows."""
+
+from __future__ import annotations
+
+import shlex
+import signal
+import subprocess
+from pathlib import Path
+
+from tests.support.drill.rig import DISK_BYTES, Host, Rig
+from tests.support.drill.trials import Trials, insist
+
+
+class Impossible(Exception):
+    """The hardware does not allow a step, or it is as the step wants it already."""
+
+
+def need(condition: object) -> None:
+    if not condition:
+        raise Impossible
+
+
+class Operator:
+    """Has a method for each `Action`."""
+
+    def __init__(self, rig: Rig, trials: Trials) -> None:
+        self.rig, self.trials = rig, trials
+        self.has_restored = False
+
+    def follow(self, steps: list) -> bool:
+        """Do the first alternative of which anything is possible. Returns whether there is one."""
+        has_acted = False
+        for step in steps:
+            if "otherwise" in step and has_acted:
+                break
+            try:
+                getattr(self, step["do"])(step)
+            except Impossible:
+                continue
+            self.rig.say(f"did: {step}")
+            has_acted = True
+        return has_acted
+
+    def without_status(self) -> list:
+        """The steps of a person to whom no machine answers, and who has only the logs."""
+        steps = []
+        for host in self.rig.hosts:
+            at = {"machine": host.name}
+            steps += [{"do": do, "path": str(path), **at} for path in host.disks for do in ("free", "revive")]
+            steps += [{"do": do, **at} for do in ("connect", "renew", "start")]
+        if self.rig.destroyed < self.rig.shape.machines * self.rig.shape.disks:
+            return steps
+        assert all(host.is_lost or "backup restore" in host.log for host in self.rig.hosts), (
+            "the log has no way on"
+        )
+        return [{"do": "restore"}]
+
+    def _host(self, step) -> Host:
+        need(not (host := self.rig.named(step["machine"])).is_lost)
+        return host
+
+    def _path(self, step) -> Path:
+        if "backup" in step:
+            return self.rig.target
+        assert Path(step["path"]).parent == self._host(step).place, f"no such disk on that machine: {step}"
+        return Path(step["path"])
+
+    def _risk(self, step) -> None:
+        spared = self.rig.shape.machines * self.rig.shape.disks > 1 and not self.rig.is_meddled
+        assert self.rig.destroyed > spared, f"this risks data, although other advice would do: {step}"
+        self.trials.files = dict(self.trials.backed_up)
+
+    def wait(self, step) -> None:
+        pass
+
+    def run(self, step, on: Host | None = None) -> None:
+        program, *words = shlex.split(step["command"])
+        if program != "atoll":
+            subprocess.run(step["command"], shell=True, check=True)
+            return
+        if words[:2] == ["node", "remove"]:
+            words += ["--confirm", words[2]]
+        elif words[0] in ("node", "ring") or words[:2] == ["backup", "remove"]:
+            words += ["--yes"]
+        blanks = {"TARGET": self.rig.source[1], "FILE": self.rig.source[3]}
+        done = self.rig.atoll(*(blanks.get(word, word) for word in words), on=on)
+        assert done.returncode == 0, f"the advised command fails: {done.stdout}"
+
+    # --- machines
+
+    def start(self, step) -> None:
+        need(not (host := self._host(step)).running)
+        self.rig.start(host)
+
+    def start_empty(self, step) -> None:
+        need((host := self.rig.named(step["machine"])).is_lost)
+        self.rig.renew(host)
+        self.rig.start(host)
+
+    def restart(self, step) -> None:
+        self.rig.restart(self._host(step))
+
+    def connect(self, step) -> None:
+        need(not (host := self._host(step)).is_connected)
+        self.rig.network.restore(host.index)
+        host.is_connected = True
+
+    def give_key(self, step) -> None:
+        need(not (host := self._host(step)).has_key)
+        host.has_key = True
+        self.rig.restart(host)
+
+    def renew(self, step) -> None:
+        need((host := self._host(step)).is_expired)
+        self.rig.certify(host)
+        host.is_expired = False
+        if host.running:
+            host.signal(signal.SIGHUP)
+
+    def add_machine(self, step) -> None:
+        words, host = shlex.split(step["command"]), self.rig.new_host()
+        host.join = words[words.index("--join") :][:2]
+        self.rig.start(host)
+
+    # --- disks
+
+    def mount(self, step) -> None:
+        need(self.rig.disks[self._path(step)].unmounted)
+        self.remount(step)
+
+    def remount(self, step) -> None:
+        disk = self.rig.disks[path := self._path(step)]
+        need(disk.ailment and not disk.broken)
+        self.rig.remount(path)
+
+    def revive(self, step) -> None:
+        disk = self.rig.disks[self._path(step)]
+        need(disk.ailment and not disk.broken)
+        with self.rig.stopped(self._host(step)):
+            self.remount(step)
+
+    def replace(self, step) -> None:
+        self.rig.replace(self._path(step), step.get("bytes", DISK_BYTES))
+
+    def drop(self, step) -> None:
+        with self.rig.stopped(host := self._host(step)):
+            host.disks.remove(self._path(step))
+
+    def free(self, step) -> None:
+        """Only of other programs' files."""
+        need("path" in step or "backup" in step)
+        need((disk := self.rig.disks[path := self._path(step)]).ailment == "full")
+        (path / "foreign").unlink()
+        disk.ailment = ""
+
+    def add_disks(self, step) -> None:
+        with self.rig.stopped(host := self._host(step)):
+            for _ in range(step.get("count", 1)):
+                self.rig.new_disk(self.rig.new_path(host), step.get("bytes", DISK_BYTES))
+
+    # --- the worst day
+
+    def recover(self, step) -> None:
+        self._risk(step)
+        with self.rig.stopped(host := self._host(step)):
+            self.run(step, on=host)
+
+    def restore(self, step) -> None:
+        self._risk(step)
+        rig = self.rig
+        for host in rig.hosts:
+            rig.renew(host)
+        rig.remount(rig.target)
+        rig.found(rig.hosts)
+        assert rig.atoll("backup", "restore", *rig.source).returncode == 0
+        insist(self.trials.unreadable)
+        self.has_restored = True
