@@ -39,5 +39,9 @@ MISSING_BUCKET: Final = re.compile(r"bucket '([^']+)' does not exist")
 POLICY_LINE: Final = re.compile(r"\bline (\d+)")
 DISK_CONSENT: Final = re.compile("`[^`]*touch [^`]*`")
 """In a supervisor's remedy for a disk: the command that accepts its directory as it is."""
+DISK_UNMOUNTED: Final = re.compile("no disk is mounted (?:there|at ([^,]*))$")
+"""A supervisor's problem with a disk, and the mount point if that is not the disk's path."""
+DISK_BROKEN: Final = re.compile("Read the kernel's log")
+"""Begins its remedy for a disk that has failed, unless the cause may lie elsewhere."""
 CODER_WAITS: Final = re.compile("waits ")
 """Begins the `last_error` of a coder that is held back, and does not fail."""

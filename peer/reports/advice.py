@@ -42,7 +42,7 @@ class Details(TypedDict, total=False):
     bytes: Count
     """The least size of each disk, or how much to free."""
     purpose: str
-    """Of `run`, what the command does; of `wait`, what for."""
+    """Of `run`, what the command does; of `wait`, what for; of the others, a remark."""
     otherwise: str
     """The case for which this step and the next ones replace all earlier ones, such as `the disk is broken`."""
 
@@ -61,7 +61,7 @@ class Advice(TypedDict):
 _SENTENCES: Final[dict[Action, str]] = {
     "wait": "wait until {purpose}",
     "run": "{purpose}: `{command}`",
-    "start": "start {machine} again",
+    "start": "start {machine} again, with its disks mounted",
     "start_empty": "start {machine} with empty disks",
     "restart": "restart `atoll serve` on {machine}",
     "connect": "check the network cable, address and firewall of {machine}",
@@ -74,7 +74,7 @@ _SENTENCES: Final[dict[Action, str]] = {
     "add_machine": "add a machine, and run there: `{command}`",
     "give_key": "restart {machine} with the master key (--encryption-key-file)",
     "renew": "renew the TLS certificate of {machine}",
-    "recover": "stop `atoll serve` on {machine}, run `{command}`, and start it again",
+    "recover": "stop `atoll serve` on {machine}, run `{command}`, and start it again; the latest changes may be lost",
     "restore": "start a new cluster on empty disks, and restore your backup into it: `atoll backup restore`",
 }
 
@@ -87,6 +87,11 @@ def advice(*steps: Step) -> Advice:
     return {"remedy": " ".join(map(_sentence, steps)), "steps": list(steps)}
 
 
+def either(first: list[Step], case: str, second: list[Step]) -> list[Step]:
+    """`first`, with `second` as its alternative in that case. Each may be empty."""
+    return [*first, second[0] | {"otherwise": case}, *second[1:]] if first and second else first or second
+
+
 def _sentence(step: Step) -> str:
     words = defaultdict[str, object](str, step)
     disk = f"the disk of the backup {step['backup']}" if "backup" in step else step.get("path")
@@ -94,4 +99,6 @@ def _sentence(step: Step) -> str:
     words["disks"] = "a disk" if step.get("count", 1) == 1 else f"{step['count']} disks"
     words["least"] = f" of at least {size_text(step['bytes'])}" if "bytes" in step else ""
     text = _SENTENCES[step["do"]].format_map(words)
+    if "purpose" in step and "{purpose}" not in _SENTENCES[step["do"]]:
+        text += f" ({step['purpose']})"
     return f"If {step['otherwise']}, {text}." if "otherwise" in step else f"{text[0].upper()}{text[1:]}."

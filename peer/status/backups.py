@@ -11,6 +11,7 @@ from typing import Final
 from peer.base.remedies import remedy
 from peer.base.times import SECOND_US, iso_time
 from peer.base.words import counted
+from peer.reports.advice import Advice, advice, step
 from peer.reports.backups import BEING_RESTORED, BackupReport
 from peer.reports.records import BackupState, BackupSummary, Look, Reason
 from peer.reports.report import Report
@@ -141,8 +142,7 @@ class Standing:
             words = {"name": self.name, "machine": report["machine"]}
             found["failing"] = why.format_map(words), todo.format_map(words)
         if report["held"] and report["cause"] != "newer":
-            todo = f"Restore what the cluster has lost, then run {_AGAIN} --confirm`."
-            found["held"] = _HELD, todo.format(name=self.name)
+            found["held"] = _HELD, self._confirm()["remedy"]
         if (check := report["checked"]) and check["found"]:
             why = f"its last check found {counted(check['found'], 'key')} lost or damaged at the target"
             todo = f"Check the target, then run `atoll backup check {self.name} --all`."
@@ -155,6 +155,10 @@ class Standing:
             )
             found["late"] = why, _LATE.format(name=self.name)
         return found
+
+    def _confirm(self) -> Advice:
+        purpose = "restore the files that you miss (`atoll backup restore`), then let the backup record deletions again"
+        return advice(step("run", purpose=purpose, command=f"atoll backup add {self.name} --confirm"))
 
     @property
     def state(self) -> BackupState:
@@ -185,7 +189,7 @@ class Standing:
         """The warnings that raise alerts."""
         report = self.report
         since_us = report["failing_since_us"] or report["complete_us"] or report["created_us"]
-        return [
+        warnings: list[Reason] = [
             {
                 "code": f"backup_{state}",
                 "message": f"the backup {self.name} is {state}: {why}"
@@ -195,6 +199,7 @@ class Standing:
             for state, (why, todo) in self._faults.items()
             if state != "failing" or self._since(since_us) >= FAILS_LONG_S or self._is_late or self._orphaned
         ]
+        return [{**one, **self._confirm()} if one["message"].endswith(_HELD) else one for one in warnings]
 
     def summary(self) -> BackupSummary:
         report, state = self.report, self.state

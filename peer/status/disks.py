@@ -4,13 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
 
-from peer.base.uncoded import DISK_CONSENT
+from peer.base.uncoded import DISK_BROKEN, DISK_CONSENT, DISK_UNMOUNTED
+from peer.reports.advice import Step, advice, either, step
 from peer.reports.records import Disk, Reason
 from peer.reports.report import DiskReport, Report
 from peer.status.standing import DISK_CODES, DISKS
 from ring.members import Member
 
 WITHOUT = "restart `atoll serve` without this path."
+FORMER = "the disk that was there before"
 
 
 class Disks:
@@ -25,24 +27,36 @@ class Disks:
         """The members that a living supervisor has a disk for."""
         self.others: dict[tuple[str, str], Disk] = {}
         """By machine and path, the disks that hold no member of the ring."""
+        self.steps: dict[str | tuple[str, str], list[Step]] = {}
+        """By the keys of `of_member` and `others`: how to get the disk back, and how to replace it."""
         given_up = {member for info in infos.values() for member in info.get("given_up", ())}
         for teller in sorted(self._members.values(), key=lambda member: member.id not in answering):
             for told in infos.get(teller.id, {}).get("disks", ()):
                 member, current = told["member"], teller.id in answering
+                weight = self._members[member].weight if member in self._members else 0
+                size = infos.get(member, {}).get("disk_bytes", weight)
+                steps = _steps(teller.zone, told, size, lost=member in given_up)
                 # A member that answers runs elsewhere, whatever is wrong with the place where it was.
                 moved = member in answering and told["state"] != "member"
                 if member in self._members and not moved:
                     self.served.update([member] * current)
+                    self.steps.setdefault(member, steps)
                     disk = _disk(told if current else _fine(told))
                     self.of_member.setdefault(
                         member, disk | {"word": "in use"} if disk["state"] == "member" else disk
                     )
                 elif current:
-                    disk = _disk(_given_up(told) if member in given_up else told)
+                    disk = _disk(told | {"remedy": advice(*steps)["remedy"]} if steps else told)
+                    self.steps.setdefault((teller.zone, told["path"]), steps)
                     self.others.setdefault((teller.zone, told["path"]), disk)
 
     def ails(self, member: str) -> bool:
         return member in self.of_member and self.of_member[member]["state"] in DISK_CODES
+
+    def runs(self, member: str) -> bool:
+        """Whether a living supervisor runs the member, and knows of no problem."""
+        disk = self.of_member[member] if member in self.served else None
+        return disk is not None and disk["state"] == "member" and not disk["problem"]
 
     def reasons(self) -> list[Reason]:
         """For disks whose member is in the ring: its copies are missing."""
@@ -51,10 +65,16 @@ class Disks:
 
     def warnings(self, *, needed: bool = False) -> list[Reason]:
         """For disks whose member was removed, or that never had one. `needed`: the ring lacks peers for its replicas."""
-        ailing = [
-            (machine, disk) for (machine, _), disk in self.others.items() if disk["state"] in DISK_CODES
-        ]
-        return [_fault(machine, disk if needed else _dispensable(disk)) for machine, disk in ailing]
+        warnings = []
+        for (machine, path), disk in self.others.items():
+            if steps := self.steps[machine, path]:
+                drop = [] if needed else [step("drop", machine=machine, path=path)]
+                warnings.append(
+                    _fault(machine, disk) | advice(*either(steps, "you have no other disk", drop))
+                )
+            elif disk["state"] in DISK_CODES:
+                warnings.append(_fault(machine, disk if needed else _dispensable(disk)))
+        return warnings
 
 
 def trouble(disk: Disk | DiskReport) -> str:
@@ -66,13 +86,23 @@ def _fine(told: DiskReport) -> DiskReport:
     return told | {"state": "member", "problem": "", "remedy": ""}
 
 
-def _given_up(told: DiskReport) -> DiskReport:
-    """A disk that the operator has declared lost. Its supervisor does not know that, and advises mounting it."""
-    consent = None if told["state"] == "failed" else DISK_CONSENT.search(told["remedy"])
-    if not consent and told["state"] not in ("not_mounted", "failed"):
-        return told
-    how = f"use this directory in its place: {consent[0]}" if consent else "mount a new, empty disk there"
-    return told | {"remedy": f"its disk was declared lost, so {how}. Or {WITHOUT}"}
+def _steps(machine: str, disk: DiskReport, size: int, *, lost: bool) -> list[Step]:
+    """No steps for a rare problem, of which the supervisor knows more. `lost`: the operator has declared the disk lost."""
+    unmounted, consent = DISK_UNMOUNTED.match(disk["problem"]), DISK_CONSENT.search(disk["remedy"])
+    path, state = (unmounted and unmounted[1]) or disk["path"], disk["state"]
+    back = step("remount" if state == "failed" else "mount", machine=machine, path=path)
+    anew = step("replace", machine=machine, path=path)
+    if size:
+        anew["bytes"] = size
+    if consent and disk["member"] and (state == "waiting" or (lost and state == "not_mounted")):
+        back["purpose"] = FORMER
+        purpose = f"run this on {machine} to use what is at {path} now"
+        anew = step("run", machine=machine, purpose=purpose, command=consent[0].strip("`"))
+    elif not (
+        unmounted or DISK_BROKEN.match(disk["remedy"]) or (lost and state in ("failed", "not_mounted"))
+    ):
+        return []
+    return either([] if lost else [back], "that disk is broken or gone", [anew])
 
 
 def _disk(told: DiskReport) -> Disk:

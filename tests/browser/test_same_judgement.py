@@ -179,7 +179,7 @@ def check_page(page: Page, failed_disk: Any) -> None:
     events["cluster"] = failed_disk
     page.evaluate("location.hash = '#/~control'")
     shown = flat(until(page, "Working, with one disk down"))
-    assert "May a machine fail? Not now" in shown and "For /mnt/disk3 on m2: mend m2-3." in shown
+    assert "May a machine fail? Not now" in shown and "replace /mnt/disk3 on m2" in shown
     assert standings(page) == [("1 of 4 down", "mind"), ("disk failed", "act"), *[("alive", "fine")] * 2]
     page.get_by_role("link", name="Look at m2").click()
     until(page, "and may be stopped")

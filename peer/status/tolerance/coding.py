@@ -12,6 +12,7 @@ from typing import Final, Literal
 from peer.base.erasure import PLAIN
 from peer.base.uncoded import CODER_WAITS
 from peer.base.words import counted, names, with_verb
+from peer.reports.advice import Step, advice, step
 from peer.reports.records import Coding, Reason
 from peer.reports.report import WorkerReport
 from peer.status.capacity import forecast
@@ -100,10 +101,18 @@ class Coded:
                 f"the code {self._code} needs {width} peers, but only {holders}"
                 f" hold fragments: {counted(width - holders, 'more is', 'more are')} needed"
             )
+            fits = 3 <= snapshot.epoch.replicas <= holders
+            recode = step(
+                "run",
+                purpose="choose a code that fits" if fits else "go back to copies",
+                command=f"atoll ring set-code {'auto' if fits else 'off'}",
+                otherwise="you cannot add a disk",
+            )
             found.append({"code": "seats_vacant", "message": message})
-            if not 3 <= snapshot.epoch.replicas <= holders:
-                more = counted(width - holders, "disk")
-                found[-1]["remedy"] = f"Add {more}. Or go back to copies: `atoll ring set-code off`."
+            if snapshot.disks.of_member:
+                found[-1].update(advice(more_disks(snapshot, width - holders), recode))
+            elif not fits:
+                found[-1]["remedy"] = f"Add {counted(width - holders, 'disk')}. {advice(recode)['remedy']}"
         if moving := self.moving():
             found.append({"code": "fragments_moving", "message": moving})
         return found
@@ -139,17 +148,19 @@ class Coded:
                 f" ({names(crowded)}), and {self._code} survives the loss of only {self._code.m};"
                 " if that machine fails, some data cannot be read"
             )
-            remedy = "Add a machine, or choose a code that fits: `atoll ring set-code auto`."
+            todo = step(
+                "run", purpose="add a machine, or choose a code that fits", command="atoll ring set-code auto"
+            )
         elif (
             self.known
             and tolerates
             and self._snapshot.reach.margin(spread, self._snapshot.short).machines <= 0
         ):
             message = "no machine may fail now, because fragments on others are missing or out of reach"
-            remedy = "Do not stop any machine until all fragments are there again."
+            todo = step("wait", purpose="all fragments are there again before you stop a machine")
         else:
             return []
-        return [{"code": "no_machine_may_fail", "message": message, "remedy": remedy}]
+        return [{"code": "no_machine_may_fail", "message": message, **advice(todo)}]
 
     # --- the record
 
@@ -280,6 +291,13 @@ class Coded:
             return f"{percent(1 - told['part'])} of the data {what}; coding {waits}."
         left = "" if told["left_s"] is None else f"; {span(told['left_s'])} left"
         return f"{percent(1 - told['part'])} of the data {what}{left}."
+
+
+def more_disks(snapshot: Snapshot, count: int) -> Step:
+    """Add disks that are no smaller than the smallest, to the machine that has the fewest."""
+    active = [member for member in snapshot.epoch.members if member.state == ACTIVE]
+    machine = min((len(snapshot.machines[member.zone]), member.zone) for member in active)[1]
+    return step("add_disks", machine=machine, count=count, bytes=min(member.weight for member in active))
 
 
 def afterwards(wanted: Epoch, seats: Seats, dead: Collection[str], by_machine: bool) -> str:

@@ -3,6 +3,7 @@
 health      the verdict: healthy, degraded or unavailable, and why
 answers     the cluster's state in words: four questions with answers, and what to do
 machines    the cluster by machine: how each is doing, and what to say and do about it
+missing     what to do about missing machines and disks
 redundancy  whether every object has its copies
 losses      how many objects are lost, and when scrub last looked
 service     whether clients' requests keep failing by Atoll's own fault

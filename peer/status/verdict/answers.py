@@ -43,6 +43,15 @@ RESTORES: Final[dict[str, tuple[str, Look]]] = {
 """The titles for an unfinished restore, by health code."""
 TOO_FEW: Final = frozenset({"too_few_peers", "seats_vacant"})
 OF_DISKS: Final = tuple(standing.DISK_CODES.values())
+OF_MARGINS: Final = TOO_FEW | {"no_machine_may_fail", "no_failures_tolerated"}
+NEED_A_MAJORITY: Final = OF_MARGINS | {
+    "objects_damaged",
+    "rolled_back",
+    "leaving",
+    "backup_failing",
+    "backup_held",
+    "backup_late",
+}
 NO_WRITES: Final = frozenset({"full", "read-only"})
 """Gossip flags of peers that take no new data."""
 
@@ -164,7 +173,7 @@ def _remedies(cluster: ClusterFacts) -> list[Remedy]:
     message, without the address of a missing peer."""
     alike: dict[tuple[str, str], list[Reason]] = {}
     for reason in (*cluster["reasons"], *cluster["warnings"]):
-        if reason["code"] in REMEDIES:
+        if reason["code"] in REMEDIES and not _can_wait(cluster, reason):
             alike.setdefault((reason["code"], reason.get("remedy", "")), []).append(reason)
     order, found = list(REMEDIES), []
     for (code, own), reasons in alike.items():
@@ -183,7 +192,24 @@ def _remedies(cluster: ClusterFacts) -> list[Remedy]:
         spare = code in OF_DISKS and first not in cluster["reasons"]
         rank = order.index("no_machine_may_fail") - 0.5 if spare else order.index(code)
         found.append((rank, entry | {"machine": first["machine"]} if "machine" in first else entry))
-    return [entry for _, entry in sorted(found, key=lambda one: one[0])]
+    distinct: dict[object, Remedy] = {}
+    for _, entry in sorted(found, key=lambda one: one[0]):
+        kept = distinct.setdefault(entry["remedy"] if "steps" in entry else len(distinct), entry)
+        kept["nodes"] = list(dict.fromkeys(kept["nodes"] + entry["nodes"]))
+    return list(distinct.values())
+
+
+def _can_wait(cluster: ClusterFacts, reason: Reason) -> bool:
+    """Whether its remedy follows from the steps of another reason, or cannot be done before them."""
+    advised = {one["code"] for one in (*cluster["reasons"], *cluster["warnings"]) if "steps" in one}
+    code = reason["code"]
+    if advised & {"no_quorum", "fragments_unreadable"}:
+        return code in NEED_A_MAJORITY or (code in OF_DISKS and "node" not in reason)
+    if code == "backup_held":  # it is not known yet what is to be restored
+        return "losses" in cluster and cluster["losses"]["checking"]
+    return code in OF_MARGINS and not advised.isdisjoint(
+        ("peer_down", "disk_read_only", "disk_slow", *OF_DISKS)
+    )
 
 
 def _remedy(cluster: ClusterFacts, code: str, peers: list[str]) -> str:

@@ -15,6 +15,7 @@ from peer.base.remedies import remedy
 from peer.base.words import counted, with_verb
 from peer.replication.quorum import Owners
 from peer.reports import records
+from peer.reports.advice import advice, step
 from peer.reports.records import Health, Reason, Verdict
 from peer.reports.report import HealingReport
 from peer.status import restores
@@ -28,6 +29,7 @@ from peer.status.tolerance.spread import Spread
 from peer.status.verdict import machines
 from peer.status.verdict.answers import CALLED_AT, intolerant
 from peer.status.verdict.losses import losses, with_losses
+from peer.status.verdict.missing import advise
 from peer.status.verdict.service import failing_requests
 from ring.epoch import Epoch
 from ring.eviction import duration_text
@@ -128,6 +130,7 @@ def verdict(snapshot: Snapshot, partitions: Partitions, not_ready: Iterable[str]
         counts, _ = partitions.count(snapshot, coded=coded)
     majority = not counts["unavailable"]
     reasons = _reasons(snapshot, coded, lost, majority)
+    advise(snapshot, reasons)
     if snapshot.reach.cuts:
         counts, tolerates, stranded = _within_reach(snapshot, partitions, coded)
         reasons = links.cut_links(snapshot) + links.stranded(snapshot, stranded if majority else ()) + reasons
@@ -203,9 +206,16 @@ def _wait_for_joining(snapshot: Snapshot, reasons: list[Reason], warnings: list[
         return
     for one in (*reasons, *warnings):
         if joining and one["code"] in OF_GROWTH:
-            one["remedy"] = f"Wait until {with_verb(joining, 'has', 'have')} joined. Stop nothing meanwhile."
+            one.update(
+                advice(
+                    step(
+                        "wait", purpose=f"{with_verb(joining, 'has', 'have')} joined. Stop nothing meanwhile"
+                    )
+                )
+            )
         elif unheard and one["code"] in ("peer_down", "no_quorum"):
-            one["remedy"] = f"Wait for {snapshot.named(absent)} to join. If this lasts, start it again."
+            joined = f"{with_verb(snapshot.subjects(absent), 'has', 'have')} joined"
+            one.update(advice(step("wait", purpose=f"{joined}. If this lasts, start it again")))
 
 
 def _reasons(snapshot: Snapshot, coded: Coded | None, lost: int, majority: bool) -> list[Reason]:
@@ -221,9 +231,12 @@ def _reasons(snapshot: Snapshot, coded: Coded | None, lost: int, majority: bool)
         reasons += snapshot.disks.warnings(needed=True)
         message = f"{counted(missing, 'more peer is', 'more peers are')} needed for full replication"
         reasons.append({"code": "too_few_peers", "message": message, "remedy": machines.grow(snapshot)})
+        if snapshot.disks.of_member:
+            reasons[-1].update(machines.growth(snapshot, missing))
     for name in machines.leaving(snapshot):
         message = f"{name} is leaving: it hands over its data, and then stops by itself"
-        reasons.append({"code": "leaving", "message": message, "remedy": remedy("leaving", [name])})
+        wait = step("wait", purpose=f"`atoll status` no longer lists {name}, and keep it running until then")
+        reasons.append({"code": "leaving", "message": message, **advice(wait)})
     return with_losses(
         snapshot, reasons + moves(snapshot) + unhealed(snapshot) + reasons_of(snapshot.reports)
     )
@@ -248,8 +261,6 @@ def _disks(snapshot: Snapshot, majority: bool) -> list[Reason]:
             reason["message"] += f"; {reason['node']} is dead {prospect}"
         if majority and machines.removable(snapshot, {ids[reason["node"]]}):
             reason["removable"] = True
-        if not majority and "remedy" in reason and reason["code"] != "disk_not_mounted":
-            reason["remedy"] += " But an empty disk cannot join without a majority."
     return found
 
 

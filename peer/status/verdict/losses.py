@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from peer.base.times import iso_time
 from peer.base.words import counted
 from peer.replication.healing.scrub import Scrub
+from peer.reports.advice import advice, step
 from peer.reports.records import Losses, Reason
 from peer.reports.report import LossReport, Report
 from peer.status.members import Snapshot
@@ -57,7 +58,9 @@ def with_losses(snapshot: Snapshot, reasons: list[Reason]) -> list[Reason]:
     if objects:
         message = f"{counted(objects, 'object')} cannot be read: no peer has all of the bytes"
         kept = [one for one in reasons if one["code"] != "chunks_missing" or snapshot.dead]
-        return [{"code": "objects_damaged", "message": message}, *kept]
+        purpose = "list the damaged files, and restore them with the command that this prints"
+        todo = advice(step("run", purpose=purpose, command="atoll repair damaged"))
+        return [{"code": "objects_damaged", "message": message, **todo}, *kept]
     if any(one.get("unsure") for one in told) and all(one["code"] != "chunks_missing" for one in reasons):
         doubt: Reason = {"code": "chunks_missing", "message": "some data is on no peer that answers"}
         return [*reasons, doubt if snapshot.dead else doubt | {"remedy": IF_IT_STAYS}]

@@ -7,17 +7,17 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
-from itertools import chain
 from shlex import quote
 from typing import Final
 
 from peer.base.addresses import is_loopback
 from peer.base.words import counted, with_verb
+from peer.reports.advice import Advice, Step, advice, step
 from peer.reports.records import Machine, Node, Reason
 from peer.status.capacity.forecast import is_mirror
 from peer.status.members import Snapshot
 from peer.status.standing import ACT, FINE, MIND
-from peer.status.tolerance.coding import Coded, sentence
+from peer.status.tolerance.coding import Coded, more_disks, sentence
 from peer.status.tolerance.spread import Spread, for_good
 from ring.changes import too_few_for
 from ring.epoch import Epoch
@@ -148,13 +148,8 @@ def revive(snapshot: Snapshot, member: Member) -> str:
     machine, disks = member.zone, snapshot.disks
     answering = [one for one in snapshot.answering if one.zone == machine]
     if not answering and snapshot.by_machine:
-        anew = " If its disks are lost, start it with empty ones." if disks.of_member else ""
-        removal = _removal(snapshot, snapshot.machines[machine], _typed(snapshot, machine))
-        return f"Start {machine} again.{anew}{removal}"
-    if member.id in disks.served:
-        return (
-            f"`atoll serve` on {machine} starts {member.name} again by itself. If this lasts, read its log."
-        )
+        removal = _removal(snapshot, snapshot.machines[machine], typed(snapshot, machine))
+        return f"Start {machine} again.{removal}"
     removal = _removal(snapshot, [member], member.name)
     api = snapshot.addresses(member)["api_url"]
     if any(one.id in disks.served and snapshot.addresses(one)["api_url"] == api for one in answering):
@@ -195,12 +190,19 @@ def _joining(snapshot: Snapshot, start: str, end: str = "") -> str:
 
 def grow(snapshot: Snapshot) -> str:
     """The remedy for fewer peers than replicas."""
-    if snapshot.disks.of_member:
-        return f"Give `atoll serve` another disk, or run on another machine: `{_joining(snapshot, 'serve DIR...')}`."
     return f"Start another peer: `{_joining(snapshot, 'peer --data DIR')}`."
 
 
-def _typed(snapshot: Snapshot, machine: str) -> str:
+def growth(snapshot: Snapshot, disks: int) -> Advice:
+    """`grow` under `atoll serve`."""
+    return advice(more_disks(snapshot, disks), add_machine(snapshot) | {"otherwise": "no disk fits in"})
+
+
+def add_machine(snapshot: Snapshot) -> Step:
+    return step("add_machine", command=_joining(snapshot, "serve DIR..."))
+
+
+def typed(snapshot: Snapshot, machine: str) -> str:
     """How a command names a machine."""
     same = [one for one in snapshot.epoch.members if one.name == machine]
     return f"machine:{machine}" if same and same != snapshot.machines[machine] else machine
@@ -221,24 +223,15 @@ def regain(snapshot: Snapshot) -> str:
     back = f"{verb} {snapshot.named({one.id for one in missing})}."
     if _one_is_enough(snapshot, missing):
         back += " One of them is enough."
-    left = [one for one in chain(*snapshot.machines.values()) if one not in missing]
-    # Each of two disks, or of two machines, has a copy of everything.
-    one_of_two = len(snapshot.epoch.members) == 2 or (
-        len(snapshot.machines) == 2 and any(set(own) == set(missing) for own in snapshot.machines.values())
-    )
-    disk = snapshot.disks.of_member.get(left[0].id) if left else None
-    if one_of_two and snapshot.epoch.table.width > 1 and disk and not snapshot.coded:
-        lost = _typed(snapshot, missing[0].zone) if missing[1:] else missing[0].name
-        if len(snapshot.machines) == 1:
-            back += f" If that disk ran alone, it holds writes that {disk['path']} lacks."
-        return f"{back} {going_on(left[0].zone, disk['path'], lost)}"
     return f'{back} If that cannot be done, see "A lost majority" in docs/troubleshoot.md.'
 
 
 def going_on(machine: str, path: str, lost: str) -> str:
     """How to go on with the disk at `path`, without the disk or machine `lost`."""
     command = f"atoll recover epoch --data {quote(path)} --lost {quote(lost)} --accept-data-loss"
-    return f"If it is lost for good, stop `atoll serve` on {machine}, run `{command}`, and start it again."
+    return advice(step("recover", machine=machine, command=command, otherwise="it is lost for good"))[
+        "remedy"
+    ]
 
 
 def _one_is_enough(snapshot: Snapshot, missing: Sequence[Member]) -> bool:
@@ -269,18 +262,17 @@ def exposed(snapshot: Snapshot, spread: Spread, tolerates: int) -> list[Reason]:
         return []
     if (sharing := _sharing(spread, epoch.table.width)) and not spread.margin().machines:
         message = f"{sharing}; if that machine fails, some data cannot be reached"
-        command = _joining(snapshot, "serve DIR...")
-        remedy = f"Add {'a third' if len(spread.machines) == 2 else 'another'} machine, and run there: `{command}`."
+        todo = add_machine(snapshot)
         drained = {one.zone for one in epoch.members if one.state == DRAINING}
         if idle := sorted(drained - spread.machines):
-            command = f"atoll node undrain {quote(_typed(snapshot, idle[0]))}"
-            remedy = f"Give {idle[0]} its share again: `{command}`. Or add a machine."
+            command = f"atoll node undrain {quote(typed(snapshot, idle[0]))}"
+            todo = step("run", purpose=f"give {idle[0]} its share again", command=command)
     elif tolerates and snapshot.reach.margin(spread, snapshot.lacking).machines <= 0:
         message = "no machine may fail now, because copies on others are missing or out of reach"
-        remedy = "Do not stop any machine until all copies are there again."
+        todo = step("wait", purpose="all copies are there again before you stop a machine")
     else:
         return []
-    return [{"code": "no_machine_may_fail", "message": message, "remedy": remedy}]
+    return [{"code": "no_machine_may_fail", "message": message, **advice(todo)}]
 
 
 def waiting(epoch: Epoch) -> list[Reason]:

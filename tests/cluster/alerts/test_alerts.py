@@ -177,7 +177,7 @@ def test_a_mirror_that_goes_on_with_one_disk_tells_it_and_that_an_empty_one_has_
         cut_off(disk)
         wait_until(lambda: write(machine) or "I/O error" in machine.log, "the disk fails")
         wait_until(lambda: standing(hook) >= {"degraded", "disk m1"}, "it is told", TOLD_S)
-        assert f"To do: For {disk} on m1" in hook.got[-1].body["message"]
+        assert f"replace {disk} on m1" in hook.got[-1].body["message"]
         shelf.unmount(disk)
         shelf.new(disk)
         told(hook)
@@ -246,6 +246,6 @@ def test_mailpit_and_ntfy_hear_of_a_failed_disk_and_of_its_end_by_the_lines_of_t
         cut_off(disk)
         wait_until(lambda: write(machine) or "I/O error" in machine.log, "the disk fails")
         said = heard(2)
-        assert "Working, with one disk down" in said and f"To do: For {disk} on m1" in said
+        assert "Working, with one disk down" in said and f"replace {disk} on m1" in said
         shelf.remount(disk)
         assert "Resolved: m1-disk1 is down" in heard(3)

@@ -133,7 +133,7 @@ def one_of_three_machines_comes_back_with_empty_disks(you: Operator) -> None:
     machine.kill()
     shutil.rmtree(machine.disks[0])
     machine.new_disk(1)
-    assert "node remove" not in you.advice("peer_down", "start it with empty ones")
+    assert "node remove" not in you.advice("peer_down", "with empty disks")
     machine.start()
 
 
@@ -170,7 +170,7 @@ def one_of_three_machines_starts_from_a_snapshot(you: Operator) -> None:
     assert "m3-disk1 was rolled back" in str(world.machines[0].json_of("/v1/cluster/log"))
 
 
-@drill("seats_vacant", "disk_not_mounted")
+@drill("disk_not_mounted")
 def two_of_four_disks_with_a_code_are_declared_lost(you: Operator) -> None:
     world, shelf = on_disks(you, 4)
     machine = world.machines[0]
@@ -182,13 +182,13 @@ def two_of_four_disks_with_a_code_are_declared_lost(you: Operator) -> None:
     lost = ("--lost", "m1-disk3", "--lost", "m1-disk4", "--accept-data-loss")
     you.run("recover", "epoch", "--data", machine.disks[0], *lost)
     machine.start()
-    you.advice("disk_not_mounted", "declared lost, so mount a new, empty disk there")
+    you.advice("disk_not_mounted", "Replace ")
     told = you.sees(
         lambda told: [one["code"] for one in told["reasons"]] == ["seats_vacant"], "it has merged"
     )
     assert told["room"]["bytes"] <= shutil.disk_usage(machine.disks[0]).total, "new data takes two copies"
-    assert not re.search("mount it|set-code auto|holds everything", you.run("status"))
-    you.obey(you.advice("seats_vacant", "set-code off"), "atoll ring")
+    assert not re.search("Mount /|set-code auto|holds everything", you.run("status"))
+    you.obey(told["reasons"][0]["remedy"], "atoll ring")
     healthy(you)
     for disk in machine.disks[2:]:
         shelf.new(disk)
@@ -275,7 +275,7 @@ def three_disks_keep_two_copies(you: Operator) -> None:
 @drill("no_machine_may_fail")
 def there_are_two_machines(you: Operator) -> None:
     world = you.machines(3, 2, running=2)
-    you.start_machine(you.advice("no_machine_may_fail", "Add a third machine"), world.machines[2])
+    you.start_machine(you.advice("no_machine_may_fail", "Add a machine"), world.machines[2])
 
 
 @drill("no_machine_may_fail")
@@ -306,7 +306,7 @@ def the_machine_of_a_backup_is_removed(you: Operator) -> None:
     assert "backup" not in you.run("node", "remove", "m2", "--plan")
     you.run("repair", "pause", "transition")
     assert "The backup usb will stop, because only m3" in you.run("node", "remove", "m3", "--confirm", "m3")
-    you.advice("leaving", "Keep m3 running")
+    you.advice("leaving", "keep it running")
     told = you.told()
     assert (told["verdict"], told["summary"]["title"]) == ("degraded", "Working, while m3 leaves")
     you.run("repair", "resume")
@@ -419,9 +419,9 @@ def a_disk_fails_and_a_smaller_one_replaces_it(you: Operator) -> None:
     size = shutil.disk_usage(disk).total
     cut_off(disk)
     puts_until(you, "disk_failed")
-    you.advice("disk_failed", "an empty one in its place")
+    you.advice("disk_failed", "mount an empty disk")
     shelf.unmount(disk)
-    you.advice("disk_not_mounted", "mount it")
+    you.advice("disk_not_mounted", "Mount ")
     shelf.new(disk, size // 2)
     you.obey(you.advice("disk_waiting", "touch"), "touch")
 

@@ -34,6 +34,13 @@ SETTLED = {
 }
 """The report of a coder that has nothing to do."""
 
+TROUBLES = {
+    "failed": ("it is failed", "Read the kernel's log."),
+    "not_mounted": ("no disk is mounted there", "Mount it."),
+    "waiting": ("it is empty", "Mount the disk; if that is lost: `touch x`."),
+}
+"""A supervisor's problem and remedy, by the state of a disk."""
+
 
 @cache
 def ring_of(counts: tuple[int, ...], replicas: int, code: str = "") -> Epoch:
@@ -91,9 +98,7 @@ class Machines:
         """The disk of this member fails, and the member is dead."""
         one = self.member(name)
         self.dead.add(name)
-        self.disk(
-            one.zone, f"/mnt/disk{name.partition('-')[2]}", state, one.id, f"it is {state}", f"Mend {name}."
-        )
+        self.disk(one.zone, f"/mnt/disk{name.partition('-')[2]}", state, one.id, *TROUBLES.get(state, ()))
 
     def kill(self, machine: str) -> None:
         self.dead |= {one.name for one in self.epoch.members if one.zone == machine}

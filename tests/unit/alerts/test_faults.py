@@ -53,7 +53,7 @@ def test_a_failed_disk_is_told_in_the_words_of_status_with_its_remedy() -> None:
     assert status[0].startswith(f"{message.title}. ")
     assert message.lines[0] == "New: m2-1 is down; a disk of m2 is out of use; the cluster is degraded."
     todo = [line for line in status if line.startswith("To do: ")]
-    assert any("Mend m2-1".lower() in line.lower() for line in todo) and {*todo} <= {*message.lines}
+    assert any("replace /mnt/disk1 on m2" in line for line in todo) and {*todo} <= {*message.lines}
     assert {f"- {text.coded(one)}" for one in cluster.told()["reasons"]} <= {*message.lines}
 
 
@@ -104,7 +104,7 @@ def test_lost_objects_are_told_again_when_they_are_ten_times_as_many() -> None:
         cluster.more["losses"] = {"objects": objects, "first": {"bucket": "photos", "key": "secret.jpg"}}
         message, told = cluster.message(told), cluster.faults(told)
         assert (bool(message.begun), message.title) == (news, "Some data is lost")
-        assert f"To do: {remedy('objects_damaged')}" in message.lines and "secret" not in str(message)
+        assert "`atoll repair damaged`" in str(message) and "secret" not in str(message)
 
 
 def test_disks_that_fill_are_one_fault_which_does_not_flap_at_its_limit() -> None:

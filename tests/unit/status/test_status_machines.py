@@ -18,8 +18,14 @@ from peer.status.members import TLS
 from peer.status.timeline.health_journal import HealthJournal
 from ring.changes import drained, joined, joint_of, removed
 from tests.support.effort import examples
-from tests.support.status.machines import Machines, ring_of
+from tests.support.status.machines import TROUBLES, Machines, ring_of
 from tools.cli.cluster import text
+
+MENDS = {"failed": ["remount", "replace"], "not_mounted": ["mount", "replace"], "waiting": ["mount", "run"]}
+
+
+def actions(told: Any) -> list[list[str]]:
+    return [[step["do"] for step in one["steps"]] for one in told["summary"]["remedies"]]
 
 
 def short(told: Any) -> tuple[str, str, str, list[str]]:
@@ -35,7 +41,7 @@ def ids_of(world: Machines, machine: str) -> list[str]:
     return [one.id for one in world.view.find_all(machine)]
 
 
-@pytest.mark.parametrize(("counts", "todo"), [((2, 2, 2), "Keep m2 running"), ((1, 1), "A lost majority")])
+@pytest.mark.parametrize(("counts", "todo"), [((2, 2, 2), "Keep m2 running"), ((1, 1), "its newest disks")])
 def test_a_machine_that_was_rolled_back_is_not_called_dead(counts: tuple[int, ...], todo: str) -> None:
     world = Machines(*counts)
     world.more["m1-1"] = {"rolled_back": ids_of(world, "m2")}
@@ -46,28 +52,48 @@ def test_a_machine_that_was_rolled_back_is_not_called_dead(counts: tuple[int, ..
     assert told["machines"]["each"][1]["word"] == "rolled back" and todo in told["summary"]["advice"][0]
 
 
+@pytest.mark.parametrize("state", MENDS)
+def test_a_disk_that_was_declared_lost_is_not_asked_for(state: str) -> None:
+    world = Machines(3)
+    world.disk("m1", "/mnt/old", state, "former", *TROUBLES[state])
+    assert actions(world.told()) == [[*MENDS[state], "drop"]]
+    world.more["m1-2"] = {"given_up": ["former"]}
+    assert actions(world.told()) == [[MENDS[state][1], "drop"]]
+
+
 @pytest.mark.parametrize(
-    ("state", "remedy", "instead"),
+    ("counts", "code", "faults", "expected"),
     [
-        ("not_mounted", "mount it: `mount /mnt/old`", "mount a new, empty disk there"),
-        (
-            "failed",
-            "mount the disk again; to go on with it as it is: `touch x`",
-            "mount a new, empty disk there",
-        ),
-        (
-            "waiting",
-            "mount the disk; if that is lost: `touch x`",
-            "use this directory in its place: `touch x`",
-        ),
+        ((2,), "", {"m1-2": "waiting"}, "mount recover"),
+        ((2,), "", {"m1-2": "new"}, "mount recover"),
+        ((2,), "", {"m1-2": "member"}, "wait restart"),
+        ((4,), "2+2", {"m1-2": "failed", "m1-3": "not_mounted"}, "remount mount recover"),
+        ((4,), "2+2", {"m1-2": "failed", "m1-3": "member"}, "remount wait restart"),
+        ((4,), "3+1", {"m1-2": "failed", "m1-3": "failed"}, "remount remount restore"),
+        ((2, 2, 2), "", {"m2": "", "m3-1": "failed"}, "start connect remount recover"),
     ],
 )
-def test_a_disk_that_was_declared_lost_is_not_asked_for(state: str, remedy: str, instead: str) -> None:
-    world = Machines(3)
-    world.disk("m1", "/mnt/old", state, "former", "it is away", remedy)
-    assert remedy in world.told()["summary"]["advice"][0]
-    world.more["m1-2"] = {"given_up": ["former"]}
-    assert f"declared lost, so {instead}. Or restart" in world.told()["summary"]["advice"][0]
+def test_without_a_majority_nothing_is_replaced_and_data_is_given_up_last(
+    counts: tuple[int, ...], code: str, faults: dict[str, str], expected: str
+) -> None:
+    world = Machines(*counts, code=code)
+    world.disk("m1", "/mnt/old", "failed", "former", *TROUBLES["failed"])
+    for name, state in faults.items():
+        world.fail(name, state) if state else world.kill(name)
+    told = world.told()
+    assert actions(told) == [expected.split()]
+    steps = told["summary"]["todo"]["steps"]
+    assert all("otherwise" in step for step in steps[1:])
+    if steps[-1]["do"] == "recover":
+        assert steps[-1]["command"].split()[6::2] == list(faults)
+
+
+def test_a_disk_that_may_have_a_last_copy_is_replaced_only_if_none_returns() -> None:
+    world = Machines(2, 2, 2)
+    world.fail("m2-1")
+    world.healing["m1-1"] = {"missing": 1}
+    assert actions(told := world.told()) == [["remount", "replace"]]
+    assert "lost for good, replace" in told["summary"]["advice"][0] and "removable" not in str(told)
 
 
 SHAPES = [(4,), (1, 1), (2, 2), (4, 1), (1, 1, 1), (2, 2, 2), (3, 1, 1), (2, 1, 2, 1), (2, 1, 1, 1, 2)]
@@ -139,7 +165,7 @@ def test_whether_a_machine_may_fail_agrees_with_brute_force_over_the_table(
          "both are needed to answer", "third disk"),
         ((4,), "All is well", "No, but a disk may", [], "3 copies, all on one machine.", ""),
         ((2, 2), "Working, but no machine may fail", "No, but a disk may", ["no_machine_may_fail"],
-         "only two machines", "third machine"),
+         "only two machines", "Add a machine"),
         ((1, 1, 1), "All is well", "Yes, one", [], "Every object has its 3 copies.", ""),
         ((4, 4, 4), "All is well", "Yes, one", [], "Every object has its 3 copies.", ""),
     ],
@@ -171,7 +197,7 @@ def test_after_one_of_three_machines_was_removed_not_all_is_well(served: bool) -
     assert "2 of the 3 copies lie on one machine" in told["summary"]["told"]
     assert told["summary"]["tolerance"] == "tolerates the failure of 1 disk now, but not of a machine"
     assert told["summary"]["todo"]["remedy"] == (
-        "Add a third machine, and run there: `atoll serve DIR... --join 10.0.0.1:7402 --cluster-key-file FILE"
+        "Add a machine, and run there: `atoll serve DIR... --join 10.0.0.1:7402 --cluster-key-file FILE"
         " --insecure`."
     )
 
@@ -223,7 +249,8 @@ def test_a_dead_machine_is_one_message_with_the_reason_why_it_stays() -> None:
     )
     assert told["reasons"][0]["message"] == f"m3 is dead {world.outlook}"
     assert told["summary"]["todo"]["remedy"] == (
-        "Start m3 again. If its disks are lost, start it with empty ones. If it will not return: `atoll node remove m3`."
+        "Start m3 again, with its disks mounted. If it is running, check the network cable, address and firewall of m3."
+        " If its disks are lost, start m3 with empty disks. If it will not return, go on without it: `atoll node remove m3`."
     )
     shown = [*text.summary(told), *map(" ".join, text.by_machine(told))]
     assert not [line for line in shown if "m3-" in line]
@@ -248,11 +275,9 @@ def test_a_disk_that_cannot_run_has_its_own_remedy_and_no_other(state: str, noti
     verdict, title, answer, codes = short(told)
     assert (verdict, title, answer) == ("degraded", "Working, with one disk down", "Not now")
     assert codes == [f"disk_{state}", "no_failures_tolerated"]
-    assert told["reasons"][0]["message"] == f"/mnt/disk2 on m2: it is {state}"
-    assert told["summary"]["advice"] == [
-        "For /mnt/disk2 on m2: mend m2-2.",
-        "Stop nothing else until all copies are there again.",
-    ]
+    assert told["reasons"][0]["message"] == f"/mnt/disk2 on m2: {TROUBLES[state][0]}"
+    assert actions(told) == [[*MENDS[state], "run"]]
+    assert state == "waiting" or "an empty disk of at least 1.0 TB" in told["summary"]["advice"][0]
     assert told["summary"]["answers"][2]["because"].endswith("only m2 may be stopped")
     assert [one["word"] for one in told["machines"]["each"]] == ["alive", "1 of 2 down", "alive"]
 
@@ -261,9 +286,9 @@ def test_each_failed_disk_has_its_line_of_what_to_do() -> None:
     world = Machines(4, 4, 4)
     world.fail("m2-1")
     world.fail("m2-2")
-    assert [line for line in text.summary(world.told()) if line.startswith("To do")] == [
-        "To do: For /mnt/disk1 on m2: mend m2-1.",
-        "To do: For /mnt/disk2 on m2: mend m2-2.",
+    assert [line.partition(",")[0] for line in text.summary(world.told()) if line.startswith("To do")] == [
+        "To do: Unmount /mnt/disk1 on m2",
+        "To do: Unmount /mnt/disk2 on m2",
     ]
 
 
@@ -273,9 +298,7 @@ def test_a_failed_disk_whose_copies_were_made_anew_is_a_warning() -> None:
     world.epoch, world.dead = removed(world.epoch, world.member("m2-2").id), set()
     told = world.told()
     assert short(told) == ("healthy", "Working, with a disk out of use", "Yes, one", ["disk_failed"])
-    assert told["summary"]["advice"] == [
-        "For /mnt/disk2 on m2: mend m2-2. If it is gone for good, restart `atoll serve` without this path."
-    ]
+    assert actions(told) == [["remount", "replace", "drop"]]
     assert ["  /mnt/disk2", "", "disk failed", "", "", "", ""] in list(text.by_machine(told))
 
 
@@ -315,9 +338,7 @@ def test_nobody_is_told_to_start_a_peer_that_serve_starts() -> None:
     world.dead = {"m2-2"}
     world.disk("m2", "/mnt/disk2", "member", world.member("m2-2").id, "its port is busy")
     assert "it exited with: its port is busy" in world.told()["reasons"][0]["message"]
-    assert world.told()["summary"]["todo"]["remedy"].startswith(
-        "`atoll serve` on m2 starts m2-2 again by itself"
-    )
+    assert world.told()["summary"]["todo"]["remedy"].startswith("Wait until /mnt/disk2 on m2 is in use again")
     del world.disks["m2"]["/mnt/disk2"]
     assert world.told()["summary"]["todo"]["remedy"].startswith(
         "Give the disk of m2-2 to `atoll serve` on m2 again."
@@ -334,10 +355,10 @@ def test_after_the_loss_of_one_of_two_disks_the_command_goes_on_with_the_other(
     told = world.told()
     assert told["verdict"] == "unavailable"
     assert (
-        f"`atoll recover epoch --data /mnt/disk1 --lost {lost} --accept-data-loss`"
+        f"`atoll recover epoch --data /mnt/disk1 --lost {lost.removesuffix('-1')} --accept-data-loss`"
         in told["summary"]["advice"][0]
     )
-    assert ("holds writes that /mnt/disk1 lacks" in told["summary"]["advice"][0]) == (counts == (2,))
+    assert "the latest changes may be lost" in told["summary"]["advice"][0]
     assert "node remove" not in str(told) and "start the peers" not in str(told).lower()
 
 
@@ -350,7 +371,7 @@ def test_after_the_loss_of_one_of_two_machines_the_command_names_the_machine() -
     assert "--data /mnt/disk1 --lost m2 --accept" in advice and "removed automatically" not in str(told)
     world = Machines(2, replicas=1)
     world.fail("m1-2")
-    assert "recover" not in str(world.told()), "the other disk does not hold everything"
+    assert "recover epoch" not in str(world.told()), "the other disk does not hold everything"
 
 
 def test_two_small_machines_are_ready_without_a_large_one() -> None:
@@ -364,10 +385,7 @@ def test_two_small_machines_are_ready_without_a_large_one() -> None:
 def test_no_removal_is_advised_that_would_be_refused() -> None:
     world = Machines(1, 1, 1)
     world.kill("m3")
-    assert (
-        world.told()["summary"]["todo"]["remedy"]
-        == "Start m3 again. If its disks are lost, start it with empty ones."
-    )
+    assert actions(world.told()) == [["start", "connect", "start_empty"]]
 
 
 def test_no_machine_may_stop_if_writes_would_then_fail() -> None:
@@ -452,7 +470,7 @@ def test_the_journal_tells_once_of_a_failed_disk_and_of_its_return() -> None:
     world.disk(other.zone, path, "member", other.id)
     asyncio.run(writer.check())
     assert entries == [
-        ("disk_failed", f"{path} on {other.zone}: it is failed. Mend {other.name}."),
+        ("disk_failed", f"{path} on {other.zone}: it is failed. Read the kernel's log."),
         ("disk_in_use", f"{path} on {other.zone} is in use again"),
     ]
 
@@ -467,7 +485,7 @@ def test_a_joining_machine_that_gossip_does_not_know_yet_is_waited_for(counts: t
     world.get = lambda member: None if member == new.id else known(member)
     world.members = lambda: [known(one.id) for one in world.epoch.previous_members]
     advice = world.told()["summary"]["advice"]
-    assert advice[0] == "Wait for m9 to join. If this lasts, start it again."
+    assert advice[0] == "Wait until m9 has joined. If this lasts, start it again."
     assert not any("remove" in one or "lost" in one for one in advice)
 
 

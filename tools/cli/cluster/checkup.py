@@ -8,6 +8,7 @@ from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING, Any, cast
 
+from peer.base.remedies import remedy as remedy_of
 from peer.client.methods.people import KeyInfo
 from peer.client.model import ClusterInfo, NodeInfo, parse_time
 from peer.client.sync import Client
@@ -88,7 +89,7 @@ def health(cluster: Cluster) -> Iterator[Finding]:
     remedies = {one["code"]: one["remedy"] for one in cluster["summary"]["remedies"]}
     for one in (*cluster["reasons"], *cluster["warnings"]):
         code = one["code"]
-        found = one.get("remedy") or remedies.get(code, BY_ITSELF)
+        found = one.get("remedy") or remedies.get(code) or remedy_of(code) or BY_ITSELF
         yield Finding(CHECKS.get(code, "health"), state if state != OK else WARNING, text.coded(one), found)
 
 

@@ -1,0 +1,133 @@
+"""What to do about the machines and disks that are missing under `atoll serve`. Pure.
+
+What is missing is first to be brought back. It is replaced or removed only while the others have a majority, because an
+empty disk cannot join without one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from shlex import join
+
+from peer.base.words import with_verb
+from peer.reports.advice import Step, advice, either, step
+from peer.reports.records import Reason
+from peer.status.disks import FORMER
+from peer.status.members import Snapshot
+from peer.status.standing import DISK_CODES
+from peer.status.verdict.machines import absent, removable, typed
+from ring.eviction import lost_fragments
+from ring.members import Member
+
+OF_MEMBERS = frozenset({"peer_down", *DISK_CODES.values()})
+OF_DATA = frozenset({"no_quorum", "fragments_unreadable", "chunks_missing"})
+"""Codes which say that the missing members may have the last copy of something."""
+Unit = Sequence[Member]
+"""The members of a machine that is missing, or one member."""
+
+
+def advise(snapshot: Snapshot, reasons: list[Reason]) -> None:
+    """Give steps to the reasons about missing members. While data is out of reach, all get the same ones."""
+    units, codes = _units(snapshot), {reason["code"] for reason in reasons}
+    if not (units and snapshot.disks.of_member):
+        return
+    common = _regain(snapshot, units, codes) if codes & OF_DATA else []
+    by_name = {member.name: unit for unit in units for member in unit}
+    for reason in reasons:
+        unit = by_name.get(reason.get("node", "")) if reason["code"] in OF_MEMBERS else None
+        if common and (unit or reason["code"] in OF_DATA):
+            reason.update(advice(*common))
+            reason.pop("removable", None)
+        elif unit and (steps := _mend(snapshot, unit)):
+            reason.update(advice(*steps))
+
+
+def _units(snapshot: Snapshot) -> list[Unit]:
+    gone, units = absent(snapshot), list[Unit]()
+    for members in snapshot.machines.values():
+        missing = [member for member in members if member.id in gone]
+        units += [missing] if missing == members else [[member] for member in missing]
+    return units
+
+
+def _is_machine(snapshot: Snapshot, unit: Unit) -> bool:
+    return unit == snapshot.machines[unit[0].zone] and unit[0].id not in snapshot.disks.served
+
+
+def _mend(snapshot: Snapshot, unit: Unit) -> list[Step]:
+    """The steps while the others have everything; none where the reason's own sentence knows better."""
+    member, disks = unit[0], snapshot.disks
+    if _is_machine(snapshot, unit):
+        anew = step("start_empty", machine=member.zone, otherwise="its disks are lost")
+        steps, case = [*_bring_back(snapshot, unit), anew], "it will not return"
+    elif disks.ails(member.id):
+        steps, case = disks.steps[member.id], "you have no other disk"
+    elif member.id in disks.served:
+        return _await_start(snapshot, member)
+    else:
+        return []
+    if steps and removable(snapshot, {member.id for member in unit}):
+        command = join(["atoll", "node", "remove", _argument(snapshot, unit)])
+        return [*steps, step("run", purpose="go on without it", command=command, otherwise=case)]
+    return steps
+
+
+def _bring_back(snapshot: Snapshot, unit: Unit) -> list[Step]:
+    member, machine, disks = unit[0], unit[0].zone, snapshot.disks
+    if member.id in snapshot.rolled_back:
+        return [step("restart", machine=machine, purpose="with its newest disks, not the snapshot or copy")]
+    if _is_machine(snapshot, unit):
+        return [step("start", machine=machine), step("connect", machine=machine, otherwise="it is running")]
+    if disks.ails(member.id):
+        disk = disks.of_member[member.id]
+        mount = step("mount", machine=machine, path=disk["path"], purpose=disk["problem"])
+        return disks.steps[member.id][:1] or [mount]
+    if disks.runs(member.id):
+        return _await_start(snapshot, member)
+    if member.id in disks.served and disks.of_member[member.id]["state"] == "new":
+        return [step("mount", machine=machine, path=disks.of_member[member.id]["path"], purpose=FORMER)]
+    return [step("restart", machine=machine, purpose="with all its disks")]
+
+
+def _await_start(snapshot: Snapshot, member: Member) -> list[Step]:
+    return [
+        step("wait", purpose=f"{snapshot.named([member.id])} is in use again"),
+        step("restart", machine=member.zone, purpose="read its log first", otherwise="that takes minutes"),
+    ]
+
+
+def _regain(snapshot: Snapshot, units: list[Unit], codes: set[str]) -> list[Step]:
+    """Each unit that returns is progress, so data is given up only if none can, and none runs (ADVICE-2)."""
+    emptied = {member.id for member in snapshot.forgetful} - snapshot.rolled_back
+    intact = [unit for unit in units if not emptied.issuperset(member.id for member in unit)]
+    steps: list[Step] = []
+    for unit in intact:
+        steps = either(steps, "that fails or is not enough", _bring_back(snapshot, unit))
+    if any(snapshot.disks.runs(unit[0].id) for unit in intact if unit[0].id not in snapshot.rolled_back):
+        return steps
+    lost = snapshot.subjects({member.id for unit in intact for member in unit})
+    case = "those are lost for good" if "rolled_back" in codes else f"{with_verb(lost)} lost for good"
+    return either(steps, case, _give_up(snapshot, units, codes))
+
+
+def _give_up(snapshot: Snapshot, units: list[Unit], codes: set[str]) -> list[Step]:
+    epoch, gone, disks = snapshot.epoch, absent(snapshot), snapshot.disks.of_member
+    if codes & OF_DATA == {"chunks_missing"}:
+        replacing = ("start_empty", "replace", "run")
+        return [step for step in _mend(snapshot, units[0]) if step["do"] in replacing][:1]
+    unfit = gone | snapshot.read_only | epoch.joining
+    survivors = [member for member in snapshot.answering if member.id in disks.keys() - unfit]
+    owners = (epoch.previous or epoch.table).all_owners
+    incomplete = lost_fragments(epoch, gone) or any(map(gone.issuperset, owners))
+    if "no_quorum" not in codes or not survivors or incomplete:
+        return [
+            step("restore", purpose="keep the old disks: `atoll recover export` saves what is left on them")
+        ]
+    survivor = min(survivors, key=lambda member: (member.id in snapshot.full, member.name))
+    lost = [word for unit in units for word in ("--lost", _argument(snapshot, unit))]
+    command = ["atoll", "recover", "epoch", "--data", disks[survivor.id]["path"], *lost, "--accept-data-loss"]
+    return [step("recover", machine=survivor.zone, command=join(command))]
+
+
+def _argument(snapshot: Snapshot, unit: Unit) -> str:
+    return typed(snapshot, unit[0].zone) if _is_machine(snapshot, unit) else unit[0].name
