@@ -13,12 +13,16 @@ from peer.machine.mounts import Place
 from peer.machine.rollcall import LEAST_SIZE, RollCall
 from peer.machine.roster import Entry
 from peer.machine.settings import MachineConfig
+from peer.reports.advice import advice, step
 from peer.runtime.cluster_file import left_behind
 from peer.storage.datadir import KEY_FILE, MIRRORED_FILE, USE_FILE
 from ring.wishes import OFF
 
 IdleState = Literal["not_mounted", "failed", "waiting", "left"]
 _CHECK = "read the kernel's log (`dmesg`), then mount the disk again, or an empty one in its place"
+_RESTORE = advice(step("restore", otherwise="all disks of the cluster are lost for good"))["remedy"].rstrip(
+    "."
+)
 
 
 class Idle(NamedTuple):
@@ -70,6 +74,9 @@ class Triage:
             self._bad += [path for path, idle in self.idle.items() if idle.state == "not_mounted"]
         if not self.served and all(idle.state == "waiting" for idle in self.idle.values()):
             self._bad += self.idle
+        for path, idle in self.idle.items():
+            if not (self.served or virgin or idle.state == "left" or path in self._refused):
+                self.idle[path] = idle._replace(remedy=f"{idle.remedy}. {_RESTORE}")
         if self._bad and not roll.running:
             path = self._bad[0]
             message = f"{about(path, self.idle[path].problem)}; {self.idle[path].remedy}"

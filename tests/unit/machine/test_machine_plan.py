@@ -192,6 +192,16 @@ def test_a_doubtful_empty_directory_replaces_only_after_the_command(doubt: str) 
     assert options(box.plan(), 1).replace == "nas-1-disk2"
 
 
+@pytest.mark.parametrize("count", [1, 2])
+def test_the_restore_is_named_only_if_no_disk_is_left(count: int) -> None:
+    box = started(count)
+    earlier = box.plan()
+    box.mounted[at(1)].set(marked=True)
+    assert ("atoll backup restore" in box.plan().disks[0].message) == (count == 1)
+    del box.mounted[at(1)]
+    assert ("atoll backup restore" in box.plan([], earlier).disks[0].message) == (count == 1)
+
+
 def test_a_failed_disk_waits_for_a_new_mount_or_the_operator() -> None:
     box = started(2)
     medium, seen = box.mounted[at(2)], box.look(at(2))
