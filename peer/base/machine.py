@@ -72,6 +72,8 @@ class Notice(NamedTuple):
     disks: tuple[DiskNotice, ...] = ()
     absent: tuple[str, ...] = ()
     """The members whose path holds something else now, or nothing."""
+    machine: tuple[str, str, bool] = ("", "", False)
+    """`name`, `host_name` and `given` of a `MachineReport`."""
 
 
 class Board:
@@ -96,6 +98,7 @@ class Board:
         """Counts that rise when a peer changes a record that its siblings may have cached (`accounts.fresh`)."""
         self.others_alert = mmap.mmap(-1, 1)
         """One byte: whether peers of other machines name all receivers of this machine's alerts."""
+        self.id = secrets.token_hex(8)
         self.secret = secrets.token_bytes(32)
         """Known only to the processes of this machine, until the supervisor ends."""
 
@@ -131,7 +134,7 @@ class Board:
         """Replace the notice. Only the supervisor calls this."""
         waits = [text[:TEXT_LETTERS] for text in notice.waits[:SLOTS]]
         disks = [[text[:TEXT_LETTERS] for text in disk] for disk in notice.disks[:SLOTS]]
-        body = json.dumps([waits, disks, notice.absent[:SLOTS]], ensure_ascii=False).encode(
+        body = json.dumps([waits, disks, notice.absent[:SLOTS], notice.machine], ensure_ascii=False).encode(
             errors="backslashreplace"
         )
         whole = _HEAD.pack(len(body), zlib.crc32(body)) + body
@@ -143,9 +146,9 @@ class Board:
         if head != self._read[0]:
             body = self._memory[_NOTICE_AT + _HEAD.size : _NOTICE_AT + _HEAD.size + head[0]]
             if body and zlib.crc32(body) == head[1]:
-                waits, disks, absent = json.loads(body)
+                waits, disks, absent, machine = json.loads(body)
                 disks = tuple(DiskNotice(*disk) for disk in disks)
-                self._read = head, Notice(tuple(waits), disks, tuple(absent))
+                self._read = head, Notice(tuple(waits), disks, tuple(absent), tuple(machine))
         return self._read[1]
 
 

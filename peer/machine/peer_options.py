@@ -52,9 +52,7 @@ class Naming:
         first = next((roll.seen[path] for path in roll.present), Seen())
         self._inherited = {name: value for name, value in first.options.items() if name not in _OWN}
         self._address = where.over(first.options, machine.given)
-        self.zone: str = (
-            machine.given.get("zone") or first.zone or roll.before.zone or where.name or socket.gethostname()
-        )
+        self.zone: str = self._choose_zone(host_name(machine, where))
         kept = roll.before.ports or [
             first.options.get(name, DEFAULT_PORT + n) for n, name in enumerate(_PORTS)
         ]
@@ -63,6 +61,19 @@ class Naming:
         """For S3, for the API, and the first one for peers."""
         self._peer_ports = self._choose_ports(anew=peer != kept[2])
         self._names = self._choose_names()
+
+    def _choose_zone(self, own: str) -> str:
+        """A machine keeps its name, whatever its host is called and whichever disks it gets, until the ring gives all
+        its disks another zone. Backups name the machine that writes their folder."""
+        roll = self._roll
+        disks = [roll.seen[path] for path, entry in roll.present.items() if not entry.retired]
+        zones = list(dict.fromkeys(seen.zone for seen in disks if seen.zone))
+        if own in zones or (not zones and self._machine.given.get("zone")):
+            return own
+        changed = any(roll.entry(seen) and seen.zone != seen.options.get("zone") for seen in disks)
+        if len(zones) == 1 and (changed or not (roll.absent or len(disks) < len(roll.present))):
+            return zones[0]
+        return roll.before.zone or next(iter(zones), own)
 
     def common(self) -> PeerConfig:
         """The options of the machine."""
@@ -159,16 +170,22 @@ class Naming:
                 f"atoll node set {shlex.quote(seen.name)}",
                 seen.at.total_bytes // self._sharing(seen),
             )
-            if seen.zone not in ("", self.zone):
+            if seen.zone not in ("", zone := self._machine.given.get("zone") or self.zone):
+                how = "Atoll changes that when it is safe, or you do" if zone == self.zone else "change that"
                 yield (
-                    f"{path} is in zone {seen.zone}, not in that of this machine, which may therefore hold several"
-                    f" copies; change that with `{command} --zone {shlex.quote(self.zone)}`"
+                    f"{path} is in zone {seen.zone}, but this machine is {zone}; {how} with"
+                    f" `{command} --zone {shlex.quote(zone)}`"
                 )
             if self._sharing(seen) > 1 and seen.known.weight * LEAST_SIZE > share:
                 yield (
                     f"{path} shares its file system, but counts with more than its share; change that with"
                     f" `{command} --capacity {share}`"
                 )
+
+
+def host_name(machine: MachineConfig, where: Whereabouts) -> str:
+    """The name that the machine would get if it were new."""
+    return machine.given.get("zone") or where.name or socket.gethostname()
 
 
 def new_name(machine: str, wanted: list[int], taken: Collection[str]) -> str:

@@ -35,6 +35,7 @@ from peer.machine.children import Child, Children, Task
 from peer.machine.disks import Disk, Plan, Seen
 from peer.machine.firstring import misfit
 from peer.machine.outage import Outage
+from peer.machine.peer_options import host_name
 from peer.machine.settings import MachineConfig
 from peer.machine.survey import Survey
 from peer.runtime import masterkeys, preflight, tls_options
@@ -350,7 +351,9 @@ class Machine:
             log.info("ready: %s", serving)
         disks = tuple(map(self._notice_of, self._plan.disks))
         absent = tuple(disk.member for disk in self._plan.disks if disk.absent)
-        notice = Notice(() if self._started else tuple(waits), disks, absent)
+        own = host_name(self._config, self._survey.where)
+        machine = self._plan.peer.zone, own, bool(self._config.given.get("zone"))
+        notice = Notice(() if self._started else tuple(waits), disks, absent, machine)
         if notice != self._notice:
             self._board.post(notice)
             self._notice = notice

@@ -103,7 +103,7 @@ def _identity(sources: Sources, view: ClusterView) -> Families:
     )
     replica = sources.replica
     epoch = replica.epochs.current
-    me = epoch.member(replica.me) if epoch is not None else None
+    me = view.snapshot().epoch.member(replica.me) if epoch is not None else None
     name, zone = (me.name, me.zone) if me is not None else (sources.name, sources.zone)
     labels = (replica.me, name, zone, epoch.cluster_id if epoch is not None else "")
     yield gauges(

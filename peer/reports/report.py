@@ -142,6 +142,20 @@ class DiskReport(TypedDict):
     remedy: str
 
 
+class MachineReport(TypedDict):
+    """The `atoll serve` that runs the peer."""
+
+    supervisor: str
+    """An id that changes with each start of it."""
+    name: str
+    host_name: str
+    """The name that it would get if it were new."""
+    given: bool
+    """Whether that is from `--zone`."""
+    zone: str
+    """The peer's zone when it started."""
+
+
 class Report(TypedDict, total=False):
     """Any field may be missing: older versions send fewer, and {} stands for a member that has not answered."""
 
@@ -218,5 +232,6 @@ class Report(TypedDict, total=False):
     """Whether it stores metadata and small objects. It may do so while it refuses chunks."""
     codec: str
     """What computes its fragments; "" until it has needed one."""
+    machine: MachineReport
     disks: list[DiskReport]
     """All disks of its machine; none unless it runs under `atoll serve`."""

@@ -40,6 +40,7 @@ from peer.runtime.twin import Twin
 from peer.status.local.about import watched
 from peer.status.local.vitals import FULL
 from peer.status.members import TLS
+from peer.status.placement import rezoning
 from peer.status.timeline.journal import ERROR
 from peer.storage.datadir import CLUSTER_FILE, ROOT_FILE, DataDir
 from peer.storage.durable import end_if_unreadable
@@ -264,6 +265,17 @@ class Peer:
         spawn_loop(parts.keys.watch, "master keys")
         if self._twin is not None:
             spawn_loop(self._twin.watch, "twin")
+            spawn_loop(self._watch_zone, "zone")
+
+    async def _watch_zone(self) -> None:
+        """Ends when this member's zone has changed (ZONE-3). Polls only while that zone and this machine differ."""
+        parts, zone = self._parts, self._config.zone
+        while (board := parts.sources.board) and (zones := self._zones()).get(self.me) == zone:
+            mates = {one for one in zones if zones[one] == zone and parts.cluster.lives(one)}
+            if board.notice().machine[0] != zone or not mates.issubset(board.members()):
+                with suppress(AtollError):
+                    await rezoning.rezone(self._replica, await parts.cluster.polled())
+            await parts.env.sleep(rezoning.EVERY_S)
 
     async def _confirm(self) -> None:
         """Wait until this peer may vote, then have its workers started. If its disk is an old copy, end the peer."""

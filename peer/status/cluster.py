@@ -25,6 +25,7 @@ from peer.status.timeline import growth
 from peer.status.tolerance import coding, links
 from peer.status.tolerance.reach import cut_from
 from peer.status.tolerance.spread import for_good
+from peer.status.tolerance.zones import Located, find_strays
 from peer.status.verdict import answers, machines, opinions
 from peer.status.verdict.health import Partitions, moves, verdict
 from peer.status.verdict.losses import all_answer, losses
@@ -60,6 +61,7 @@ class ClusterView:
         self._infos = Infos(replica, info, self.lives)
         self._partitions = Partitions(replica.owners_of)
         self._ring = RingView()
+        self._located: Located | None = None
         self._version = version
         self._started_s = time.monotonic()
         self.widened: Callable[[], list[str]] = list
@@ -91,6 +93,12 @@ class ClusterView:
         members, infos, epoch = self._members(), self._infos, self._replica.epoch
         views = {view.id: view for view in members.members()} if members is not None else {}
         told = {member.id: infos.of(member.id) for member in epoch.everybody}
+        current = infos.answered | {self._replica.me}
+        hosts = {one: views[one].host for one in current & views.keys()}
+        if strays := find_strays(epoch, told, hosts):
+            if not (self._located and self._located.ring is epoch and self._located.strays == strays):
+                self._located = Located.of(epoch, strays)  # kept, since caches go by an epoch's identity
+            epoch = self._located
         return Snapshot(epoch, self._replica.me, views, told, infos.answered, infos.silent, infos.offsets)
 
     async def polled(self) -> Snapshot:
@@ -128,10 +136,12 @@ class ClusterView:
         """The member of `find`, or else all members of the machine with this name; "machine:NAME" is always
         the machine. Under `atoll serve`, "self" is every member behind this peer's address, because a client cannot
         choose among them."""
+        members = in_order(self.snapshot().epoch.members)
         if name == "self" and (disks := self._own_info().get("disks")):
-            own = {self.find(name).id, *(disk["member"] for disk in disks)}
-            return tuple(one for one in in_order(self._replica.epoch.members) if one.id in own)
-        members = in_order(self._replica.epoch.members)
+            me, states = self.find(name).id, {disk["member"]: disk["state"] for disk in disks}
+            zone = next(one.zone for one in members if one.id == me)
+            listed = (one for one in members if one.id in (me, *states))
+            return tuple(one for one in listed if one.zone == zone or states[one.id] == "member")
         if found := tuple(one for one in members if name == f"machine:{one.zone}"):
             return found
         try:
@@ -256,6 +266,8 @@ class ClusterView:
         snapshot, wanted = self.snapshot(), staying(wanted)
         if cut := links.cut_links(snapshot):
             return f"Repair the network first: {cut[0]['message']}, so the change may stall, and requests may fail."
+        if isinstance(snapshot.epoch, Located):
+            wanted = Located.of(wanted, snapshot.epoch.strays)
         grouped = 1 < len({member.zone for member in wanted.members}) < len(wanted.members)
         if wanted.seats is not None:
             return coding.afterwards(wanted, wanted.seats, snapshot.dead, snapshot.by_machine or grouped)

@@ -125,8 +125,7 @@ async def minio_status(context: ApiContext, check: str, maintenance: bool) -> in
     await cluster.refresh()
     if cluster.verdict()["verdict"] == "unavailable":
         return 503
-    stopping = "self" if context.shared is None else cluster.find("self").zone
-    return 412 if maintenance and not cluster.safe_without(stopping) else 200
+    return 412 if maintenance and not cluster.safe_without("self") else 200
 
 
 @route(

@@ -11,7 +11,7 @@ from peer.base.failures import FAILURES
 from peer.membership.service import MemberView
 from peer.replication.agreement.epochs import tag_of
 from peer.reports.records import Doubt, Pool, Process
-from peer.reports.report import DiskReport, Report
+from peer.reports.report import DiskReport, MachineReport, Report
 from peer.status.capacity.room import file_system
 from peer.status.local.arrivals import ARRIVALS
 from peer.status.local.interface import interface_of
@@ -29,6 +29,7 @@ def about(sources: Sources) -> Report:
     in_rows, apart = rows.used_bytes, sources.directory.rows_apart
     return {
         **watched(sources),
+        **_machine(sources),
         "process": _process(running.started_s),
         "storage": {
             **files,
@@ -139,6 +140,14 @@ def not_alive(sources: Sources) -> dict[str, MemberView | None]:
         for member, view in found.items()
         if member != replica.me and (view is None or view.state != "alive")
     }
+
+
+def _machine(sources: Sources) -> Report:
+    if (board := sources.board) is None:
+        return {}
+    name, own, given = board.notice().machine
+    machine = MachineReport(supervisor=board.id, name=name, host_name=own, given=given, zone=sources.zone)
+    return {"machine": machine} if name else {}
 
 
 def _process(started_s: float) -> Process:

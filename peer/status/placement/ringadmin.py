@@ -60,7 +60,7 @@ class RingAdmin:
 
     async def drain(self, name: str, *, plan: bool) -> RingChange:
         """Begin to move all data off a peer or machine, whose peers stay members."""
-        nodes = self._view.find_all(name)
+        nodes = await self._find_all(name)
         ids = [node.id for node in nodes]
         return await self._run(
             f"drain {self._named(name, nodes)}", lambda base: drained(base, *ids), plan, leaving=ids
@@ -69,7 +69,7 @@ class RingAdmin:
     async def undrain(self, name: str, *, plan: bool) -> RingChange:
         """Give draining or leaving peers their share of the data again. Of a machine that lives, the dead ones get none:
         the change would wait for them."""
-        nodes = self._view.find_all(name)
+        nodes = await self._find_all(name)
         nodes = tuple(node for node in nodes if self._view.lives(node.id)) or nodes
         ids = [node.id for node in nodes]
         return await self._run(
@@ -84,7 +84,7 @@ class RingAdmin:
         wait for them is begun again without them, or given up if too few peers would be left. If a peer is a suspect,
         this method first waits up to SUSPECT_S for gossip to decide, even with `plan`.
         """
-        nodes = self._view.find_all(name)
+        nodes = await self._find_all(name)
         ids, word = [node.id for node in nodes], f"remove {self._named(name, nodes)}"
         living = await self._living(ids)
         dead = [node for node in nodes if node.id not in living]
@@ -144,6 +144,10 @@ class RingAdmin:
         return await self._run("abort", aborted, False, self._abort)
 
     # --- inside
+
+    async def _find_all(self, name: str) -> tuple[Member, ...]:
+        await self._view.polled()  # a disk may have moved to another machine
+        return self._view.find_all(name)
 
     async def _run(
         self,

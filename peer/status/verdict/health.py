@@ -20,6 +20,7 @@ from peer.reports.records import Health, Reason, Verdict
 from peer.reports.report import HealingReport
 from peer.status import restores
 from peer.status.members import Snapshot
+from peer.status.placement import rezoning
 from peer.status.reasons import reasons_of, warnings_of
 from peer.status.standing import DOWN, LIVING, is_skewed
 from peer.status.tolerance import links, shared_rows
@@ -154,6 +155,9 @@ def verdict(snapshot: Snapshot, partitions: Partitions, not_ready: Iterable[str]
         )
         if coded and majority and all(one["code"] != "no_machine_may_fail" for one in warnings):
             warnings += coded.exposed(tolerates)
+        for one in warnings if len(spread.machines) > 2 else ():
+            if one["code"] == "no_machine_may_fail" and (steps := rezoning.steps(snapshot)):
+                one.update(one | advice(*steps))
     shared = shared_rows.of(snapshot) if tolerates else []
     vital = [one for one in shared if partitions.count(snapshot, one.members, coded)[0]["unavailable"]]
     if shared:  # a second failure is not promised beside one that takes several members

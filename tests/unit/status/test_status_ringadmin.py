@@ -53,11 +53,14 @@ class Gossip:
         return ""
 
     def snapshot(self) -> Mock:
-        members = self._replica.epoch.members
-        return Mock(answering=members, info=lambda _: {"used_bytes": self.used_bytes}, backups=[], reports=[])
+        epoch, report = self._replica.epoch, {"used_bytes": self.used_bytes}
+        return Mock(epoch=epoch, answering=epoch.members, info=lambda _: report, backups=[], reports=[])
 
     async def refresh(self) -> None:
         return
+
+    async def polled(self) -> Mock:
+        return self.snapshot()
 
     async def nodes(self) -> list[object]:
         await self.refresh()
@@ -419,7 +422,9 @@ def test_the_removal_of_a_dead_peer_warns_if_its_fragments_are_needed(large_chun
         await admin.set_code("4+1", plan=False)
         gossip.states[others[0].id] = "dead"
         assert "lost for good" not in (await admin.remove("p2", plan=True))["outlook"]["afterwards"]
-        lacking = Mock(backups=[], answering=[a], info=lambda _: {"healing": {"missing": 1}})
+        lacking = Mock(
+            epoch=a.replica.epoch, backups=[], answering=[a], info=lambda _: {"healing": {"missing": 1}}
+        )
         with patch.object(admin._view, "snapshot", return_value=lacking):
             assert "Chunks are missing" in (await admin.remove("p2", plan=True))["outlook"]["afterwards"]
         gossip.states[others[1].id] = "dead"

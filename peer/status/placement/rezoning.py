@@ -1,0 +1,58 @@
+"""Gives strays (ZONE-1) the zone of their machine, so that the ring spreads copies over real machines again.
+
+ZONE-3  That happens only while every member takes writes, and if the data fits. A member's zone changes at most once for
+    each start of its peer, so `atoll node set` and `atoll ring abort` are not undone.
+"""
+
+from __future__ import annotations
+
+from shlex import quote
+
+from peer.replication.replica import Replica
+from peer.reports.advice import Step, step
+from peer.status.capacity import forecast
+from peer.status.members import Snapshot
+from peer.status.tolerance.zones import Located
+from ring.members import Member
+from ring.room import FULLEST
+
+EVERY_S = 3.0
+
+
+async def rezone(replica: Replica, snapshot: Snapshot) -> None:
+    """Propose the change, if this peer is a stray and ZONE-3 allows it."""
+    epoch = snapshot.epoch
+    if not isinstance(epoch, Located) or replica.me not in epoch.strays or _is_busy(snapshot):
+        return
+    strays = (one for one in epoch.ring.members if one.id in epoch.strays)
+    untouched = all(one.zone == snapshot.info(one.id)["machine"]["zone"] for one in strays)
+    if untouched and not _overfull(snapshot, epoch):
+        await replica.change_ring(lambda base: epoch.wanted if base == epoch.ring else base)
+
+
+def steps(snapshot: Snapshot) -> list[Step]:
+    """What leads to a ring whose zones are the real machines; nothing if they are."""
+    epoch = snapshot.epoch
+    before = {one.id: one.zone for one in epoch.previous_members}
+    if any(before.get(one.id, one.zone) != one.zone for one in epoch.members):
+        return [step("wait", purpose="the data is spread over the machines again")]
+    if not isinstance(epoch, Located):
+        return []
+    strays = [one for one in epoch.members if one.id in epoch.strays]
+    if full := _overfull(snapshot, epoch):
+        return [step("add_disks", machine=full.zone, count=1, bytes=sum(one.weight for one in strays))]
+    if _is_busy(snapshot):
+        return [step("wait", purpose="all disks work; Atoll then spreads the data over the machines again")]
+    command = f"atoll node set {quote(strays[0].name)} --zone {quote(strays[0].zone)}"
+    return [step("run", purpose=f"tell Atoll that {strays[0].name} is in {strays[0].zone}", command=command)]
+
+
+def _is_busy(snapshot: Snapshot) -> bool:
+    unable = snapshot.non_voting | snapshot.behind | snapshot.read_only | snapshot.full
+    return bool(unable or snapshot.reach.cuts) or snapshot.epoch.kind == "joint" or snapshot.epoch.unsettled
+
+
+def _overfull(snapshot: Snapshot, epoch: Located) -> Member | None:
+    data = forecast.stored(epoch, {one.id: snapshot.info(one.id) for one in snapshot.answering})
+    before, after = forecast.fills(epoch, data), forecast.fills(epoch.wanted, data)
+    return next((epoch.member(one) for one in after if after[one] > max(FULLEST, before[one])), None)

@@ -1,0 +1,67 @@
+"""The machines on which members really run, where their zones in the ring say otherwise. Pure.
+
+ZONE-1  The disks of one `atoll serve` are on one machine. A member whose zone is not that machine's name is a *stray*.
+ZONE-2  Two `atoll serve` with one name are two machines, unless they share an address, or the operator chose the name.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, fields, replace
+from functools import cached_property
+
+from peer.reports.report import Report
+from ring.changes import rebalanced
+from ring.epoch import Epoch
+from ring.members import Member
+
+
+@dataclass(frozen=True, kw_only=True)
+class Located(Epoch):
+    """`ring` with the real machines as zones, for status only."""
+
+    ring: Epoch
+    strays: Mapping[str, str]
+
+    @classmethod
+    def of(cls, ring: Epoch, strays: Mapping[str, str]) -> Located:
+        values = {field.name: getattr(ring, field.name) for field in fields(Epoch) if field.init}
+        values["members"] = [replace(one, zone=strays.get(one.id, one.zone)) for one in ring.members]
+        return cls(**values, ring=ring, strays=strays)
+
+    def voters(self) -> tuple[str, ...]:
+        return self.ring.voters()
+
+    @cached_property
+    def wanted(self) -> Epoch:
+        """The ring after `atoll node set --zone` for all strays."""
+        return replace(rebalanced(replace(self.ring, members=self.members)), number=self.number + 1)
+
+
+def find_strays(ring: Epoch, reports: Mapping[str, Report], hosts: Mapping[str, str]) -> dict[str, str]:
+    """The machine of each stray, by id. `hosts` has the addresses of the members whose reports are current."""
+    homes = {member: home for member, report in reports.items() if (home := report.get("machine"))}
+    groups: dict[str, list[Member]] = {}
+    for member in ring.members:
+        if member.id in homes:
+            groups.setdefault(homes[member.id]["supervisor"], []).append(member)
+    strays: dict[str, str] = {}
+    host_of_name: dict[str, str] = {}
+
+    def seniority(group: list[Member]) -> tuple[bool, int]:
+        """Of two machines with one host name, the later has a disk whose name got a suffix."""
+        home = homes[group[0].id]
+        return home["host_name"] != home["name"], max(len(one.name) for one in group)
+
+    for group in sorted(groups.values(), key=seniority):
+        home = homes[group[0].id]
+        renamed = all(one.zone != homes[one.id]["zone"] for one in group)
+        name, own = group[0].zone if renamed else home["name"], home["host_name"]
+        if host := next((hosts[one.id] for one in group if one.id in hosts), ""):
+            if name == own:
+                host_of_name.setdefault(name, host)
+            if host_of_name.get(name, host) != host and not (name == own and home["given"]):  # ZONE-2
+                taken = any(one.zone == own and one not in group for one in ring.members)
+                name = f"{own[:64]}-{group[0].id[:4]}" if taken else own
+        strays |= {one.id: name for one in group if one.zone != name}
+    return strays
