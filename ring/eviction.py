@@ -35,7 +35,7 @@ from itertools import filterfalse
 
 from ring.changes import aborted, differing, repeated, too_few_for, zones_of
 from ring.epoch import Epoch
-from ring.members import ACTIVE, Member
+from ring.members import ACTIVE, LEAVING, Member
 from ring.room import FULLEST, overfull
 from ring.space import recoverable
 from ring.table import Table
@@ -203,6 +203,18 @@ def waits_for(joint: Epoch, member_id: str, *more: str) -> bool:
     """Whether a change cannot complete without these members: in the new table one of them owns a partition whose owners
     change. False for a final epoch."""
     return not _awaited(joint).isdisjoint((member_id, *more))
+
+
+def is_changing(epoch: Epoch) -> bool:
+    """Whether a change is under way whose next step may need the word of every member."""
+    return epoch.kind == "joint" or epoch.unsettled or any(one.state == LEAVING for one in epoch.members)
+
+
+def can_spare(epoch: Epoch, member_id: str) -> bool:
+    """Whether the voters and all owners, old and new, keep a majority without this member, and each partition k holders."""
+    gone = [member_id]
+    lost = lost_majorities(epoch, gone) or _without_majority(epoch.table, gone) or lost_fragments(epoch, gone)
+    return not lost and _most([voter != member_id for voter in epoch.voters()])
 
 
 def lost_majorities(epoch: Epoch, dead: Collection[str], of: str = "") -> str:

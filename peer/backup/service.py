@@ -79,11 +79,14 @@ class Backups:
     def __init__(
         self, replica: Replica, rows: RowStore, objects: Objects, sealer: Sealer, open_store: OpenStore,
         options: Options = DEFAULT, on_data_disk: Callable[[Path], bool] = lambda _: False, spool: Path | None = None,
+        is_stuck: Callable[[str], bool] = lambda _: False,
     ) -> None:  # fmt: skip
-        """`spool`: a directory of this peer alone, for long listings."""
+        """`spool`: a directory of this peer alone, for long listings. `is_stuck(member)`: whether it cannot store the
+        newest epoch, so that the others refuse its requests."""
         if spool is not None:
             listings.sweep(spool)
         self._spool = spool
+        self._is_stuck = is_stuck
         self._replica, self._env = replica, replica.env
         self._rows = rows
         self._objects = objects
@@ -358,7 +361,8 @@ class Backups:
         owners = replica.owners_of_row(self.table.prefix).everyone
         able = [one.id for one in replica.epoch.everybody if backup.machine in ("", one.zone)]
         ranked = (*(member for member in owners if member in able), *able)
-        return next((one for one in ranked if replica.may_be_alive(one) and one not in self._older), None)
+        living = (one for one in ranked if replica.may_be_alive(one) and one not in self._older)
+        return next((one for one in living if not self._is_stuck(one)), None)
 
     def _elect(self) -> None:
         for name, backup in self.known.items():

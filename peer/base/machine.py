@@ -27,7 +27,7 @@ Port = Literal[0, 1]
 S3: Final = 0
 API: Final = 1
 
-_FITNESS, _CONNECTIONS, _LOOKS, _MEMBER, _STANDING, _LISTENER, _COLUMNS = 0, 1, 3, 5, 6, 7, 8
+_FITNESS, _CONNECTIONS, _LOOKS, _MEMBER, _STANDING, _LISTENER, _HANGS, _COLUMNS = 0, 1, 3, 5, 6, 7, 8, 9
 _STAMPS: Final = 1024
 _NOTICE_AT: Final = (_COLUMNS * SLOTS + _STAMPS) * 8
 _HEAD: Final = struct.Struct("II")
@@ -45,7 +45,7 @@ class Fitness(IntEnum):
 
 
 class Standing(IntEnum):
-    """Of one of the two disks of a mirror."""
+    """Of one of the two disks of a mirror. Any disk may resign."""
 
     NEEDS_TWIN = 0
     WHOLE = 1
@@ -92,6 +92,8 @@ class Board:
         """By port and slot: a count that rises while the peer attends to new connections."""
         self.standing = self._columns[_STANDING]
         """By slot."""
+        self.hangs = self._columns[_HANGS]
+        """By slot, for a peer that has resigned: whether its disk hangs. Otherwise it is read-only."""
         self.listeners = self._columns[_LISTENER]
         """By slot: the id of the member that reads the slot's inbox, or 0."""
         self.stamps = numbers[_COLUMNS * SLOTS :]
@@ -115,8 +117,9 @@ class Board:
         slots = (slot for slot, number in enumerate(self._columns[_MEMBER]) if number == int(member, 16))
         return next((self.standing[slot] for slot in slots), None)
 
-    def resign(self, slot: int) -> None:
+    def resign(self, slot: int, hangs: bool = False) -> None:
         """The peer in this slot will do nothing more."""
+        self.hangs[slot] = hangs
         self.fitness[slot], self.standing[slot] = Fitness.ABSENT, Standing.RESIGNED
 
     def clear(self, slot: int) -> None:

@@ -189,6 +189,8 @@ class Report(TypedDict, total=False):
     """Former members that an operator has declared lost on its disk."""
     mirrors: bool | None
     """Whether it could go on alone; None unless it and the only other member are disks of one `atoll serve`."""
+    resigning: bool | None
+    """Whether it will end by itself; None unless it has found its disk read-only or hanging."""
     arriving: dict[str, str]
     """By name, the zones of peers that wait to be admitted, or that `atoll dev` is starting."""
     journal: list[int]

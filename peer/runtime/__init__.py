@@ -34,6 +34,7 @@ dispatch        decodes messages from other peers
 bulkservice     receives chunks from other peers, and sends them
 housekeeping    watches the free space, and returns unused memory to the system
 twin            lets one of a machine's two disks go on when the other fails
+resignation     ends a peer whose disk is read-only or hangs, if it is not needed
 advertise       changes the advertised address when that of the machine has changed
 faults          simulates a cut network or a full disk for `atoll dev`
 notify          reports the state of the process to systemd, or another supervisor

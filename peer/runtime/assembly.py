@@ -422,6 +422,7 @@ class Assembly:
             open_store,
             on_data_disk=on_data_disk,
             spool=config.data,
+            is_stuck=self.network.is_stuck,
         )
         self.healing.workers.expect(*self.system_workers, self.backups.worker, self.accounts.counting)
         self.running.backups = self.backups.reports

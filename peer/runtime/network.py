@@ -11,6 +11,7 @@ from peer.replication.replica import Replica
 from peer.rpc.hello import WIRE_LEVEL, Hello
 from peer.rpc.peers import Peers
 from peer.status.local.sources import Running
+from peer.status.local.vitals import FULL, READ_ONLY, SLOW
 from ring import levels
 
 
@@ -51,6 +52,15 @@ class Network:
         """Whether gossip runs, and believes the member alive or suspect."""
         members = self._running.membership
         return members is not None and members.is_alive(member_id)
+
+    def is_stuck(self, member_id: str) -> bool:
+        """Whether gossip shows that the member's disk ails, and has not stored the newest epoch."""
+        members = self._running.membership
+        views = {view.id: view for view in members.members()} if members is not None else {}
+        view = views.get(member_id)
+        if view is None or view.flags.isdisjoint((FULL, READ_ONLY, SLOW)):
+            return False
+        return any(other.epoch > view.epoch for other in views.values())
 
     def hello(self) -> Hello:
         """The greeting in which this peer describes itself when a connection opens. Until the peer has an epoch, it

@@ -34,6 +34,7 @@ from peer.runtime.cluster_file import joined_at
 from peer.runtime.duplicate import Search
 from peer.runtime.housekeeping import do_housekeeping
 from peer.runtime.identity_files import write_files, write_root_key
+from peer.runtime.resignation import Resignation
 from peer.runtime.segment_check import open_segments
 from peer.runtime.settings import PeerConfig, is_initialised
 from peer.runtime.twin import Twin
@@ -87,6 +88,7 @@ class Peer:
         self._running.given_up = given_up(self._parts.rows)
         self._replica = self._parts.replica
         self._twin = None if shared is None else Twin(self._parts, directory, shared)
+        self._resignation = Resignation(self._parts, shared, self._twin)
         self.me = self._parts.me
         self._parts.cluster_keys.on_change = self._use_keys
 
@@ -263,6 +265,7 @@ class Peer:
             spawn_loop(parts.alerts.watch, "alerts")
         spawn_loop(self._watch_address, "own address")
         spawn_loop(parts.keys.watch, "master keys")
+        spawn_loop(self._resignation.watch, "resignation")
         if self._twin is not None:
             spawn_loop(self._twin.watch, "twin")
             spawn_loop(self._watch_zone, "zone")

@@ -1,7 +1,7 @@
 """Lets one of a machine's two disks go on when the other fails (`peer.replication.healing.mirror`).
 
 The machine's board tells what a network could not: that the twin's process has ended, and that its disk is the cause. A
-peer whose disk is read-only or hangs would never end, so it resigns, if its twin can go on.
+peer whose disk is read-only or hangs would never end, so it resigns, if its twin can go on (`resignation`).
 """
 
 from __future__ import annotations
@@ -19,7 +19,6 @@ from peer.status.local.vitals import READ_ONLY
 from peer.status.timeline.journal import ERROR
 from peer.status.verdict.machines import going_on
 from peer.storage.datadir import DataDir
-from peer.storage.durable import end_process
 from ring.members import Member
 
 log = logging.getLogger("atoll.peer")
@@ -39,7 +38,6 @@ class Twin:
         self._parts, self._directory = parts, directory
         self._board, self._slot = shared.board, shared.slot
         self._mirror = parts.healing.mirror
-        self._writable_s = parts.env.now()
         self.advice = ""
         """What to do, while the twin is missing and this peer may not go on by itself."""
 
@@ -54,28 +52,17 @@ class Twin:
     async def _look(self) -> None:
         parts, twin = self._parts, self._mirror.twin
         silent_s = max(parts.vitals.rows.silent(), parts.vitals.segments.silent())
-        if not (read_only := READ_ONLY in parts.vitals.flags):
-            self._writable_s = parts.env.now()
-        ails = silent_s or read_only or parts.running.damage
+        ails = silent_s or READ_ONLY in parts.vitals.flags or parts.running.damage
         is_mirror = twin is not None and bool(self._states(twin.id))
         whole = is_mirror and self._mirror.is_whole and not ails
         parts.running.mirrors = whole if is_mirror else None
         self._board.standing[self._slot] = Standing.WHOLE if whole else Standing.NEEDS_TWIN
         if twin is None:
             self.advice = ""
-        elif self.stands_in() and silent_s > HANGS_S:
-            self._resign(f"has not answered for {silent_s:.0f} s")
-        elif self.stands_in() and parts.env.now() - self._writable_s > READ_ONLY_S:
-            self._resign("has become read-only")
         elif whole and self._has_failed(twin.id):
             await self._give_up(twin)
         else:
             self._advise(twin)
-
-    def _resign(self, why: str) -> NoReturn:
-        """A process with a thread that hangs in its disk is not reaped, so the board must tell."""
-        self._board.resign(self._slot)
-        end_process(f"the disk of {self._directory.path} {why}, and the other one can go on alone")
 
     def _has_failed(self, twin: str) -> bool:
         if (standing := self._board.standing_of(twin)) is not None:

@@ -113,7 +113,4 @@ def lacking(ended: events.RoundEnded) -> str:
         return ""
     absent = {member for partition in partitions for member in epoch.table.owners(partition)} - ended.answered
     names = sorted(one.name for one in epoch.everybody if one.id in absent)
-    return (
-        f"{len(partitions):,} of {epoch.table.partitions:,} partitions have too few owners that tell their changes:"
-        f" {', '.join(names[:10])} {'does' if len(names) == 1 else 'do'} not answer, or with too old a version"
-    )
+    return f"the backup waits for {', '.join(names[:10])}"

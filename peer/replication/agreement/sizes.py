@@ -31,7 +31,7 @@ async def copy_size(env: Env, send: Send, epoch: Epoch, alive: Callable[[str], b
     are still fetching their share count only if all are. Fragments count as if they were copies."""
     table = epoch.previous or epoch.table
     owners = sorted(filter(alive, table.member_ids), key=table.partitions_of, reverse=True)[:ASKED_MOST]
-    reports = _whole(await _reports(env, send, owners))
+    reports = _whole(await reports_of(env, send, owners))
     return bytes_of_a_copy(table, {member: one.get("used_bytes", 0) for member, one in reports.items()})
 
 
@@ -39,7 +39,7 @@ async def sizes(env: Env, send: Send, epoch: Epoch, alive: Callable[[str], bool]
     """`copy_size`, unless the ring has fragments. Then all living members are asked, and fragments are told apart."""
     if not epoch.has_fragments:
         return Sizes(await copy_size(env, send, epoch, alive))
-    reports = await _reports(env, send, [one.id for one in epoch.members if alive(one.id)])
+    reports = await reports_of(env, send, [one.id for one in epoch.members if alive(one.id)])
     lacking = frozenset(member for member, one in reports.items() if one.get("healing", {}).get("missing"))
     copies, fragments = {}, {}
     for member, one in _whole(reports).items():
@@ -50,7 +50,7 @@ async def sizes(env: Env, send: Send, epoch: Epoch, alive: Callable[[str], bool]
     return Sizes(bytes_of_a_copy(epoch.previous or epoch.table, copies), fragment_bytes, lacking)
 
 
-async def _reports(env: Env, send: Send, members: Sequence[str]) -> Reports:
+async def reports_of(env: Env, send: Send, members: Sequence[str]) -> Reports:
     if not members:
         return {}
     poll = Poll(env, send, messages.Info(0), members, ASK_S)

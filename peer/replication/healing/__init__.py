@@ -19,6 +19,7 @@ merging         how a new owner takes over registers from the old ones
 eviction        removes members that have been dead for too long
 departure       stops this peer when the ring has removed it
 mirror          when one of two members may go on without the other
+release         when the others can do without a peer whose disk is read-only or hangs
 recovery        merges what the survivors hold, after an operator's override of a lost majority
 
 service         builds and runs the workers of one peer: where the peer's process meets this room

@@ -7,6 +7,8 @@ REMOVE-2  A removal is decided on for one epoch, and changes only that epoch. So
     takes effect.
 REMOVE-3  A member's report of missing chunks (EVICT-8) counts for as long as a death must last. It reports none while it
     tries again, restarts or is slow to answer.
+REMOVE-4  A change of the ring waits only STALLED_S for a single dead member whose machine says that its disk has failed
+    or is gone. The long wait is meant for machines that restart.
 """
 
 from __future__ import annotations
@@ -20,16 +22,18 @@ from peer.errors import AtollError
 from peer.jobs.workers import Worker
 from peer.replication import messages
 from peer.replication.agreement.removal import remove_dead
-from peer.replication.agreement.sizes import Sizes, sizes
+from peer.replication.agreement.sizes import Sizes, reports_of, sizes
 from peer.replication.quorum import Poll
 from peer.replication.replica import Replica
 from ring.epoch import Epoch
 from ring.eviction import (
     EVICT_AFTER_S,
     PAUSE_S,
+    STALLED_S,
     Prospect,
     Sightings,
     duration_text,
+    is_changing,
     next_to_go,
     obstacles,
     prospects,
@@ -60,6 +64,7 @@ class Eviction(Worker):
         self._prospects: list[Prospect] = []
         self._sizes = Sizes()
         self._lacked_s: dict[str, float] = {}  # member -> when it last reported missing chunks
+        self._failed: set[str] = set()  # REMOVE-4
         self._measure_s = 0.0  # when to ask for `_sizes` next
         self._judged: tuple[int, frozenset[str], Sizes] = (-1, frozenset(), Sizes())
         """The epoch's tag, the dead members and the size of the data for which `_obstacles` was computed."""
@@ -119,7 +124,9 @@ class Eviction(Worker):
             self.env.spawn(self._measure(), "eviction")
         if (judged := (self._replica.tag, frozenset(dead_s), self._sizes)) != self._judged:
             self._judged, self._obstacles = judged, obstacles(epoch, dead_s.keys(), *self._sizes)
-        self._prospects = prospects(epoch, dead_s, self._after_s, self._obstacles)
+        stalls = len(dead_s) == 1 and self._failed.issuperset(dead_s) and is_changing(epoch)
+        after_s = min(self._after_s, STALLED_S) if stalls else self._after_s
+        self._prospects = prospects(epoch, dead_s, after_s, self._obstacles)
         held_back = [one for one in self._prospects if one.why_not]
         self.detail |= {
             "dead": len(dead_s),
@@ -139,6 +146,15 @@ class Eviction(Worker):
         lately = {member: at_s for member, at_s in self._lacked_s.items() if now - at_s < self._after_s}
         self._lacked_s = lately | dict.fromkeys(found.lacking, now)
         self._sizes = found._replace(lacking=frozenset(self._lacked_s))  # REMOVE-3
+        self._failed = await self._failed_disks(replica.epoch) if is_changing(replica.epoch) else set()
+
+    async def _failed_disks(self, epoch: Epoch) -> set[str]:
+        dead = self._sightings.dead_s()
+        zones = {one.zone for one in epoch.members if one.id in dead}
+        siblings = {one.zone: one.id for one in epoch.members if one.zone in zones and one.id not in dead}
+        reports = await reports_of(self.env, self._replica.send, list(siblings.values()))
+        disks = (disk for report in reports.values() for disk in report.get("disks", ()))
+        return {disk["member"] for disk in disks if disk["state"] in ("failed", "not_mounted")}
 
     @property
     def _busy(self) -> bool:

@@ -25,6 +25,7 @@ from peer.replication.healing.handoff import Handoff
 from peer.replication.healing.indexing import Indexing
 from peer.replication.healing.mirror import Mirror
 from peer.replication.healing.recovery import Recovery
+from peer.replication.healing.release import Release
 from peer.replication.healing.scrub import EVERY_S, Scrub
 from peer.replication.healing.storage import Storage
 from peer.replication.healing.transition import Holding, Transition
@@ -114,6 +115,7 @@ class Healing:
         self.indexing = Indexing(replica, rows)
         self.eviction = Eviction(replica, seen, options.evict_after_s)
         self.mirror = Mirror(replica, self._has_all_of)
+        self.release = Release(replica)
         self._after_adoption = (
             self.recovery, self.handoff, self.anti_entropy, self.garbage, self.purge, self.scrub, self.eviction,
             self.coder, self.indexing,
@@ -176,6 +178,7 @@ class Healing:
         self.handoff.ring_changed()
         self.coder.ring_changed()
         self.garbage.ring_changed()
+        self.release.follow(epoch)
         self.departure.ring_changed(epoch)
 
     def heard(self, member: str, state: str, boot: int) -> None:

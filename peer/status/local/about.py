@@ -58,6 +58,7 @@ def about(sources: Sources) -> Report:
         "rolled_back": sorted(replica.identity.old_copies),
         "given_up": running.given_up,
         "mirrors": running.mirrors,
+        "resigning": running.resigning,
         "arriving": ARRIVALS.expected(),
         "journal": list(sources.journal.newest),
         "wall_us": replica.env.wall_us(),

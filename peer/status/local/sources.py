@@ -69,6 +69,8 @@ class Running:
     """As in `Report`."""
     mirrors: bool | None = None
     """As in `Report`."""
+    resigning: bool | None = None
+    """As in `Report`."""
     service: Service = field(default_factory=Service)
     started_s: float = field(default_factory=time.monotonic)
     upload_turns: Turns | None = None

@@ -1,0 +1,105 @@
+"""When a peer whose disk is read-only or hangs may end. It cannot store an epoch, so while it lives no change of the ring
+can complete. Once it has ended it is a dead member like any other. Nothing on its disk is deleted.
+
+RELEASE-1  Every other member of the newest ring answers, has a disk that works, and knows of no damaged or missing data.
+    So of two ailing peers neither ends.
+RELEASE-2  Without this peer the voters and all owners, old and new, keep a majority, and every partition k holders.
+RELEASE-3  It holds no last copy. What was written with two replicas or more is on another member, too, until a member is
+    lost. So the others must have been seen with nothing to fetch since this peer started, since the ring last lost a
+    member, and since it last had one replica.
+RELEASE-4  A peer that can still serve as a source stays while others fetch.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from enum import Enum, auto
+
+from peer.replication import messages
+from peer.replication.agreement.epochs import tag_of
+from peer.replication.agreement.sizes import ASK_S, Reports, reports_of
+from peer.replication.quorum import ask
+from peer.replication.replica import Replica
+from peer.reports.report import Report
+from ring.epoch import Epoch
+from ring.eviction import can_spare
+from ring.members import LEAVING
+
+
+class Need(Enum):
+    """What the others need this peer for."""
+
+    VITAL = auto()
+    SOURCE = auto()
+    NONE = auto()
+
+
+class Release:
+    """Call `follow` for each epoch, and `prepare` regularly: once this peer has missed an epoch, the others cannot
+    compare with it any more."""
+
+    def __init__(self, replica: Replica) -> None:
+        self._replica = replica
+        self._newest = replica.epochs.current
+        self._is_copied = False  # RELEASE-3
+
+    @property
+    def ring(self) -> Epoch:
+        """The newest known epoch, which the disk may have refused."""
+        return self._newest or self._replica.epoch
+
+    def follow(self, epoch: Epoch) -> None:
+        before = self.ring
+        if epoch.order < before.order:
+            return
+        kept = {self._replica.me, *(member.id for member in epoch.members)}
+        lost = any(member.id not in kept and member.state != LEAVING for member in before.members)
+        if lost or epoch.table.width < 2:
+            self._is_copied = False
+        self._newest = epoch
+
+    async def prepare(self) -> None:
+        """Ask the others, if that may establish RELEASE-3."""
+        if not self._is_copied and self.ring.table.width > 1:
+            await self.need(reads=True)
+
+    async def need(self, *, reads: bool) -> Need:
+        """Ask the others. `reads`: whether this peer's disk still answers. Raises Unavailable."""
+        replica, ring = self._replica, self.ring
+        others = [member.id for member in ring.everybody if member.id != replica.me]
+        alive = all(map(replica.may_be_alive, others))
+        reports = await reports_of(replica.env, replica.send, others) if alive else {}
+        await self._learn(reports)
+        if self.ring is not ring or len(reports) < len(others) or not all(map(_is_sound, reports.values())):
+            return Need.VITAL  # RELEASE-1
+        fetched = _have_fetched(ring, reports.values())
+        complete = fetched and ring.kind == "final" and not ring.unsettled
+        self._is_copied |= complete and ring.table.width > 1
+        if not can_spare(ring, replica.me):
+            return Need.VITAL  # RELEASE-2
+        if reads and replica.tag == tag_of(ring) and ring.kind == "final" and not fetched:
+            return Need.SOURCE  # RELEASE-4
+        return Need.NONE if complete or self._is_copied else Need.VITAL
+
+    async def _learn(self, reports: Reports) -> None:
+        for member, report in reports.items():
+            if report["replication"]["epoch_tag"] > tag_of(self.ring):
+                reply = await ask(self._replica.env, self._replica.send, member, messages.EpochGet(0), ASK_S)
+                self.follow(Epoch.decode(reply.epoch))
+
+
+def _is_sound(report: Report) -> bool:
+    condition, healing = report.get("condition", {}), report["healing"]
+    slow = condition.get("slow")
+    ails = condition.get("read_only") or (slow and slow.get("silent_s")) or report.get("damage")
+    return not (ails or any(map(healing.get, ("missing", "damaged", "damaged_rows", "recovering"))))
+
+
+def _have_fetched(ring: Epoch, reports: Collection[Report]) -> bool:
+    """A restarted peer does not know what it has to fetch until it has compared with all others."""
+    return all(
+        report["replication"]["epoch_tag"] == tag_of(ring)
+        and report["healing"]["compared_s"] is not None
+        and not (report["healing"]["fetching"] or report["healing"]["behind"])
+        for report in reports
+    )

@@ -1,0 +1,64 @@
+"""Ends a peer whose disk is read-only or hangs, once the others can do without it (`peer.replication.healing.release`).
+
+A peer without siblings ends only for a change of the ring, because nobody would be left to say what is wrong with its disk.
+"""
+
+from __future__ import annotations
+
+from typing import NoReturn
+
+from peer.base.machine import Shared
+from peer.jobs.loops import every
+from peer.replication.healing.release import Need
+from peer.runtime.assembly import Assembly
+from peer.runtime.twin import EVERY_S, HANGS_S, READ_ONLY_S, Twin
+from peer.status.local.vitals import READ_ONLY
+from peer.storage.durable import end_process
+from ring.eviction import is_changing
+
+
+class Resignation:
+    def __init__(self, parts: Assembly, shared: Shared | None, twin: Twin | None) -> None:
+        self._parts, self._shared, self._twin = parts, shared, twin
+        self._release = parts.healing.release
+        self._writable_s = self._prepare_s = parts.env.now()
+
+    async def watch(self) -> NoReturn:
+        await every(self._parts.env, EVERY_S, self._look, "the look at this disk")
+
+    async def _look(self) -> None:
+        parts, now_s = self._parts, self._parts.env.now()
+        if not (read_only := READ_ONLY in parts.vitals.flags):
+            self._writable_s = now_s
+        if not (read_only or self._silent_s()):
+            parts.running.resigning = None
+            if now_s >= self._prepare_s:
+                self._prepare_s = now_s + EVERY_S * len(self._release.ring.members)
+                await self._release.prepare()
+            return
+        need = await self._need()
+        parts.running.resigning = need is not Need.VITAL
+        if need is Need.NONE and self._silent_s() > HANGS_S:
+            self._resign(hangs=True)
+        if need is Need.NONE and READ_ONLY in parts.vitals.flags and now_s - self._writable_s > READ_ONLY_S:
+            self._resign(hangs=False)
+
+    def _silent_s(self) -> float:
+        return max(self._parts.vitals.rows.silent(), self._parts.vitals.segments.silent())
+
+    async def _need(self) -> Need:
+        if self._twin is not None and self._twin.stands_in():
+            return Need.NONE
+        need, ring = await self._release.need(reads=not self._silent_s()), self._release.ring
+        has_siblings = self._shared is not None and len(self._shared.board.members()) > 1
+        holds_up = is_changing(ring) or ring.order > self._parts.replica.epoch.order
+        return need if has_siblings or holds_up else Need.VITAL
+
+    def _resign(self, *, hangs: bool) -> NoReturn:
+        """A process with a thread that hangs in its disk is not reaped, so the board must tell."""
+        if self._shared is not None:
+            self._shared.board.resign(self._shared.slot, hangs)
+        why = f"has not answered for {self._silent_s():.0f} s" if hangs else "has become read-only"
+        end_process(
+            f"the disk of {self._parts.sources.directory.path} {why}, and the others can go on without it"
+        )
