@@ -13,7 +13,8 @@ from peer.base.words import names, with_verb
 from peer.reports.records import Cluster
 from peer.status.members import Snapshot
 from peer.status.standing import FILLING, NEARLY_FULL, used_part
-from peer.status.verdict.answers import OF_DISKS
+from peer.status.verdict.answers import OF_DISKS, leading
+from peer.status.verdict.causes import disks, places
 
 WORDS: Final = {
     "objects_damaged": "at least {} of the objects cannot be read",
@@ -96,17 +97,19 @@ def message_of(cluster: Cluster, snapshot: Snapshot, begun: Sequence[str], over:
     """What has changed, then what status says. Like a viewer's status, it names no bucket or key."""
     summary = cluster["summary"]
     full = {name: part for name, part in _used_parts(cluster, snapshot).items() if part >= FILLING}
-    advice = [*summary["advice"], *([remedy("disk_full", full)] if full else [])]
+    advice = [*summary["advice"], *([remedy("disk_full", disks(cluster, full))] if full else [])]
     title = summary["title"]
-    if cluster["verdict"] == "healthy" and (begun or full):  # status has a title for a verdict only
-        title = f"Working, but {next(_phrases(begun or ['filling']))}"
+    if full and cluster["verdict"] == "healthy" and not any(cause.is_serious for cause in leading(cluster)):
+        fullest = [name for name, part in full.items() if part >= NEARLY_FULL]
+        which = with_verb(disks(cluster, fullest or full))
+        title = f"Working, but {which} {'nearly full' if fullest else 'filling up'}"
     members = {f"down {node['name']}" for node in cluster["nodes"]}
     removed = [
         fault.removeprefix("down ") for fault in over if fault.startswith("down ") and fault not in members
     ]
     lines = [
         *(
-            f"{word}: {'; '.join(_phrases(some))}."
+            f"{word}: {'; '.join(_phrases(cluster, some))}."
             for word, some in (("New", begun), ("Resolved", over))
             if some
         ),
@@ -123,7 +126,7 @@ def message_of(cluster: Cluster, snapshot: Snapshot, begun: Sequence[str], over:
     return Message(title, lines, begun, over)
 
 
-def _phrases(faults: Collection[str]) -> Iterator[str]:
+def _phrases(cluster: Cluster, faults: Collection[str]) -> Iterator[str]:
     """One for each code. A code of a later version is shown as it is."""
     subjects: dict[str, list[str]] = {}
     for code, _, subject in (fault.partition(" ") for fault in faults):
@@ -132,4 +135,6 @@ def _phrases(faults: Collection[str]) -> Iterator[str]:
         words, some = WORDS.get(code, f"{code} {{}}"), subjects[code]
         if code == "objects_damaged":
             some = some[-1:]
+        elif code == "down":
+            some = places(cluster, some)
         yield (words.replace("{} is", "{} are") if len(some) > 1 else words).format(names(some)).strip()

@@ -178,7 +178,7 @@ def check_page(page: Page, failed_disk: Any) -> None:
 
     events["cluster"] = failed_disk
     page.evaluate("location.hash = '#/~control'")
-    shown = flat(until(page, "Working, with one disk down"))
+    shown = flat(until(page, "Working, but /mnt/disk3 on m2 has failed"))
     assert "May a machine fail? Not now" in shown and "replace /mnt/disk3 on m2" in shown
     assert standings(page) == [("1 of 4 down", "mind"), ("disk failed", "act"), *[("alive", "fine")] * 2]
     page.get_by_role("link", name="Look at m2").click()
@@ -305,8 +305,8 @@ def test_status_and_top_of_either_version_agree_on_real_machines(tmp_path: Path)
         assert str(world.machines[2].disks[1]) in printed(seen, None, 0, "node", "list")
         assert first.call("GET", "/health/cluster?maintenance=self").status == 200
         world.machines[2].kill()
-        shown("Working, with one machine down.", "m3 is dead", "Start m3 again")
+        shown("Working, but m3 is down.", "m3 is dead", "Start m3 again")
         assert first.call("GET", "/health/cluster?maintenance=m2").status == 412
         removal = world.atoll("node", "remove", "m3", "--confirm", "m3")
         assert removal.returncode == 0 and "A disk may fail, but no machine." in removal.stderr
-        shown("Working, but no machine may fail.", "No, but a disk may", "Add a third machine")
+        shown("Working, but no machine may fail.", "No, but a disk may", "Add a machine")

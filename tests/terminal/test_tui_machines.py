@@ -41,7 +41,8 @@ def test_machines_in_trouble_come_first_and_actions_apply_to_a_whole_machine() -
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
         shown = flat(app)
-        assert "May a machine fail? Not now" in shown and "mend m2-3" in shown
+        assert "May a machine fail? Not now" in shown and "replace /mnt/disk3 on m2" in shown
+        assert "Working, but /mnt/disk3 on m2 has failed" in shown
         assert (
             shown.index("1 of 4 down")
             < shown.index("/mnt/disk3 m2-3 ✗ disk failed")

@@ -48,7 +48,7 @@ class Reasons(Static):
 
 
 def reason_lines(state: State, width: int, *, unicode: bool, room: int = ROOM) -> list[Line]:
-    """Lines on what is wrong: the state of redundancy, the first SHOWN reasons and warnings, and the first HINTS
+    """Lines on what is wrong: the headline, redundancy, the first SHOWN reasons and warnings, and the first HINTS
     remedies. If the lines exceed `room` rows, each reason is cut to one row and only one remedy is shown.
     They may still exceed `room`. The offer of five replicas follows if it fits.
 
@@ -76,6 +76,9 @@ def reason_lines(state: State, width: int, *, unicode: bool, room: int = ROOM) -
     advice = sorted(cluster.summary["advice"], key=later.__contains__)  # a pause must not be crowded out
     hints = [_hint(f"{arrow} {one_line(hint)}", width) for hint in advice]
     copies = _redundancy(cluster.told["redundancy"], width)
+    if wrong and "machines" in cluster.told:
+        headline = one_line("{title}. {told}".format_map(cluster.summary))
+        copies = [(piece, "bold") for piece in _rows(headline, width)] + copies
     if coding := cluster.told.get("coding"):
         copies += [(piece, colour_of(coding["look"])) for piece in _rows(one_line(coding["message"]), width)]
     lines = [*copies, *_bounded(wrong, width, rows=ROWS_EACH), *chain(*hints[:HINTS])]
@@ -88,8 +91,8 @@ def reason_lines(state: State, width: int, *, unicode: bool, room: int = ROOM) -
 
 
 def _hint(words: str, width: int) -> list[Line]:
-    """A remedy on one row, unless it has a command: that is never cut off."""
-    if "`" not in words:
+    """A remedy on one row, unless it has a command or an alternative: these are never cut off."""
+    if "`" not in words and ". If " not in words:
         return [(_cut(words, width), "bold")]
     pieces = wrap(words, width, subsequent_indent=" " * INDENT, break_on_hyphens=False)
     return [(piece, "bold") for piece in pieces]

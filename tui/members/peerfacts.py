@@ -67,7 +67,7 @@ def page_of(
     facts = [(label, _words(name, fields[name])) for name, label in FACTS.items() if name in fields]
     lines = _columns(facts, width, LABEL)
     if isinstance(disk := fields.get("disk"), Mapping):
-        told = [str(disk.get(name) or "") for name in ("path", "problem", "remedy")]
+        told = [str(disk.get(name) or "") for name in ("path", "problem")]
         lines += [Text(), Text("Disk", style="bold"), *(Text(clean(words)) for words in told if words)]
     lines += _section("Clients, a second", _load(load), width)
     lines += _workers(workers)

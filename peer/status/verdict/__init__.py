@@ -2,6 +2,7 @@
 
 health      the verdict: healthy, degraded or unavailable, and why
 answers     the cluster's state in words: four questions with answers, and what to do
+causes      what is wrong, with its disk or machine, for the headline
 machines    the cluster by machine: how each is doing, and what to say and do about it
 missing     what to do about missing machines and disks
 redundancy  whether every object has its copies

@@ -14,6 +14,7 @@ from peer.base.remedies import REMEDIES, remedy
 from peer.base.words import counted, names, with_verb
 from peer.status import standing
 from peer.status.standing import ACT, FINE, MIND
+from peer.status.verdict.causes import Cause, causes, disks, hosts, places
 
 if TYPE_CHECKING:
     from peer.reports.records import (
@@ -52,6 +53,9 @@ NEED_A_MAJORITY: Final = OF_MARGINS | {
     "backup_held",
     "backup_late",
 }
+OF_DATA: Final = frozenset({"no_quorum", "fragments_unreadable", "cut_off", "objects_damaged"})
+NO_CAUSES: Final = MOVING | OF_MARGINS | OF_DATA | {*RESTORES, "leaving", "copies_waiting"}
+"""Codes that follow from a fault, or have a title of their own."""
 NO_WRITES: Final = frozenset({"full", "read-only"})
 """Gossip flags of peers that take no new data."""
 
@@ -94,7 +98,8 @@ def answers_of(
     try:
         refused = (refused or _worst_refused(cluster)) if _stuck(cluster) else "none"
         answers = [_work(cluster, refused), _lost(cluster), _may_fail(cluster), _whole(cluster, hangs)]
-        (title, look), told = _title(cluster, answers[0]["look"], hangs, refused), _subtitle(cluster, hangs)
+        title, look = _title(cluster, answers[0]["look"], hangs, refused)
+        told = _subtitle(cluster, title, answers[0]["because"], hangs)
         if "coding" in cluster and not cluster["partitions"]["unavailable"]:
             told = f"{told} {cluster['coding']['message']}"
     except KeyError:  # a client was sent too little to answer the questions
@@ -136,7 +141,7 @@ def _may_fail(cluster: ClusterFacts) -> Answer:
         return found
     if "fragments_moving" in _codes(cluster["reasons"]):
         return _answer(found["question"], "Not known", "until all fragments are in their places", MIND)
-    return _answer(found["question"], "Not known", "until the peers have compared their fragments", MIND)
+    return _answer(found["question"], "Not known", "until Atoll has compared the fragments", MIND)
 
 
 def _tolerance(cluster: ClusterFacts) -> str:
@@ -225,15 +230,8 @@ def _remedy(cluster: ClusterFacts, code: str, peers: list[str]) -> str:
         if min(cluster.get("replicas", owners), owners) < 3:
             return "Do not stop any peer. To tolerate a failure, the cluster needs 3 peers and 3 replicas."
         return "Do not stop any peer until all have caught up."
-    if code in ("disk_slow", "disk_read_only"):
-        return remedy(code, _places(cluster, peers))
-    return remedy(code, peers)
-
-
-def _places(cluster: ClusterFacts, peers: list[str]) -> list[str]:
-    """The names of these peers, each with its directory if that is known."""
-    paths = {node["name"]: node["disk"]["path"] for node in cluster["nodes"] if "disk" in node}
-    return [f"{name} ({paths[name]})" if name in paths else name for name in peers]
+    of_disks = code.startswith("disk_") or code in ("silent", "database_damaged")
+    return remedy(code, (disks if of_disks else hosts)(cluster, peers))
 
 
 def _may_be_starting(cluster: ClusterFacts) -> bool:
@@ -299,7 +297,7 @@ def _stuck(cluster: ClusterFacts) -> list[str]:
 
 
 def _no_writes(cluster: ClusterFacts) -> str:
-    return f"{with_verb(_stuck(cluster), 'takes', 'take')} no writes"
+    return f"{with_verb(disks(cluster, _stuck(cluster)), 'takes', 'take')} no writes"
 
 
 def _failing(cluster: ClusterFacts) -> list[Reason]:
@@ -337,33 +335,27 @@ def _title(cluster: ClusterFacts, work: Look, hangs: Sequence[Reason], refused: 
         return "Some data is lost", ACT
     if restore := _restore(cluster):
         return RESTORES[restore["code"]]
-    if "rolled_back" in codes and codes.isdisjoint(("peer_down", *OF_DISKS)):
-        return "Working, after a rollback", MIND
-    if down:
+    if down and ("machines" not in cluster or _may_be_starting(cluster)) and "peer_down" in codes:
         return f"Working, with {_how_many_down(cluster)} {_down_word(cluster)}", MIND
-    if "link_down" in codes:
-        return "Working, with a broken network link", MIND
-    if hangs:
-        return "Working, with a disk that hangs", MIND
+    if worst := leading(cluster, hangs):
+        return f"Working, but {worst[0].words}", MIND
     for field, verb in (("leaving", "leave"), ("joining", "join")):
         if (some := cast("list[str]", cluster.get(field))) and codes <= {*MOVING, *TOO_FEW, "leaving"}:
             state = "Starting" if "too_few_peers" in codes and field == "joining" else "Working"
-            return f"{state}, while {with_verb(some, f'{verb}s', verb)}", MIND
-    if codes and codes <= MOVING:
-        return f"Working, while {_being_done(cluster)}", MIND
-    if codes and codes <= TOO_FEW:
-        return "Working, with too few peers", MIND
+            return f"{state}, while {with_verb(disks(cluster, some), f'{verb}s', verb)}", MIND
+    noun, warned = "disk" if "machines" in cluster else "peer", _codes(cluster["warnings"])
+    if codes & TOO_FEW:
+        return f"Working, with too few {noun}s", MIND
     if cluster["verdict"] != "healthy":
-        return "Working, but degraded", MIND
-    warned = _codes(cluster["warnings"])
-    if not warned.isdisjoint(OF_DISKS):
-        return "Working, with a disk out of use", MIND
+        return f"Working, while {_being_done(cluster)}", MIND
     if "no_machine_may_fail" in warned:
         return "Working, but no machine may fail", MIND
     few = "machines" in cluster and cluster["replicas"] < 3
     if few and warned - {"copies_waiting"} == {"no_failures_tolerated"}:
         return f"Working, with {'one copy' if cluster['replicas'] == 1 else 'two copies'} of everything", MIND
-    return ("Working, with a warning", MIND) if warned else ("All is well", FINE)
+    if "copies_waiting" in warned:
+        return "Working, with too little room for all copies", MIND
+    return (f"Working, but no {noun} may fail", MIND) if warned else ("All is well", FINE)
 
 
 def _outage(cluster: ClusterFacts, refused: Refused) -> str:
@@ -390,39 +382,60 @@ def _being_done(cluster: ClusterFacts) -> str:
     return "data is being moved or recoded" if "coding" in cluster else "copies are being made"
 
 
-def _subtitle(cluster: ClusterFacts, hangs: Sequence[Reason]) -> str:
-    """The sentence below the title. While every partition has a majority, it says why requests fail, or else names the
-    peers that are down. Otherwise it is the first reason, else the first warning, else the state of redundancy."""
-    down, majority = _down(cluster), not cluster["partitions"]["unavailable"]
-    if _said(cluster, "cut_off"):
-        return f"{_said(cluster, 'link_down')}."
-    if majority and (failing := _failing(cluster)):
-        return f"{failing[0]['message']}."
-    if rolled_back := _said(cluster, "rolled_back"):
-        return f"{rolled_back}."
-    if majority and down:
-        left = len(cluster["nodes"]) - len(down)
-        others = "the other one" if left == 1 else f"the other {left:,}"
-        if "machines" in cluster:
-            others = "the others" if len(_dead_machines(cluster)) == len(down) else "the other disks"
-        return f"{with_verb(down)} {_down_word(cluster)}. Clients are served by {others}."
-    if down:
+def leading(cluster: ClusterFacts, hangs: Sequence[Reason] = ()) -> list[Cause]:
+    """The causes for the headline, the worst first. A minor warning gives way to any reason."""
+    reasons, warnings = (
+        [one for one in some if one["code"] not in NO_CAUSES]
+        for some in (cluster["reasons"], cluster["warnings"])
+    )
+    serious = [cause for cause in causes(cluster, reasons + warnings, hangs) if cause.is_serious]
+    return serious or causes(cluster, reasons if cluster["reasons"] else warnings)
+
+
+def _subtitle(cluster: ClusterFacts, title: str, work: str, hangs: Sequence[Reason]) -> str:
+    """The sentences below the title: the causes that it does not name, and what follows, or else `work`."""
+    down, out, worst = _down(cluster), cluster["partitions"]["unavailable"], leading(cluster, hangs)[:3]
+    parts = [cause.explanation if cause.words in title else str(cause) for cause in worst]
+    if (
+        down
+        and _said(cluster, "peer_down")
+        and not _codes(cluster["reasons"]) & {"rolled_back", *OF_DISKS}
+        and parts[0]
+    ):
         since = [
-            f"{name} (for {_span(for_s) if for_s >= 10 else f'{for_s:.0f} s'})" if for_s else name
+            f"{name} (for {_span(for_s) if for_s >= 10 else f'{for_s:.0f} s'})" if for_s and out else name
             for name, for_s in _silences(cluster).items()
         ]
-        return f"{with_verb(since)} {_down_word(cluster)}, and too few {_forms(cluster)} are left to answer."
-    if majority and hangs:
-        told = hangs[0]["message"]
-    elif cluster["reasons"]:
-        told = cluster["reasons"][0]["message"]
-    elif cluster["warnings"]:
-        told = cluster["warnings"][0]["message"]
-    else:
-        told = cluster["redundancy"]["message"]
-        if "machines" in cluster and len(cluster["machines"]["each"]) == 1:
-            told = f"{told.rstrip('.')}, all on one machine"
-    told = told.partition(CALLED_AT)[0]
+        parts[0] = f"{with_verb(since)} {_down_word(cluster)}"
+    if out:
+        parts.append(f"too few {_forms(cluster)} are left to answer")
+    elif damaged := _said(cluster, "objects_damaged"):
+        parts.insert(0, damaged.partition(":")[0])
+    elif restore := _restore(cluster):
+        parts.insert(0, restore["message"])
+    elif down and title.startswith("Working"):
+        parts.append(f"clients are served by {_others(cluster)}")
+    elif not any(parts):
+        parts = [work if worst or cluster["reasons"] else _shape(cluster)]
+    return " ".join(_sentence(cluster, part) for part in parts if part)
+
+
+def _others(cluster: ClusterFacts) -> str:
+    down = len(_down(cluster))
+    if "machines" in cluster:
+        return "the others" if len(_dead_machines(cluster)) == down else "the other disks"
+    return "the other one" if (left := len(cluster["nodes"]) - down) == 1 else f"the other {left:,}"
+
+
+def _shape(cluster: ClusterFacts) -> str:
+    """How safe a cluster without a fault is."""
+    if cluster["warnings"]:
+        return cluster["warnings"][0]["message"]
+    alone = "machines" in cluster and len(cluster["machines"]["each"]) == 1
+    return cluster["redundancy"]["message"].rstrip(".") + ", all on one machine" * alone
+
+
+def _sentence(cluster: ClusterFacts, told: str) -> str:
     known = [name for node in cluster["nodes"] for name in (node["name"], node.get("zone")) if name]
     if not any(re.match(rf"{re.escape(name)}\b", told) for name in known):  # a name keeps its case
         told = f"{told[:1].upper()}{told[1:]}"
@@ -440,29 +453,25 @@ def _answer(question: str, answer: str, because: str, look: Look) -> Answer:
 def _work(cluster: ClusterFacts, refused: Refused) -> Answer:
     """The answer to "Can people work?", from the partitions without a majority, the peers that take no writes, and the
     requests that fail."""
-    question, total, out = (
-        "Can people work?",
-        cluster["partitions"]["total"],
-        cluster["partitions"]["unavailable"],
-    )
-    if out:
-        answer = "No" if _offline(cluster) else "Partly"
-        return _answer(question, answer, f"{out:,} of {total:,} partitions do not answer", ACT)
+    question = "Can people work?"
+    if cluster["partitions"]["unavailable"]:
+        answer, files = ("No", "no file can") if _offline(cluster) else ("Partly", "some files cannot")
+        return _answer(question, answer, f"{files} be reached", ACT)
     if cut_off := _said(cluster, "cut_off"):
         return _answer(question, "Partly", cut_off, ACT)
     if refused == "all":
         return _answer(question, "Read only", _no_writes(cluster), ACT)
     if refused == "partitions":
-        return _answer(question, "Partly", f"some keys cannot be written: {_no_writes(cluster)}", ACT)
+        return _answer(question, "Partly", f"some files cannot be written: {_no_writes(cluster)}", ACT)
     if refused == "chunks":
-        which = with_verb(_stuck(cluster), "takes", "take")
-        return _answer(question, "Partly", f"all but small objects may be refused: {which} no chunks", ACT)
+        which = with_verb(disks(cluster, _stuck(cluster)), "takes", "take")
+        return _answer(question, "Partly", f"large files may be refused: {which} only small ones", ACT)
     if failing := _failing(cluster):
-        at = names([reason["node"] for reason in failing])
+        at = names(hosts(cluster, [reason["node"] for reason in failing]))
         return _answer(question, "Partly", f"requests keep failing because of {at}", ACT)
     if restore := _restore(cluster):
         return _answer(question, "Partly", restore["message"], MIND)
-    return _answer(question, "Yes", f"all {total:,} partitions answer", FINE)
+    return _answer(question, "Yes", "files can be read and written", FINE)
 
 
 def _lost(cluster: ClusterFacts) -> Answer:
@@ -473,30 +482,32 @@ def _lost(cluster: ClusterFacts) -> Answer:
     if damaged := _damaged(cluster):
         return _answer(question, "Yes", damaged, ACT)
     if "chunks_missing" in _codes(cluster["reasons"]):
-        return _answer(question, "Perhaps", "some data is on no peer that answers", ACT)
+        return _answer(question, "Perhaps", "some data is on no disk that answers", ACT)
     if "backup_held" in _codes(cluster.get("warnings", [])):
         return _answer(question, "Perhaps", "a held backup may have files that the cluster lacks", MIND)
     if cluster["partitions"]["unavailable"]:
-        return _answer(question, "Not known", "some data may be only on peers that do not answer", MIND)
+        return _answer(question, "Not known", "some data may be only on disks that do not answer", MIND)
     if "losses" in cluster and cluster["losses"]["checking"]:
-        return _answer(
-            question, "Not known", "the peers check whether every object still has its bytes", MIND
-        )
+        return _answer(question, "Not known", "Atoll checks whether all files are complete", MIND)
     if "coding" in cluster:
         if _unknown(cluster) and _down(cluster):
             return _answer(
-                question, "Not known", "some fragments may be only on peers that do not answer", MIND
+                question, "Not known", "some fragments may be only on disks that do not answer", MIND
             )
-        return _answer(question, "No", "every object can be read from the peers that answer", FINE)
-    if redundancy["lacking"]:
-        objects = max(redundancy["objects"], redundancy["lacking"])
-        return _answer(
-            question,
-            "No",
-            f"about {redundancy['lacking']:,} of {objects:,} objects lack one of their copies",
-            FINE,
-        )
-    return _answer(question, "No", "every object has a copy on a peer that answers", FINE)
+        return _answer(question, "No", "all files can be read", FINE)
+    if lacking := redundancy["lacking"]:
+        objects = redundancy["objects"]
+        some = "all" if lacking >= objects else f"about {lacking:,} of {objects:,}"
+        return _answer(question, "No", f"{some} files have {_copies_left(cluster)}", FINE)
+    return _answer(question, "No", "all files can be read", FINE)
+
+
+def _copies_left(cluster: ClusterFacts) -> str:
+    short = [node["name"] for node in cluster["nodes"] if not node.get("whole")]
+    one = len(short) == 1 or places(cluster, short) == _down(cluster)[:1]
+    if short and one and cluster["replicas"] == 3 and not _said(cluster, "too_few_peers"):
+        return "two of their three copies"
+    return "a copy missing, but can be read"
 
 
 def _damaged(cluster: ClusterFacts) -> str:
@@ -510,9 +521,7 @@ def _damaged(cluster: ClusterFacts) -> str:
 
 
 def _yes(cluster: ClusterFacts, question: str, some: int, but: str = "") -> Answer:
-    because = (
-        "every partition would keep a majority" if _failing(cluster) else "reads and writes would continue"
-    )
+    because = "enough copies would be left" if _failing(cluster) else "reads and writes would continue"
     return _answer(question, f"Yes, {'one' if some == 1 else some}", because + but, FINE)
 
 
@@ -557,8 +566,8 @@ def _machine(cluster: ClusterFacts, machines: Machines) -> Answer:
         if len(owning) > 1 and "coding" in cluster and not cluster["redundancy"]["whole"]:
             because = "fragments are missing"
         because += f"; only {may} may fail" if may else ""
-        disks = f"{cluster['tolerates']} disks" if cluster["tolerates"] > 1 else "a disk"
-        return _answer(question, "No" if stuck else f"No, but {disks} may", because, MIND)
+        some_disks = f"{cluster['tolerates']} disks" if cluster["tolerates"] > 1 else "a disk"
+        return _answer(question, "No" if stuck else f"No, but {some_disks} may", because, MIND)
     if min(cluster["replicas"], len(owners)) < 3:
         few = {1: "there is only one disk", 2: "both disks are needed to answer"}
         return _answer(question, "No", few.get(len(owners), "that needs three replicas"), MIND)
@@ -579,8 +588,12 @@ def _whole(cluster: ClusterFacts, hangs: Sequence[Reason]) -> Answer:
     if _said(cluster, "link_down"):
         return _answer(question, "Not yet", "when the network is repaired", MIND)
     if not down and hangs:
-        which = names(_places(cluster, [one["node"] for one in hangs]))
-        return _answer(question, "Not yet", f"when the disk of {which} answers again", MIND)
+        which = names(disks(cluster, [one["node"] for one in hangs]))
+        return _answer(question, "Not yet", f"when {which} answers again", MIND)
+    if not (down or cluster.get("leaving") or cluster.get("joining")) and (
+        stuck := disks(cluster, _stuck(cluster))
+    ):
+        return _answer(question, "Not yet", f"when {with_verb(stuck)} writable again, or replaced", MIND)
     if redundancy["left_s"] is not None:
         return _answer(question, f"In {_span(redundancy['left_s'])}", _being_done(cluster), MIND)
     if down:
@@ -589,12 +602,14 @@ def _whole(cluster: ClusterFacts, hangs: Sequence[Reason]) -> Answer:
         return _answer(question, "Not yet", f"when {with_verb(down)} back{end}", MIND)
     for some, what in ((cluster.get("leaving"), "left"), (cluster.get("joining"), "joined")):
         if some:
-            return _answer(question, "Not yet", f"when {with_verb(some, 'has', 'have')} {what}", MIND)
+            return _answer(
+                question, "Not yet", f"when {with_verb(disks(cluster, some), 'has', 'have')} {what}", MIND
+            )
     if TOO_FEW & _codes(cluster["reasons"]):
-        return _answer(question, "Not yet", "when there are more peers", MIND)
+        return _answer(question, "Not yet", "when there are more disks", MIND)
     if "fragments_moving" in _codes(cluster["reasons"]):
         return _answer(question, "Not yet", "when all fragments are in their places", MIND)
-    return _answer(question, "Not yet", "the peers are comparing their copies", MIND)
+    return _answer(question, "Not yet", "Atoll is comparing the copies", MIND)
 
 
 def _span(seconds: float) -> str:

@@ -126,9 +126,7 @@ def test_a_machine_tells_that_its_only_disk_is_full_has_died_or_is_not_mounted(t
         with (disk / "foreign").open("wb") as file:
             os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(disk).free - (150 << 20))
         message = told(hook, "filling", "nearly_full")
-        assert (
-            message["title"].endswith("a disk is nearly full") and "To do: Free space" in message["message"]
-        )
+        assert message["title"].endswith("nearly full") and "To do: Free space" in message["message"]
         (disk / "foreign").unlink()
         told(hook)
 
@@ -246,6 +244,6 @@ def test_mailpit_and_ntfy_hear_of_a_failed_disk_and_of_its_end_by_the_lines_of_t
         cut_off(disk)
         wait_until(lambda: write(machine) or "I/O error" in machine.log, "the disk fails")
         said = heard(2)
-        assert "Working, with one disk down" in said and f"replace {disk} on m1" in said
+        assert f"Working, but {disk} on m1" in said and f"replace {disk} on m1" in said
         shelf.remount(disk)
-        assert "Resolved: m1-disk1 is down" in heard(3)
+        assert re.search(r"Resolved: \S+disk1 (on m1 )?is down", heard(3))

@@ -376,7 +376,7 @@ def a_foreign_file_fills_one_disk_under_a_code(you: Operator) -> None:
     assert before == pytest.approx(2 * shutil.disk_usage(disk).free, rel=0.25)
     with (disk / "foreign").open("wb") as file:
         os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(disk).free - 32 * MIB)
-    you.advice("disk_full", "Free space on m1-disk2")
+    you.advice("disk_full", f"Free space on {disk}")
     with world.client(0) as client:
         client.put("kept", "large", os.urandom(40 * MIB))
     told = you.told()

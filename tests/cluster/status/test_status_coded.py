@@ -119,9 +119,7 @@ def test_status_tells_what_a_dead_disk_and_a_dead_machine_cost(tmp_path: Path) -
         assert first.call("GET", "/health/cluster?maintenance=m3").status == 200
 
         third.kill()
-        says(
-            "m3 is down. Clients are served by the others. No further disk may fail. New data is stored as copies."
-        )
+        says("Clients are served by the others. No further disk may fail. New data is stored as copies.")
         client.put("some", "new", os.urandom(MIB))
         assert "copies, to be coded" in stored_as("new")
         assert client.get("some", "old").read() == body

@@ -51,7 +51,10 @@ def test_a_failed_disk_is_told_in_the_words_of_status_with_its_remedy() -> None:
     assert cluster.faults() == {"degraded", "down m2-1", "disk m2"}
     message, status = cluster.message(), list(text.summary(cluster.told()))
     assert status[0].startswith(f"{message.title}. ")
-    assert message.lines[0] == "New: m2-1 is down; a disk of m2 is out of use; the cluster is degraded."
+    assert (
+        message.lines[0]
+        == "New: /mnt/disk1 on m2 is down; a disk of m2 is out of use; the cluster is degraded."
+    )
     todo = [line for line in status if line.startswith("To do: ")]
     assert any("replace /mnt/disk1 on m2" in line for line in todo) and {*todo} <= {*message.lines}
     assert {f"- {text.coded(one)}" for one in cluster.told()["reasons"]} <= {*message.lines}
@@ -79,8 +82,8 @@ def test_a_second_death_is_news_in_a_degraded_cluster() -> None:
 )
 def test_a_backup_is_told_with_its_remedy_and_without_keys(changed: dict[str, Any], code: str) -> None:
     cluster = Cluster(1, 1, 1)
-    cluster.more["backups"] = [BACKUP | changed]
-    message, (warning,) = cluster.message(), cluster.told()["warnings"]
+    cluster.more["backups"] = [BACKUP | {"name": "a", "same_disk": True}, BACKUP | changed]
+    message, (_, warning) = cluster.message(), cluster.told()["warnings"]
     assert message.begun == [f"{code} usb"]
     assert message.title == f"Working, but the backup usb is {code.removeprefix('backup_')}"
     assert f"To do: {warning['remedy']}" in message.lines and "secret" not in str(message)
@@ -117,8 +120,10 @@ def test_disks_that_fill_are_one_fault_which_does_not_flap_at_its_limit() -> Non
         assert (told := cluster.faults(told)) == faults, part
     cluster.fill(0.96)
     message = cluster.message()
-    assert message.title == "Working, but a disk is nearly full" and "- m2-1 is 96 % full" in message.lines
-    assert f"To do: {remedy('disk_full', ['m1-1', 'm2-1', 'm3-1'])}" in message.lines
+    assert (
+        message.title.endswith("/mnt/disk1 on m3 are nearly full") and "- m2-1 is 96 % full" in message.lines
+    )
+    assert f"To do: {remedy('disk_full', [f'/mnt/disk1 on m{n}' for n in '123'])}" in message.lines
 
 
 def test_a_disk_that_other_files_have_filled_is_nearly_full() -> None:

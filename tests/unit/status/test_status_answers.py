@@ -93,7 +93,7 @@ def test_a_full_disk_counts_as_a_failed_peer_for_writes() -> None:
     full, others = node(1, "alive", "full"), (node(2), node(3), node(4), node(5))
     warned = [{"code": "disk_full", "message": "peer-1 is full", "node": "peer-1"}]
     told = answers_of(cluster(full, *others[:2], warnings=warned))
-    assert told["told"] == "peer-1 is full."
+    assert told["title"] == "Working, but peer-1 is full"
     three = told["answers"]
     assert (three[0]["answer"], three[2]["answer"]) == ("Yes", "No, writes would fail")
     assert three[2]["because"] == "peer-1 takes no writes"
@@ -133,7 +133,7 @@ def test_losses_are_not_known_without_a_majority(lacking: int) -> None:
     state["redundancy"]["lacking"] = lacking
     lost = answers_of(state)["answers"][1]
     assert (lost["answer"], lost["look"]) == ("Not known", "mind")
-    assert lost["because"] == "some data may be only on peers that do not answer"
+    assert lost["because"] == "some data may be only on disks that do not answer"
 
 
 @pytest.mark.parametrize(("full", "answer"), [(0, "Yes, 2"), (1, "Yes, one"), (2, "No, writes would fail")])
@@ -147,7 +147,9 @@ def test_catching_up_and_too_few_peers_have_their_own_answers() -> None:
     lacking = {"whole": False, "lacking": 14_210, "objects": 48_900, "left_s": 900.0, "message": "x"}
     told = answers_of(cluster(codes=(("catching_up", "peer-2"),), redundancy=lacking))
     assert short(told) == ("Working, while copies are being made", "Yes", "No", "Not now", "In 15 min")
-    assert told["answers"][1]["because"] == "about 14,210 of 48,900 objects lack one of their copies"
+    assert (
+        told["answers"][1]["because"] == "about 14,210 of 48,900 files have a copy missing, but can be read"
+    )
     assert told["todo"] is None, "it heals by itself"
     few = answers_of(cluster(node(1), codes=(("too_few_peers", "peer-1"),)))
     assert short(few) == ("Working, with too few peers", "Yes", "No", "No", "Not yet")
@@ -232,15 +234,15 @@ def test_no_healing_is_promised_while_a_disk_hangs(silent_s: int) -> None:
     """Goal: a disk that is only slow does catch up. Either way the advice has its path."""
     slow: Any = {"condition": {"slow": {"operation": "fsync", "took_s": 16, "silent_s": silent_s}}}
     lacking = {"whole": False, "lacking": 1, "objects": 9, "left_s": 10.0, "message": "x"}
-    nodes = node(1), node(2), node(3) | {"disk": {"path": "/mnt/disk3", "state": "member"}}
+    nodes = node(1), node(2), node(3) | {"zone": "m", "disk": {"path": "/mnt/disk3", "state": "member"}}
     warnings = warnings_of([("peer-3", slow, ())])
     facts = cluster(
         *nodes, codes=(("catching_up", "peer-3"),), redundancy=lacking, warnings=warnings, tolerates=1
     )
     told = judged(facts, hanging=hanging([("peer-3", slow, ())]))["summary"]
-    check = "Check the disk of peer-3 (/mnt/disk3), and what else uses it."
+    check = "Check the disk of /mnt/disk3 on m, and what else uses it."
     assert (told["title"], told["answers"][3]["answer"], told["advice"]) == (
-        ("Working, with a disk that hangs", "Not yet", [check])
+        ("Working, but /mnt/disk3 on m is hanging", "Not yet", [check])
         if silent_s
         else ("Working, while copies are being made", "In 10 s", [BY_ITSELF, check])
     )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from dataclasses import replace
 from itertools import combinations
 from typing import Any
@@ -48,7 +49,7 @@ def test_a_machine_that_was_rolled_back_is_not_called_dead(counts: tuple[int, ..
     assert world.told()["verdict"] == "healthy", "a copy was started, but the original runs"
     world.kill("m2")
     told = world.told()
-    assert told["summary"]["told"].startswith("m2 was rolled back") and "peer_down" not in short(told)[3]
+    assert "m2 was rolled back" in next(text.summary(told)) and "peer_down" not in short(told)[3]
     assert told["machines"]["each"][1]["word"] == "rolled back" and todo in told["summary"]["advice"][0]
 
 
@@ -94,6 +95,39 @@ def test_a_disk_that_may_have_a_last_copy_is_replaced_only_if_none_returns() -> 
     world.healing["m1-1"] = {"missing": 1}
     assert actions(told := world.told()) == [["remount", "replace"]]
     assert "lost for good, replace" in told["summary"]["advice"][0] and "removable" not in str(told)
+
+
+AILMENTS: dict[str, Any] = {
+    "has failed": lambda world, name: world.fail(name),
+    "is not mounted": lambda world, name: world.fail(name, "not_mounted"),
+    "is read-only": lambda world, name: world.more.update({name: {"condition": {"read_only": "EROFS"}}}),
+    "is full": lambda world, name: world.full.add(name),
+    "has damaged data": lambda world, name: world.healing.update({name: {"damaged": 1}}),
+}
+"""The worst first."""
+
+
+@pytest.mark.parametrize("code", ["", "2+2"])
+@pytest.mark.parametrize(("worse", "other"), list(combinations(AILMENTS, 2)))
+def test_the_headline_names_causes_and_disks_and_leaves_out_the_details(
+    code: str, worse: str, other: str
+) -> None:
+    world = Machines(4, code=code)
+    AILMENTS[worse](world, "m1-3")
+    AILMENTS[other](world, "m1-2")
+    world.healing["m1-1"] = {"hints": {world.member("m1-2").id: 89}}
+    summary = world.told()["summary"]
+    headline = "{title}. {told}".format_map(summary)
+    assert f"/mnt/disk3 on m1 {worse}. /mnt/disk2 on m1 {other}." in headline
+    words = " ".join([headline, *(one["because"] for one in summary["answers"]), *summary["advice"]])
+    assert not re.search("partition|owner|epoch|chunk|peer|m1-", re.sub("`.*?`", "", words)), words
+
+
+def test_the_copies_that_are_left_are_counted() -> None:
+    world = Machines(2, 2, 2)
+    world.healing["m1-1"] = {"objects": 86, "counted": 1}
+    world.kill("m3")
+    assert world.told()["summary"]["answers"][1]["because"] == "all files have two of their three copies"
 
 
 SHAPES = [(4,), (1, 1), (2, 2), (4, 1), (1, 1, 1), (2, 2, 2), (3, 1, 1), (2, 1, 2, 1), (2, 1, 1, 1, 2)]
@@ -243,7 +277,7 @@ def test_a_dead_machine_is_one_message_with_the_reason_why_it_stays() -> None:
     told = world.told()
     assert short(told) == (
         "degraded",
-        "Working, with one machine down",
+        "Working, but m3 is down",
         "Not now",
         ["peer_down", "no_failures_tolerated"],
     )
@@ -273,7 +307,7 @@ def test_a_disk_that_cannot_run_has_its_own_remedy_and_no_other(state: str, noti
         world.dead, world.silent = set(), {"m2-2"}
     told = world.told()
     verdict, title, answer, codes = short(told)
-    assert (verdict, title, answer) == ("degraded", "Working, with one disk down", "Not now")
+    assert (verdict, answer) == ("degraded", "Not now") and title.startswith("Working, but /mnt/disk2 on m2 ")
     assert codes == [f"disk_{state}", "no_failures_tolerated"]
     assert told["reasons"][0]["message"] == f"/mnt/disk2 on m2: {TROUBLES[state][0]}"
     assert actions(told) == [[*MENDS[state], "run"]]
@@ -297,7 +331,7 @@ def test_a_failed_disk_whose_copies_were_made_anew_is_a_warning() -> None:
     world.fail("m2-2")
     world.epoch, world.dead = removed(world.epoch, world.member("m2-2").id), set()
     told = world.told()
-    assert short(told) == ("healthy", "Working, with a disk out of use", "Yes, one", ["disk_failed"])
+    assert short(told) == ("healthy", "Working, but /mnt/disk2 on m2 has failed", "Yes, one", ["disk_failed"])
     assert actions(told) == [["remount", "replace", "drop"]]
     assert ["  /mnt/disk2", "", "disk failed", "", "", "", ""] in list(text.by_machine(told))
 
@@ -416,7 +450,7 @@ def test_full_disks_of_one_machine_do_not_stop_writes() -> None:
         (1, {"m2-1"}, True, "Some writes fail", "Partly"),
         (2, {"m2-1", "m2-2"}, False, "Storage is read-only", "Read only"),
         (2, {"m2-1"}, False, "Some writes fail", "Partly"),
-        (2, {"m2-1"}, True, "Working, with one machine down", "Yes"),  # fallbacks take its chunks
+        (2, {"m2-1"}, True, "Working, but m3 is down", "Yes"),  # fallbacks take its chunks
     ],
 )
 def test_with_a_machine_down_and_a_full_disk_status_says_which_writes_fail(
@@ -434,7 +468,7 @@ def test_a_full_disk_has_its_line_of_what_to_do_while_a_machine_is_down() -> Non
     world.kill("m3")
     world.full = {"m2-1"}
     first, second = (line for line in text.summary(world.told()) if line.startswith("To do"))
-    assert first.startswith("To do: Start m3") and second.startswith("To do: Free space on m2-1")
+    assert first.startswith("To do: Start m3") and second.startswith("To do: Free space on /mnt/disk1 on m2")
 
 
 def test_copies_that_did_not_fit_are_a_warning_with_one_remedy() -> None:

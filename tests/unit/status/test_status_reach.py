@@ -89,7 +89,10 @@ def test_a_machine_may_stop_only_if_all_that_remain_can_serve(ring: Any, data: s
 def test_every_machine_names_the_cut_link_and_the_machine_that_is_needed(asked: str) -> None:
     world = cut(BOTH_WAYS, asked)
     told = world.told()
-    assert (told["verdict"], told["summary"]["title"]) == ("degraded", "Working, with a broken network link")
+    assert (told["verdict"], told["summary"]["title"]) == (
+        "degraded",
+        "Working, but m1 and m3 cannot reach each other",
+    )
     assert [one["message"] for one in told["reasons"]] == ["m1 and m3 cannot reach each other"]
     assert [one["may_fail"] for one in told["machines"]["each"]] == [True, False, True]
     assert "link_down" in faults_in(told, world.view.snapshot(), ())

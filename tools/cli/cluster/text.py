@@ -152,7 +152,9 @@ def summary(cluster: Cluster) -> Iterator[str]:
         yield ""
     faults = {one["code"] for one in cluster["reasons"]}
     later = {
-        one["remedy"] for one in short["remedies"][1:] if "machine" not in one and one["code"] not in faults
+        one["remedy"]
+        for one in short["remedies"][1:]
+        if not (one.keys() & {"machine", "steps"} or one["code"] in faults)
     }
     later -= {one["remedy"] for one in short["remedies"][:1]}
     yield from (f"To do: {line}" for line in short["advice"] if line not in later)

@@ -31,7 +31,7 @@ export function advice(one, heading = () => "") {
     const { why = "", remedy = "" } = one() ?? {};
     const [subject] = why.split(": ");
     const words = `${sentence(remedy.includes(` ${subject}: `) ? why.slice(subject.length + 2) : why)}.`;
-    return words === heading() ? "" : words;
+    return !why || heading().includes(words) ? "" : words;
   };
   return h("p", {}, h("b", {}, withCommands(() => one()?.remedy ?? "")), " ", withCommands(why));
 }

@@ -102,13 +102,18 @@ function besides() {
 function todo() {
   const things = () => {
     const { todo, remedies = [] } = summary() ?? {};
-    const more = remedies.slice(1).filter((/** @type {Told} */ one) => one.machine && one.remedy !== todo.remedy);
+    const faults = (states.value.cluster?.reasons ?? []).map((/** @type {Told} */ one) => one.code);
+    const more = remedies.slice(1).filter((/** @type {Told} */ one) =>
+      (one.machine || one.steps || faults.includes(one.code)) && one.remedy !== todo.remedy
+    );
     return todo ? [todo, ...more].slice(0, TODO_MOST) : [];
   };
   const key = (/** @type {Told} */ one) =>
-    [one.code, ...(one.nodes ?? []), one.machine && one.remedy, dev.value].join(" ");
+    [one.code, ...(one.nodes ?? []), (one.machine || one.steps || !one.nodes?.length) && one.remedy, dev.value].join(" ");
+  // The headline names the cause of what has steps.
+  const brief = (/** @type {Told} */ one) => (one.steps ? { remedy: one.remedy } : one);
   const row = (/** @type {{value: Told}} */ one) =>
-    h("div", { class: "todo" }, advice(() => one.value, toldNow), ...buttons(one.value));
+    h("div", { class: "todo" }, advice(() => brief(one.value), toldNow), ...buttons(one.value));
   return each(h("div", { class: "next" }), things, key, row);
 }
 
@@ -130,7 +135,7 @@ function buttons({ code, nodes = [], machine: name, removable: spared }) {
     ];
   }
   const peer = states.value.cluster?.nodes.find((/** @type {Told} */ node) => node.name === nodes[0]);
-  if (!peer) return [h("a", { class: "button", href: to("~control", "peers") }, "Look at the peers")];
+  if (!peer || code === "no_quorum") return [h("a", { class: "button", href: to("~control", "peers") }, "Look at the peers")];
   const down = code === "peer_down" && mayAct();
   const look = () => h("a", { class: "button", href: to("~control", "peers", peer.name) }, `Look at ${peer.name}`);
   // `atoll dev` can start its peers again.

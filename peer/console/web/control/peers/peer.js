@@ -146,9 +146,11 @@ function inFull(peer) {
 /** What to do about a peer that does not answer. @param {Peer} peer @param {{value: Peer | null}} told */
 function comeBack(peer, told) {
   const figures = () => told.value?.told_ms ? `The figures below are from ${time(told.value.told_ms)}. ` : "";
+  const reason = () =>
+    states.value.cluster?.reasons.find((/** @type {Peer} */ one) => one.machine === peer.zone && one.code === "peer_down");
   const remedy = () =>
     states.value.cluster?.summary?.remedies.find((/** @type {Peer} */ one) =>
-      one.nodes.includes(peer.name) || (one.machine === peer.zone && one.code === "peer_down")
+      one.nodes.includes(peer.name) || one.remedy === reason()?.remedy
     );
   if (states.value.cluster?.machines) {
     const silent = { remedy: "", why: `${peer.name} does not answer` };
@@ -165,7 +167,7 @@ function comeBack(peer, told) {
     { class: "notice-line" },
     h("p", {}, h("b", {}, `${peer.name} does not answer. ${where}; it then fetches what it missed.`)),
     dev.value ? backButton(peer.name) : copyable("", "atoll peer --data DIR"),
-    h("p", {}, figures, "If it is lost for good, remove it."),
+    h("p", {}, figures, () => (remedy()?.removable ? "If it is lost for good, remove it." : "")),
   );
 }
 

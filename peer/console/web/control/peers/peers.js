@@ -307,7 +307,9 @@ function oneMachine(name) {
     return found ? disksOf(found, everybody()) : [];
   };
   const remedies = () =>
-    (states.value.cluster?.summary?.remedies ?? []).filter((/** @type {Peer} */ one) => one.machine === name);
+    (states.value.cluster?.summary?.remedies ?? []).filter((/** @type {Peer} */ one) =>
+      one.machine === name || everybody().some((peer) => peer.zone === name && one.nodes.includes(peer.name))
+    );
   return [
     h("p", { class: "back" }, h("a", { href: to("~control", "peers") }, "← All peers")),
     h(
