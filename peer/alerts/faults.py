@@ -22,6 +22,7 @@ WORDS: Final = {
     "down": "{} is down",
     "disk": "a disk of {} is out of use",
     "cut_off": "a peer reaches too few others to answer",
+    "encryption_key": "the master key is missing",
     "link_down": "a network link is broken",
     "disk_read_only": "a disk is read-only",
     "requests_failing": "requests keep failing",
@@ -37,7 +38,15 @@ WORDS: Final = {
 }
 """By code, the worst first."""
 OF_REASONS: Final = frozenset(
-    {"disk_read_only", "requests_failing", "disk_full", "link_down", "cut_off", "restore_stopped"}
+    {
+        "disk_read_only",
+        "requests_failing",
+        "disk_full",
+        "link_down",
+        "cut_off",
+        "restore_stopped",
+        "encryption_key",
+    }
 )
 """These are news also in a cluster that is degraded already."""
 SPACE: Final = {"filling": FILLING, "nearly_full": NEARLY_FULL}

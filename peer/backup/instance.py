@@ -34,6 +34,7 @@ STEP_S: Final = 0.5
 """A transfer that waits for the limit looks this often whether the limit has changed."""
 _CAUSES: Final = {
     "BackupIsNewer": "newer",
+    "EncryptionKeyMissing": "master-key",
     "Outrun": "outrun",
     "NoBackupThere": "marker",
     "OtherBackup": "marker",

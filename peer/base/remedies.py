@@ -26,7 +26,7 @@ REMEDIES: Final[Mapping[str, str]] = {
     "disk_read_only": "Check the disk of {peers} and its mount. Writes resume by themselves.",
     "chunks_missing": "Start the peers that are down. They may have the missing data.",
     "recovering": "Start the surviving peers that are down.",
-    "encryption_key": "Start {peers} with the --encryption-key-file of the others.",
+    "encryption_key": "Restart {peers} with the master key (--encryption-key-file).",
     "old_version": "Start {peers} with the version of the others.",
     "too_few_peers": "Add a disk or a machine to `atoll serve`, or a peer with `atoll peer --join`.",
     "seats_vacant": "Add a disk or a machine, or choose a code that fits: `atoll ring set-code auto`.",

@@ -24,6 +24,7 @@ Action = Literal[
     "free",
     "add_disks",
     "add_machine",
+    "add_backup",
     "give_key",
     "renew",
     "recover",
@@ -72,7 +73,9 @@ _SENTENCES: Final[dict[Action, str]] = {
     "free": "free space on {disk}",
     "add_disks": "add {disks}{least} to `atoll serve` on {machine}",
     "add_machine": "add a machine, and run there: `{command}`",
-    "give_key": "restart {machine} with the master key (--encryption-key-file)",
+    "add_backup": "add a backup on another disk, by running on the machine of that disk:"
+    " `atoll backup add NEW --to FOLDER --encrypt-to PUBLIC-KEY`",
+    "give_key": "restart {machine} with your existing master key (--encryption-key-file), not with a new one",
     "renew": "renew the TLS certificate of {machine}",
     "recover": "stop `atoll serve` on {machine}, run `{command}`, and start it again; the latest changes may be lost",
     "restore": "start a new cluster on empty disks, and restore your backup into it: `atoll backup restore`",
@@ -101,4 +104,8 @@ def _sentence(step: Step) -> str:
     text = _SENTENCES[step["do"]].format_map(words)
     if "purpose" in step and "{purpose}" not in _SENTENCES[step["do"]]:
         text += f" ({step['purpose']})"
+    if step["do"] == "free" and "backup" in step:
+        text = (
+            f"enlarge {words['disk']}, or move unrelated files off it; delete nothing in the backup's folder"
+        )
     return f"If {step['otherwise']}, {text}." if "otherwise" in step else f"{text[0].upper()}{text[1:]}."

@@ -70,7 +70,8 @@ class BackupReport(TypedDict):
     """Why the claim does not advance, in words; "" if nothing fails."""
     cause: str
     """One of a `TargetError`, or: marker, writer (another cluster's), peers (too few), paused, key (it cannot be read),
-    outrun (it is replaced too fast), one-key (the target fails for it, and not for others), newer (BACKUP-6)."""
+    outrun (it is replaced too fast), one-key (the target fails for it, and not for others), newer (BACKUP-6),
+    master-key (the peer that copies lacks it)."""
     failing_since_us: int
     held: bool
     """Deletions and pruning wait for an operator, after `recover epoch` (BACKUP-3); or all does, by the cause newer."""

@@ -95,6 +95,8 @@ class MasterKeys(TypedDict, total=False):
 
     masters: list[str]
     lacking: str
+    affects: str
+    """Which buckets need the lacking key, new ones included: all, some or none."""
     problem: str
     """Why the keys could not be read."""
     checked: NotRequired[str]

@@ -264,7 +264,7 @@ class Peer:
         if parts.alerts.receivers:
             spawn_loop(parts.alerts.watch, "alerts")
         spawn_loop(self._watch_address, "own address")
-        spawn_loop(parts.keys.watch, "master keys")
+        spawn_loop(parts.watch_keys, "master keys")
         spawn_loop(self._resignation.watch, "resignation")
         if self._twin is not None:
             spawn_loop(self._twin.watch, "twin")

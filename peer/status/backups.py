@@ -11,7 +11,7 @@ from typing import Final
 from peer.base.remedies import remedy
 from peer.base.times import SECOND_US, iso_time
 from peer.base.words import counted
-from peer.reports.advice import Advice, advice, step
+from peer.reports.advice import Advice, Step, advice, step
 from peer.reports.backups import BEING_RESTORED, BackupReport
 from peer.reports.records import BackupState, BackupSummary, Look, Reason
 from peer.reports.report import Report
@@ -25,9 +25,10 @@ FIRST_LATE_S: Final = 86_400
 
 _AGAIN: Final = "`atoll backup add {name}"
 _LARGER: Final = (
-    "Enlarge {room}, and the backup resumes; delete none of its files. Or add a second, larger target:"
-    " `atoll backup add NEW --to {place} --encrypt-to PUBLIC-KEY`. When `atoll backup status NEW --wait` has succeeded,"
-    " run `atoll backup remove {{name}}`, and keep the full target for its earlier states."
+    "Enlarge the store or its quota, and the backup resumes; delete none of its files. Or add a second, larger target:"
+    " `atoll backup add NEW --to URL --to-credentials-file FILE --encrypt-to PUBLIC-KEY`."
+    " When `atoll backup status NEW --wait` has succeeded, run `atoll backup remove {name}`,"
+    " and keep the full target for its earlier states."
 )
 CAUSES: Final = {
     "unreachable": ("its target cannot be reached", "Check that the target runs, and the network to it."),
@@ -50,7 +51,7 @@ CAUSES: Final = {
         "its target does not have this backup's marker file",
         "Mount the backup's disk. If the target was emptied, remove the backup and add it again.",
     ),
-    "full": ("its target is full", _LARGER.format(room="the store or its quota", place="URL --to-credentials-file FILE")),
+    "full": ("its target is full", _LARGER),
     "slow": ("its target answers too slowly", "Check the target's load, and the network to it."),
     "throttled": ("its target throttles it", f"Raise the target's limits, or set one: {_AGAIN} --limit RATE`."),
     "missing": ("its target loses files", "Check the target, then run `atoll backup check {name} --all`."),
@@ -64,11 +65,9 @@ CAUSES: Final = {
         "Remove it with `atoll backup remove {name}`, and add a backup at another place.",
     ),
     "peers": ("too few of the peers that it needs answer", "Start the peers that are down, with this version."),
-    "machine": ("the machine {machine}, which writes its folder, is not copying", "Start {machine}, with this version."),
-    "machine-gone": (
-        "the machine {machine}, which wrote its folder, is no longer in the cluster",
-        "Remove it with `atoll backup remove {name}`, which leaves its files, and add a backup on another machine.",
-    ),
+    "machine": ("the machine {machine}, which writes its folder, is not copying", ""),
+    "machine-gone": ("the machine {machine}, which wrote its folder, is no longer in the cluster", ""),
+    "master-key": ("it cannot read encrypted buckets without the master key", ""),
     "paused": ("it is paused", "Resume it: `atoll repair resume backup`."),
     "outrun": (
         "an object is replaced faster than it can be copied",
@@ -76,14 +75,11 @@ CAUSES: Final = {
     ),
     "key": ("an object cannot be read", "`atoll backup status {name}` names the object. Repair or delete it."),
 }  # fmt: skip
-"""By cause: what is wrong, and what to do."""
+"""By cause: what is wrong, and what to do unless `Standing._steps` says it."""
 _OF_FOLDERS: Final = {
-    "full": (CAUSES["full"][0], _LARGER.format(room="its disk", place="{machine}:FOLDER")),
-    "marker": ("its disk is not mounted, or is another one, or was emptied", CAUSES["marker"][1]),
-    "forbidden": (
-        "its disk is read-only, or its folder denies access",
-        "Mount the backup's disk for writing, and give the peers' user access to the folder.",
-    ),
+    "no-bucket": "its disk is not mounted, or its folder is gone",
+    "marker": "its disk is not mounted, or is another one, or was emptied",
+    "forbidden": "its disk is read-only, or its folder denies access",
 }
 _LATE: Final = (
     "See in `atoll backup status {name}` what it waits for."
@@ -136,11 +132,13 @@ class Standing:
         if self._cause == "newer":
             found["held"] = _NEWER[0], _NEWER[1].format(name=self.name)
         elif self.problem:
-            why, todo = (CAUSES | _OF_FOLDERS if report["machine"] else CAUSES).get(
+            why, todo = CAUSES.get(
                 self._cause, ("its target answers with an error", remedy("backup_failing"))
             )
             words = {"name": self.name, "machine": report["machine"]}
-            found["failing"] = why.format_map(words), todo.format_map(words)
+            why = _OF_FOLDERS.get(self._cause, why) if report["machine"] else why
+            todo = advice(*self._steps())["remedy"] or todo.format_map(words)
+            found["failing"] = why.format_map(words), todo
         if report["held"] and report["cause"] != "newer":
             found["held"] = _HELD, self._confirm()["remedy"]
         if (check := report["checked"]) and check["found"]:
@@ -159,6 +157,35 @@ class Standing:
     def _confirm(self) -> Advice:
         purpose = "restore the files that you miss (`atoll backup restore`), then let the backup record deletions again"
         return advice(step("run", purpose=purpose, command=f"atoll backup add {self.name} --confirm"))
+
+    def _steps(self) -> list[Step]:
+        """What to do while it fails; none where CAUSES has a sentence."""
+        name, machine = self.name, self.report["machine"]
+        if self._cause == "master-key":
+            return [step("wait", purpose="every machine has the master key; the backup then resumes")]
+        retire = step(
+            "run",
+            purpose="then end the old backup, which keeps its files",
+            command=f"atoll backup remove {name}",
+        )
+        complete = step("wait", purpose="`atoll backup status NEW --wait` succeeds")
+        explain = step(
+            "run", otherwise="it still fails", purpose="see why", command=f"atoll backup status {name}"
+        )
+        match machine and self._cause:
+            case "full":
+                mend, case = [step("free", backup=name, machine=machine)], "that is not possible"
+            case "marker" | "no-bucket":
+                mend, case = [step("mount", backup=name, machine=machine)], "it is lost or was emptied"
+            case "forbidden" | "other":
+                mend, case = [step("remount", backup=name, machine=machine), explain], "the disk is broken"
+            case "machine":
+                mend, case = [step("start", machine=machine)], "it will not return"
+            case "machine-gone":
+                return [step("add_backup"), complete, retire]
+            case _:
+                return []
+        return [*mend, step("add_backup", otherwise=case), complete, retire]
 
     @property
     def state(self) -> BackupState:
@@ -199,6 +226,8 @@ class Standing:
             for state, (why, todo) in self._faults.items()
             if state != "failing" or self._since(since_us) >= FAILS_LONG_S or self._is_late or self._orphaned
         ]
+        if warnings and warnings[0]["code"] == "backup_failing" and (steps := self._steps()):
+            warnings[0]["steps"] = steps
         return [{**one, **self._confirm()} if one["message"].endswith(_HELD) else one for one in warnings]
 
     def summary(self) -> BackupSummary:

@@ -28,6 +28,7 @@ from peer.status.tolerance.spread import for_good
 from peer.status.tolerance.zones import Located, find_strays
 from peer.status.verdict import answers, machines, opinions
 from peer.status.verdict.health import Partitions, moves, verdict
+from peer.status.verdict.keyless import Keyless
 from peer.status.verdict.losses import all_answer, losses
 from peer.status.verdict.redundancy import Redundancy
 from ring.changes import staying
@@ -234,7 +235,8 @@ class ClusterView:
     def safe_without(self, name: str) -> bool:
         """Whether every other peer still reaches a majority and k fragments of every partition, if the member or machine
         `name` is stopped, too (REACH-1). One failed probe or missing answer counts. `name` and the errors are those of
-        `find_all`. Nor may the stop leave further partitions without a majority that takes writes."""
+        `find_all`. Nor may the stop leave further partitions without a majority that takes writes, or take away the
+        last master key."""
         gone, snapshot = tuple(one.id for one in self.find_all(name)), self.snapshot()
         stuck = snapshot.read_only | snapshot.full
 
@@ -243,7 +245,7 @@ class ClusterView:
 
         if stuck and max(map(unwritable, snapshot.reach_after(0).views(gone))) > unwritable(()):
             return False
-        return self._can_spare(gone, recoding=False)
+        return not Keyless(snapshot).needs(gone) and self._can_spare(gone, recoding=False)
 
     async def can_spare_me(self) -> bool:
         """As `safe_without` for this peer, whose database is damaged. It does not wait for recoding to end, because it
@@ -311,9 +313,10 @@ class ClusterView:
         if snapshot.by_machine:
             spread = self._partitions.spread(epoch)
             margin = snapshot.reach.margin(spread, snapshot.lacking)
+            spare = Keyless(snapshot).spare_machines((coded.margin(margin) if coded else margin).machines)
             facts["machines"] = {
                 "each": machines.listed(snapshot, spread, facts["nodes"], coded),
-                "tolerates": max(0, (coded.margin(margin) if coded else margin).machines),
+                "tolerates": max(0, spare),
                 "tolerates_writing": snapshot.reach.margin(
                     spread, snapshot.non_voting | snapshot.read_only | snapshot.full
                 ).machines,

@@ -21,7 +21,7 @@ _OUT_OF_ORDER: Final = ("unreachable", "unavailable")
 def failure_of(env: Env, what: str, error: Exception, before: Failure | None) -> Failure:
     """An unexpected error is also logged. The failure began with the one `before`."""
     known = error if isinstance(error, AtollError) else env.failed(f"a backup's {what}", error)
-    cause = "peers" if isinstance(known, Unavailable) else cause_of(known)
+    cause = "peers" if isinstance(known, Unavailable) and cause_of(known) != "master-key" else cause_of(known)
     return Failure(cause, str(known), before.since_us if before else env.wall_us())
 
 
@@ -80,7 +80,7 @@ class Troubles:
         if (failing := self._backlog.failure()) is None:
             return None
         order, failure = failing
-        if not failure.own:
+        if not failure.own or failure.cause == "master-key":
             return failure
         cause = "one-key" if failure.cause in _OUT_OF_ORDER else failure.cause
         return Failure(cause, f"{label_of(order)} is not copied: {failure.message}", failure.since_us)

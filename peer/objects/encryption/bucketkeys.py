@@ -23,7 +23,7 @@ from __future__ import annotations
 import logging
 import os
 from collections import OrderedDict
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from typing import Any, Final, NamedTuple, NoReturn
 
@@ -60,6 +60,7 @@ RENEWED_EVERY_S: Final = 5.0
 BUFFER_WAIT_S: Final = 30.0
 ROWS_A_PAGE: Final = 500
 LOOK_EVERY_S: Final = 10.0
+FIRST_LOOK_EVERY_S: Final = 0.25
 TRIES: Final = 8
 _POLICY: Final = bytes(10)
 """The column of the policy's row. A key's row has the bucket's id and the number of the key there, which are never all 0."""
@@ -130,6 +131,7 @@ class BucketKeys:
         self.masters = masters
         self.lacking = b""
         """The fingerprint of a master that this peer needs but does not have; b"" if it has all."""
+        self._affects = "some"
         self.checked = ""
         """`backfill.checked_mark`, which upkeep sets; "" while plain versions may be left."""
         self.founding = False
@@ -195,23 +197,33 @@ class BucketKeys:
         return {
             "masters": [one.hex() for one in self.masters.fingerprints],
             "lacking": self.lacking.hex(),
+            "affects": self._affects,
             "problem": self.masters.problem,
             "checked": self.checked,
         }
 
-    async def watch(self) -> NoReturn:
+    async def watch(
+        self, buckets: Callable[[], Awaitable[tuple[Sequence[Bucket], str | None]]] | None = None
+    ) -> NoReturn:
         """Every LOOK_EVERY_S, check whether this peer has the master key that the cluster uses, and update `lacking`.
-        First read the master keys again if `Masters.every_s` has passed. An AtollError is only logged. Never
-        returns."""
-        env = self._replica.env
+        First read the master keys again if `Masters.every_s` has passed. An AtollError is only logged. `buckets()`
+        returns their first page, and where the next begins."""
+        env, pause_s = self._replica.env, FIRST_LOOK_EVERY_S
 
         async def look() -> None:
+            nonlocal pause_s
             if env.now() >= self._renewed_s + self.masters.every_s:
                 self._renewed_s = env.now()
-                await self.masters.renew()
+                with suppress(AtollError):  # `Masters.problem` has it
+                    await self.masters.renew()
             await self.check_master()
+            if self.lacking and buckets and (policy := await self.policy()):
+                page, more = await buckets()
+                encrypted = {policy.new_buckets, *(bool(bucket.key_number) for bucket in page)}
+                self._affects = "some" if more or len(encrypted) > 1 else "all" if all(encrypted) else "none"
+            pause_s = LOOK_EVERY_S
 
-        await every(env, LOOK_EVERY_S, look, "a look for the master key")
+        await every(env, lambda: pause_s, look, "a look for the master key")
 
     # --- the policy
 

@@ -5,6 +5,7 @@ answers     the cluster's state in words: four questions with answers, and what 
 causes      what is wrong, with its disk or machine, for the headline
 machines    the cluster by machine: how each is doing, and what to say and do about it
 missing     what to do about missing machines and disks
+keyless     peers that lack the master key, and who must keep running meanwhile
 redundancy  whether every object has its copies
 losses      how many objects are lost, and when scrub last looked
 service     whether clients' requests keep failing by Atoll's own fault

@@ -31,6 +31,8 @@ if TYPE_CHECKING:
 
 CALLED_AT: Final = "; its last known address is"
 """Precedes the address of a missing peer, at the end of its reason."""
+NO_FILE: Final = "no file can be read or written"
+"""Ends the reason about a master key that all buckets need, and no peer has."""
 PAUSED: Final = "Repair is paused: atoll repair resume"
 BY_ITSELF: Final = "Wait. Atoll repairs this by itself."
 MOVING: Final = frozenset(
@@ -136,6 +138,10 @@ def _codes(reasons: list[Reason]) -> set[str]:
 def _may_fail(cluster: ClusterFacts) -> Answer:
     """The answer about a further failure. While fragments are not counted, only a warning or an outage gives one."""
     found = _machine(cluster, cluster["machines"]) if "machines" in cluster else _another(cluster)
+    if _keyless(cluster) and not (
+        cluster["machines"]["tolerates"] if "machines" in cluster else not _said(cluster, "encryption_key")
+    ):
+        return _answer(found["question"], "Not now", "the master key is missing", ACT)
     warned = _codes(cluster["warnings"]) & {"no_failures_tolerated", "no_machine_may_fail"}
     if not _unknown(cluster) or cluster["partitions"]["unavailable"] or warned:
         return found
@@ -305,6 +311,14 @@ def _failing(cluster: ClusterFacts) -> list[Reason]:
     return [reason for reason in cluster["reasons"] if reason["code"] == "requests_failing"]
 
 
+def _keyless(cluster: ClusterFacts) -> str:
+    """The first message about a missing master key that some bucket needs; "" if there is none."""
+    conditions = (*cluster["reasons"], *cluster.get("warnings", []))
+    return next(
+        (one["message"] for one in conditions if one["code"] == "encryption_key" and "steps" in one), ""
+    )
+
+
 def _restore(cluster: ClusterFacts) -> Reason | None:
     return next(
         (one for one in (*cluster["reasons"], *cluster.get("warnings", [])) if one["code"] in RESTORES), None
@@ -361,6 +375,8 @@ def _title(cluster: ClusterFacts, work: Look, hangs: Sequence[Reason], refused: 
 def _outage(cluster: ClusterFacts, refused: Refused) -> str:
     if cluster["partitions"]["unavailable"]:
         return "Storage is offline" if _offline(cluster) else "Storage is partly offline"
+    if _keyless(cluster):
+        return "Encrypted files cannot be read"
     if refused == "none":
         return "Requests are failing"
     return "Storage is read-only" if refused == "all" else "Some writes fail"
@@ -457,6 +473,8 @@ def _work(cluster: ClusterFacts, refused: Refused) -> Answer:
     if cluster["partitions"]["unavailable"]:
         answer, files = ("No", "no file can") if _offline(cluster) else ("Partly", "some files cannot")
         return _answer(question, answer, f"{files} be reached", ACT)
+    if keyless := _keyless(cluster):
+        return _answer(question, "No" if keyless.endswith(NO_FILE) else "Partly", keyless, ACT)
     if cut_off := _said(cluster, "cut_off"):
         return _answer(question, "Partly", cut_off, ACT)
     if refused == "all":
@@ -579,7 +597,11 @@ def _machine(cluster: ClusterFacts, machines: Machines) -> Answer:
 def _whole(cluster: ClusterFacts, hangs: Sequence[Reason]) -> Answer:
     """The answer to "When is repair done?": "Now", the estimated time, or "Not yet" with what the cluster waits for."""
     question, redundancy, down = "When is repair done?", cluster["redundancy"], _down(cluster)
-    if redundancy["whole"] and _codes(cluster["reasons"]) <= {"requests_failing", *RESTORES}:
+    if redundancy["whole"] and _codes(cluster["reasons"]) <= {
+        "requests_failing",
+        "encryption_key",
+        *RESTORES,
+    }:
         return _answer(question, "Now", "nothing waits for repair", FINE)
     if _damaged(cluster):
         return _answer(

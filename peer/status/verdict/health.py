@@ -29,6 +29,7 @@ from peer.status.tolerance.seatmap import SeatMap
 from peer.status.tolerance.spread import Spread
 from peer.status.verdict import machines
 from peer.status.verdict.answers import CALLED_AT, intolerant
+from peer.status.verdict.keyless import Keyless
 from peer.status.verdict.losses import losses, with_losses
 from peer.status.verdict.missing import advise
 from peer.status.verdict.service import failing_requests
@@ -137,10 +138,15 @@ def verdict(snapshot: Snapshot, partitions: Partitions, not_ready: Iterable[str]
         reasons = links.cut_links(snapshot) + links.stranded(snapshot, stranded if majority else ()) + reasons
     reasons += [{"code": "not_ready", "message": f"this peer is not ready: {why}"} for why in not_ready]
     reasons += restores.conditions(snapshot, runs=False)
+    keyless = Keyless(snapshot)
+    reasons += keyless.conditions() if keyless.degrades else []
     word: Verdict = "unavailable" if counts["unavailable"] else "degraded" if reasons else "healthy"
     warnings = restores.conditions(snapshot, runs=True)
     warnings += [] if _lacks_peers(snapshot) else snapshot.disks.warnings()
     warnings += warnings_of(snapshot.reports) + _clocks(snapshot) + links.lossy_links(snapshot)
+    if keyless.peers:
+        warnings = [one for one in warnings if one["code"] != "encryption_key"]
+        warnings += [] if keyless.degrades else keyless.conditions()
     warnings += [one for backup in snapshot.backups for one in backup.warnings()]
     if coded is not None:
         warnings += coded.warnings()
@@ -162,6 +168,7 @@ def verdict(snapshot: Snapshot, partitions: Partitions, not_ready: Iterable[str]
     vital = [one for one in shared if partitions.count(snapshot, one.members, coded)[0]["unavailable"]]
     if shared:  # a second failure is not promised beside one that takes several members
         tolerates, warnings = int(not vital), [one.warning() for one in vital] + warnings
+    tolerates = keyless.spare_peers(tolerates)
     if all(one["code"] != "no_failures_tolerated" for one in warnings):
         warnings += intolerant(word, tolerates)
     _wait_for_joining(snapshot, reasons, warnings)

@@ -19,6 +19,7 @@ from peer.status.members import Snapshot
 from peer.status.standing import ACT, FINE, MIND
 from peer.status.tolerance.coding import Coded, more_disks, sentence
 from peer.status.tolerance.spread import Spread, for_good
+from peer.status.verdict.keyless import Keyless
 from ring.changes import too_few_for
 from ring.epoch import Epoch
 from ring.eviction import lost_fragments, lost_majorities, waits_for
@@ -44,6 +45,7 @@ def listed(
 ) -> list[Machine]:
     margin = snapshot.reach.margin(spread, snapshot.lacking | snapshot.full)
     needed = (coded.margin(margin) if coded else margin).needed
+    keyless = Keyless(snapshot)
     found: list[Machine] = []
     for name in snapshot.machines:
         own = [node for node in nodes if node["zone"] == name]
@@ -68,7 +70,7 @@ def listed(
                 "word": word,
                 "look": ACT if down == len(own) else FINE if looks == {FINE} else MIND,
                 "down": down == len(own),
-                "may_fail": name not in needed,
+                "may_fail": name not in needed and not keyless.needs({node["id"] for node in own}),
                 "other_disks": sorted(others, key=lambda disk: disk["path"]),
             }
         )

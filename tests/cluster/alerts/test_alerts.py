@@ -193,7 +193,7 @@ def test_a_failing_backup_and_lost_data_are_told(tmp_path: Path) -> None:
         assert "partial" in world.atoll("backup", "status", "--wait", "--output", "json").stdout
         usb.rename(tmp_path / "away")
         machine.call("PUT", "/v1/buckets/kept/objects/b", b"b")
-        assert "To do: Mount the backup's disk" in told(hook, "backup_failing usb")["message"]
+        assert "To do: Mount the disk of the backup" in told(hook, "backup_failing usb")["message"]
         (tmp_path / "away").rename(usb)
         told(hook)
 

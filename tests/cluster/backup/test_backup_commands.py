@@ -294,7 +294,7 @@ def test_an_unplugged_disk_ends_a_wait_and_becomes_a_warning(
     away = shutil.move(disk, disk.with_name("away"))
     disk.mkdir()
     atoll("put", "-", "photos/later.txt", stdin=b"later")
-    assert "Mount the backup's disk" in backup("status", "--wait", "--patience", "1", code=10).out
+    assert "Mount the disk of the backup" in backup("status", "--wait", "--patience", "1", code=10).out
     unfinished = backup("check", "usb", code=10).out
     assert "the check goes on in the cluster" in unfinished and "nothing wrong" not in unfinished
     assert "Mount its disk" in backup("add", "usb", "--keep", "40d", code=2).err

@@ -491,7 +491,7 @@ def a_peer_lacks_the_master_key(you: Operator) -> None:
     world = you.peers(environment={"ATOLL_ENCRYPTION_KEY_FILE": str(you.home / "master")})
     world.stop(2)
     world.start(2, "--encryption-key-file", str(you.home / "other"))
-    you.advice("encryption_key", "Start peer-3 with the --encryption-key-file of the others")
+    you.advice("encryption_key", "Restart peer-3 with your existing master key")
     world.stop(2)
     world.start(2, "--encryption-key-file", str(you.home / "master"))
 
@@ -545,7 +545,7 @@ def a_backup_is_paused_unplugged_and_damaged(you: Operator) -> None:
     you.obey(you.advice("backup_failing", "Resume"), "atoll repair")
     disk.rename(away := you.home / "away")
     you.run("put", __file__, "kept/more")
-    you.advice("backup_failing", "Mount the backup's disk")
+    you.advice("backup_failing", "Mount the disk of the backup")
     away.rename(disk)
     you.sees(lambda told: told["backups"][0]["state"] in ("complete", "partial"), "it has caught up")
     (file,) = [one for one in disk.rglob("*") if one.stat().st_size == len(BODY)]

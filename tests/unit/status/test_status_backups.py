@@ -6,8 +6,10 @@ from typing import Any, get_args
 
 import pytest
 
+from peer.backup.instance import cause_of
 from peer.backup.target.store import Cause
 from peer.base.remedies import REMEDIES
+from peer.objects.encryption.masters import missing_master
 from peer.status.backups import CAUSES, Standing, standings
 
 S = 1_000_000
@@ -72,7 +74,7 @@ def test_a_folder_fails_in_the_words_of_disks(cause: str, said: str) -> None:
         assert (said in told) == bool(machine)
 
 
-@pytest.mark.parametrize(("machines", "todo"), [(["nas"], "Start nas"), (["other"], "on another machine")])
+@pytest.mark.parametrize(("machines", "todo"), [(["nas"], "Start nas"), (["other"], "Add a backup")])
 def test_a_folder_without_a_writer_names_its_machine(machines: list[str], todo: str) -> None:
     (warning,) = Standing(
         report(machine="nas", leads=False, complete_us=NOW - 90 * S), NOW, machines
@@ -93,3 +95,20 @@ def test_the_leader_counts_and_of_two_the_one_that_claims_less() -> None:
     assert claim(stored, report()) == NOW - 3 * S
     assert claim(report(), withdrawn, stored) == 0
     assert claim(report(), report(leads=False, complete_us=0, created_us=NOW)) == 0, "it was added anew"
+
+
+@pytest.mark.parametrize(
+    ("cause", "do"), [("full", "free"), ("forbidden", "remount"), ("marker", "mount"), ("no-bucket", "mount")]
+)
+def test_steps_mend_the_disk_of_a_folder_before_they_give_it_up(cause: str, do: str) -> None:
+    failing = FAILS | {"cause": cause, "failing_since_us": NOW - 60 * S}
+    (warning,) = Standing(report(machine="nas", **failing), NOW).warnings()
+    assert warning["steps"][0] == {"do": do, "backup": "offsite", "machine": "nas"}
+    assert [step["do"] for step in warning["steps"][-3:]] == ["add_backup", "wait", "run"]
+    assert ("delete nothing in the backup's folder" in warning["remedy"]) == (cause == "full")
+    assert "steps" not in Standing(report(**failing), NOW).warnings()[0], "a store has no disk"
+
+
+def test_no_object_is_blamed_for_a_missing_master_key() -> None:
+    standing = Standing(report(**FAILS | {"cause": cause_of(missing_master())}), NOW)
+    assert "master key" in standing.summary()["told"] and "delete" not in standing.remedy
