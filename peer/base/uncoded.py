@@ -43,5 +43,7 @@ DISK_UNMOUNTED: Final = re.compile("no disk is mounted (?:there|at ([^,]*))$")
 """A supervisor's problem with a disk, and the mount point if that is not the disk's path."""
 DISK_BROKEN: Final = re.compile("Read the kernel's log")
 """Begins its remedy for a disk that has failed, unless the cause may lie elsewhere."""
+DISK_HANGS: Final = re.compile("it hangs")
+"""Begins its problem with a disk whose peer has resigned, and cannot end."""
 CODER_WAITS: Final = re.compile("waits ")
 """Begins the `last_error` of a coder that is held back, and does not fail."""

@@ -55,7 +55,9 @@ LATE_S = 60.0
 WATCHDOG_S = 60.0
 STOP_S = 15.0
 """What a peer gets for its stop, beyond `--drain`."""
-_GIVEN_UP = "it takes no writes, and was given up"
+_HANGS = "it hangs, so Atoll has stopped using it"
+_RESIGNED = ("it became read-only, so Atoll has stopped using it", "it hung, so Atoll has stopped using it")
+"""By `Board.hangs`."""
 _AFTER_GIVING_UP = (
     "Read the kernel's log (`dmesg`), then mount the disk again, or an empty one in its place. If it cannot be"
     " unmounted because it still hangs, restart the machine."
@@ -122,6 +124,7 @@ class Machine:
         self._sockets: tuple[socket.socket, ...] = ()
         self._peers: dict[Path, Task] = {}
         self._began: dict[Path, Start] = {}
+        self._resigned: dict[Path, str] = {}
         self._entry, self._applying = Task(), Task()
         self._serving: set[Child] = set()
         self._entering: list[Path] = []
@@ -245,6 +248,7 @@ class Machine:
         assert disk.peer is not None
         options = disk.peer
         slot = min({*range(SLOTS)} - {self._began[path].slot for path in self._running()})
+        self._resigned.pop(disk.path, None)
         self._began[disk.path] = Start(options, self._survey.seen[disk.path], slot)
         if not self._sockets:
             self._sockets = listen(options.host, options.s3_port), listen(options.host, options.api_port)
@@ -277,7 +281,9 @@ class Machine:
         last = None
         for path, peer in self._peers.items():
             if (child := peer.ended()) is not None:
-                self._board.clear(self._began[path].slot)
+                if self._board.standing[slot := self._began[path].slot] == Standing.RESIGNED:
+                    self._resigned[path] = _RESIGNED[self._board.hangs[slot]]
+                self._board.clear(slot)
                 self._peer_ended(path, peer, last := child)
             elif peer.child is not None and peer.is_ready and peer.child.silent_s > WATCHDOG_S:
                 log.error("the peer of %s has not answered for %g s, and is killed", path, WATCHDOG_S)
@@ -397,8 +403,15 @@ class Machine:
 
     def _notice_of(self, disk: Disk) -> DiskNotice:
         task = self._entry if disk.state == "new" else self._peers.get(disk.path, Task())
-        if disk.state == "member" and self._board.standing_of(disk.member) == Standing.RESIGNED:
-            return DiskNotice(str(disk.path), "failed", disk.member, _GIVEN_UP, _AFTER_GIVING_UP)
+        if (
+            disk.state == "member"
+            and task.child
+            and self._board.standing_of(disk.member) == Standing.RESIGNED
+        ):
+            problem = _HANGS if self._board.hangs[self._began[disk.path].slot] else _RESIGNED[False]
+            return DiskNotice(str(disk.path), "failed", disk.member, problem, _AFTER_GIVING_UP)
+        if disk.state == "failed":
+            disk = disk._replace(problem=self._resigned.get(disk.path, disk.problem))
         problem = "" if task.is_ready else task.problem
         return DiskNotice(str(disk.path), disk.state, disk.member, disk.problem or problem, disk.remedy)
 

@@ -142,6 +142,7 @@ class Triage:
 
     def _judge_member(self, path: Path, seen: Seen, at_failure: Seen | None) -> None:
         retired = self._roll.present[path].retired
+        has_failed = at_failure is not None and _is_unchanged(seen, at_failure)
         if retired and seen.known.left and not seen.approved:
             remedy = f"leave it out; or let it join again: {_approval(path, key_from=self._newer_key(seen))}"
             self._set_aside(path, "left", f"its peer {seen.name} was removed on request", remedy)
@@ -150,7 +151,7 @@ class Triage:
         elif retired:
             remedy = "leave it out; or empty it once the cluster is healthy, and it joins as a new disk"
             self._set_aside(path, "left", f"its peer {seen.name} was replaced by another disk", remedy)
-        elif seen.refusal or seen.in_use:
+        elif seen.in_use or (seen.refusal and (seen.approved or not has_failed)):
             self._refuse(path, seen.refusal or seen.in_use)
         elif seen.damage:
             self._set_aside(path, "failed", seen.damage)
@@ -159,7 +160,7 @@ class Triage:
         elif seen.lost_rows:
             remedy = f"mount their disk; if that is lost, {self._without_rows(path, seen)}"
             self._set_aside(path, "not_mounted", f"its rows are missing at {seen.lost_rows}", remedy)
-        elif seen.marked or (at_failure is not None and _is_unchanged(seen, at_failure)):  # DISK-4
+        elif seen.marked or has_failed:  # DISK-4
             remedy = f"{_CHECK}; to go on with it as it is: {_approval(path)}"
             where = ""
             if seen.rows:

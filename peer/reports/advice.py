@@ -19,6 +19,8 @@ Action = Literal[
     "connect",
     "mount",
     "remount",
+    "revive",
+    "clone",
     "replace",
     "drop",
     "free",
@@ -68,6 +70,11 @@ _SENTENCES: Final[dict[Action, str]] = {
     "connect": "check the network cable, address and firewall of {machine}",
     "mount": "mount {disk}",
     "remount": "unmount {disk}, check it, and mount it again",
+    "revive": "stop `atoll serve` on {machine}, unmount {path}, check it, mount it again, and start `atoll serve`",
+    "clone": (
+        "stop `atoll serve` on {machine}, copy all of {path} to a new disk{least} (`cp -a`),"
+        " mount that in its place, and start `atoll serve`"
+    ),
     "replace": "replace {disk}: unmount it, and mount an empty disk{least} in its place",
     "drop": "restart `atoll serve` on {machine} without {path}",
     "free": "free space on {disk}",

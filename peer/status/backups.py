@@ -64,7 +64,7 @@ CAUSES: Final = {
         "another cluster has taken its target over",
         "Remove it with `atoll backup remove {name}`, and add a backup at another place.",
     ),
-    "peers": ("too few of the peers that it needs answer", "Start the peers that are down, with this version."),
+    "peers": ("it waits for disks or machines that do not answer", "Start the peers that are down, with this version."),
     "machine": ("the machine {machine}, which writes its folder, is not copying", ""),
     "machine-gone": ("the machine {machine}, which wrote its folder, is no longer in the cluster", ""),
     "master-key": ("it cannot read encrypted buckets without the master key", ""),
@@ -96,9 +96,11 @@ _NEWER: Final = (
 
 class Standing:
     """One backup, by its leader's report if there is one. `now_us` is by the clock of the peer that made the report.
-    `machines`: those of the ring, if known."""
+    `machines`: those of the ring, if known. `stuck` names the disks and machines that take no writes."""
 
-    def __init__(self, report: BackupReport, now_us: int, machines: Collection[str] = ()) -> None:
+    def __init__(
+        self, report: BackupReport, now_us: int, machines: Collection[str] = (), stuck: str = ""
+    ) -> None:
         self.report, self.now_us, self.name = report, now_us, report["name"]
         self.behind_s = self._since(report["complete_us"] or self._unclaimed_us())
         self._was_us = 0 if report["complete_us"] else report.get("was_complete_us", 0)
@@ -111,6 +113,9 @@ class Standing:
         elif not report["leads"] and self.behind_s > FAILS_LONG_S:
             where = f" of the machine {machine}" if machine else ""
             self.problem, self._cause = f"no peer{where} is copying now", "machine" if machine else "peers"
+        self._awaited = stuck if self._cause == "peers" else ""
+        if self._awaited:
+            self.problem = f"the backup waits for {stuck}"
         self._is_late = self.behind_s > (LATE_S if report["complete_us"] else FIRST_LATE_S)
         self._faults = self._find_faults()
 
@@ -131,6 +136,8 @@ class Standing:
         found: dict[BackupState, tuple[str, str]] = {}
         if self._cause == "newer":
             found["held"] = _NEWER[0], _NEWER[1].format(name=self.name)
+        elif self._awaited:
+            found["failing"] = self.problem, f"Mend {self._awaited}. The backup then resumes by itself."
         elif self.problem:
             why, todo = CAUSES.get(
                 self._cause, ("its target answers with an error", remedy("backup_failing"))
@@ -274,12 +281,12 @@ _WELL: Final = {
 }
 
 
-def standings(infos: Iterable[Report], machines: Collection[str] = ()) -> list[Standing]:
+def standings(infos: Iterable[Report], machines: Collection[str] = (), stuck: str = "") -> list[Standing]:
     """The backups that the answering peers know, by name. Of two peers that lead one, the less advanced counts."""
     told: dict[str, list[Standing]] = {}
     for info in infos:
         for report in info.get("backups", ()):
-            told.setdefault(report["name"], []).append(Standing(report, info["wall_us"], machines))
+            told.setdefault(report["name"], []).append(Standing(report, info["wall_us"], machines, stuck))
     chosen = [max(told[name], key=_weight) for name in sorted(told)]
     for standing in chosen:  # each peer knows only its own disk
         standing.same_disk = any(other.same_disk for other in told[standing.name])

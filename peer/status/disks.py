@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
 
-from peer.base.uncoded import DISK_BROKEN, DISK_CONSENT, DISK_UNMOUNTED
+from peer.base.uncoded import DISK_BROKEN, DISK_CONSENT, DISK_HANGS, DISK_UNMOUNTED
 from peer.reports.advice import Step, advice, either, step
 from peer.reports.records import Disk, Reason
 from peer.reports.report import DiskReport, Report
@@ -12,6 +12,7 @@ from peer.status.standing import DISK_CODES, DISKS
 from ring.members import Member
 
 WITHOUT = "restart `atoll serve` without this path."
+UNPLUG = "if it cannot be unmounted, unplug it or restart the machine"
 FORMER = "the disk that was there before"
 
 
@@ -92,6 +93,8 @@ def _steps(machine: str, disk: DiskReport, size: int, *, lost: bool) -> list[Ste
     path, state = (unmounted and unmounted[1]) or disk["path"], disk["state"]
     back = step("remount" if state == "failed" else "mount", machine=machine, path=path)
     anew = step("replace", machine=machine, path=path)
+    if DISK_HANGS.match(disk["problem"]):
+        back["purpose"] = UNPLUG
     if size:
         anew["bytes"] = size
     if consent and disk["member"] and (state == "waiting" or (lost and state == "not_mounted")):

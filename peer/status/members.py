@@ -138,7 +138,8 @@ class Snapshot:
 
     @cached_property
     def backups(self) -> list[Standing]:
-        return standings((self.info(member.id) for member in self.answering), self.machines)
+        infos = (self.info(member.id) for member in self.answering)
+        return standings(infos, self.machines, self.named(self.stuck))
 
     @cached_property
     def dead(self) -> frozenset[str]:
@@ -191,6 +192,17 @@ class Snapshot:
     def read_only(self) -> frozenset[str]:
         """Members whose last report says that their disk is read-only. A full disk does not count."""
         return frozenset(m.id for m in self.epoch.members if reasons.read_only(self.info(m.id)))
+
+    @cached_property
+    def hanging(self) -> frozenset[str]:
+        names = reasons.hanging(self.reports)
+        return frozenset(member.id for member in self.living if member.name in names)
+
+    @cached_property
+    def stuck(self) -> frozenset[str]:
+        """Members that can store no metadata now."""
+        rowless = {member for member in self.full if self.info(member).get("takes_rows") is False}
+        return self.non_voting | self.read_only | self.hanging | rowless
 
     @cached_property
     def full(self) -> frozenset[str]:

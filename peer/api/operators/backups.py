@@ -88,7 +88,8 @@ async def _described(call: Call, backups: list[Backup], at_target: bool = False)
     """The states are polled anew, so `as_of` is later than the request."""
     for _ in range(2):
         infos = list((await call.context.cluster.infos(anew=True)).values()) if backups else []
-        known = {one.name: one for one in standings(infos, call.context.cluster.snapshot().machines)}
+        snapshot = call.context.cluster.snapshot()
+        known = {one.name: one for one in standings(infos, snapshot.machines, snapshot.named(snapshot.stuck))}
         if all(
             one.name in known and known[one.name].report["created_us"] == one.created_us for one in backups
         ):

@@ -27,7 +27,7 @@ from peer.status.tolerance import links, shared_rows
 from peer.status.tolerance.coding import Coded
 from peer.status.tolerance.seatmap import SeatMap
 from peer.status.tolerance.spread import Spread
-from peer.status.verdict import machines
+from peer.status.verdict import ailing, machines
 from peer.status.verdict.answers import CALLED_AT, intolerant
 from peer.status.verdict.keyless import Keyless
 from peer.status.verdict.losses import losses, with_losses
@@ -172,6 +172,7 @@ def verdict(snapshot: Snapshot, partitions: Partitions, not_ready: Iterable[str]
     if all(one["code"] != "no_failures_tolerated" for one in warnings):
         warnings += intolerant(word, tolerates)
     _wait_for_joining(snapshot, reasons, warnings)
+    ailing.explain(snapshot, reasons + warnings)
     told: Health = {
         "verdict": word,
         "reasons": reasons,

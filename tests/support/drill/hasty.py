@@ -16,9 +16,11 @@ TIMERS_S = {
     "peer.machine.supervisor.LATE_S": 15,
     "peer.machine.supervisor.STOP_S": 5,
     "peer.replication.healing.antientropy.PASS_EVERY_S": 20,
+    "peer.replication.healing.eviction.MEASURE_S": 10,
+    "peer.replication.healing.eviction.STALLED_S": 15,
     "peer.runtime.advertise.LOOK_EVERY_S": 1,
-    "peer.runtime.twin.HANGS_S": 18,
-    "peer.runtime.twin.READ_ONLY_S": 3,
+    "peer.runtime.resignation.HANGS_S": 18,
+    "peer.runtime.resignation.READ_ONLY_S": 3,
     "peer.status.backups.FAILS_LONG_S": 10,
 }
 libc = ctypes.CDLL(None, use_errno=True)

@@ -6,6 +6,7 @@ import shlex
 import signal
 import subprocess
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 from tests.support.drill.rig import DISK_BYTES, Host, Rig
 from tests.support.drill.trials import Trials, insist
@@ -138,6 +139,14 @@ class Operator:
         need(disk.ailment and not disk.broken)
         with self.rig.stopped(self._host(step)):
             self.remount(step)
+
+    def clone(self, step) -> None:
+        need(self.rig.disks[path := self._path(step)].ailment == "read-only")
+        with self.rig.stopped(self._host(step)), TemporaryDirectory(dir=self.rig.home) as between:
+            subprocess.run(["cp", "-a", f"{path}/.", between], check=True)
+            self.replace(step)
+            subprocess.run(["cp", "-a", f"{between}/.", path], check=True)
+            subprocess.run(["sync", "-f", path], check=True)
 
     def replace(self, step) -> None:
         self.rig.replace(self._path(step), step.get("bytes", DISK_BYTES))

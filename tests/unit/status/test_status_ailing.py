@@ -1,0 +1,64 @@
+"""What status says about a read-only or hanging disk, and about what waits for it."""
+
+from __future__ import annotations
+
+import pytest
+
+from peer.base.uncoded import DISK_HANGS
+from ring.changes import drained, joint_of
+from tests.support.status.machines import Machines
+
+READ_ONLY = {"condition": {"read_only": "Read-only file system"}}
+HANGS = {"condition": {"slow": {"operation": "fsync", "took_s": 9.0, "silent_s": 9.0}}}
+
+
+def reason(world: Machines, code: str):
+    status = world.told()
+    return next(one for one in status["reasons"] + status["warnings"] if one["code"] == code)
+
+
+@pytest.mark.parametrize(
+    ("report", "code", "words", "actions"),
+    [
+        (READ_ONLY | {"resigning": True}, "disk_read_only", "is read-only", ["wait"]),
+        (READ_ONLY | {"resigning": False}, "disk_read_only", "is read-only", ["revive", "clone"]),
+        (READ_ONLY, "disk_read_only", "is read-only", ["revive", "clone"]),  # an older version
+        (HANGS | {"resigning": False}, "disk_slow", "does not answer", ["revive"]),
+    ],
+)
+def test_a_disk_in_use_is_unmounted_only_after_a_stop(report, code, words, actions) -> None:
+    world = Machines(4)
+    world.more["m1-3"] = report
+    said = reason(world, code)
+    assert said["message"].startswith(f"/mnt/disk3 on m1 {words}")
+    assert [step["do"] for step in said["steps"]] == actions
+
+
+def test_a_released_disk_that_still_hangs_is_to_be_unplugged() -> None:
+    world = Machines(4)
+    world.fail("m1-3")
+    world.disks["m1"]["/mnt/disk3"] |= {"problem": DISK_HANGS.pattern, "remedy": "Read the kernel's log."}
+    assert "unplug" in reason(world, "disk_failed")["remedy"]
+
+
+@pytest.mark.parametrize("fault", ["read-only", "hanging", "full", "dead"])
+def test_a_change_of_the_ring_names_the_disk_that_it_waits_for(fault: str) -> None:
+    world = Machines(4)
+    world.epoch = world.epochs.current = joint_of(world.epoch, drained(world.epoch, world.member("m1-4").id))
+    world.healing["m1-3"] = {"merging": 5}
+    assert "waits for" not in reason(world, "ring_changing")["message"]
+    world.more["m1-3"] = {"read-only": READ_ONLY, "hanging": HANGS}.get(fault, {})
+    {"full": world.full, "dead": world.dead}.get(fault, set()).add("m1-3")
+    assert reason(world, "ring_changing")["message"].endswith("this waits for /mnt/disk3 on m1")
+
+
+def test_the_backup_names_the_disk_that_it_waits_for() -> None:
+    world = Machines(2)
+    backup = dict.fromkeys(("created_us", "complete_us", "failing_since_us", "leads"), 1)
+    backup |= dict.fromkeys(("machine", "held", "checked", "left_out"), "")
+    world.more["m1-1"] = {
+        "wall_us": world.wall_us(),
+        "backups": [backup | {"name": "usb", "cause": "peers", "problem": "no majority"}],
+    }
+    world.more["m1-2"] = READ_ONLY
+    assert world.told()["backups"][0]["told"] == "The backup waits for /mnt/disk2 on m1."
