@@ -16,6 +16,7 @@ Start at `placement`, whose docstring states the rules. It rests on `shares` (wh
 - `epoch`      the record a ring change decides: members, table, seats, voters; its versioned encoding
 - `space`      how much a ring holds, which losses it survives, and the best code for it
 - `room`       whether members have the room for their shares
+- `expansion`  which new disks give a ring room again
 - `changes`    each change that an operator or a joining peer can ask for, as a function from one epoch to the next
 - `wishes`     the code that an operator asks for, in words
 - `eviction`   which dead members are removed automatically, and when

@@ -106,7 +106,8 @@ def message_of(cluster: Cluster, snapshot: Snapshot, begun: Sequence[str], over:
     """What has changed, then what status says. Like a viewer's status, it names no bucket or key."""
     summary = cluster["summary"]
     full = {name: part for name, part in _used_parts(cluster, snapshot).items() if part >= FILLING}
-    advice = [*summary["advice"], *([remedy("disk_full", disks(cluster, full))] if full else [])]
+    for_room = cluster["room"].get("remedy") if "room" in cluster else None
+    advice = [*summary["advice"], *([for_room or remedy("disk_full", disks(cluster, full))] if full else [])]
     title = summary["title"]
     if full and cluster["verdict"] == "healthy" and not any(cause.is_serious for cause in leading(cluster)):
         fullest = [name for name, part in full.items() if part >= NEARLY_FULL]

@@ -24,6 +24,8 @@ Action = Literal[
     "replace",
     "drop",
     "free",
+    "raise_capacity",
+    "delete",
     "add_disks",
     "add_machine",
     "add_backup",
@@ -78,6 +80,8 @@ _SENTENCES: Final[dict[Action, str]] = {
     "replace": "replace {disk}: unmount it, and mount an empty disk{least} in its place",
     "drop": "restart `atoll serve` on {machine} without {path}",
     "free": "free space on {disk}",
+    "raise_capacity": "restart `atoll serve` on {machine} with a larger --capacity",
+    "delete": "delete files in Atoll, and their old versions; the space returns after some minutes",
     "add_disks": "add {disks}{least} to `atoll serve` on {machine}",
     "add_machine": "add a machine, and run there: `{command}`",
     "add_backup": "add a backup on another disk, by running on the machine of that disk:"

@@ -519,6 +519,8 @@ class Room(TypedDict):
     bytes: Count
     """Large objects of about this size in all would fill the first disk."""
     message: str
+    remedy: NotRequired[str]
+    """How to get more, once a disk is filling up."""
     daily_bytes: NotRequired[list[Count]]
     """The stored data, without copies and parity, at the end of up to 30 days (UTC), and last that of today."""
     growth_bytes: NotRequired[Positive]

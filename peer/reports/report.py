@@ -47,6 +47,8 @@ class HealingReport(TypedDict, total=False):
     """Age of the last comparison with all living members; None while one was never compared."""
     hints: dict[str, int]
     """By member, the hints kept for it."""
+    hints_full: list[str]
+    """The members for which it keeps no further chunks."""
     dropped_s: float | None
     """Seconds since a hint was last dropped. A comparison begun later finds what was missed."""
     missing: int

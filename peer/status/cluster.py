@@ -13,9 +13,10 @@ from peer.membership.service import Membership
 from peer.replication import messages
 from peer.replication.replica import Replica
 from peer.reports import records
+from peer.reports.advice import advice
 from peer.reports.report import Report
 from peer.status import restores, standing
-from peer.status.capacity import room
+from peer.status.capacity import room, shortage
 from peer.status.infos import Infos
 from peer.status.members import Snapshot, flags_of, in_order
 from peer.status.placement.ringview import RingView, epoch_of
@@ -321,7 +322,13 @@ class ClusterView:
                     spread, snapshot.non_voting | snapshot.read_only | snapshot.full
                 ).machines,
             }
-        left = room.of_cluster(epoch, room.free_bytes(epoch, snapshot.infos))
+        refused, out = self._refused(snapshot), snapshot.non_voting | snapshot.read_only
+        left = room.of_cluster(epoch, shortage.free_after_moves(snapshot), out)
+        if left and left["bytes"] and refused != "none":
+            left = {"bytes": 0, "message": "no room for more: too few disks take writes"}
+        filling = any(node["standing"]["space"] in (standing.MIND, standing.ACT) for node in facts["nodes"])
+        if left and filling and (steps := shortage.steps_for_room(snapshot)):
+            left["remedy"] = advice(*steps)["remedy"]
         if left and health["verdict"] != "unavailable":
             facts["room"] = growth.judged(left, snapshot, self._replica.env.wall_us() // 1_000_000)
         if joining := machines.joining(snapshot):
@@ -334,7 +341,7 @@ class ClusterView:
         if not (coded or snapshot.mirrored):
             noun = "disk" if snapshot.by_machine else "peer"
             limit = for_good(epoch, snapshot.non_voting, health["tolerates"], noun)
-        hangs, refused = hanging(snapshot.reports), self._refused(snapshot)
+        hangs = hanging(snapshot.reports)
         return answers.judged(facts, paused=snapshot.paused, hanging=hangs, limit=limit, refused=refused)
 
     def _refused(self, snapshot: Snapshot) -> answers.Refused:
@@ -346,10 +353,11 @@ class ClusterView:
         if counts["unavailable"]:
             return "all" if counts["unavailable"] == counts["total"] else "partitions"
         table, unable = snapshot.epoch.table, stuck | snapshot.non_voting
+        spent = unable | {one.id for one in snapshot.living if snapshot.healing(one.id).get("hints_full")}
         for partition in range(table.partitions):
             able = set(table.owners(partition)) - unable
             if 2 * len(able) <= table.width:
-                able |= set(self._replica.fallbacks(partition)) - unable
+                able |= set(self._replica.fallbacks(partition)) - spent
             if 2 * len(able) <= table.width:
                 return "chunks"
         return "none"

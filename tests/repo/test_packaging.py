@@ -17,7 +17,7 @@ from click.testing import CliRunner
 
 from peer.runtime.settings import DEFAULT_PORT, PeerConfig, parse_time
 from tests import ROOT
-from tests.support.documents import every_option, parse
+from tests.support.documents import every_option
 from tools.cli.apply.wishes import KINDS
 from tools.cli.root import cli
 from tools.clikit.exits import USAGE

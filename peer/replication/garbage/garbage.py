@@ -154,6 +154,7 @@ class Garbage(Worker):
         self._store.on_write = self._store.fragments.on_write = self._written
         self._stored = position != (0, b"")  # whether the stored position is within a pass
         self._forgotten = 0
+        self._gives_away = False
         self._about_silent = ""
         """The last error about coordinators that do not answer."""
         self.detail = dict.fromkeys(
@@ -225,7 +226,14 @@ class Garbage(Worker):
         return GRACE_S if self.grace_s > GRACE_S and self._is_leaving else self.grace_s
 
     def ring_changed(self) -> None:
-        """If this peer is leaving, look for the garbage among its fragments now."""
+        """If this peer is leaving, look for the garbage among its fragments now. If it has given partitions away, look
+        for their chunks now: its disk may be full."""
+        epoch, me = self._cluster.epoch, self._cluster.me
+        if epoch.previous is not None:
+            self._gives_away = epoch.table.partitions_of(me) < epoch.previous.partitions_of(me)
+        elif self._gives_away:
+            self._gives_away = False
+            self.start()
         if self._is_leaving and self._store.fragments.held_bytes:
             self.fragment_orphans.hasten(self._fragment_grace_s)
             self.start()

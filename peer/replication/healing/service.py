@@ -6,6 +6,7 @@ import logging
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
 
+from peer.base.etag import DEFAULT_CHUNK_BYTES
 from peer.base.lanes import Lane
 from peer.base.pace import longest
 from peer.jobs.workers import Workers
@@ -285,6 +286,7 @@ class Healing:
     def info(self) -> HealingReport:
         """What the cluster's view shows of this peer's workers and data."""
         digests, dropped_at_s = self._replica.register_dataset.digests, self._chunks.hints.dropped_at_s
+        hints = self._chunks.hints
         report: HealingReport = {
             "behind": self.behind or not self._storage.counted() or self.fragment_dataset.restoring > 0,
             "recovering": self._replica.recovering,
@@ -292,6 +294,7 @@ class Healing:
             "fetching": max(self.anti_entropy.fetching, int(self.recovery.unfinished)),
             "compared_s": self.anti_entropy.compared_s,
             "hints": self.handoff.owing,
+            "hints_full": [one for one in hints.kept if not hints.room_for(one, DEFAULT_CHUNK_BYTES)],
             "dropped_s": None if dropped_at_s is None else self._replica.env.now() - dropped_at_s,
             "missing": self._missing,
             "damaged": self._damaged,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import replace
 from functools import cache
 from pathlib import Path
@@ -12,6 +12,8 @@ from peer.base.words import names
 from peer.reports.records import Reason, Room
 from peer.reports.report import Report
 from ring.epoch import Epoch
+from ring.expansion import Load
+from ring.members import ACTIVE
 from ring.space import usable_bytes
 
 
@@ -36,22 +38,30 @@ def spare_bytes(reports: Mapping[str, Report]) -> dict[str, int]:
     return found
 
 
+def capacity_of(report: Report) -> int:
+    """A member's --capacity, if that is less than its disk; else 0."""
+    capacity = report.get("storage", {}).get("capacity_bytes", 0)
+    return capacity if capacity < report.get("disk_bytes", 0) else 0
+
+
 def free_bytes(epoch: Epoch, reports: Mapping[str, Report]) -> dict[str, int]:
     """`spare_bytes` within each member's capacity; 0 for one that refuses chunks. Former members get no part: a replaced
     disk's last report may name the file system of its successor."""
     spare, found = spare_bytes({one.id: reports.get(one.id, {}) for one in epoch.members}), {}
     for one in epoch.members:
         if one.id in spare:
-            within = 0 if reports[one.id].get("full") else one.weight - reports[one.id].get("used_bytes", 0)
+            capacity = reports[one.id]["storage"].get("capacity_bytes", one.weight)
+            within = 0 if reports[one.id].get("full") else capacity - reports[one.id].get("used_bytes", 0)
             found[one.id] = coarse(max(0, min(spare[one.id], within)))
     return found
 
 
-def of_cluster(epoch: Epoch, free: Mapping[str, int]) -> Room | None:
-    """How much more fits before the first member is full. `free` is that of `free_bytes`."""
+def of_cluster(epoch: Epoch, free: Mapping[str, int], out: Collection[str] = ()) -> Room | None:
+    """How much more fits before the first member is full. `free` is that of `free_bytes`. The others stand in for
+    the members in `out`."""
     if not free:
         return None
-    size = coarse(usable_bytes(replace(epoch, seats=None) if _cannot_code(epoch) else epoch, free))
+    size = coarse(_fitting(replace(epoch, seats=None) if _cannot_code(epoch, out) else epoch, free, out))
     tight = _limiting(epoch, free)
     limit = tight and f" with {epoch.table.width} copies, limited by {tight}"
     if size < 1 << 20:
@@ -59,11 +69,22 @@ def of_cluster(epoch: Epoch, free: Mapping[str, int]) -> Room | None:
     return {"bytes": size, "message": f"room for about {_in_words(size)} more{limit}"}
 
 
-def _cannot_code(epoch: Epoch) -> bool:
-    """Whether so many seats are vacant that new data is stored as copies."""
-    if epoch.seats is None or not epoch.seats.vacant:
+def _fitting(epoch: Epoch, free: Mapping[str, int], out: Collection[str]) -> int:
+    able = [one for one in epoch.members if one.state == ACTIVE and one.id not in out]
+    if not (out and able):
+        return usable_bytes(epoch, free)
+    shares = Load(0, 1, epoch.replicas, epoch.code).spread(able)
+    return int(min(free.get(one.id, one.weight) / shares[one.id] for one in able))
+
+
+def _cannot_code(epoch: Epoch, out: Collection[str]) -> bool:
+    """Whether so many seats are vacant or out that new data is stored as copies, by a sample of the partitions."""
+    if epoch.seats is None or not (epoch.seats.vacant or out):
         return False
-    return not epoch.enough(0, [index for index, holder in enumerate(epoch.seats.rows[0]) if holder])
+    return not all(
+        epoch.enough(partition, [index for index, holder in enumerate(row) if holder and holder not in out])
+        for partition, row in enumerate(epoch.seats.rows[:64])
+    )
 
 
 def _limiting(epoch: Epoch, free: Mapping[str, int]) -> str:

@@ -36,6 +36,7 @@ def about(sources: Sources) -> Report:
             **rows.stats,
             "sequence": rows.sequence,
             "room_bytes": files["room_bytes"] + in_rows,
+            "capacity_bytes": sources.capacity_bytes,
         },
         "requests": requests.summary(),
         "traffic": requests.traffic(),

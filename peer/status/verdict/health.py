@@ -19,6 +19,7 @@ from peer.reports.advice import advice, step
 from peer.reports.records import Health, Reason, Verdict
 from peer.reports.report import HealingReport
 from peer.status import restores
+from peer.status.capacity import shortage
 from peer.status.members import Snapshot
 from peer.status.placement import rezoning
 from peer.status.reasons import reasons_of, warnings_of
@@ -131,7 +132,7 @@ def verdict(snapshot: Snapshot, partitions: Partitions, not_ready: Iterable[str]
     if coded := partitions.coded(snapshot):
         counts, _ = partitions.count(snapshot, coded=coded)
     majority = not counts["unavailable"]
-    reasons = _reasons(snapshot, coded, lost, majority)
+    reasons = [shortage.advised(snapshot, one) for one in _reasons(snapshot, coded, lost, majority)]
     advise(snapshot, reasons)
     if snapshot.reach.cuts:
         counts, tolerates, stranded = _within_reach(snapshot, partitions, coded)
@@ -155,7 +156,7 @@ def verdict(snapshot: Snapshot, partitions: Partitions, not_ready: Iterable[str]
     if spread is not None:
         reasons, warnings = machines.merged(snapshot, reasons), machines.merged(snapshot, warnings)
         warnings += (
-            machines.waiting(snapshot.epoch) + machines.exposed(snapshot, spread, tolerates)
+            machines.waiting(snapshot.epoch, snapshot) + machines.exposed(snapshot, spread, tolerates)
             if majority
             else []
         )

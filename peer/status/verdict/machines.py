@@ -15,6 +15,7 @@ from peer.base.words import counted, with_verb
 from peer.reports.advice import Advice, Step, advice, step
 from peer.reports.records import Machine, Node, Reason
 from peer.status.capacity.forecast import is_mirror
+from peer.status.capacity.shortage import steps_for_room
 from peer.status.members import Snapshot
 from peer.status.standing import ACT, FINE, MIND
 from peer.status.tolerance.coding import Coded, more_disks, sentence
@@ -277,7 +278,7 @@ def exposed(snapshot: Snapshot, spread: Spread, tolerates: int) -> list[Reason]:
     return [{"code": "no_machine_may_fail", "message": message, **advice(todo)}]
 
 
-def waiting(epoch: Epoch) -> list[Reason]:
+def waiting(epoch: Epoch, snapshot: Snapshot | None = None) -> list[Reason]:
     """The warning that there are disks enough for more copies, which are wanted, but did not fit."""
     possible = min(epoch.wanted_replicas, sum(member.state == ACTIVE for member in epoch.members))
     if epoch.replicas >= possible:
@@ -285,8 +286,12 @@ def waiting(epoch: Epoch) -> list[Reason]:
     message = (
         f"everything has {epoch.replicas} of {possible} copies: more did not fit when the last disk joined"
     )
-    remedy = f"Add a disk. Or free space, then `atoll ring set-replicas {possible}`."
-    return [{"code": "copies_waiting", "message": message, "remedy": remedy}]
+    command = f"atoll ring set-replicas {possible}"
+    reason: Reason = {"code": "copies_waiting", "message": message}
+    if snapshot is None or not (snapshot.disks.of_member and "storage" in snapshot.info(snapshot.me)):
+        return [reason | {"remedy": f"Add a disk. Or free space, then `{command}`."}]
+    fits = step("run", purpose="make the missing copies, which fit now", command=command)
+    return [reason | advice(*steps_for_room(snapshot) or [fits])]
 
 
 def _few_copies(snapshot: Snapshot, disks: int) -> Reason:
@@ -307,9 +312,9 @@ def _few_copies(snapshot: Snapshot, disks: int) -> Reason:
         message = "either of the two disks holds everything, but both are needed to answer"
     else:
         message = "everything has two copies, and both are needed to answer"
-    if held_back := waiting(epoch):
-        remedy = held_back[0]["remedy"]
-    elif disks == 1:
+    if held_back := waiting(epoch, snapshot):
+        return held_back[0] | {"code": "no_failures_tolerated", "message": message}
+    if disks == 1:
         remedy = "Keep a backup, or give `atoll serve` more disks. With two, one may fail."
     elif disks == 2:
         remedy = "Give `atoll serve` a third disk. With three copies, one may fail."

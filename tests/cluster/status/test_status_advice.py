@@ -358,10 +358,12 @@ def a_small_disk_joins(you: Operator) -> None:
         client.put("kept", "large", os.urandom(40 * MIB))
     seed = ("--join", world.machines[0].address, "--cluster-key-file", str(world.key_file))
     world.machines[2].start(*seed, "--capacity", "32MiB")
-    advice = you.advice("copies_waiting", "free space")
-    you.run("rm", "kept/large")
+    you.advice("copies_waiting", "on m3 with a larger --capacity")
+    world.machines[2].stop()
+    world.machines[2].start(*seed, "--capacity", "1GiB")
+    you.sees(lambda told: "fit now" in str(told["warnings"]), "the copies fit")
     healthy(you)
-    you.obey(advice, "atoll ring")
+    you.obey(you.advice("copies_waiting", "fit now"), "atoll ring")
 
 
 # --- disks
@@ -376,7 +378,7 @@ def a_foreign_file_fills_one_disk_under_a_code(you: Operator) -> None:
     assert before == pytest.approx(2 * shutil.disk_usage(disk).free, rel=0.25)
     with (disk / "foreign").open("wb") as file:
         os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(disk).free - 32 * MIB)
-    you.advice("disk_full", f"Free space on {disk}")
+    you.advice("disk_full", f"Free space on {disk} on m1")
     with world.client(0) as client:
         client.put("kept", "large", os.urandom(40 * MIB))
     told = you.told()

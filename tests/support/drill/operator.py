@@ -162,6 +162,13 @@ class Operator:
         (path / "foreign").unlink()
         disk.ailment = ""
 
+    def raise_capacity(self, step) -> None:
+        raise AssertionError("no machine of the drill has a --capacity")
+
+    def delete(self, step) -> None:
+        """All files are to be kept."""
+        raise Impossible
+
     def add_disks(self, step) -> None:
         with self.rig.stopped(host := self._host(step)):
             for _ in range(step.get("count", 1)):

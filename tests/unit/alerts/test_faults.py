@@ -8,7 +8,6 @@ from typing import Any
 import pytest
 
 from peer.alerts.faults import Message, faults_in, message_of
-from peer.base.remedies import remedy
 from tests.support.status.machines import Machines
 from tools.cli.cluster import text
 
@@ -123,7 +122,7 @@ def test_disks_that_fill_are_one_fault_which_does_not_flap_at_its_limit() -> Non
     assert (
         message.title.endswith("/mnt/disk1 on m3 are nearly full") and "- m2-1 is 96 % full" in message.lines
     )
-    assert f"To do: {remedy('disk_full', [f'/mnt/disk1 on m{n}' for n in '123'])}" in message.lines
+    assert sum(line.startswith("To do: Add a disk of at least") for line in message.lines) == 1
 
 
 def test_a_disk_that_other_files_have_filled_is_nearly_full() -> None:

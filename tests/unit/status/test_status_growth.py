@@ -118,6 +118,8 @@ def test_disks_and_a_code_change_the_room_but_not_the_growth(
     cluster.dead = dead
     room = cluster.told()["room"]
     assert room["daily_bytes"] == pytest.approx([day * GB for day in range(100, 121)])
+    if cluster.dead:  # the other disk of its machine takes its part, or new data is stored as copies
+        days = 40
     assert (room["growth_bytes"], room["full_in_days"]) == (GB, days)
     assert room["message"].endswith(f" more; full in about {days} days")
 

@@ -57,7 +57,7 @@ def of_cluster(
     if compared.state != OK or all(one["code"] != "clock_skew" for one in cluster["warnings"]):
         yield compared
     yield versions(cluster["nodes"])
-    yield from space(cluster["nodes"])
+    yield from space(cluster["nodes"], cluster["room"].get("remedy", "") if "room" in cluster else "")
     yield from coding(cluster)
     yield from _certificates(client, info.nodes)
     yield from _access_keys(client)
@@ -175,16 +175,15 @@ def versions(nodes: Sequence[Node]) -> Finding:
     return Finding("versions", OK, f"all peers run version {next(iter(found), '?')}")
 
 
-def space(nodes: Sequence[Node]) -> Iterator[Finding]:
+def space(nodes: Sequence[Node], todo: str = "") -> Iterator[Finding]:
     """A warning for each peer that is judged short of space, otherwise one OK finding. Nothing if no peer reports its
     usage."""
     known = [node for node in nodes if node["standing"]["space"] is not None]
     full = [node for node in known if node["standing"]["space"] != FINE]
     for node in full:
-        message = (
-            f"{node['name']} uses {size_text(node['used_bytes'])}, and has {size_text(free_bytes(node))} free"
-        )
-        yield Finding("space", WARNING, message, "add a disk or a peer, or delete what is not needed")
+        name = f"{node['disk']['path']} on {node['zone']}" if "disk" in node else node["name"]
+        message = f"{name} uses {size_text(node['used_bytes'])}, and has {size_text(free_bytes(node))} free"
+        yield Finding("space", WARNING, message, todo or "add a disk or a peer, or delete what is not needed")
     if known and not full:
         most = max(100 * (used_part(node) or 0) for node in known)
         yield Finding("space", OK, f"no peer is more than {most:.0f} % full")
