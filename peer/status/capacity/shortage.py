@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from functools import lru_cache
 
-from peer.reports.advice import Step, advice, step
+from peer.reports.advice import Step, advice, either, step
 from peer.reports.records import Reason
 from peer.status.capacity import forecast, room
-from peer.status.members import Snapshot
+from peer.status.members import Snapshot, in_order
 from peer.storage.datadir import floor_bytes
 from ring.expansion import TARGET_FILL, Load, disks_needed
 from ring.members import ACTIVE, Member
@@ -16,6 +16,7 @@ from ring.members import ACTIVE, Member
 MIN_DISK_BYTES = 300 * 10**6
 FORMATTED = 0.9
 """A file system offers at least this part of its size to files."""
+FOREIGN = "move the files of other programs away; delete none of Atoll's"
 WAIT = step("wait", purpose="the data has moved to the disks that have room, and its old copies are deleted")
 
 
@@ -66,35 +67,30 @@ def advised(snapshot: Snapshot, reason: Reason) -> Reason:
 
 
 @lru_cache(maxsize=1)
-def steps_for_room(snapshot: Snapshot) -> tuple[Step, ...]:
+def steps_for_room(snapshot: Snapshot) -> list[Step]:
     """What gives room for the wanted replicas, and to spare: first the space that the disks have, then new disks.
     Empty if there is room, or if the peers do not report theirs."""
     epoch, free = snapshot.epoch, room.free_bytes(snapshot.epoch, snapshot.infos)
     if not (free and snapshot.disks.of_member):
-        return ()
+        return []
     rooms = {one: one.weight for one in epoch.members if one.state == ACTIVE}
-    regained, steps = dict(rooms), list[Step]()
+    used = {one: snapshot.info(one.id).get("used_bytes", 0) for one in rooms if one.id in free}
+    for one, size in used.items():
+        rooms[one] = min(size + free[one.id], snapshot.info(one.id)["storage"]["room_bytes"])
     load = load_of(snapshot)._replace(replicas=max(epoch.replicas, epoch.wanted_replicas))
     due = load.spread(list(rooms))
-    for one in (one for one in rooms if one.id in free):
-        info = snapshot.info(one.id)
-        used = info.get("used_bytes", 0)
-        regained[one] = rooms[one] = min(used + free[one.id], info["storage"]["room_bytes"])
-        if max(used, due[one.id]) >= TARGET_FILL * rooms[one] and (
-            unused := _unused(snapshot, one, rooms[one])
-        ):
+    tight = [one for one, size in used.items() if max(size, due[one.id]) >= TARGET_FILL * rooms[one]]
+    regained, steps = dict(rooms), list[Step]()
+    for one in in_order(tight):
+        if unused := _unused(snapshot, one, rooms[one]):
             first, regained[one] = unused
             steps += [first] * (first not in steps)
-    if not steps and _is_moving(snapshot):
-        return (WAIT,)
-    steps += _new_disks(snapshot, load, regained)
-    if not steps:
-        return (WAIT,) * any(_sheds(snapshot, one) for one in snapshot.full)
-    if regained != rooms and (instead := _new_disks(snapshot, load, rooms)):
-        steps += [instead[0] | {"otherwise": "you cannot spare that space"}, *instead[1:]]
-    return (
-        (*steps, step("delete", otherwise="you would rather store less")) if regained == rooms else (*steps,)
-    )
+    disks = _new_disks(snapshot, load, rooms)
+    if steps:
+        return either(steps + _new_disks(snapshot, load, regained), "you cannot spare that space", disks)
+    if _is_moving(snapshot) or (not disks and any(_sheds(snapshot, one.id) for one in tight)):
+        return [WAIT]
+    return disks and either(disks, "you would rather store less", [step("delete")])
 
 
 def _is_moving(snapshot: Snapshot) -> bool:
@@ -112,15 +108,17 @@ def _unused(snapshot: Snapshot, member: Member, has: int) -> tuple[Step, int] | 
     if not disk or "disk_bytes" not in info or not snapshot.lives(member.id):
         return None
     size, storage = info["disk_bytes"], info["storage"]
-    sharers = sum(one.get("file_system") == info.get("file_system") for one in snapshot.infos.values())
+    sharers = sum(
+        snapshot.info(one.id).get("file_system") == info.get("file_system") for one in snapshot.living
+    )
     possible = _room_on(int(FORMATTED * size)) // sharers
     if (apart := info.get("rows_apart")) and not info.get("takes_rows"):
-        return step("free", machine=member.zone, path=apart[1]), possible
+        return step("free", machine=member.zone, path=apart[1], purpose=FOREIGN), possible
     if has >= TARGET_FILL * possible:
         return None
     if 0 < room.capacity_of(info) < storage["room_bytes"]:
         return step("raise_capacity", machine=member.zone), storage["room_bytes"]
-    return step("free", machine=member.zone, path=disk["path"]), possible
+    return step("free", machine=member.zone, path=disk["path"], purpose=FOREIGN), possible
 
 
 def _room_on(disk_bytes: int) -> int:

@@ -83,7 +83,7 @@ def test_the_space_of_the_disk_itself_comes_before_new_disks() -> None:
     world.data_bytes //= 2
     world.foreign["m1-2"] = world.size // 2
     first, instead = world.steps()
-    assert first == {"do": "free", "machine": "m1", "path": "/mnt/disk2"}
+    assert (first["do"], first["machine"], first["path"]) == ("free", "m1", "/mnt/disk2")
     assert instead["do"] == "add_disks" and instead["otherwise"]
     assert world.told()["reasons"][0]["message"].startswith("/mnt/disk2 on m1 is full")
     world.capacity, world.foreign = world.foreign, {}
