@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from peer.base import uncoded
+from peer.machine.supervisor import _HANGS
 from peer.machine.triage import _approval
 from tests import ROOT
 
@@ -42,6 +43,10 @@ def test_peers_still_write_the_words_that_clients_look_for(pattern: re.Pattern[s
         if isinstance(node, ast.JoinedStr)
     ]
     assert any(map(pattern.search, written))
+
+
+def test_a_disk_that_hangs_is_recognised() -> None:
+    assert uncoded.DISK_HANGS.match(_HANGS)
 
 
 def test_the_command_that_accepts_a_disk_is_recognised() -> None:

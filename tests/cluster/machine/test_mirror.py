@@ -238,7 +238,7 @@ def test_a_disk_that_hangs_is_given_up(nas: Nas) -> None:
         with suppress(OSError):  # the peer that hangs may get the request
             nas.machine.call("PUT", f"/v1/buckets/{BUCKET}/objects/wakes", b"")
         nas.is_alone("disk_failed")
-        assert any("dmesg" in one.get("remedy", "") for one in nas.status()["reasons"])
+        assert any("unplug" in one.get("remedy", "") for one in nas.status()["reasons"])
         nas.load()
     nas.is_alone("disk_failed")
     nas.check()
