@@ -12,7 +12,7 @@ from tests.support.drill.operator import Operator
 from tests.support.drill.run import drawn, play
 from tests.support.effort import seeds
 
-IN_CI = ("four-worn_out-removes", "mirror-new_address-obeys", "single-no_key-obeys")
+IN_CI = ("quad-worn_out-removes", "mirror-new_address-obeys", "single-no_key-obeys")
 OUTSIDE = (
     "single-dead-obeys",
     "single-read_only-obeys",
@@ -29,7 +29,7 @@ OUTSIDE = (
     "mirror-unmounted-obeys",
     "mirror-smaller-obeys",
     "four-read_only-obeys",
-    "four-hanging-removes",
+    "quad-hanging-removes",
     "four-new_address-obeys",
     "two-off-obeys",
     "two-burnt-obeys",

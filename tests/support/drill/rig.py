@@ -46,6 +46,7 @@ class Shape(NamedTuple):
 SHAPES = {
     "single": Shape(1, 1),
     "mirror": Shape(1, 2),
+    "quad": Shape(1, 4),
     "four": Shape(1, 4, "2+2"),
     "two": Shape(2, 2),
     "trio": Shape(3, 1),

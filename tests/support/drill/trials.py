@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 import json
 import os
+import re
 import time
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
@@ -67,9 +68,10 @@ class Trials:
             lines += ["{question} {answer}: {because}".format_map(answer) for answer in summary["answers"]]
             lines += [f"To do: {line}" for line in summary["advice"]]
             lines += ["({code}) {message}".format_map(why) for why in status["reasons"] + status["warnings"]]
-        if (text := "\n          ".join(lines)) != self._shown:
+        text = "\n          ".join(lines)
+        if (gist := re.sub(r" \d+|\(\d+", "", text)) != self._shown:
             self.rig.say(text)
-            self._shown = text
+            self._shown = gist
 
     # --- a client's requests; each returns what went wrong
 
