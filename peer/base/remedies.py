@@ -10,6 +10,8 @@ from typing import Final
 
 from peer.base.words import names
 
+TWO_MACHINES: Final = "with two machines, keep both running: if one stops, storage can go offline"
+
 REMEDIES: Final[Mapping[str, str]] = {
     "no_quorum": "Start the peers that are down. They find each other, even at new addresses.",
     "fragments_unreadable": "Start the peers that are down. Do not remove them: their fragments are needed.",

@@ -22,13 +22,14 @@ _ID_DIGITS = 4
 
 async def admitted(
     env: Env, founding: Founding, peers: join.Caller, disks: Sequence[Arrival], *, alone: bool, own_zone: bool,
-    doubt: str = "",
+    doubt: str = "", insist: str = "",
 ) -> Epoch:  # fmt: skip
     """Wait, without a limit, for an epoch that has some of these disks. Raises StartupError if a seed refuses them.
 
     `Arrival.instead` is the name or id of the member that a disk is to replace, if that is still in the ring. `alone`:
     the machine has no member left. `own_zone`: no other machine is known to have its zone. `doubt`: why its
     directories may be the mount points of absent disks, and what to do; then it waits while the ring has members there.
+    A member that still answers has moved to another machine, and is not replaced; that is an error only for `insist`.
     """
     guess, pauses = alone, AGAIN.pauses()
     while True:
@@ -54,6 +55,8 @@ async def admitted(
         except join.NotAdmitted as error:
             if error.why == "StillAlive" and guess:
                 guess = False
+            elif error.why == "StillAlive" and any(one.instead not in ("", insist) for one in disks):
+                disks = [one if one.instead == insist else Arrival(one.member) for one in disks]
             elif error.why == "NoSuchNode" and ring is None:
                 disks = [Arrival(disks[0].member), *disks[1:]]
             elif error.why != "NoSuchNode":  # else it was removed just now, as the next ring will show

@@ -12,6 +12,7 @@ from functools import partial
 from itertools import chain
 from typing import Any
 
+from peer.base.remedies import TWO_MACHINES
 from peer.base.system import exists
 from peer.errors import ProtocolError, StartupError
 from peer.machine.admission import admitted, named_apart
@@ -83,6 +84,9 @@ async def enter(
             if _identities(new) != before:
                 os._exit(0)  # closing removes files by their paths, which may lead to a member's disk now
             epoch = search.result()
+            others = {one.zone for one in epoch.members if all(one.id != own.id for own in me.members)}
+            if len(others) == 1 and not held:
+                log.warning("%s; add a third machine", TWO_MACHINES)
         elif epoch is None:
             epoch = _alone(disks, machine.code, may_found)
         await _install(disks, keys, epoch, encrypts=bool(masters))
@@ -194,7 +198,14 @@ async def _search(
         if not held:
             await listener.start(disks[0].config.host, first_port(machine))
         return await admitted(
-            env, founding, peers, arrivals, alone=not held, own_zone="zone" not in machine.given, doubt=doubt
+            env,
+            founding,
+            peers,
+            arrivals,
+            alone=not held,
+            own_zone="zone" not in machine.given,
+            doubt=doubt,
+            insist=machine.given.get("replace", ""),
         )
     finally:
         listener_log.setLevel(level)

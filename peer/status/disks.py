@@ -39,6 +39,12 @@ class Disks:
                 steps = _steps(teller.zone, told, size, lost=member in given_up)
                 # A member that answers runs elsewhere, whatever is wrong with the place where it was.
                 moved = member in answering and told["state"] != "member"
+                now_on = self._members[member].zone if member in self._members else teller.zone
+                if now_on != teller.zone and (moved or "machine" in infos.get(member, {})):
+                    moved = True
+                    if told["state"] in DISK_CODES:
+                        told = told | {"problem": f"its disk is now in {now_on}"}
+                        steps = [step("drop", machine=teller.zone, path=told["path"])]
                 if member in self._members and not moved:
                     self.served.update([member] * current)
                     self.steps.setdefault(member, steps)
@@ -69,7 +75,9 @@ class Disks:
         warnings = []
         for (machine, path), disk in self.others.items():
             if steps := self.steps[machine, path]:
-                drop = [] if needed else [step("drop", machine=machine, path=path)]
+                drop = (
+                    [] if needed or steps[0]["do"] == "drop" else [step("drop", machine=machine, path=path)]
+                )
                 warnings.append(
                     _fault(machine, disk) | advice(*either(steps, "you have no other disk", drop))
                 )

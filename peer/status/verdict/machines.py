@@ -11,7 +11,8 @@ from shlex import quote
 from typing import Final
 
 from peer.base.addresses import is_loopback
-from peer.base.words import counted, with_verb
+from peer.base.remedies import TWO_MACHINES
+from peer.base.words import counted, names, with_verb
 from peer.reports.advice import Advice, Step, advice, step
 from peer.reports.records import Machine, Node, Reason
 from peer.status.capacity.forecast import is_mirror
@@ -202,7 +203,8 @@ def growth(snapshot: Snapshot, disks: int) -> Advice:
 
 
 def add_machine(snapshot: Snapshot) -> Step:
-    return step("add_machine", command=_joining(snapshot, "serve DIR..."))
+    add = step("add_machine", command=_joining(snapshot, "serve DIR..."))
+    return add | {"purpose": TWO_MACHINES} if len(snapshot.machines) == 1 else add
 
 
 def typed(snapshot: Snapshot, machine: str) -> str:
@@ -259,12 +261,15 @@ def exposed(snapshot: Snapshot, spread: Spread, tolerates: int) -> list[Reason]:
     """The warning that no disk or no machine may fail, if there is one. `tolerates`: how many peers may. That the only
     machine may not fail is no warning."""
     epoch = snapshot.epoch
+    if epoch.table.width == len(spread.machines) == 2 and epoch.kind == "final" and not tolerates:
+        few = _few_copies(snapshot, len(spread.owners)) | {"message": _needed(spread)}
+        return [few | advice(add_machine(snapshot)) if len(spread.owners) == 2 else few]
     if epoch.table.width < 3 and epoch.kind == "final":
         return [] if tolerates else [_few_copies(snapshot, len(spread.owners))]
     if len(spread.machines) < 2:
         return []
     if (sharing := _sharing(spread, epoch.table.width)) and not spread.margin().machines:
-        message = f"{sharing}; if that machine fails, some data cannot be reached"
+        message = f"{_needed(spread)}, because {sharing}"
         todo = add_machine(snapshot)
         drained = {one.zone for one in epoch.members if one.state == DRAINING}
         if idle := sorted(drained - spread.machines):
@@ -323,14 +328,20 @@ def _few_copies(snapshot: Snapshot, disks: int) -> Reason:
     return {"code": "no_failures_tolerated", "message": message, "remedy": remedy}
 
 
+def _needed(spread: Spread) -> str:
+    needed = sorted(spread.margin().needed)
+    if len(needed) == len(spread.machines) == 2:
+        return f"both machines are needed: if {' or '.join(needed)} stops, storage goes offline"
+    return f"if {'one of ' * (len(needed) > 1)}{names(needed)} stops, storage goes offline"
+
+
 def _sharing(spread: Spread, copies: int) -> str:
     """Where copies share a machine, in words; "" if none do."""
     most = max(spread.most.values())
     if most < 2:
         return ""
-    where = " or ".join(sorted(machine for machine, held in spread.most.items() if held == most)[:3])
-    few = "with only two machines, " if len(spread.machines) == 2 else ""
-    return f"{few}{most} of the {copies} copies lie on one machine ({where})"
+    few = "with only two machines " if len(spread.machines) == 2 else ""
+    return f"{few}{most} of the {copies} copies lie on one machine"
 
 
 def afterwards(wanted: Epoch, dead: Collection[str], served: Collection[str] = ()) -> str:

@@ -200,6 +200,20 @@ def test_an_old_seed_is_asked_for_one_disk_and_a_refusal_ends_the_wait() -> None
     assert [one[1:] for one in net.joins] == [["p2", False], ["", False]]
 
 
+def test_a_disk_that_has_moved_to_another_machine_is_not_replaced() -> None:
+    net, disks = Network(), [Arrival(member(7), "p2")]
+    net.others["s", PORT] = [(OK, RING.encode()), *[(FAILED, "StillAlive", "alive")] * 2, (OK, RING.encode())]
+    admit = partial(admitted, net.env, net.add("a", "s"), net, disks, alone=False, own_zone=True)
+
+    async def main() -> None:
+        with pytest.raises(StartupError, match="alive"):
+            await admit(insist="p2")
+        await admit()
+
+    net.loop.run(main())
+    assert [one[1] for one in net.joins] == [member(2).id, member(2).id, ""]
+
+
 def test_a_living_namesake_is_not_replaced() -> None:
     net = Network()
     net.others["s", PORT] = [(OK, RING.encode()), (FAILED, "StillAlive", "p2 is alive"), (OK, RING.encode())]

@@ -18,6 +18,7 @@ from peer.machine.disks import Plan
 from peer.machine.peer_options import new_name, numbers_in
 from peer.machine.roster import NOTE_FILE
 from peer.machine.whereabouts import Whereabouts
+from peer.runtime.cluster_file import Known
 from peer.runtime.settings import PeerConfig
 from tests.support.effort import few
 from tests.support.storage.disk_model import TB, Box, Medium, at, made_by_peer, peers, started, states
@@ -347,6 +348,32 @@ def test_a_disk_of_another_machine_of_the_cluster_is_served_with_a_warning() -> 
     plan = box.plan()
     assert peers(plan) == [*AS_FOUNDED[:2], ("nas-2-disk1", 7404)]
     assert "`atoll node set nas-2-disk1 --zone nas-1`" in plan.warnings[0]
+
+
+def test_a_machine_keeps_its_name_if_only_a_disk_of_another_is_left() -> None:
+    box = started(2)
+    box.paths.append(at(3))
+    box.mounted[at(3)] = started(1, name="nas-2").mounted[at(1)]
+    box.start()
+    del box.mounted[at(1)], box.mounted[at(2)]
+    assert box.plan().peer.zone == "nas-1"
+
+
+@pytest.mark.parametrize("name", ["nas-1", "nas-2"])
+def test_a_reinstalled_machine_tells_its_own_disk_from_a_moved_one(name: str) -> None:
+    box = Box(2, name=name)
+    box.mounted = {at(number): started(1, name=f"nas-{number}").mounted[at(1)] for number in (1, 2)}
+    assert box.plan().peer.zone == name
+
+
+def test_a_machine_is_renamed_by_the_ring_and_not_by_an_option() -> None:
+    box = started(2)
+    plan = box.plan(zone="new")
+    assert plan.peer.zone == "nas-1" and "--zone new`" in plan.warnings[0]
+    del box.mounted[at(2)]
+    box.mounted[at(1)].set(known=Known("ours", (), "set"))
+    box.start()
+    assert box.plan().peer.zone == "set"
 
 
 # --- laws

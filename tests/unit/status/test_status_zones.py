@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from peer.status.placement.rezoning import rezone
+from peer.status.verdict.machines import add_machine
 from ring.changes import joint_of, revised
 from ring.epoch import Epoch
 from tests.support.status.machines import Machines
@@ -156,3 +157,22 @@ def test_two_supervisors_with_one_host_name_and_one_address_are_one_machine() ->
 
 def test_status_has_the_command_for_a_change_that_was_aborted() -> None:
     assert moved().warning()["steps"][0]["command"] == "atoll node set m3-2 --zone m1"
+
+
+@pytest.mark.parametrize("dead", [set(), {"m3-2"}])
+def test_the_path_that_a_disk_has_left_is_to_be_dropped(dead: set[str]) -> None:
+    world = moved()
+    world.told()
+    world.dead = dead
+    warning = world.warning("disk_not_mounted")
+    assert warning["message"] == "/mnt/disk2 on m3: its disk is now in m1"
+    assert warning["steps"] == [{"do": "drop", "machine": "m3", "path": "/mnt/disk2"}]
+
+
+def test_before_and_after_a_second_machine_status_says_that_both_are_needed() -> None:
+    assert "keep both running" in add_machine(Served(2).view.snapshot())["purpose"]
+    for disks in (1, 2):
+        (warning,) = Served(disks, disks).told()["warnings"]
+        assert warning["message"].startswith("both machines are needed: if m1 or m2 stops")
+        assert warning["steps"][0]["do"] == "add_machine" and "keep both" not in warning["remedy"]
+    assert Served(2, 1).warning()["message"].startswith("if m1 stops, storage goes offline")
