@@ -359,7 +359,7 @@ class Backups:
         """The first living member that can lead: an owner of the rows if possible; for a folder, one of its machine."""
         replica = self._replica
         owners = replica.owners_of_row(self.table.prefix).everyone
-        able = [one.id for one in replica.epoch.everybody if backup.machine in ("", one.zone)]
+        able = replica.members_on(backup.machine)
         ranked = (*(member for member in owners if member in able), *able)
         living = (one for one in ranked if replica.may_be_alive(one) and one not in self._older)
         return next((one for one in living if not self._is_stuck(one)), None)

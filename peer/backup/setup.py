@@ -404,7 +404,7 @@ class Setup:
         me = self._replica.epoch.member(self._replica.me)
         if me is None:
             raise Unavailable("this peer has left the ring; ask another one")
-        return me.zone
+        return self._replica.strays.get(me.id, me.zone)
 
     def _machines(self) -> Sequence[str]:
         return sorted({member.zone for member in self._replica.epoch.members})
@@ -412,7 +412,7 @@ class Setup:
     async def _hand_over(self, draft: Backup, wish: BackupToSet) -> None:
         """Have a peer of the folder's machine apply the wish."""
         replica = self._replica
-        there = [member.id for member in replica.epoch.members if member.zone == draft.machine]
+        there = list(filter(replica.epoch.member, replica.members_on(draft.machine)))
         if not there:
             raise invalid_argument(
                 f"there is no machine {draft.machine[:80]!r}, only {listed(self._machines()[:20])}"

@@ -104,6 +104,8 @@ class Replica:
         self._everybody: frozenset[str] = frozenset()
         self._waiting = 0
         self._listed = 0  # fetches for listings
+        self.strays: dict[str, str] = {}
+        """The real machines of members that run outside of their zones (ZONE-1), as status saw them last."""
         self.asked = 0
         """The number of messages about rows so far. Clients' requests cause them, so their rate shows how busy this
         peer is."""
@@ -353,6 +355,11 @@ class Replica:
             return await self.proposals.propose(transform)
         except ChangeRefused as error:
             raise RingRefused(str(error), code=error.code) from error
+
+    def members_on(self, machine: str) -> list[str]:
+        """The members of this zone that have not moved to another machine; all members for ""."""
+        everybody = self.epoch.everybody
+        return [m.id for m in everybody if not machine or (m.zone == machine and m.id not in self.strays)]
 
     async def copy_bytes(self) -> int:
         """The size of one copy of everything, as far as living owners tell."""

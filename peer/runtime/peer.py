@@ -275,7 +275,11 @@ class Peer:
         parts, zone = self._parts, self._config.zone
         while (board := parts.sources.board) and (zones := self._zones()).get(self.me) == zone:
             mates = {one for one in zones if zones[one] == zone and parts.cluster.lives(one)}
-            if board.notice().machine[0] != zone or not mates.issubset(board.members()):
+            if (
+                self._replica.strays
+                or board.notice().machine[0] != zone
+                or not mates.issubset(board.members())
+            ):
                 with suppress(AtollError):
                     await rezoning.rezone(self._replica, await parts.cluster.polled())
             await parts.env.sleep(rezoning.EVERY_S)

@@ -97,7 +97,8 @@ class ClusterView:
         told = {member.id: infos.of(member.id) for member in epoch.everybody}
         current = infos.answered | {self._replica.me}
         hosts = {one: views[one].host for one in current & views.keys()}
-        if strays := find_strays(epoch, told, hosts):
+        strays = self._replica.strays = find_strays(epoch, told, hosts)
+        if strays:
             if not (self._located and self._located.ring is epoch and self._located.strays == strays):
                 self._located = Located.of(epoch, strays)  # kept, since caches go by an epoch's identity
             epoch = self._located

@@ -155,7 +155,7 @@ class Leader:
     def _peers_for(self, partition: int | None) -> Sequence[str]:
         able = [member for member in self._rounds.able if self._replica.may_be_alive(member)]
         if machine := self._target.backup.machine:
-            here = {one.id for one in self._replica.epoch.everybody if one.zone == machine}
+            here = self._replica.members_on(machine)
             able = [member for member in able if member in here]
         able = able or [self._replica.me]
         if partition is None:

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from peer.replication.replica import Replica
 from peer.status.placement.rezoning import rezone
 from peer.status.verdict.machines import add_machine
 from ring.changes import joint_of, revised
@@ -176,3 +177,10 @@ def test_before_and_after_a_second_machine_status_says_that_both_are_needed() ->
         assert warning["message"].startswith("both machines are needed: if m1 or m2 stops")
         assert warning["steps"][0]["do"] == "add_machine" and "keep both" not in warning["remedy"]
     assert Served(2, 1).warning()["message"].startswith("if m1 stops, storage goes offline")
+
+
+def test_a_moved_disk_does_not_write_the_backup_folder_of_its_former_machine() -> None:
+    world: Any = moved()
+    world.told()
+    assert Replica.members_on(world, "m3") == [world.member("m3-1").id]
+    assert len(Replica.members_on(world, "")) == 6
