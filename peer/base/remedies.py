@@ -12,6 +12,8 @@ from peer.base.words import names
 
 TWO_MACHINES: Final = "with two machines, keep both running: if one stops, storage can go offline"
 
+EXPIRED: Final = "its TLS certificate has expired"
+RENEWAL: Final = "replace the files of --tls-cert and --tls-key; no restart is needed"
 REMEDIES: Final[Mapping[str, str]] = {
     "no_quorum": "Start the peers that are down. They find each other, even at new addresses.",
     "fragments_unreadable": "Start the peers that are down. Do not remove them: their fragments are needed.",

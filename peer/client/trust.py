@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Final, Literal
 from urllib.parse import urlsplit
 
+from peer.base.remedies import RENEWAL
 from peer.base.textfile import plain_bytes
 from peer.client.protocol.peers import normal_url
 from peer.errors import AtollError, Denied, Invalid, NotFound, Unavailable
@@ -141,7 +142,7 @@ def refusal(problem: BaseException, url: str, tls: ssl.SSLContext | None) -> Ato
                 f"it is for other names ({problem.verify_message}); use one of them, or have this one added"
             )
         elif code == _EXPIRED:
-            said = "it has expired; renew it there, or correct this machine's clock"
+            said = f"it has expired. Renew it there ({RENEWAL}). With --tls auto, or if it is new, check both clocks"
         elif code == _NOT_YET:
             said = "it is not valid yet: check the clocks of that machine and of this one"
         else:

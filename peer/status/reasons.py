@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Sequence
 
+from peer.base.remedies import EXPIRED
 from peer.base.times import iso_time
 from peer.base.words import counted
 from peer.reports.records import Certificate, Reason
@@ -161,7 +162,7 @@ def _certificate(told: Certificate | None) -> str:
     if not told:
         return ""
     day, left_s = told["not_after"][:10], told["expires_in_s"]
-    until = f"its TLS certificate has expired on {day}" if left_s <= 0 else f"the old one expires on {day}"
+    until = f"{EXPIRED} on {day}" if left_s <= 0 else f"the old one expires on {day}"
     if why := told["problem"]:
         return f"its new TLS certificate cannot be used: {why}; {until}"
     if left_s <= 0:

@@ -7,6 +7,7 @@ from statistics import mean
 from typing import Final
 
 from peer.base.words import names
+from peer.reports.advice import advice, step
 from peer.reports.records import Reason
 from peer.status.members import Snapshot
 
@@ -35,6 +36,10 @@ def cut_links(snapshot: Snapshot) -> list[Reason]:
             f" {addresses} must be open for TCP and UDP."
         )
         reasons.append({"code": "link_down", "message": message, "remedy": remedy})
+        if snapshot.by_machine:
+            first = step("connect", machine=target, purpose=f"{addresses} must be open for TCP and UDP")
+            second = step("connect", machine=source, otherwise="that does not help")
+            reasons[-1].update(advice(first) if source == target else advice(first, second))
     return reasons[:MAX_TOLD]
 
 
@@ -61,7 +66,13 @@ def stranded(snapshot: Snapshot, members: Collection[str]) -> list[Reason]:
     if not members:
         return []
     message = f"requests that are sent to {snapshot.named(members)} fail: too few peers are in reach there"
-    return [{"code": "cut_off", "message": message}]
+    reason: Reason = {"code": "cut_off", "message": message}
+    if snapshot.by_machine:
+        zones = sorted({one.zone for one in snapshot.epoch.everybody if one.id in members})
+        steps = [step("connect", machine=zone) for zone in zones]
+        steps[-1]["purpose"] = "meanwhile send clients to machines that reach the others"
+        reason.update(advice(*steps))
+    return [reason]
 
 
 def _grouped(snapshot: Snapshot, links: Iterable[Link]) -> dict[tuple[str, str], list[Link]]:

@@ -10,7 +10,7 @@ import re
 from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING, Final, Literal, cast
 
-from peer.base.remedies import REMEDIES, remedy
+from peer.base.remedies import EXPIRED, REMEDIES, remedy
 from peer.base.words import counted, names, with_verb
 from peer.status import standing
 from peer.status.standing import ACT, FINE, MIND
@@ -142,6 +142,8 @@ def _may_fail(cluster: ClusterFacts) -> Answer:
         cluster["machines"]["tolerates"] if "machines" in cluster else not _said(cluster, "encryption_key")
     ):
         return _answer(found["question"], "Not now", "the master key is missing", ACT)
+    if (accepted := _accepted(cluster)) is not None and len(accepted) < 2:
+        return _answer(found["question"], "Not now", "clients would find no valid certificate", ACT)
     warned = _codes(cluster["warnings"]) & {"no_failures_tolerated", "no_machine_may_fail"}
     if not _unknown(cluster) or cluster["partitions"]["unavailable"] or warned:
         return found
@@ -319,6 +321,17 @@ def _keyless(cluster: ClusterFacts) -> str:
     )
 
 
+def _accepted(cluster: ClusterFacts) -> list[str] | None:
+    """The running machines whose certificate has not expired; None if no certificate has."""
+    running = [node for node in cluster["nodes"] if not _is_down(node)]
+    due = (
+        one for one in (*cluster["reasons"], *cluster.get("warnings", [])) if one["code"] == "tls_certificate"
+    )
+    expired = {one.get("machine", one.get("node", "")) for one in due if EXPIRED in one["message"]}
+    valid = [node["name"] for node in running if expired.isdisjoint((node["name"], node.get("zone")))]
+    return hosts(cluster, valid) if len(valid) < len(running) else None
+
+
 def _restore(cluster: ClusterFacts) -> Reason | None:
     return next(
         (one for one in (*cluster["reasons"], *cluster.get("warnings", [])) if one["code"] in RESTORES), None
@@ -375,6 +388,8 @@ def _title(cluster: ClusterFacts, work: Look, hangs: Sequence[Reason], refused: 
 def _outage(cluster: ClusterFacts, refused: Refused) -> str:
     if cluster["partitions"]["unavailable"]:
         return "Storage is offline" if _offline(cluster) else "Storage is partly offline"
+    if _accepted(cluster) == []:
+        return "Clients cannot connect"
     if _keyless(cluster):
         return "Encrypted files cannot be read"
     if refused == "none":
@@ -469,7 +484,9 @@ def _answer(question: str, answer: str, because: str, look: Look) -> Answer:
 def _work(cluster: ClusterFacts, refused: Refused) -> Answer:
     """The answer to "Can people work?", from the partitions without a majority, the peers that take no writes, and the
     requests that fail."""
-    question = "Can people work?"
+    question, accepted = "Can people work?", _accepted(cluster)
+    if accepted == []:
+        return _answer(question, "No", "clients refuse the expired certificate", ACT)
     if cluster["partitions"]["unavailable"]:
         answer, files = ("No", "no file can") if _offline(cluster) else ("Partly", "some files cannot")
         return _answer(question, answer, f"{files} be reached", ACT)
@@ -489,6 +506,8 @@ def _work(cluster: ClusterFacts, refused: Refused) -> Answer:
         return _answer(question, "Partly", f"requests keep failing because of {at}", ACT)
     if restore := _restore(cluster):
         return _answer(question, "Partly", restore["message"], MIND)
+    if accepted:
+        return _answer(question, "Partly", f"clients accept only the certificate of {names(accepted)}", MIND)
     return _answer(question, "Yes", "files can be read and written", FINE)
 
 
@@ -600,6 +619,7 @@ def _whole(cluster: ClusterFacts, hangs: Sequence[Reason]) -> Answer:
     if redundancy["whole"] and _codes(cluster["reasons"]) <= {
         "requests_failing",
         "encryption_key",
+        "tls_certificate",
         *RESTORES,
     }:
         return _answer(question, "Now", "nothing waits for repair", FINE)

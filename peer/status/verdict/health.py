@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterable
 
 from peer.base.addresses import address_text
-from peer.base.remedies import remedy
+from peer.base.remedies import EXPIRED, RENEWAL, remedy
 from peer.base.words import counted, with_verb
 from peer.replication.quorum import Owners
 from peer.reports import records
@@ -141,10 +141,12 @@ def verdict(snapshot: Snapshot, partitions: Partitions, not_ready: Iterable[str]
     reasons += restores.conditions(snapshot, runs=False)
     keyless = Keyless(snapshot)
     reasons += keyless.conditions() if keyless.degrades else []
+    refused, of_peers = _with_renewals(snapshot, warnings_of(snapshot.reports))
+    reasons += refused
     word: Verdict = "unavailable" if counts["unavailable"] else "degraded" if reasons else "healthy"
     warnings = restores.conditions(snapshot, runs=True)
     warnings += [] if _lacks_peers(snapshot) else snapshot.disks.warnings()
-    warnings += warnings_of(snapshot.reports) + _clocks(snapshot) + links.lossy_links(snapshot)
+    warnings += of_peers + _clocks(snapshot) + links.lossy_links(snapshot)
     if keyless.peers:
         warnings = [one for one in warnings if one["code"] != "encryption_key"]
         warnings += [] if keyless.degrades else keyless.conditions()
@@ -189,6 +191,17 @@ def verdict(snapshot: Snapshot, partitions: Partitions, not_ready: Iterable[str]
         if shared and (survives := told["coding"]["survives_disks"]):
             told["coding"]["survives_disks"] = min(survives, tolerates)
     return told
+
+
+def _with_renewals(snapshot: Snapshot, warnings: list[Reason]) -> tuple[list[Reason], list[Reason]]:
+    """Reasons and warnings. Certificates under `atoll serve` get a step, and are reasons once all have expired."""
+    zones = {one.name: one.zone for one in snapshot.answering if one.id in snapshot.disks.served}
+    due = [one for one in warnings if one["code"] == "tls_certificate" and one["node"] in zones]
+    for warning in due:
+        warning.update(advice(step("renew", machine=zones[warning["node"]], purpose=RENEWAL)))
+    if sum(EXPIRED in one["message"] for one in due) == len(snapshot.answering):
+        return due, [one for one in warnings if one not in due]
+    return [], warnings
 
 
 def _within_reach(

@@ -97,7 +97,7 @@ def test_the_machine_between_the_ends_of_a_cut_link_must_not_stop(
     you.drop(dropped)
     for machine in machines:
         wait_for_judgement(machine, message)
-    you.advice("link_down", "firewalls between m1 and m3")
+    you.advice("link_down", "must be open for TCP and UDP")
     assert "m2: alive; it must not fail now" in you.world.atoll("status", "--plain", machine=1).stdout
     monkeypatch.setenv("ATOLL_ENDPOINT", second.url)
     assert may_stop.is_needed("m2")

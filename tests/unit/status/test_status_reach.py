@@ -113,6 +113,12 @@ def test_a_closed_port_is_named() -> None:
     assert "10.0.0.3:7402 must be open" in told["summary"]["advice"][0]
 
 
+def test_the_ends_of_a_cut_link_and_a_stranded_machine_are_to_be_checked() -> None:
+    reasons = cut({("m1", "m2"), ("m1", "m3")}).told()["reasons"]
+    checked = [(one["code"], [step["machine"] for step in one["steps"]]) for one in reasons]
+    assert checked == [("link_down", ["m2", "m1"]), ("link_down", ["m3", "m1"]), ("cut_off", ["m1"])]
+
+
 def test_one_failed_probe_holds_back_a_stop_but_is_no_fault() -> None:
     world = cut(BOTH_WAYS)
     world.cut_s = 3.0
