@@ -570,12 +570,12 @@ class ClusterFacts(Health):
     """Those that run until they are removed."""
     backups: NotRequired[list[BackupSummary]]
     """Present if there are any."""
+    notes: NotRequired[list[Reason]]
+    """What operators should know, although it is no fault. Viewers and events get only no_backup and no_alert."""
 
 
 class Cluster(ClusterFacts):
     summary: Summary
-    notes: NotRequired[list[Reason]]
-    """What operators should know, although it is no fault. Only they get it, and not in events."""
 
 
 # --- the ring

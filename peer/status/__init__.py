@@ -8,6 +8,7 @@ infos            asks the members what they report about themselves
 disks            the disks of machines under `atoll serve`, and their faults
 standing         how one peer is doing, in a word
 backups          how each backup stands, and the warnings about it
+precautions      notes about a missing backup or alert
 restores         what status says of an unfinished restore
 reasons          a sentence for each fault of a peer
 endpoints        where clients reach the members

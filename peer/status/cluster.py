@@ -15,7 +15,7 @@ from peer.replication.replica import Replica
 from peer.reports import records
 from peer.reports.advice import advice
 from peer.reports.report import Report
-from peer.status import restores, standing
+from peer.status import precautions, restores, standing
 from peer.status.capacity import room, shortage
 from peer.status.infos import Infos
 from peer.status.members import Snapshot, flags_of, in_order
@@ -338,6 +338,8 @@ class ClusterView:
             facts["leaving"] = leaving
         if snapshot.backups:
             facts["backups"] = [one.summary() for one in snapshot.backups]
+        if health["verdict"] == "healthy" and (notes := precautions.missing(snapshot)):
+            facts["notes"] = notes
         limit = ""
         if not (coded or snapshot.mirrored):
             noun = "disk" if snapshot.by_machine else "peer"

@@ -28,7 +28,7 @@ async def overview(call: Call) -> records.Cluster:
     """The cluster as this peer sees it: verdict, epoch and peers."""
     told = await call.context.cluster.overview(named=call.principal.operator)
     if call.principal.operator and (notes := call.context.cluster.notes()):
-        told["notes"] = notes
+        told["notes"] = notes + told.get("notes", [])
     return told
 
 

@@ -14,11 +14,15 @@ from peer.status.verdict.answers import NO_FILE
 class Keyless:
     def __init__(self, snapshot: Snapshot) -> None:
         self._snapshot = snapshot
-        self._reports = {peer: snapshot.info(peer.id).get("encryption") or {} for peer in snapshot.answering}
+        self._reports = {
+            peer.id: snapshot.info(peer.id).get("encryption") or {} for peer in snapshot.answering
+        }
         needed = {keys.get("lacking") for keys in self._reports.values() if keys.get("affects") != "none"}
         needed -= {None, ""}
-        self.peers = [peer for peer, keys in self._reports.items() if needed - set(keys.get("masters", ()))]
-        self._holders = [peer for peer in self._reports if self.peers and peer not in self.peers]
+        self.peers = [
+            peer for peer in snapshot.answering if needed - set(self._reports[peer.id].get("masters", ()))
+        ]
+        self._holders = [peer for peer in snapshot.answering if self.peers and peer not in self.peers]
         self.degrades = snapshot.by_machine or not self._holders
         """An `atoll peer` may lack the key on purpose, and only keep copies for the others."""
 
@@ -45,7 +49,7 @@ class Keyless:
         if backed_up and len(self.peers) == len(snapshot.epoch.members):
             restore = [step("restore", otherwise="every copy of the master key is lost")]
         for peer in self.peers:
-            name, keys = peer.zone if snapshot.by_machine else peer.name, self._reports[peer]
+            name, keys = peer.zone if snapshot.by_machine else peer.name, self._reports[peer.id]
             why = keys.get("problem") or f"it was given {'another key' if keys.get('masters') else 'none'}"
             reason: Reason = {
                 "code": "encryption_key",

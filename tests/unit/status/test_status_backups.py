@@ -11,19 +11,12 @@ from peer.backup.target.store import Cause
 from peer.base.remedies import REMEDIES
 from peer.objects.encryption.masters import missing_master
 from peer.status.backups import CAUSES, Standing, standings
+from tests.support.status.backups import NOW, S, report
+from tests.support.status.machines import Machines
+from tools.cli.cluster import checkup, text
 
-S = 1_000_000
-NOW = 1_800_000_000 * S
 CHECKED = {"ended_us": NOW - 7200 * S, "found": 0, "mended": 0}
 FAILS = {"problem": "cannot write photos/secret.jpg", "cause": "full"}
-
-
-def report(**changed: Any) -> Any:
-    return {
-        "name": "offsite", "created_us": NOW - 3600 * S, "leads": True, "machine": "", "complete_us": NOW - 3 * S,
-        "left_out": [], "problem": "", "cause": "", "failing_since_us": 0, "held": False, "checked": None,
-        "compared_us": 0, "comparing": None,
-    } | changed  # fmt: skip
 
 
 @pytest.mark.parametrize(
@@ -112,3 +105,16 @@ def test_steps_mend_the_disk_of_a_folder_before_they_give_it_up(cause: str, do: 
 def test_no_object_is_blamed_for_a_missing_master_key() -> None:
     standing = Standing(report(**FAILS | {"cause": cause_of(missing_master())}), NOW)
     assert "master key" in standing.summary()["told"] and "delete" not in standing.remedy
+
+
+def test_a_missing_backup_or_alert_is_a_note_and_no_fault() -> None:
+    cluster = Machines(1, 1, 1)
+    status = cluster.told()
+    assert [note["code"] for note in status["notes"]] == ["no_backup", "no_alert"] and not status["warnings"]
+    assert [finding.state for finding in checkup.health(status)] == ["ok"] * 3
+    cluster.more["m1-1"] = {"alerts": {"id": {}}, "backups": [report()], "wall_us": NOW}
+    (note,) = (line for line in text.summary(cluster.told()) if line.startswith("Note:"))
+    assert "m2 and m3 send no alerts" in note
+    cluster.more["m2-1"] = cluster.more["m3-1"] = cluster.more["m1-1"]
+    assert "notes" not in cluster.told()
+    assert "notes" not in Machines(3, served=False).told(), "as under `atoll dev`"

@@ -4,8 +4,8 @@ from typing import Any
 
 import pytest
 
+from tests.support.status.backups import NOW, report
 from tests.support.status.machines import Machines
-from tests.unit.status.test_status_backups import NOW, report
 
 LACKS = {"masters": [], "lacking": "aa", "affects": "all"}
 

@@ -91,6 +91,7 @@ def health(cluster: Cluster) -> Iterator[Finding]:
         code = one["code"]
         found = one.get("remedy") or remedies.get(code) or remedy_of(code) or BY_ITSELF
         yield Finding(CHECKS.get(code, "health"), state if state != OK else WARNING, text.coded(one), found)
+    yield from (Finding("note", OK, note["message"]) for note in cluster.get("notes", ()))
 
 
 def _reach(client: Client) -> Iterator[Finding]:

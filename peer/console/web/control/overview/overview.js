@@ -54,6 +54,10 @@ function room() {
 /** The offer of five replicas, with their costs. @returns {string} */
 const offer = () => (isOld() ? "" : (states.value.cluster?.coding?.offer ?? ""));
 
+/** The note about missing alerts. A missing backup has its own row. @returns {string} */
+const unalerted = () =>
+  states.value.cluster?.notes?.find((/** @type {Told} */ note) => note.code === "no_alert")?.message ?? "";
+
 function verdict() {
   const title = derived(titled);
   const answer = (/** @type {string} */ question, /** @type {number} */ at) => {
@@ -86,6 +90,7 @@ function verdict() {
     h("div", { class: () => (isOld() ? "coded old" : "coded") }, coding()),
     h("p", { class: "soft offer", hidden: () => !offer() }, withCommands(offer)),
     h("div", { class: () => (isOld() ? "coded old" : "coded") }, backups()),
+    h("p", { class: "soft unalerted", hidden: () => !unalerted() }, withCommands(unalerted)),
   );
 }
 

@@ -1,0 +1,28 @@
+"""Notes about a missing backup or alert. They are no faults."""
+
+from peer.base.words import with_verb
+from peer.reports.records import Reason
+from peer.status.members import Snapshot
+
+
+def missing(snapshot: Snapshot) -> list[Reason]:
+    """None for single peers on one machine, as under `atoll dev`."""
+    if not snapshot.by_machine and len(snapshot.machines) == 1:
+        return []
+    notes: list[Reason] = []
+    if not snapshot.backups:
+        message = "There is no backup. Add one on another disk or store: see `atoll backup add --help`."
+        notes.append({"code": "no_backup", "message": message})
+    alerting = {peer.zone for peer in snapshot.answering if snapshot.info(peer.id).get("alerts")}
+    if silent := sorted({peer.zone for peer in snapshot.answering} - alerting):
+        option = (
+            f"the same `--alert` as {min(alerting)}"
+            if alerting
+            else "`--alert` and a mail address or webhook"
+        )
+        message = (
+            f"{with_verb(silent, 'sends', 'send')} no alerts, so a fault may go unnoticed."
+            f" Restart {'them, one at a time,' if silent[1:] else 'it'} with {option}."
+        )
+        notes.append({"code": "no_alert", "message": message})
+    return notes
