@@ -22,6 +22,17 @@ MAX_DISCORD_BYTES: Final = 1900
 _CHECK: Final = re.compile(
     r"(?:hc-ping\.com|.+/ping)/(?:[0-9a-f-]{36}|[\w-]{22}/[\w-]+)(?P<signal>/(?:fail|log|start|\d+))?"
 )
+_REFUSALS: Final = {
+    rb"OK \(not found\)": "it knows no check with this URL; copy the ping URL again",  # healthchecks.io
+    rb"OK \(rate limited\)": "it ignored the message, as it gets too many",
+    rb"Webhook message delivery failed|Microsoft Teams endpoint returned": "Teams did not deliver the message",
+    rb'\s*\{\s*"ok"\s*:\s*false': 'it answered "ok": false',  # the APIs of Slack and Telegram
+}
+
+
+def refusal_in(answer: bytes) -> str:
+    """The problem that a service tells in spite of status 2xx, or "". It quotes nothing, as answers may repeat the URL."""
+    return next((problem for start, problem in _REFUSALS.items() if re.match(start, answer)), "")
 
 
 def cut(text: str, max_bytes: int = MAX_TEXT_BYTES) -> str:

@@ -14,7 +14,7 @@ from peer.accounts.mail.outbox import Carrier
 from peer.accounts.mail.texts import Mail
 from peer.accounts.names import deliverable
 from peer.alerts.faults import Message
-from peer.alerts.formats import cut, request_for
+from peer.alerts.formats import cut, refusal_in, request_for
 from peer.base.textfile import read_text
 from peer.errors import AtollError, Invalid, StartupError
 from peer.outgoing.guard import check_url
@@ -81,7 +81,9 @@ class Receiver:
                 url, document = request_for(self._address, title, text, message)
                 body, id = json.dumps(document).encode(), f"alert_{wall_us}"
                 # The operator of this machine has chosen the address, so it may be on this machine.
-                return await Webhooks().send(url, "", id, wall_us // 1_000_000, body, local=True)
+                return await Webhooks(refusal=refusal_in).send(
+                    url, "", id, wall_us // 1_000_000, body, local=True
+                )
         except TimeoutError:
             return f"it did not answer within {DEADLINE_S:g} s"
         except AtollError as error:

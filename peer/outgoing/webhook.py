@@ -7,11 +7,13 @@ webhook-signature    v1, and the base64 of HMAC-SHA256(secret, "id.timestamp.bod
 
 from __future__ import annotations
 
+import asyncio
 import base64
 import hashlib
 import hmac
 import secrets
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import Final
 
@@ -22,6 +24,8 @@ from peer import __version__
 from peer.outgoing.guard import Resolver, guarded_socket
 
 DEADLINE_S: Final = 10.0
+BODY_S: Final = 2.0
+BODY_BYTES: Final = 512
 SECRET: Final = "whsec_"
 """What a secret begins with; the rest is its bytes in base64."""
 SECRET_BYTES: Final = 32
@@ -44,8 +48,14 @@ def signature(secret: str, id: str, time_s: int, body: bytes) -> str:
 class Webhooks:
     """Sends signed requests to webhooks."""
 
-    def __init__(self, resolver: Callable[[], AbstractResolver] = Resolver) -> None:
-        """`resolver` creates the resolver of host names. It is called on the event loop that uses the resolver."""
+    def __init__(
+        self,
+        resolver: Callable[[], AbstractResolver] = Resolver,
+        refusal: Callable[[bytes], str] | None = None,
+    ) -> None:
+        """`resolver` creates the resolver of host names. It is called on the event loop that uses the resolver.
+        `refusal` returns the problem that the start of a 2xx answer tells, or ""."""
+        self._refusal = refusal
         self.resolver = resolver
 
     async def send(self, url: str, secret: str, id: str, time_s: int, body: bytes, *, local: bool) -> str:
@@ -73,11 +83,23 @@ class Webhooks:
                 ) as session,
                 session.post(url, data=body, headers=headers, allow_redirects=False) as answer,
             ):
-                return "" if 200 <= answer.status < 300 else f"it answered {answer.status}"
+                if not 200 <= answer.status < 300:
+                    return f"it answered {answer.status}"
+                return self._refusal(await _start_of(answer)) if self._refusal else ""
         except TimeoutError:
             return f"it did not answer within {DEADLINE_S:g} s"
         except (OSError, aiohttp.ClientError, ValueError) as error:
             return problem_of(error)
+
+
+async def _start_of(answer: aiohttp.ClientResponse) -> bytes:
+    """A body that stalls or breaks off does not undo its status."""
+    start = b""
+    with suppress(OSError, aiohttp.ClientError):
+        async with asyncio.timeout(BODY_S):
+            while part := await answer.content.read(BODY_BYTES - len(start)):
+                start += part
+    return start
 
 
 def problem_of(error: Exception) -> str:

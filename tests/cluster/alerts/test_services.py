@@ -172,3 +172,31 @@ def test_the_heartbeat_of_the_manual_stops_with_the_machine(tmp_path: Path) -> N
         machine.kill()
         assert asyncio.run(pings(machine.url)) == 0
     assert asyncio.run(pings("")) == 0, "a cluster that answers 503"
+
+
+@pytest.mark.parametrize(
+    ("body", "problem"),
+    [
+        (b"OK", ""),
+        (b'{"ok":true,"text":"OK (not found)"}' + bytes(2000), ""),
+        (b"OK (not found)", "no check"),
+        (b"OK (rate limited)", "too many"),
+        (b"Webhook message delivery failed with error: secret", "Teams"),
+        (b'{"ok": false, "error": "secret"}', "false"),
+    ],
+    ids=range(6),
+)
+def test_a_refusal_with_status_200_is_no_success(body: bytes, problem: str) -> None:
+    async def handle(request: web.BaseRequest) -> web.StreamResponse:
+        await (answer := web.StreamResponse()).prepare(request)
+        for part in (body[:2], body[2:]):
+            await answer.write(part)
+            await asyncio.sleep(0.01)
+        return answer
+
+    async def send() -> str:
+        async with RawTestServer(handle) as service:
+            return await Receiver(f"http://127.0.0.1:{service.port}/", None, "nas").send(Message("a", []), 1)
+
+    said = asyncio.run(send())
+    assert problem in said and bool(said) == bool(problem) and "secret" not in said
