@@ -98,6 +98,8 @@ class Board:
         """By slot: the id of the member that reads the slot's inbox, or 0."""
         self.stamps = numbers[_COLUMNS * SLOTS :]
         """Counts that rise when a peer changes a record that its siblings may have cached (`accounts.fresh`)."""
+        self.previews = memoryview(mmap.mmap(-1, SLOTS))
+        """By slot: how many previews are being made."""
         self.others_alert = mmap.mmap(-1, 1)
         """One byte: whether peers of other machines name all receivers of this machine's alerts."""
         self.id = secrets.token_hex(8)
@@ -130,6 +132,7 @@ class Board:
             self._columns[_MEMBER],
             self.standing,
             self.listeners,
+            self.previews,
         ):
             column[slot] = 0
 

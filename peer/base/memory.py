@@ -13,6 +13,8 @@ BASE_BYTES, DISK_BYTES = 150 * MB, 200 * MB
 """The least memory for a machine under load: once, and for each disk."""
 MIN_SCALE = 3 / 8
 """The part of their full sizes that buffers and caches have with the least memory."""
+SUPERVISOR_BYTES, IDLE_BYTES, LOAD_BYTES = 50 * MB, 130 * MB, 215 * MB
+"""What previews must leave. A peer takes IDLE_BYTES with its idle children, and LOAD_BYTES more with pools of full size."""
 MACHINE_CHUNKS, MIN_CHUNKS = 16, 4
 LIMIT_FILES = {"cgroup": ("memory.limit_in_bytes",), "cgroup2": ("memory.max", "memory.high")}
 
@@ -33,6 +35,13 @@ class Budget(NamedTuple):
         """How many full chunks a peer stores at once for clients. More would only lengthen the disks' queues."""
         return max(MIN_CHUNKS, self.scaled(MACHINE_CHUNKS) // self.peers)
 
+    @property
+    def spare_bytes(self) -> int:
+        """What the peers leave under load."""
+        return max(
+            0, self.memory_bytes - SUPERVISOR_BYTES - self.peers * (IDLE_BYTES + self.scaled(LOAD_BYTES))
+        )
+
     def warnings(self) -> Iterator[str]:
         if self.memory_bytes < (least := BASE_BYTES + self.peers * DISK_BYTES):
             yield (
@@ -48,6 +57,8 @@ PLENTY = Budget(1 << 60)
 def memory_bytes(process: Path = Path("/proc/self")) -> int:
     """The machine's memory, or the lowest limit of this process's cgroup and its parents if that is less."""
     limits = [os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")]
+    with suppress(OSError, ValueError, IndexError):  # LXC shows its limit only here
+        limits.append(int((process.parent / "meminfo").read_text().split("MemTotal:")[1].split()[0]) << 10)
     with suppress(OSError, ValueError):
         for file in _limit_files(process):
             with suppress(OSError, ValueError):  # absent, or "max"

@@ -469,7 +469,7 @@ class Assembly:
             metrics_public=config.metrics_public,
             has_public_url=bool(config.public_url),
             lab=Lab(dev_socket()),
-            previews=Previews(self._budget),
+            previews=Previews(self._budget, self._shared),
         )
         self.api = ApiServer(context)
         s3 = S3Context(

@@ -19,7 +19,7 @@ from types import ModuleType
 from typing import NoReturn
 
 from peer.base.system import die_with_parent, file_in_memory
-from peer.console.previews.confinement import confine
+from peer.console.previews.confinement import MEMORY_BYTES, confine
 from peer.console.previews.kinds import (
     ANSWER,
     IS_HEIF,
@@ -40,8 +40,8 @@ from peer.console.previews.kinds import (
 Make = Callable[[bytes, Size], bytes]
 
 
-def main() -> None:
-    """Answer until the input ends, as it does when the peer dies."""
+def main(spare_bytes: int = MEMORY_BYTES) -> None:
+    """Answer until the input ends, as it does when the peer dies. A worker may grow by `spare_bytes`."""
     os.closerange(3, 1 << 16)
     warnings.simplefilter("ignore")
     with contextlib.suppress(OSError), open("/proc/self/oom_score_adj", "w") as score:
@@ -56,7 +56,9 @@ def main() -> None:
                 if not (worker := os.fork()):
                     die_with_parent(parent)
                     unpacked = KINDS[kind].most_bytes if gzipped else 0
-                    _work(partial(_read, peer, length), make, SIZES[size], unpacked, made.fileno())
+                    _work(
+                        partial(_read, peer, length), make, SIZES[size], unpacked, made.fileno(), spare_bytes
+                    )
                 code = os.waitstatus_to_exitcode(os.waitpid(worker, 0)[1])
                 outcome = code if code in (MADE, UNREADABLE, TOO_LARGE, UNSUPPORTED, IS_HEIF) else STOPPED
                 _answer(outcome, made.fileno())
@@ -80,13 +82,18 @@ def _read(peer: socket.socket, length: int) -> bytes:
     return data
 
 
-def _work(read: Callable[[], bytes], make: Make, size: Size, unpacked_bytes: int, made: int) -> NoReturn:
+def _work(
+    read: Callable[[], bytes], make: Make, size: Size, unpacked_bytes: int, made: int, spare_bytes: int
+) -> NoReturn:
     """Exit with the outcome. `unpacked_bytes`: the limit of a gzipped object; 0 for others."""
     outcome = STOPPED
     try:
+        memory_bytes = spare_bytes
+        with contextlib.suppress(OSError), open("/proc/self/statm", "rb") as pages:
+            memory_bytes += int(pages.read().split()[0]) * os.sysconf("SC_PAGE_SIZE")
         data = read()
         os.closerange(0, 3)
-        confine()
+        confine(memory_bytes)
         outcome = UNREADABLE
         try:
             preview = make(_unpacked(data, unpacked_bytes) if unpacked_bytes else data, size)

@@ -35,10 +35,10 @@ _LOAD, _IF_EQUAL, _RETURN = 0x20, 0x15, 0x06
 _ALLOW, _EPERM = 0x7FFF0000, 0x00050001
 
 
-def confine() -> None:
+def confine(memory_bytes: int = MEMORY_BYTES) -> None:
     """Limit this process for good. On other processors, or without seccomp, only the resource limits hold."""
     limits = {
-        resource.RLIMIT_AS: MEMORY_BYTES,
+        resource.RLIMIT_AS: min(memory_bytes, MEMORY_BYTES),
         resource.RLIMIT_CPU: CPU_S,
         resource.RLIMIT_FSIZE: PREVIEW_BYTES,
         resource.RLIMIT_CORE: 0,

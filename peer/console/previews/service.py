@@ -9,6 +9,7 @@ import asyncio
 import contextlib
 import logging
 import os
+import random
 import socket
 import sys
 from collections import OrderedDict
@@ -18,7 +19,9 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from peer.base.buffers import Lease
-from peer.base.memory import PLENTY, Budget
+from peer.base.machine import Shared
+from peer.base.memory import MB, PLENTY, Budget
+from peer.console.previews.confinement import MEMORY_BYTES
 from peer.console.previews.excerpts import ReadRange, choose_parts, read_parts
 from peer.console.previews.kinds import (
     ANSWER,
@@ -47,6 +50,8 @@ CHILDREN: Final = 2
 WAITING: Final = 256
 WAITING_OF_TENANT: Final = 64
 WAIT_S: Final = 20.0
+RETRY_S: Final = 0.03
+MIN_SPARE_BYTES: Final = 16 * MB
 WORK_S: Final = 30.0
 """To fetch an object and decode it. A worker also has a limit of CPU time."""
 CHILD_IDLE_S: Final = 60.0
@@ -60,7 +65,9 @@ WHY: Final = {
     UNSUPPORTED: "Atoll cannot decode its format",
     STOPPED: "decoding it failed, or took too much time or memory",
 }
-_START: Final = "import sys; sys.path[:] = sys.argv[1:]; from peer.console.previews.child import main; main()"
+_START: Final = (
+    "import sys; sys.path[:] = sys.argv[1:]; from peer.console.previews.child import main; main({})"
+)
 
 
 class Source(NamedTuple):
@@ -117,7 +124,7 @@ class _Child(NamedTuple):
     writer: asyncio.StreamWriter
 
     @staticmethod
-    async def start() -> _Child:
+    async def start(spare_bytes: int) -> _Child:
         """Start a new interpreter, which has nothing of the peer's memory and environment."""
         paths = [str(Path(__file__).parents[3]), *(path for path in sys.path if os.path.isabs(path))]
         ours, its = socket.socketpair()
@@ -125,7 +132,7 @@ class _Child(NamedTuple):
             reader, writer = await asyncio.open_unix_connection(sock=ours)
             try:
                 process = await asyncio.create_subprocess_exec(
-                    sys.executable, "-ISB" if sys.dont_write_bytecode else "-IS", "-c", _START, *paths,
+                    sys.executable, "-ISB" if sys.dont_write_bytecode else "-IS", "-c", _START.format(spare_bytes), *paths,
                     stdin=its.fileno(), stdout=its.fileno(), cwd="/", start_new_session=True,
                     env={name: os.environ[name] for name in ("LD_LIBRARY_PATH",) if name in os.environ},
                 )  # fmt: skip
@@ -153,7 +160,9 @@ class _Child(NamedTuple):
 class Previews:
     """Makes and caches previews. It judges no rights."""
 
-    def __init__(self, budget: Budget = PLENTY) -> None:
+    def __init__(self, budget: Budget = PLENTY, shared: Shared | None = None) -> None:
+        self._running = shared.board.previews if shared else memoryview(bytearray(1))
+        self._slot = shared.slot if shared else 0
         self._budget = budget
         self._cache: OrderedDict[Hashable, tuple[int, bytes]] = OrderedDict()
         self._cached_bytes = 0
@@ -186,7 +195,12 @@ class Previews:
         facts, _, content = made.partition(b"\n")
         content_type = next((told for start, told in kind.made.items() if content.startswith(start)), None)
         if outcome != MADE or content_type is None:
-            raise no_preview(WHY.get(outcome, WHY[UNREADABLE]))
+            why, spare = WHY.get(outcome, WHY[UNREADABLE]), self._budget.spare_bytes
+            if (
+                spare < MEMORY_BYTES and outcome != UNSUPPORTED
+            ):  # some decoders report a lack of memory as damage
+                why += f" (this machine has only {spare // MB} MB of memory for previews)"
+            raise no_preview(why)
         return Preview(content, content_type, facts.decode() if FACTS.fullmatch(facts) else "")
 
     async def close(self) -> None:
@@ -221,7 +235,7 @@ class Previews:
             raise _busy()
         line.count += 1
         try:
-            async with asyncio.timeout(WAIT_S) as waiting, line.front, guests, self._turns:
+            async with asyncio.timeout(WAIT_S) as waiting, line.front, guests, self._turns, self._memory():
                 waiting.reschedule(None)
                 yield
         except TimeoutError:
@@ -231,6 +245,19 @@ class Previews:
             if not line.count:
                 del self._lines[tenant]
 
+    @contextlib.asynccontextmanager
+    async def _memory(self) -> AsyncIterator[None]:
+        """Wait until the machine has memory for another worker. Peers that claim the last place at once both withdraw."""
+        while True:
+            self._running[self._slot] += 1
+            try:
+                if sum(self._running) <= max(1, self._budget.spare_bytes // MEMORY_BYTES):
+                    yield
+                    return
+            finally:
+                self._running[self._slot] -= 1
+            await asyncio.sleep(random.uniform(0, RETRY_S))
+
     async def _make(self, source: Source, kind: Kind, size: Size) -> tuple[int, bytes]:
         if not source.is_wanted():
             raise ConnectionResetError("the client has left")
@@ -239,6 +266,10 @@ class Previews:
             async with asyncio.timeout(WORK_S):
                 if kind is VIDEO:
                     source = await _excerpt_of(source)
+                if (
+                    2 * source.length + MIN_SPARE_BYTES > self._budget.spare_bytes
+                ):  # it is read before the limit holds
+                    raise TooLarge
                 child = await self._child(idle)
                 made = await child.ask(source, kind, size)
             if made[0] != STOPPED:
@@ -260,7 +291,7 @@ class Previews:
             if (child := idle.pop()).process.returncode is None:
                 return child
             self._end(child)
-        return await _Child.start()
+        return await _Child.start(self._budget.spare_bytes)
 
     def _end(self, child: _Child) -> None:
         """Its worker dies with it."""

@@ -4,18 +4,23 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import io
 import os
 import signal
 import subprocess
 import sys
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 import uvloop
+from PIL import Image
 
 from peer.base.buffers import Lease
+from peer.base.machine import Board
+from peer.base.memory import MB, Budget
 from peer.console.previews import service
 from peer.console.previews.kinds import KINDS
 from peer.console.previews.service import Preview, Previews, Source
@@ -181,3 +186,28 @@ def test_a_worker_can_only_compute_and_not_for_long(tmp_path: Path) -> None:
     (own := tmp_path / "file").touch()
     ran = subprocess.run([sys.executable, "-c", CONFINED, own], capture_output=True, text=True, timeout=120)
     assert (ran.stdout, ran.returncode) == ("read delete socket signal memory ", -signal.SIGKILL), ran.stderr
+
+
+def test_previews_of_a_machine_stay_within_its_memory(monkeypatch: pytest.MonkeyPatch) -> None:
+    board, large = Board(), io.BytesIO()
+    Image.new("1", (6000, 6000)).save(large, "PNG")
+
+    async def scenario() -> None:
+        async with asking() as first, asking() as second:
+            for slot, asker in enumerate((first, second)):
+                shared: Any = SimpleNamespace(board=board, slot=slot)
+                asker.previews = Previews(Budget(550 * MB, 2), shared)
+            first.flows.clear()
+            running = first.get("a")
+            await until(lambda: first.read)
+            with monkeypatch.context() as patch, pytest.raises(Unavailable):
+                patch.setattr(service, "WAIT_S", 0.05)
+                await second.get("b")
+            first.flows.set()
+            await asyncio.gather(running, second.get("b"))
+            monkeypatch.setitem(globals(), "PHOTO", large.getvalue())
+            with pytest.raises(Invalid, match=r"too large .* MB of memory"):
+                await first.get("large")
+            assert not any(board.previews)
+
+    uvloop.run(scenario())

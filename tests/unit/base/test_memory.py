@@ -55,3 +55,13 @@ def test_the_warning_begins_below_the_least_memory() -> None:
 )
 def test_manual_and_deployments_state_the_least_memory(file: str) -> None:
     assert f"{BASE_BYTES // MB} MB, and {DISK_BYTES // MB} MB for each disk" in (ROOT / file).read_text()
+
+
+def test_the_memory_that_lxcfs_shows_counts(tmp_path: Path) -> None:
+    (tmp_path / "meminfo").write_text("MemTotal:  65536 kB\nMemFree: 1 kB\n")
+    assert memory_bytes(tmp_path / "self") == 64 << 20
+
+
+@pytest.mark.parametrize("disks", [1, 2, 4, 6])
+def test_the_least_memory_leaves_some_for_previews(disks: int) -> None:
+    assert 30 * MB < Budget(BASE_BYTES + disks * DISK_BYTES, disks).spare_bytes < BASE_BYTES
