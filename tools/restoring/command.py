@@ -66,7 +66,7 @@ class Command(Survey):
         )
         reach = ["--to", str(source.address), *(() if source.address.folder else files)]
         reach += ["--local"] if is_local(source.address.endpoint) else []
-        self._take_over = shlex.join(["atoll", "backup", "add", "NAME", *reach, *how, "--confirm"])
+        self._take_over = shlex.join(["atoll", "backup", "add", "main", *reach, *how, "--confirm"])
 
     def run(self, client: Client, jobs: int, dry_run: bool, delete: bool = False) -> int:
         """Restore, or only list; return the exit code. `delete`: after a success, delete the later objects."""

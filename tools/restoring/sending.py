@@ -49,6 +49,12 @@ OVERTAKEN = EntryResult(
     "left", "it was written here during the restore, and stays; run this again to replace it"
 )
 CHANGED = "DestinationChanged"
+_KINDS = {
+    "key": "access key",
+    "given": "index of access keys",
+    "proof": "second factor",
+    "subject": "sign-in",
+}
 ALL_ACCOUNTS_LEVEL = SHARES_LEVEL
 """From this format level on, a ring takes every kind of account."""
 BEFORE_BUCKETS, AFTER_BUCKETS = (b"1", b"2", b"3"), (b"4",)
@@ -77,6 +83,11 @@ class Version:
 
     @property
     def name(self) -> str:
+        if self.entry["area"] == ACCOUNTS:
+            kind, _, id = self.entry["key"].partition("/")[2].partition("-")
+            rows = self.described.state.get("rows", {}).values()
+            names = [str(name) for row in rows if (name := row.get("name") or row.get("label"))]
+            return f"the {_KINDS.get(kind, kind)} {listed(names) or id}".rstrip()
         return f"{self.entry['area']}/{self.entry['key']}"
 
     @property

@@ -423,7 +423,7 @@ def test_a_restore_with_a_failure_is_not_finished(made: Made, atoll: Atoll, tmp_
         (tmp_path / "aside").rename(content)
         ran = atoll(*made.target.restore)
         assert ran.code == 0 and "restored 1 version" in ran.err, ran.err
-        advice = shlex.split(ran.err.splitlines()[-1].replace(" NAME ", " offsite "))
+        advice = shlex.split(ran.err.splitlines()[-1].replace(" main ", " offsite "))
         assert advice == ["atoll", *made.target.add, "--confirm"]
         assert atoll(*made.target.add, "--confirm").code == 0
 

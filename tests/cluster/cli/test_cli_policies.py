@@ -242,7 +242,7 @@ def test_policies_and_groups_are_set_shown_completed_and_deleted(
     for line in ("policy delete home", "group delete staff"):
         assert desk(f"{line} --tenant team --yes").code == exits.REFUSED
     assert "may do nothing" in desk("user set ann --policy '' --group '' --confined").out
-    assert "not narrowed" in desk("user set ann --unconfined").out
+    assert re.search(r"policies:? +none$", desk("user set ann --unconfined").out, re.M)
     desk.script("group delete staff --tenant team --yes\npolicy delete home copy --tenant team --yes")
     assert desk("policy show home --tenant team").code == exits.NOT_FOUND
 

@@ -275,7 +275,7 @@ def _policies(info: UserInfo) -> str:
     named = ", ".join([*info.policies, *(f"group {name}" for name in info.groups)])
     if info.confined:
         return f"{named} (confined)" if named else "none, and confined: may do nothing"
-    return named or "none: not narrowed"
+    return named or "none"
 
 
 def _ways(info: UserInfo) -> list[str]:
