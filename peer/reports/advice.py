@@ -85,7 +85,8 @@ _SENTENCES: Final[dict[Action, str]] = {
     "add_disks": "add {disks}{least} to `atoll serve` on {machine}",
     "add_machine": "add a machine, and run there: `{command}`",
     "add_backup": "add a backup on another disk, by running on the machine of that disk:"
-    " `atoll backup add NEW --to FOLDER --encrypt-to PUBLIC-KEY`",
+    " `atoll backup add NEW --to FOLDER --encrypt-to PUBLIC-KEY`. When `atoll backup status NEW --wait` has"
+    " succeeded, run `atoll backup remove {backup}`, and keep the old files",
     "give_key": "restart {machine} with your existing master key (--encryption-key-file), not with a new one",
     "renew": "renew the TLS certificate of {machine}",
     "recover": "stop `atoll serve` on {machine}, run `{command}`, and start it again; the latest changes may be lost",

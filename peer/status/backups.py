@@ -170,29 +170,24 @@ class Standing:
         name, machine = self.name, self.report["machine"]
         if self._cause == "master-key":
             return [step("wait", purpose="every machine has the master key; the backup then resumes")]
-        retire = step(
-            "run",
-            purpose="then end the old backup, which keeps its files",
-            command=f"atoll backup remove {name}",
-        )
-        complete = step("wait", purpose="`atoll backup status NEW --wait` succeeds")
-        explain = step(
-            "run", otherwise="it still fails", purpose="see why", command=f"atoll backup status {name}"
-        )
         match machine and self._cause:
             case "full":
                 mend, case = [step("free", backup=name, machine=machine)], "that is not possible"
             case "marker" | "no-bucket":
                 mend, case = [step("mount", backup=name, machine=machine)], "it is lost or was emptied"
             case "forbidden" | "other":
-                mend, case = [step("remount", backup=name, machine=machine), explain], "the disk is broken"
+                remark = f"unless `atoll backup status {name}` shows another cause, such as access rights"
+                mend, case = (
+                    [step("remount", backup=name, machine=machine, purpose=remark)],
+                    "the disk is broken",
+                )
             case "machine":
                 mend, case = [step("start", machine=machine)], "it will not return"
             case "machine-gone":
-                return [step("add_backup"), complete, retire]
+                return [step("add_backup", backup=name)]
             case _:
                 return []
-        return [*mend, step("add_backup", otherwise=case), complete, retire]
+        return [*mend, step("add_backup", backup=name, otherwise=case)]
 
     @property
     def state(self) -> BackupState:

@@ -174,6 +174,16 @@ class Operator:
             for _ in range(step.get("count", 1)):
                 self.rig.new_disk(self.rig.new_path(host), step.get("bytes", DISK_BYTES))
 
+    def add_backup(self, step) -> None:
+        """Only where it is the sole advice: the drill's target never breaks."""
+        rig, name = self.rig, f"{step['backup']}-new"
+        need("otherwise" not in step and rig.reachable)
+        rig.replace(rig.target, DISK_BYTES)
+        (folder := rig.target / "atoll").mkdir()
+        target = f"--to {rig.reachable[0].name}:{folder} --encrypt-to {rig.identity.to_public()}"
+        for command in (f"add {name} kept {target}", f"status {name} --wait", f"remove {step['backup']}"):
+            self.run({"command": f"atoll backup {command}"})
+
     # --- the worst day
 
     def recover(self, step) -> None:

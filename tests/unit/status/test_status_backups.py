@@ -96,8 +96,8 @@ def test_the_leader_counts_and_of_two_the_one_that_claims_less() -> None:
 def test_steps_mend_the_disk_of_a_folder_before_they_give_it_up(cause: str, do: str) -> None:
     failing = FAILS | {"cause": cause, "failing_since_us": NOW - 60 * S}
     (warning,) = Standing(report(machine="nas", **failing), NOW).warnings()
-    assert warning["steps"][0] == {"do": do, "backup": "offsite", "machine": "nas"}
-    assert [step["do"] for step in warning["steps"][-3:]] == ["add_backup", "wait", "run"]
+    assert warning["steps"][0].items() >= {"do": do, "backup": "offsite", "machine": "nas"}.items()
+    assert [step["do"] for step in warning["steps"][1:]] == ["add_backup"]
     assert ("delete nothing in the backup's folder" in warning["remedy"]) == (cause == "full")
     assert "steps" not in Standing(report(**failing), NOW).warnings()[0], "a store has no disk"
 
