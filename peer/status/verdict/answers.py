@@ -32,7 +32,8 @@ if TYPE_CHECKING:
 CALLED_AT: Final = "; its last known address is"
 """Precedes the address of a missing peer, at the end of its reason."""
 NO_FILE: Final = "no file can be read or written"
-"""Ends the reason about a master key that all buckets need, and no peer has."""
+NO_ENCRYPTED_FILE: Final = "encrypted buckets cannot be read or written"
+"""One of these ends the reason about a master key that no peer has."""
 PAUSED: Final = "Repair is paused: atoll repair resume"
 BY_ITSELF: Final = "Wait. Atoll repairs this by itself."
 MOVING: Final = frozenset(
@@ -221,7 +222,7 @@ def _can_wait(cluster: ClusterFacts, reason: Reason) -> bool:
     if code == "backup_held":  # it is not known yet what is to be restored
         return "losses" in cluster and cluster["losses"]["checking"]
     return code in OF_MARGINS and not advised.isdisjoint(
-        ("peer_down", "disk_read_only", "disk_slow", *OF_DISKS)
+        ("peer_down", "disk_read_only", "disk_slow", "encryption_key", *OF_DISKS)
     )
 
 
@@ -526,6 +527,8 @@ def _lost(cluster: ClusterFacts) -> Answer:
         return _answer(question, "Not known", "some data may be only on disks that do not answer", MIND)
     if "losses" in cluster and cluster["losses"]["checking"]:
         return _answer(question, "Not known", "Atoll checks whether all files are complete", MIND)
+    if _keyless(cluster).endswith((NO_FILE, NO_ENCRYPTED_FILE)):
+        return _answer(question, "Not known", "nothing is, if you still have the master key", MIND)
     if "coding" in cluster:
         if _unknown(cluster) and _down(cluster):
             return _answer(

@@ -8,7 +8,7 @@ from peer.base.words import with_verb
 from peer.reports.advice import advice, step
 from peer.reports.records import Reason
 from peer.status.members import Snapshot
-from peer.status.verdict.answers import NO_FILE
+from peer.status.verdict.answers import NO_ENCRYPTED_FILE, NO_FILE
 
 
 class Keyless:
@@ -39,7 +39,7 @@ class Keyless:
     def conditions(self) -> list[Reason]:
         """One for each machine that lacks the key, or for each peer where machines are not shown."""
         snapshot, conditions = self._snapshot, dict[str, Reason]()
-        effect, restore = "encrypted buckets cannot be read or written", []
+        effect, restore = NO_ENCRYPTED_FILE, []
         if self._holders:
             holders = snapshot.subjects({peer.id for peer in self._holders})
             effect += f" there; {with_verb(holders, 'has', 'have')} the key"

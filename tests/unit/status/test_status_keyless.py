@@ -33,6 +33,7 @@ def actions(status: Any) -> list[str]:
 def test_the_only_machine_lacks_the_key(keys: dict[str, Any], why: str) -> None:
     status = without_key(Machines(3), "m1", **keys)
     assert answers(status)[:2] == ("degraded", "No") and actions(status) == ["give_key", "restore"]
+    assert status["summary"]["answers"][1]["answer"] == "Not known"
     assert why in status["summary"]["todo"]["why"] and "master key" in "{title} {told}".format_map(
         status["summary"]
     )
