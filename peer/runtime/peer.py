@@ -27,6 +27,7 @@ from peer.replication.agreement.epochs import store
 from peer.replication.agreement.identity import Amnesia
 from peer.replication.env import durable
 from peer.replication.healing.departure import Removed
+from peer.replication.ownrows import OwnRows
 from peer.runtime import advertise, join, rejoin, summary, tls_options
 from peer.runtime.assembly import Assembly
 from peer.runtime.chunk_trial import try_chunks
@@ -138,6 +139,7 @@ class Peer:
         write_files(self._directory, config, self.me, self._replica.epoch)
         if parts.api_port is not None and self._directory.read_json(ROOT_FILE) is None:
             write_root_key(self._directory, self._replica.epoch)  # every disk of `atoll serve` has it
+        parts.keys.check_own_copy(OwnRows(self._replica, parts.rows))
         await parts.timekeeper.compare()  # before the first certificate and the first stamp
         self._secure()
         await self._start_gossip()

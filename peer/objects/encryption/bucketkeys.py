@@ -43,6 +43,7 @@ from peer.replication.chunks.coordinator import Chunks
 from peer.replication.garbage.attempts import place_of
 from peer.replication.keys import SYSTEM, Space
 from peer.replication.messages import NO_GATE
+from peer.replication.ownrows import OwnRows
 from peer.replication.registers import judges
 from peer.replication.registers.coordinator import Assign, Current, Keep
 from peer.replication.replica import Replica
@@ -232,10 +233,18 @@ class BucketKeys:
         current = await self._registers.read(self._row(_POLICY))
         return None if current.payload is None else Policy.decode(current.payload)
 
+    def check_own_copy(self, rows: OwnRows) -> None:
+        """Set `lacking` before a majority answers. The copy may be outdated, which `check_master` corrects."""
+        with suppress(AtollError):
+            payload = rows.payload(self._row(_POLICY))
+            if payload and (master := Policy.decode(payload).master) not in self.masters.fingerprints:
+                self.lacking = master
+
     async def check_master(self) -> None:
         """Check whether this peer has the master key that the cluster uses, and update `lacking`; a missing one raises
-        no error. Does nothing without a policy, or below ENCRYPTION_LEVEL. Raises Unavailable."""
+        no error. None is needed without a policy, or below ENCRYPTION_LEVEL. Raises Unavailable."""
         if self._replica.epoch.format_level < ENCRYPTION_LEVEL or (policy := await self.policy()) is None:
+            self.lacking = b""
             return
         with suppress(MissingMaster):
             await self._have(policy.master)

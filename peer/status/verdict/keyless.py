@@ -17,11 +17,9 @@ class Keyless:
         self._reports = {
             peer.id: snapshot.info(peer.id).get("encryption") or {} for peer in snapshot.answering
         }
-        needed = {keys.get("lacking") for keys in self._reports.values() if keys.get("affects") != "none"}
-        needed -= {None, ""}
-        self.peers = [
-            peer for peer in snapshot.answering if needed - set(self._reports[peer.id].get("masters", ()))
-        ]
+        needed = any(keys.get("lacking") and keys.get("affects") != "none" for keys in self._reports.values())
+        without = {id for id, keys in self._reports.items() if keys.get("lacking") or not keys.get("masters")}
+        self.peers = [peer for peer in snapshot.answering if needed and peer.id in without]
         self._holders = [peer for peer in snapshot.answering if self.peers and peer not in self.peers]
         self.degrades = snapshot.by_machine or not self._holders
         """An `atoll peer` may lack the key on purpose, and only keep copies for the others."""

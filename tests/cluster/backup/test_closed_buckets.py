@@ -249,6 +249,7 @@ def test_a_further_run_from_a_damaged_target_undoes_nothing_unsaid(
             assert client.get("docs", "a").read() == b"new" and not client.access_keys(user="ann")
             assert [entry.key for entry in client.list("small")] == ["a"]
         assert "the restore is finished" in ran.err and "1 record of accounts, named" in ran.err, ran.err
+        assert "the access key " in ran.err and ".accounts/" not in ran.err, ran.err
         assert "1 object would be replaced" in atoll(*lost.target.restore, "--yes").err
 
 
