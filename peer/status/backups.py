@@ -137,7 +137,7 @@ class Standing:
         if self._cause == "newer":
             found["held"] = _NEWER[0], _NEWER[1].format(name=self.name)
         elif self._awaited:
-            found["failing"] = self.problem, f"Mend {self._awaited}. The backup then resumes by itself."
+            found["failing"] = self.problem, advice(*self._steps())["remedy"]
         elif self.problem:
             why, todo = CAUSES.get(
                 self._cause, ("its target answers with an error", remedy("backup_failing"))
@@ -168,6 +168,8 @@ class Standing:
     def _steps(self) -> list[Step]:
         """What to do while it fails; none where CAUSES has a sentence."""
         name, machine = self.name, self.report["machine"]
+        if self._awaited:
+            return [step("wait", purpose=f"you have mended {self._awaited}; the backup then resumes")]
         if self._cause == "master-key":
             return [step("wait", purpose="every machine has the master key; the backup then resumes")]
         match machine and self._cause:

@@ -308,6 +308,10 @@ class Snapshot:
         """`subjects` as a phrase."""
         return names(self.subjects(ids))
 
+    def place(self, name: str) -> str:
+        """`named` for the member of this name. Any other name stays."""
+        return self.named([member.id for member in self.epoch.members if member.name == name]) or name
+
     def subjects(self, ids: Collection[str]) -> list[str]:
         """The names of these members, with a machine in place of all its members, and a path for a member on a disk."""
         words = []

@@ -224,7 +224,7 @@ class Coded:
         if down := targets & (snapshot.non_voting | snapshot.read_only):
             return f"waits for {snapshot.named(down)}"
         if self._vacant():
-            return "waits for more peers"
+            return "waits for more disks"
         coders = {one.id: coder for one in snapshot.answering if (coder := self._coder(one.id))}
         if paused := [member for member, coder in coders.items() if coder["state"] == "paused"]:
             return f"is paused on {snapshot.named(paused)}"
@@ -280,7 +280,7 @@ class Coded:
             return (
                 ""
                 if told["done"] or self._snapshot.epoch.unsettled or self._snapshot.short
-                else "The peers look for data to recode."
+                else "Atoll looks for data to recode."
             )
         if not told["moving_bytes"]:
             what = "is still copies, and is being coded"

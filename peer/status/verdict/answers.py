@@ -221,7 +221,8 @@ def _can_wait(cluster: ClusterFacts, reason: Reason) -> bool:
         return code in NEED_A_MAJORITY or (code in OF_DISKS and "node" not in reason)
     if code == "backup_held":  # it is not known yet what is to be restored
         return "losses" in cluster and cluster["losses"]["checking"]
-    return code in OF_MARGINS and not advised.isdisjoint(
+    awaits = code == "backup_failing" and "steps" in reason and reason["steps"][0]["do"] in ("wait", "start")
+    return (awaits or code in OF_MARGINS) and not advised.isdisjoint(
         ("peer_down", "disk_read_only", "disk_slow", "encryption_key", *OF_DISKS)
     )
 
@@ -609,7 +610,10 @@ def _machine(cluster: ClusterFacts, machines: Machines) -> Answer:
         some_disks = f"{cluster['tolerates']} disks" if cluster["tolerates"] > 1 else "a disk"
         return _answer(question, "No" if stuck else f"No, but {some_disks} may", because, MIND)
     if min(cluster["replicas"], len(owners)) < 3:
-        few = {1: "there is only one disk", 2: "both disks are needed to answer"}
+        few = {
+            1: "there is only one disk",
+            2: f"both {'machines' if len(owning) == 2 else 'disks'} are needed to answer",
+        }
         return _answer(question, "No", few.get(len(owners), "that needs three replicas"), MIND)
     if len(owning) == 1:
         return _answer(question, "No", "there is only one machine, and no further disk may fail now", ACT)

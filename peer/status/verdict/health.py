@@ -227,18 +227,13 @@ def _wait_for_joining(snapshot: Snapshot, reasons: list[Reason], warnings: list[
     """Replace the remedies that peers which are joining make needless."""
     absent, epoch = machines.absent(snapshot), snapshot.epoch
     unheard = absent and epoch.kind == "joint" and all(snapshot.state(one) == "unknown" for one in absent)
-    joining = machines.joining(snapshot)
+    joining = list(map(snapshot.place, machines.joining(snapshot)))
     if not ((joining or unheard) and absent <= epoch.joining):
         return
     for one in (*reasons, *warnings):
         if joining and one["code"] in OF_GROWTH:
-            one.update(
-                advice(
-                    step(
-                        "wait", purpose=f"{with_verb(joining, 'has', 'have')} joined. Stop nothing meanwhile"
-                    )
-                )
-            )
+            joined = f"{with_verb(joining, 'has', 'have')} joined"
+            one.update(advice(step("wait", purpose=f"{joined}. Stop nothing meanwhile")))
         elif unheard and one["code"] in ("peer_down", "no_quorum"):
             joined = f"{with_verb(snapshot.subjects(absent), 'has', 'have')} joined"
             one.update(advice(step("wait", purpose=f"{joined}. If this lasts, start it again")))
@@ -259,7 +254,7 @@ def _reasons(snapshot: Snapshot, coded: Coded | None, lost: int, majority: bool)
         reasons.append({"code": "too_few_peers", "message": message, "remedy": machines.grow(snapshot)})
         if snapshot.disks.of_member:
             reasons[-1].update(machines.growth(snapshot, missing))
-    for name in machines.leaving(snapshot):
+    for name in map(snapshot.place, machines.leaving(snapshot)):
         message = f"{name} is leaving: it hands over its data, and then stops by itself"
         wait = step("wait", purpose=f"`atoll status` no longer lists {name}, and keep it running until then")
         reasons.append({"code": "leaving", "message": message, **advice(wait)})

@@ -115,7 +115,7 @@ def _give_up(snapshot: Snapshot, units: list[Unit], codes: set[str]) -> list[Ste
     if codes & OF_DATA == {"chunks_missing"}:
         replacing = ("start_empty", "replace", "run")
         return [step for step in _mend(snapshot, units[0]) if step["do"] in replacing][:1]
-    unfit = gone | snapshot.read_only | epoch.joining
+    unfit = gone | epoch.joining
     survivors = [member for member in snapshot.answering if member.id in disks.keys() - unfit]
     owners = (epoch.previous or epoch.table).all_owners
     incomplete = lost_fragments(epoch, gone) or any(map(gone.issuperset, owners))
@@ -123,6 +123,8 @@ def _give_up(snapshot: Snapshot, units: list[Unit], codes: set[str]) -> list[Ste
         return [
             step("restore", purpose="keep the old disks: `atoll recover export` saves what is left on them")
         ]
+    if any(member.id in snapshot.read_only for member in survivors):
+        return [step("wait", purpose="you have mended the read-only disks; status then says how to go on")]
     survivor = min(survivors, key=lambda member: (member.id in snapshot.full, member.name))
     lost = [word for unit in units for word in ("--lost", _argument(snapshot, unit))]
     command = ["atoll", "recover", "epoch", "--data", disks[survivor.id]["path"], *lost, "--accept-data-loss"]

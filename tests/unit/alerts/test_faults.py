@@ -59,6 +59,14 @@ def test_a_failed_disk_is_told_in_the_words_of_status_with_its_remedy() -> None:
     assert {f"- {text.coded(one)}" for one in cluster.told()["reasons"]} <= {*message.lines}
 
 
+def test_a_backup_that_waits_for_a_disk_is_no_further_to_do() -> None:
+    cluster = Cluster(2, 2, 2)
+    cluster.fail("m2-1")
+    cluster.more["backups"] = [BACKUP | {"problem": "x", "cause": "peers", "failing_since_us": 1}]
+    assert "backup_failing usb" in cluster.faults()
+    assert sum(line.startswith("To do") for line in cluster.message().lines) == 1
+
+
 def test_a_second_death_is_news_in_a_degraded_cluster() -> None:
     cluster = Cluster(2, 2, 2)
     cluster.dead.add("m2-1")

@@ -89,6 +89,13 @@ def test_without_a_majority_nothing_is_replaced_and_data_is_given_up_last(
         assert steps[-1]["command"].split()[6::2] == list(faults)
 
 
+def test_a_read_only_survivor_is_mended_before_anything_is_given_up() -> None:
+    world = Machines(2)
+    world.fail("m1-2")
+    AILMENTS["is read-only"](world, "m1-1")
+    assert actions(world.told()) == [["remount", "wait"], ["revive", "clone"]]
+
+
 def test_a_disk_that_may_have_a_last_copy_is_replaced_only_if_none_returns() -> None:
     world = Machines(2, 2, 2)
     world.fail("m2-1")
