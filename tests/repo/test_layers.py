@@ -16,6 +16,7 @@ BASE = ("peer.errors", "peer.base", "peer.reports")
 JUDGES = (
     "peer.status.standing",
     "peer.status.verdict.answers",
+    "peer.status.verdict.causes",
     "peer.status.verdict.opinions",
     "peer.status.verdict.work",
     "peer.status.capacity.plans",
