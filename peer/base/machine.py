@@ -74,6 +74,8 @@ class Notice(NamedTuple):
     """The members whose path holds something else now, or nothing."""
     machine: tuple[str, str, bool] = ("", "", False)
     """`name`, `host_name` and `given` of a `MachineReport`."""
+    ports: tuple[int, ...] = ()
+    """The peer ports of the members."""
 
 
 class Board:
@@ -140,9 +142,8 @@ class Board:
         """Replace the notice. Only the supervisor calls this."""
         waits = [text[:TEXT_LETTERS] for text in notice.waits[:SLOTS]]
         disks = [[text[:TEXT_LETTERS] for text in disk] for disk in notice.disks[:SLOTS]]
-        body = json.dumps([waits, disks, notice.absent[:SLOTS], notice.machine], ensure_ascii=False).encode(
-            errors="backslashreplace"
-        )
+        parts = [waits, disks, notice.absent[:SLOTS], notice.machine, notice.ports]
+        body = json.dumps(parts, ensure_ascii=False).encode(errors="backslashreplace")
         whole = _HEAD.pack(len(body), zlib.crc32(body)) + body
         self._memory[_NOTICE_AT : _NOTICE_AT + len(whole)] = whole
 
@@ -152,9 +153,9 @@ class Board:
         if head != self._read[0]:
             body = self._memory[_NOTICE_AT + _HEAD.size : _NOTICE_AT + _HEAD.size + head[0]]
             if body and zlib.crc32(body) == head[1]:
-                waits, disks, absent, machine = json.loads(body)
+                waits, disks, absent, machine, ports = json.loads(body)
                 disks = tuple(DiskNotice(*disk) for disk in disks)
-                self._read = head, Notice(tuple(waits), disks, tuple(absent), tuple(machine))
+                self._read = head, Notice(tuple(waits), disks, tuple(absent), tuple(machine), tuple(ports))
         return self._read[1]
 
 

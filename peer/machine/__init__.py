@@ -6,6 +6,7 @@ children     the processes that it forks
 survey       the latest plan of the disks, from looks that may hang
 settings     the machine's options
 whereabouts  which entry of `--join` this machine is, and its addresses
+address      follows a new address of the machine
 mounts       where a path lies: mount point, file system, disk
 roster       what a machine remembers of its disks
 looking      reads what one path holds

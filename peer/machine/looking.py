@@ -18,6 +18,7 @@ from peer.errors import StartupError
 from peer.machine.mounts import Place, Stamp, is_alone, place_of
 from peer.machine.roster import Claim, Record, read_record
 from peer.machine.settings import MachineConfig
+from peer.runtime.advertise import OWN
 from peer.runtime.cluster_file import Known, known_cluster
 from peer.runtime.identity_files import BOTH_KEYS
 from peer.runtime.settings import damaged_message, remembered
@@ -46,6 +47,8 @@ class Seen:
 
     member: str = ""
     options: Mapping[str, Any] = field(default_factory=dict)
+    own_address: str = ""
+    """The last advertised address that the machine really had."""
     known: Known = _UNKNOWN
     key_digests: frozenset[bytes] = frozenset()
     marked: bool = False
@@ -137,7 +140,8 @@ def _user(path: Path) -> str:
 
 def _with_member(seen: Seen, path: Path) -> Seen:
     (path / datadir.PEER_FILE).open("rb").close()
-    options, member = remembered(path), (read_json(path / datadir.PEER_FILE) or {}).get("id")
+    options, stored = remembered(path), read_json(path / datadir.PEER_FILE) or {}
+    member = stored.get("id")
     if not isinstance(member, str) or not member:
         raise StartupError(damaged_message(path / datadir.PEER_FILE))
     try:
@@ -146,7 +150,7 @@ def _with_member(seen: Seen, path: Path) -> Seen:
         known = _UNKNOWN
     rows = path / "rows"
     return replace(
-        seen, member=member, options=options, known=replace(known, book=None),
+        seen, member=member, options=options, known=replace(known, book=None), own_address=stored.get(OWN, ""),
         key_digests=_digests(path / datadir.KEY_FILE), marked=_is_marked(seen, path),
         lost_rows=os.readlink(rows) if rows.is_symlink() and not exists(rows) else "",
         rows=place_of(rows) if rows.is_symlink() else None,

@@ -19,6 +19,7 @@ from peer.machine.rollcall import LEAST_SIZE, RollCall
 from peer.machine.roster import Entry
 from peer.machine.settings import MachineConfig
 from peer.machine.whereabouts import Whereabouts
+from peer.runtime.advertise import Readdressed
 from peer.runtime.settings import DEFAULT_PORT, PeerConfig, merged
 
 SHARED = (
@@ -32,7 +33,7 @@ _SUFFIX_BYTES = len("-disk999-0000")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Lodger(PeerConfig):
+class Lodger(Readdressed):
     """A peer that `atoll peer` made with other ports than the machine's. DIR/peer.json keeps them, for a way back."""
 
     own_ports: tuple[int, int]

@@ -7,6 +7,7 @@ MACHINE-1  A peer starts only after a new look at its directory, so never on the
 MACHINE-2  At the start nothing is written until options, directories and ports have passed their checks.
 MACHINE-3  A starting machine is ready only when each of its peers is ready, has ended, or is LATE_S behind the first, and
     the file of `--apply` is applied. So machines that restart one after the other never lack a majority.
+MACHINE-4  With a wildcard `--host` the peers call each other at loopback, so they need neither an address nor a name server.
 """
 
 from __future__ import annotations
@@ -31,6 +32,7 @@ from peer.base.addresses import address_text
 from peer.base.machine import SLOTS, Board, DiskNotice, Notice, Shared, Standing, inboxes, listen
 from peer.errors import AtollError, StartupError, invalid_argument
 from peer.machine import disks, entering, whereabouts
+from peer.machine.address import Address
 from peer.machine.children import Child, Children, Task
 from peer.machine.disks import Disk, Plan, Seen
 from peer.machine.firstring import misfit
@@ -38,10 +40,12 @@ from peer.machine.outage import Outage
 from peer.machine.peer_options import host_name
 from peer.machine.settings import MachineConfig
 from peer.machine.survey import Survey
+from peer.rpc import resolver
 from peer.runtime import masterkeys, preflight, tls_options
+from peer.runtime.advertise import readdressed
 from peer.runtime.notify import Supervisor
 from peer.runtime.run import run_peer
-from peer.runtime.settings import PeerConfig
+from peer.runtime.settings import PeerConfig, is_wildcard
 from peer.status.standing import DISK_CODES
 from peer.storage.durable import EXIT_IO_ERROR
 
@@ -122,6 +126,7 @@ class Machine:
         os.environ.pop("NOTIFY_SOCKET", None)
         self._terminal = sys.stderr.isatty()
         self._sockets: tuple[socket.socket, ...] = ()
+        self._address: Address | None = None
         self._peers: dict[Path, Task] = {}
         self._began: dict[Path, Start] = {}
         self._resigned: dict[Path, str] = {}
@@ -150,6 +155,7 @@ class Machine:
                     self._await([self._outage.last_word(self._options(), problems)], CALL_S)
                 return code
             self._outage.follow(self._options(), self._untold(), serving=bool(self._ready()))
+            self._follow_address()
             if self._hung_up:
                 self._reload()
             elif (paths := self._wanted()) != self._plan.machine.paths or self._due:
@@ -236,6 +242,12 @@ class Machine:
         """Start the peers of members, and the one job that brings all new disks into the ring."""
         plan = self._plan
         self._survey.publish()
+        if self._address is None or self._address.meant != plan.peer.advertised_host:
+            where, seen = self._survey.where, list(filter(None, self._survey.seen.values()))
+            guessed = where.advertise == plan.peer.advertise and not (
+                where.listed or "advertise" in self._config.given
+            )
+            self._address = Address(plan.peer, seen, guessed=guessed)
         for disk in plan.disks:
             if disk.state == "member" and self._peers.setdefault(disk.path, Task()).may_begin:
                 self._start(disk)
@@ -246,7 +258,7 @@ class Machine:
 
     def _start(self, disk: Disk) -> None:
         assert disk.peer is not None
-        options = disk.peer
+        options = self._at_present(disk.peer)
         slot = min({*range(SLOTS)} - {self._began[path].slot for path in self._running()})
         self._resigned.pop(disk.path, None)
         self._began[disk.path] = Start(options, self._survey.seen[disk.path], slot)
@@ -254,7 +266,7 @@ class Machine:
             self._sockets = listen(options.host, options.s3_port), listen(options.host, options.api_port)
         s3, api = self._sockets
         shared = Shared(s3, api, self._board, slot, self._inboxes, len(self._plan.disks))
-        self._peers[disk.path].begin(self._children.fork(partial(_run, disk, self._plan, shared)))
+        self._peers[disk.path].begin(self._children.fork(partial(_run, disk, options, self._plan, shared)))
 
     def _enter(self, new: Sequence[Disk], link: socket.socket) -> None:
         for one in self._sockets:
@@ -268,11 +280,34 @@ class Machine:
             above.set_peer(lambda: [text])
             above.report()
 
-        options = [disk.peer for disk in new if disk.peer is not None]
-        held = _peers_of(self._plan, "member")
+        options = [self._at_present(disk.peer) for disk in new if disk.peer is not None]
+        held = list(map(self._at_present, _peers_of(self._plan, "member")))
+        resolver.shortcut = partial(_shortcut, options[0], self._board)
         uvloop.run(
             entering.enter(self._plan.machine, options, held, self._plan.may_found, say, self._plan.doubt)
         )
+
+    # --- the address
+
+    def _at_present(self, options: PeerConfig) -> PeerConfig:
+        assert self._address is not None
+        follows = options.advertise == self._address.meant
+        return readdressed(options, self._address.present) if follows else options
+
+    def _follow_address(self) -> None:
+        """Stop the peers that advertise a former address. They start again with the present one, and its certificate."""
+        assert self._address is not None
+        self._address.look(time.monotonic(), self._sockets[0].getsockname()[0] if self._sockets else "")
+        for path, peer in self._peers.items():
+            child, options = peer.child, self._began[path].options
+            # Before its first report, a peer would die of the signal.
+            if (
+                child
+                and child.said
+                and "STOPPING" not in child.said
+                and self._at_present(options) is not options
+            ):
+                child.send(signal.SIGTERM)
 
     # --- what the children do
 
@@ -359,7 +394,8 @@ class Machine:
         absent = tuple(disk.member for disk in self._plan.disks if disk.absent)
         own = host_name(self._config, self._survey.where)
         machine = self._plan.peer.zone, own, bool(self._config.given.get("zone"))
-        notice = Notice(() if self._started else tuple(waits), disks, absent, machine)
+        ports = tuple(peer.peer_port for peer in _peers_of(self._plan, "member"))
+        notice = Notice(() if self._started else tuple(waits), disks, absent, machine, ports)
         if notice != self._notice:
             self._board.post(notice)
             self._notice = notice
@@ -466,8 +502,18 @@ def _peers_of(plan: Plan, state: str) -> list[PeerConfig]:
     return [disk.peer for disk in plan.disks if disk.state == state and disk.peer is not None]
 
 
-def _run(disk: Disk, plan: Plan, shared: Shared, link: socket.socket) -> None:
-    assert disk.peer is not None
+def _shortcut(options: PeerConfig, board: Board, host: str, port: int) -> str:
+    """MACHINE-4. Not for a peer's own port: that is where the clone of a machine must find the original."""
+    is_sibling = (
+        host == options.advertised_host and port != options.peer_port and port in board.notice().ports
+    )
+    if is_sibling and is_wildcard(options.host):
+        return "::1" if ":" in options.host else "127.0.0.1"
+    return host
+
+
+def _run(disk: Disk, options: PeerConfig, plan: Plan, shared: Shared, link: socket.socket) -> None:
+    resolver.shortcut = partial(_shortcut, options, shared.board)
     disks.prepare(disk, plan)
     logging.getLogger().handlers.clear()  # the peer writes its log in a thread
-    run_peer(disk.peer, shared, Supervisor({"WATCHDOG_USEC": str(int(WATCHDOG_S * 1e6))}, link=link))
+    run_peer(options, shared, Supervisor({"WATCHDOG_USEC": str(int(WATCHDOG_S * 1e6))}, link=link))

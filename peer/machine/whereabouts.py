@@ -19,7 +19,7 @@ from peer.errors import Invalid
 from peer.machine.settings import MachineConfig
 from peer.rpc.resolver import LOOKUPS_MOST, resolve_blocking
 from peer.runtime.settings import DEFAULT_PORT, is_wildcard
-from peer.status.local.interface import interfaces
+from peer.status.local.interface import interfaces, is_virtual, lasting_addresses
 
 log = logging.getLogger("atoll.machine")
 
@@ -49,7 +49,7 @@ class Whereabouts(NamedTuple):
             host, advertised = kept.get("host", "localhost"), kept.get("advertise", "")
             if not given.get("host") and not is_loopback(host):
                 return {}
-            if not given.get("advertise") and advertised and not _is_address(advertised):
+            if not given.get("advertise") and advertised and not is_address(advertised):
                 del found["advertise"]
         return {name: value for name, value in found.items() if value}
 
@@ -111,7 +111,7 @@ def _by_name(hosts: Collection[str], addresses: Addresses) -> list[str]:
     """The hosts that are this machine by its host name. In Kubernetes a pod's name resolves late, or to the address
     of the pod before it."""
     name = plain(socket.gethostname())
-    alike = [host for host in hosts if _label(host) == _label(name) and not _is_address(host)]
+    alike = [host for host in hosts if _label(host) == _label(name) and not is_address(host)]
     if not alike:
         return []
     whole = plain(socket.getfqdn(name))
@@ -125,7 +125,7 @@ def _name(entry: Entry, entries: Sequence[Entry]) -> str:
     others = {(plain(one), its) for one, its in entries} - {(host, port)}
     if any(one == host for one, _ in others) or (is_loopback(host) and port != FIRST_PEER_PORT):
         return f"{host[: NAME_MOST - 6]}-{port}"
-    short = not _is_address(host) and all(_label(one) != _label(host) for one, _ in others)
+    short = not is_address(host) and all(_label(one) != _label(host) for one, _ in others)
     return (_label(host) if short else host)[:NAME_MOST]
 
 
@@ -133,7 +133,7 @@ def _label(host: str) -> str:
     return plain(host).partition(".")[0]
 
 
-def _is_address(host: str) -> bool:
+def is_address(host: str) -> bool:
     try:
         ipaddress.ip_address(host)
     except ValueError:
@@ -163,7 +163,7 @@ def _wildcard(addresses: Addresses) -> str:
     return "::" if remote and all(":" in one for one in remote) else "0.0.0.0"
 
 
-def _source(address: str) -> str:
+def source_towards(address: str) -> str:
     """The address from which this machine would send to `address`; "" if it has no route. Sends nothing."""
     try:
         with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_DGRAM) as probe:
@@ -177,19 +177,21 @@ def _is_own(address: str) -> bool:
     """A bind would not tell: with `ip_nonlocal_bind` it succeeds for any address."""
     if is_loopback(address):
         return True
-    source = _source(address)
+    source = source_towards(address)
     return source == address or (bool(source) and address in _interfaces())
 
 
 def _own_address(wildcard: str, addresses: Addresses) -> str:
-    """The address to advertise: the one towards the list, or of the host name, or of the first interface, or loopback."""
+    """The address to advertise: the one towards the list, of the host name, of the first real interface, or loopback."""
+    six = ":" in wildcard
+    lasting = lasting_addresses(six=six)
 
     def candidates() -> Iterable[str]:
-        yield from map(_source, _remote(addresses))
+        # IPv6 prefers to send from a temporary address.
+        yield from (ip for ip in map(source_towards, _remote(addresses)) if ip in lasting or not six)
         yield from filter(_is_own, _remote(_resolved([socket.gethostname()])))
-        yield from _interfaces()
+        yield from (ip for ip, name in lasting.items() if not is_virtual(name))
 
-    six = ":" in wildcard
     usable = (one for one in candidates() if one and not is_loopback(one) and (":" in one) == six)
     return next(usable, "::1" if six else "127.0.0.1")
 

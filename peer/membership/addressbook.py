@@ -71,6 +71,9 @@ class AddressBook:
         before, self._here = self._here, address
         if before is not None and before != address:
             self._leave(before)
+            for _, (host, port) in self._stated.values():
+                if host == before[0] != address[0]:  # the peers of one machine move together
+                    self._leave((address[0], port))
         return before
 
     def _leave(self, address: Address) -> None:

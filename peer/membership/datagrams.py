@@ -20,6 +20,7 @@ from gossip.keyring import Keyring
 from gossip.messages import Packet
 from peer.base.tasks import cancel_all
 from peer.errors import StartupError
+from peer.rpc import resolver
 from peer.rpc.resolver import resolve
 
 Address = tuple[str, int]
@@ -117,7 +118,7 @@ class Datagrams:
     def send(self, address: Address, body: bytes) -> None:
         """Encrypt and send one datagram. It is dropped and counted if the socket is full or closed, there is no route,
         or the host's name is not resolved yet."""
-        target = self._resolved(address)
+        target = self._resolved((resolver.shortcut(*address), address[1]))
         if target is None or self._socket is None:
             self.counters["send_drops"] += 1
             return

@@ -24,6 +24,8 @@ Found = list[tuple[Any, Any, int, str, tuple[Any, ...]]]
 
 lookup: Callable[..., Found] = socket.getaddrinfo
 """The function that asks the system. Tests replace it to define names."""
+shortcut: Callable[[str, int], str] = lambda host, port: host  # noqa: E731
+"""The host to call for an address. `atoll serve` replaces it, so that its peers call each other at loopback."""
 
 _running: dict[tuple[Any, ...], Future[Found]] = {}
 _lock = threading.Lock()
@@ -33,7 +35,7 @@ async def resolve(host: str, port: int, kind: int, family: int = 0, flags: int =
     """The addresses of a host name or IP address. Raises OSError if it is malformed, unknown, or not resolved within
     LOOKUP_S, or if LOOKUPS_MOST other look-ups are running. `kind` (the socket type), `family` and `flags` are those of
     `socket.getaddrinfo`."""
-    query = host, port, family, kind, 0, flags
+    query = shortcut(host, port), port, family, kind, 0, flags
     with _explained():
         if found := _address(query):
             return found
@@ -45,7 +47,7 @@ def resolve_blocking(host: str, port: int, kind: int) -> Found:
     """The addresses of a host name or IP address, for sockets of the type `kind`. Blocks for up to LOOKUP_S. Raises
     OSError if the name is malformed, unknown, or not resolved by then, or if LOOKUPS_MOST other look-ups are
     running."""
-    query = host, port, 0, kind, 0, 0
+    query = shortcut(host, port), port, 0, kind, 0, 0
     with _explained():
         return _address(query) or _begin(query).result(LOOKUP_S)
 

@@ -5,7 +5,7 @@ machine may later have another address. Others could then not connect, and would
 advertised address was one of the machine's, and the machine has lost it, the peer advertises the address from which it
 reaches the others, until the machine has the former one again. To change the address, the peer ends and starts again
 within its process (`Moved`). A host name is never replaced, nor is an address that the machine never had, such as that
-of a NAT or of a container's host.
+of a NAT or of a container's host. Under `atoll serve` the supervisor decides for all peers (`peer.machine.address`).
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ import ipaddress
 import logging
 import socket
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, fields, replace
 from typing import Any, Final, NoReturn
 
 from peer.errors import AtollError
@@ -40,12 +40,22 @@ class Readdressed(PeerConfig):
     """The operator's options, with `present_host` as the advertised address. DIR/peer.json keeps the address that the
     operator gave."""
 
-    present_host: str
+    present_host: str = ""
 
     @property
     def advertised_host(self) -> str:
         """The host that other peers and clients connect to: `present_host`, in place of `--advertise`."""
-        return self.present_host
+        return self.present_host or self.advertise or self.host
+
+
+def readdressed(config: PeerConfig, address: str) -> PeerConfig:
+    """The options of a peer that advertises `address`. Seeds on its own machine have moved with it."""
+    if address == config.advertised_host:
+        return config
+    join = tuple((address if host == config.advertised_host else host, port) for host, port in config.join)
+    if not isinstance(config, Readdressed):
+        config = Readdressed(**{item.name: getattr(config, item.name) for item in fields(PeerConfig)})
+    return replace(config, present_host=address, join=join)
 
 
 class Moved(AtollError):
@@ -59,6 +69,7 @@ def is_own(host: str) -> bool:
     try:
         with socket.socket(_family(host), socket.SOCK_DGRAM) as probe:
             probe.bind((host, 0))
+            probe.connect(probe.getsockname())  # with `ip_nonlocal_bind`, only this fails
     except (OSError, ValueError):
         return False
     return True
@@ -86,9 +97,7 @@ async def with_present_address(config: PeerConfig, before: Any, others: Places) 
         return config
     if address := await _present(gone, others):
         log.warning("this machine no longer has the address %s; this peer now advertises %s", gone, address)
-        return Readdressed(
-            **{item.name: getattr(config, item.name) for item in fields(PeerConfig)}, present_host=address
-        )
+        return readdressed(config, address)
     log.warning("this machine no longer has the address %s; give its new address with --advertise", gone)
     return config
 

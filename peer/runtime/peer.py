@@ -265,7 +265,8 @@ class Peer:
         spawn_loop(parts.sampler.watch, "growth")
         if parts.alerts.receivers:
             spawn_loop(parts.alerts.watch, "alerts")
-        spawn_loop(self._watch_address, "own address")
+        if parts.sources.board is None:
+            spawn_loop(self._watch_address, "own address")
         spawn_loop(parts.watch_keys, "master keys")
         spawn_loop(self._resignation.watch, "resignation")
         if self._twin is not None:

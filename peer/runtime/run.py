@@ -180,8 +180,10 @@ async def _run_until_signal(
     loop = asyncio.get_running_loop()
     returns_s = loop.time()
     while not stop.is_set():
-        others = cluster_file.known_peers(directory.path)
-        present = await advertise.with_present_address(config, directory.read_json(PEER_FILE), others)
+        present = config
+        if shared is None:
+            others = cluster_file.known_peers(directory.path)
+            present = await advertise.with_present_address(config, directory.read_json(PEER_FILE), others)
         try:
             return await _run_once(present, directory, stop, supervisor, shared)
         except advertise.Moved:

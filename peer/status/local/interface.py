@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import fcntl
 import ipaddress
+import re
 import socket
 import struct
 import time
@@ -22,6 +23,11 @@ NO_MAC: Final = "00:00:00:00:00:00"
 SYSTEM: Final = Path("/sys/class/net")
 GLOBAL_V6: Final = "00"
 """The scope in /proc/net/if_inet6 of addresses that other machines can reach."""
+FLEETING_V6: Final = 0x01 | 0x08 | 0x20 | 0x40
+"""The flags there of temporary, duplicate, deprecated and tentative addresses."""
+_VIRTUAL: Final = re.compile(
+    r"docker|br-[0-9a-f]{12}|podman|cni|flannel|(vir|lxc|lxd|incus)br|tun|tap|wg|tailscale|zt"
+)
 
 
 class Interface(NamedTuple):
@@ -63,21 +69,39 @@ def chosen(host: str, found: list[Interface]) -> Interface | None:
 
 def interfaces() -> Iterator[Interface]:
     """The first IPv4 address of each interface, loopback included, then all IPv6 addresses of global scope."""
+    return (Interface(ip, _mac(name)) for ip, name, _ in _addresses())
+
+
+def lasting_addresses(*, six: bool) -> dict[str, str]:
+    """The addresses of IPv6 or IPv4 that are worth telling others, with the names of their interfaces."""
+    return {
+        ip: name
+        for ip, name, flags in _addresses()
+        if (":" in ip) == six and not (flags & FLEETING_V6 or ip.startswith(("127.", "169.254.")))
+    }
+
+
+def is_virtual(name: str) -> bool:
+    """Whether an interface is named like a VPN, or a bridge for containers."""
+    return bool(_VIRTUAL.match(name))
+
+
+def _addresses() -> Iterator[tuple[str, str, int]]:
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as asked:
         for name in _names():
             try:
                 answer = fcntl.ioctl(asked, SIOCGIFADDR, struct.pack("256s", name.encode()[:15]))
             except OSError:
                 continue  # it has no IPv4 address
-            yield Interface(socket.inet_ntoa(answer[20:24]), _mac(name))
+            yield socket.inet_ntoa(answer[20:24]), name, 0
     try:
         lines = Path("/proc/net/if_inet6").read_text(encoding="ascii").splitlines()
     except OSError:
         return
     for line in lines:
-        raw, _, _, scope, _, name = line.split()
+        raw, _, _, scope, flags, name = line.split()
         if scope == GLOBAL_V6:
-            yield Interface(str(ipaddress.IPv6Address(bytes.fromhex(raw))), _mac(name))
+            yield str(ipaddress.IPv6Address(bytes.fromhex(raw))), name, int(flags, 16)
 
 
 def _names() -> list[str]:

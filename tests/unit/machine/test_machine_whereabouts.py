@@ -38,8 +38,9 @@ def at(monkeypatch: pytest.MonkeyPatch) -> Find:
             return [(0, 0, 0, "", (address, 0))]
 
         monkeypatch.setattr(whereabouts, "resolve_blocking", resolve)
-        monkeypatch.setattr(whereabouts, "_source", lambda address: own)
+        monkeypatch.setattr(whereabouts, "source_towards", lambda address: own)
         monkeypatch.setattr(whereabouts, "_interfaces", lambda: ["127.0.0.1", *filter(None, [own])])
+        monkeypatch.setattr(whereabouts, "lasting_addresses", lambda six: {own: "eth0"})
         monkeypatch.setattr(socket, "gethostname", lambda: host_name)
         monkeypatch.setattr(socket, "getfqdn", lambda name: whole or name)
         entries = [one.partition("/") for one in listed.split()]
