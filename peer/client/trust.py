@@ -14,7 +14,6 @@ from pathlib import Path
 from typing import Final, Literal
 from urllib.parse import urlsplit
 
-from peer.base.remedies import RENEWAL
 from peer.base.textfile import plain_bytes
 from peer.client.protocol.peers import normal_url
 from peer.errors import AtollError, Denied, Invalid, NotFound, Unavailable
@@ -142,7 +141,10 @@ def refusal(problem: BaseException, url: str, tls: ssl.SSLContext | None) -> Ato
                 f"it is for other names ({problem.verify_message}); use one of them, or have this one added"
             )
         elif code == _EXPIRED:
-            said = f"it has expired. Renew it there ({RENEWAL}). With --tls auto, or if it is new, check both clocks"
+            said = (
+                "it has expired. Renew it on that machine: replace the files of --tls-cert and --tls-key; no restart is"
+                " needed. With --tls auto, or if it is new, check the clocks of both machines"
+            )
         elif code == _NOT_YET:
             said = "it is not valid yet: check the clocks of that machine and of this one"
         else:
