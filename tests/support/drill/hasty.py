@@ -13,12 +13,12 @@ CLONE_NEWUTS, CLONE_NEWNET = 0x04000000, 0x40000000
 TIMERS_S = {
     "peer.backup.leader.pace.CLAIM_S": 5,
     "peer.backup.leader.troubles.TRY_S": 2,
+    "peer.machine.address.LOOK_EVERY_S": 1,
     "peer.machine.supervisor.LATE_S": 15,
     "peer.machine.supervisor.STOP_S": 5,
     "peer.replication.healing.antientropy.PASS_EVERY_S": 20,
     "peer.replication.healing.eviction.MEASURE_S": 10,
     "peer.replication.healing.eviction.STALLED_S": 15,
-    "peer.runtime.advertise.LOOK_EVERY_S": 1,
     "peer.runtime.resignation.HANGS_S": 18,
     "peer.runtime.resignation.READ_ONLY_S": 3,
     "peer.status.backups.FAILS_LONG_S": 10,
