@@ -21,7 +21,7 @@ class Resignation:
     def __init__(self, parts: Assembly, shared: Shared | None, twin: Twin | None) -> None:
         self._parts, self._shared, self._twin = parts, shared, twin
         self._release = parts.healing.release
-        self._writable_s = self._prepare_s = parts.env.now()
+        self._writable_s = self._spare_s = self._prepare_s = parts.env.now()
 
     async def watch(self) -> NoReturn:
         await every(self._parts.env, EVERY_S, self._look, "the look at this disk")
@@ -31,13 +31,15 @@ class Resignation:
         if not (read_only := READ_ONLY in parts.vitals.flags):
             self._writable_s = now_s
         if not (read_only or self._silent_s()):
-            parts.running.resigning = None
+            parts.running.resigning, self._spare_s = None, now_s
             if now_s >= self._prepare_s:
                 self._prepare_s = now_s + EVERY_S * len(self._release.ring.members)
                 await self._release.prepare()
             return
         need = await self._need()
-        parts.running.resigning = need is not Need.VITAL
+        if need is not Need.VITAL:
+            self._spare_s = now_s
+        parts.running.resigning = now_s - self._spare_s < READ_ONLY_S  # one late answer changes no advice
         if need is Need.NONE and self._silent_s() > HANGS_S:
             self._resign(hangs=True)
         if need is Need.NONE and READ_ONLY in parts.vitals.flags and now_s - self._writable_s > READ_ONLY_S:

@@ -361,6 +361,8 @@ class Snapshot:
         """What the living members report about themselves, for `reasons`. For a silent one, only its flags in gossip."""
         found: list[reasons.Reported] = []
         for member in self.living:
+            if self.disks.ails(member.id):  # its peer has ended, which gossip learns later
+                continue
             view = self.views.get(member.id)
             info: Report = {} if member.id in self.silent else self.info(member.id)
             found.append((member.name, info, view.flags if view is not None else ()))

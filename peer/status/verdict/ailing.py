@@ -15,7 +15,7 @@ OF_CHANGES = frozenset({"ring_changing", "leaving", "chunks_moving", "fragments_
 
 def explain(snapshot: Snapshot, reasons: list[Reason]) -> None:
     """Complete these reasons and warnings."""
-    served = {member.name: member for member in snapshot.answering if member.id in snapshot.disks.served}
+    served = {member.name: member for member in snapshot.living if member.id in snapshot.disks.served}
     for reason in reasons:
         code, member = reason["code"], served.get(reason.get("node", ""))
         if code in OF_CHANGES and (awaited := _awaited(snapshot)):

@@ -34,6 +34,13 @@ def test_a_disk_in_use_is_unmounted_only_after_a_stop(report, code, words, actio
     assert [step["do"] for step in said["steps"]] == actions
 
 
+def test_the_last_flags_of_a_released_disk_give_no_advice() -> None:
+    world = Machines(4)
+    world.fail("m1-3")
+    world.dead, world.silent, world.full = set(), {"m1-3"}, {"m1-3"}
+    assert [one["code"] for one in world.told()["reasons"]] == ["disk_failed"]
+
+
 def test_a_released_disk_that_still_hangs_is_to_be_unplugged() -> None:
     world = Machines(4)
     world.fail("m1-3")
