@@ -162,6 +162,8 @@ class Standing:
         return found
 
     def _confirm(self) -> Advice:
+        if self._orphaned:  # it will record nothing again
+            return advice(*self._steps())
         purpose = "restore the files that you miss (`atoll backup restore`), then let the backup record deletions again"
         return advice(step("run", purpose=purpose, command=f"atoll backup add {self.name} --confirm"))
 
@@ -185,6 +187,8 @@ class Standing:
                 )
             case "machine":
                 mend, case = [step("start", machine=machine)], "it will not return"
+            case "machine-gone" if self.report["held"]:
+                return [step("add_backup", backup=name, purpose="restore from them what you miss")]
             case "machine-gone":
                 return [step("add_backup", backup=name)]
             case _:

@@ -118,3 +118,8 @@ def test_a_missing_backup_or_alert_is_a_note_and_no_fault() -> None:
     cluster.more["m2-1"] = cluster.more["m3-1"] = cluster.more["m1-1"]
     assert "notes" not in cluster.told()
     assert "notes" not in Machines(3, served=False).told(), "as under `atoll dev`"
+
+
+def test_a_held_backup_without_its_machine_is_replaced_and_not_confirmed() -> None:
+    failing, held = Standing(report(machine="gone", held=True), NOW, ["nas"]).warnings()
+    assert failing["steps"] == held["steps"] and "restore from them" in held["remedy"]
