@@ -90,11 +90,19 @@ class Operator:
     # --- machines
 
     def start(self, step) -> None:
-        need(not (host := self._host(step)).running)
-        self.rig.start(host)
+        """With its disks mounted."""
+        rig, host = self.rig, self._host(step)
+        usable = [path for path in host.disks if not rig.disks[path].broken]
+        away = [path for path in usable if rig.disks[path].ailment not in ("", "full")]
+        need(usable and (away == usable or not host.running))
+        rig.stop(host)
+        for path in away:
+            rig.remount(path)
+        rig.start(host)
 
     def start_empty(self, step) -> None:
-        need((host := self.rig.named(step["machine"])).is_lost)
+        host = self.rig.named(step["machine"])
+        need(all(self.rig.disks[path].broken or not (path / "peer.json").exists() for path in host.disks))
         self.rig.renew(host)
         self.rig.start(host)
 

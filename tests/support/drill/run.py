@@ -25,6 +25,8 @@ CALM_S, SLOW_CALM_S = 6, 25
 """Status has settled when it has not changed for so long; the second while something is under way."""
 OF_SHAPES = {"no_failures_tolerated", "no_machine_may_fail"}
 OF_A_BUSY_HOST = {"loop_blocked", "link_lossy", "disk_slow"}
+NEED_OTHERS = {"moved", "off", "burnt", "unplugged"}
+"""Faults that leave a single machine without a status."""
 
 
 def drawn(seed: int) -> str:
@@ -36,7 +38,7 @@ def drawn(seed: int) -> str:
         disks = [draw.randrange(shape.machines * shape.disks) for _ in faults]
         both = {FAULTS[fault] for fault in faults}
         collide = both <= set(OF_TARGETS) or (both <= set(OF_DISKS) and disks[0] == disks[1])
-        if not collide and ("moved" not in faults or shape.machines > 1):
+        if not collide and (shape.machines > 1 or NEED_OTHERS.isdisjoint(faults)):
             return f"{name}-{faults[0]}.{disks[0]}+{faults[1]}.{disks[1]}-{draw.choice(list(FIRST))}"
 
 
