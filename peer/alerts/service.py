@@ -77,7 +77,7 @@ class Alerts:
             if news := teller.look(faults, living, now_s, self._env.wall_us()):
                 self._env.spawn(self._send(receiver, news, cluster, snapshot), "alert")
         if self._board is not None:
-            zone = self._cluster.find("self").zone
+            zone = self._cluster.find_all("self")[0].zone
             others = {one.id for one in snapshot.living if one.zone != zone}
             self._board.others_alert[0] = all(
                 others & _stances(snapshot, one).keys() for one in self.receivers

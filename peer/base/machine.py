@@ -169,6 +169,7 @@ class Shared(NamedTuple):
     inboxes: tuple[socket.socket, ...] = ()
     disks: int = 1
     """How many the machine was given. Their peers share its memory."""
+    machine: str = ""
 
 
 def inboxes() -> tuple[socket.socket, ...]:

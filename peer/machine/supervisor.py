@@ -265,7 +265,9 @@ class Machine:
         if not self._sockets:
             self._sockets = listen(options.host, options.s3_port), listen(options.host, options.api_port)
         s3, api = self._sockets
-        shared = Shared(s3, api, self._board, slot, self._inboxes, len(self._plan.disks))
+        shared = Shared(
+            s3, api, self._board, slot, self._inboxes, len(self._plan.disks), self._plan.peer.zone
+        )
         self._peers[disk.path].begin(self._children.fork(partial(_run, disk, options, self._plan, shared)))
 
     def _enter(self, new: Sequence[Disk], link: socket.socket) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import secrets
 from collections.abc import Callable
+from dataclasses import replace
 from functools import partial
 
 from peer import __version__
@@ -133,6 +134,8 @@ class Assembly:
         self._loop = loop
         self._end = end
         self._shared = shared
+        self.machine_config = replace(config, zone=shared.machine) if shared and shared.machine else config
+        """For the name in certificates and alerts. A moved disk starts in the zone of its former machine."""
         self._budget = Budget(memory_bytes(), 1 if shared is None else shared.disks)
         self.running = Running()
         cluster_keys(config, directory)
@@ -328,7 +331,7 @@ class Assembly:
         self.history = History(self.replica, self.cluster)
         self.events = Events(self.cluster, self.workers, self.cluster_journal, self.history)
         self.health_journal = HealthJournal(self.replica, self.cluster, self.journal)
-        notes, receivers = meta.Notes(self.env, self.rows), receivers_of(config, self.journal)
+        notes, receivers = meta.Notes(self.env, self.rows), receivers_of(self.machine_config, self.journal)
         self.alerts = Alerts(self.env, notes, self.cluster, self.journal, receivers, self.sources.board)
         self.running.alerts = self.alerts.report
         self.sampler = Sampler(self.env, notes, lambda: self.rows.sequence, self.cluster.polled)
