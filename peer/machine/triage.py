@@ -76,7 +76,8 @@ class Triage:
             self._bad += self.idle
         for path, idle in self.idle.items():
             if not (self.served or virgin or idle.state == "left" or path in self._refused):
-                self.idle[path] = idle._replace(remedy=f"{idle.remedy}. {_RESTORE}")
+                remedy = idle.remedy.replace(_CHECK, f"{_CHECK} if other machines have the data")
+                self.idle[path] = idle._replace(remedy=f"{remedy}. {_RESTORE}")
         if self._bad and not roll.running:
             path = self._bad[0]
             message = f"{about(path, self.idle[path].problem)}; {self.idle[path].remedy}"

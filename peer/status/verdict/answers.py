@@ -55,6 +55,7 @@ NEED_A_MAJORITY: Final = OF_MARGINS | {
     "backup_failing",
     "backup_held",
     "backup_late",
+    "not_ready",
 }
 OF_DATA: Final = frozenset({"no_quorum", "fragments_unreadable", "cut_off", "objects_damaged"})
 NO_CAUSES: Final = MOVING | OF_MARGINS | OF_DATA | {*RESTORES, "leaving", "copies_waiting"}
@@ -177,7 +178,8 @@ def _advice(
     if paused:
         return [*lines, PAUSED]
     if not hangs and cluster["reasons"] and codes.isdisjoint(_codes(cluster["reasons"])):
-        return [BY_ITSELF, *lines]
+        needs_you = any(cause.is_serious for cause in causes(cluster, cluster["warnings"]))
+        return lines if needs_you else [BY_ITSELF, *lines]
     return lines
 
 
@@ -421,6 +423,7 @@ def leading(cluster: ClusterFacts, hangs: Sequence[Reason] = ()) -> list[Cause]:
         [one for one in some if one["code"] not in NO_CAUSES]
         for some in (cluster["reasons"], cluster["warnings"])
     )
+    warnings = [one for one in warnings if one["code"] != "backup_failing" or not _can_wait(cluster, one)]
     serious = [cause for cause in causes(cluster, reasons + warnings, hangs) if cause.is_serious]
     return serious or causes(cluster, reasons if cluster["reasons"] else warnings)
 

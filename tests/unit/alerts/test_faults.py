@@ -65,6 +65,14 @@ def test_a_backup_that_waits_for_a_disk_is_no_further_to_do() -> None:
     cluster.more["backups"] = [BACKUP | {"problem": "x", "cause": "peers", "failing_since_us": 1}]
     assert "backup_failing usb" in cluster.faults()
     assert sum(line.startswith("To do") for line in cluster.message().lines) == 1
+    assert "backup" not in cluster.told()["summary"]["told"]
+
+
+def test_a_held_backup_is_not_said_to_repair_itself() -> None:
+    cluster = Cluster(2, 2, 2)
+    cluster.behind, cluster.more["backups"] = {"m2-1"}, [BACKUP | {"held": True}]
+    todo, *_ = cluster.told()["summary"]["advice"]
+    assert "--confirm" in todo
 
 
 def test_a_second_death_is_news_in_a_degraded_cluster() -> None:
