@@ -49,7 +49,7 @@ REMEDIES: Final[Mapping[str, str]] = {
     "clock_skew": "Synchronise the clock of {peers} by NTP.",
     "link_lossy": "Check cables, switch ports and load between the machines.",
     "disk_slow": "Check the disk of {peers}, and what else uses it.",
-    "loop_blocked": "Check whether the machine of {peers} is overloaded, suspended or out of memory.",
+    "loop_blocked": "Check whether {peers} is overloaded, suspended or out of memory.",
     "codec_slow": "Install the package pyeclib or the system's ISA-L for {peers}, and restart. The log has the cause.",
     "database_damaged": "Start the peers that are down; {peers} then rejoins by itself. If this recurs, replace the disk.",
     "not_ready": "Wait, or ask another peer with --endpoint.",

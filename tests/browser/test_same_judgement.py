@@ -185,7 +185,7 @@ def check_page(page: Page, failed_disk: Any) -> None:
     until(page, "and may be stopped")
     page.get_by_role("link", name="/mnt/disk3").click()
     shown = until(page, "Where it is")
-    assert "mend m2-3" in shown and "atoll peer" not in shown
+    assert "replace /mnt/disk3 on m2" in shown and "atoll peer" not in shown
 
 
 def test_status_top_and_the_page_show_the_same_judgement_of_the_same_states(
