@@ -511,6 +511,8 @@ class ClusterView:
         if epoch.seats is not None:
             taken = epoch.table.partitions * epoch.seats.code.width - epoch.seats.vacant
             node["seats"], node["share"] = seats, seats / max(1, taken)
+        if member.id in snapshot.full:
+            node["flags"] = sorted({*node["flags"], "full"})
         if disk := snapshot.disks.of_member.get(member.id):
             node["disk"] = disk
         return node

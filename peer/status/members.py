@@ -206,8 +206,9 @@ class Snapshot:
 
     @cached_property
     def full(self) -> frozenset[str]:
-        """Members whose disk is full, by gossip."""
-        return frozenset(member for member, view in self.views.items() if "full" in view.flags)
+        """Members whose disk is full, by gossip or by their reports. Either may be the newer."""
+        gossiped = frozenset(member for member, view in self.views.items() if "full" in view.flags)
+        return gossiped | {one.id for one in self.answering if self.info(one.id).get("full")}
 
     @cached_property
     def lacking(self) -> frozenset[str]:

@@ -175,6 +175,8 @@ def _advice(
     cluster: ClusterFacts, remedies: list[Remedy], paused: bool, hangs: Sequence[Reason]
 ) -> list[str]:
     lines, codes = list(dict.fromkeys(one["remedy"] for one in remedies)), {one["code"] for one in remedies}
+    if "room" in cluster and (for_room := cluster["room"].get("remedy")) and for_room not in lines:
+        lines.append(for_room)
     if paused:
         return [*lines, PAUSED]
     if not hangs and cluster["reasons"] and codes.isdisjoint(_codes(cluster["reasons"])):

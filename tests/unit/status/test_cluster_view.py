@@ -42,6 +42,7 @@ class Peers:
         epoch = SimpleNamespace(members=members, replicas=3, partition_power=2, table=table, order=(0, 3))
         epoch.generation, epoch.number, epoch.kind, epoch.everybody = 0, 3, "final", members
         epoch.format_level, epoch.cluster_id, epoch.chunk_bytes, epoch.previous = 2, "c", 1, None
+        epoch.joining = frozenset()
         epoch.seats, epoch.code, epoch.unsettled, epoch.has_fragments = None, None, False, False
         epoch.holders = lambda partition: ()
         epoch.voters = lambda: tuple(NAMES)

@@ -99,6 +99,17 @@ def test_no_more_disks_are_advised_while_full_ones_give_their_data_away() -> Non
     assert [one["do"] for one in world.steps()] == ["wait"]
 
 
+def test_the_advice_comes_before_the_disks_are_full() -> None:
+    world = Full(3)
+    world.data_bytes = world.size * 9 // 10
+    told = world.told()
+    assert told["verdict"] == "healthy" and told["summary"]["advice"][0].startswith("Add a disk of at least")
+
+
+def test_people_cannot_work_on_full_disks_before_gossip_tells_of_them() -> None:
+    assert Full(2).told()["summary"]["answers"][0]["answer"] == "Partly"
+
+
 def test_copies_that_fit_after_a_deletion_need_only_a_command() -> None:
     world = Full(2)
     world.add("m1", 1, world.size // 2)
