@@ -195,7 +195,10 @@ class Operator:
     # --- the worst day
 
     def recover(self, step) -> None:
-        self._risk(step)
+        """A disk of a mirror that vanished while Atoll was stopped may have run alone. Then nothing else helps, and
+        nothing may be lost."""
+        if not (self.rig.shape[:2] == (1, 2) and self.rig.destroyed == 1):
+            self._risk(step)
         with self.rig.stopped(host := self._host(step)):
             self.run(step, on=host)
 
