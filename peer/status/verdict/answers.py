@@ -434,17 +434,14 @@ def _subtitle(cluster: ClusterFacts, title: str, work: str, hangs: Sequence[Reas
     """The sentences below the title: the causes that it does not name, and what follows, or else `work`."""
     down, out, worst = _down(cluster), cluster["partitions"]["unavailable"], leading(cluster, hangs)[:3]
     parts = [cause.explanation if cause.words in title else str(cause) for cause in worst]
-    if (
-        down
-        and _said(cluster, "peer_down")
-        and not _codes(cluster["reasons"]) & {"rolled_back", *OF_DISKS}
-        and parts[0]
-    ):
+    codes = _codes(cluster["reasons"])
+    if down and codes.isdisjoint(("rolled_back", *OF_DISKS)) and not title.startswith("Working, but"):
         since = [
             f"{name} (for {_span(for_s) if for_s >= 10 else f'{for_s:.0f} s'})" if for_s and out else name
             for name, for_s in _silences(cluster).items()
         ]
-        parts[0] = f"{with_verb(since)} {_down_word(cluster)}"
+        further = [str(cause) for cause in worst["peer_down" in codes :] if cause.is_serious]
+        parts = [f"{with_verb(since)} {_down_word(cluster)}", *further]
     if out:
         parts.append(f"too few {_forms(cluster)} are left to answer")
     elif damaged := _said(cluster, "objects_damaged"):

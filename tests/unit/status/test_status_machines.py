@@ -130,6 +130,13 @@ def test_the_headline_names_causes_and_disks_and_leaves_out_the_details(
     assert not re.search("partition|owner|epoch|chunk|peer|m1-", re.sub("`.*?`", "", words)), words
 
 
+def test_suspects_that_cost_the_majority_are_called_down() -> None:
+    world: Any = Machines(3, served=False)
+    world.silent, alive = {"m1-2", "m1-3"}, world.get
+    world.get = lambda member: replace(alive(member), state="suspect")
+    assert world.told()["summary"]["told"].startswith("m1-2 and m1-3 are down. Too few")
+
+
 def test_the_copies_that_are_left_are_counted() -> None:
     world = Machines(2, 2, 2)
     world.healing["m1-1"] = {"objects": 86, "counted": 1}
