@@ -94,8 +94,10 @@ def steps_for_room(snapshot: Snapshot) -> list[Step]:
 
 
 def _is_moving(snapshot: Snapshot) -> bool:
-    """Whether a member that has room is joining or fetching."""
+    """Whether a member that has room is joining or fetching; or is silent while others give data away."""
     able = {one.id for one in snapshot.living} - snapshot.full - snapshot.read_only
+    if not able.isdisjoint(snapshot.silent) and any(_sheds(snapshot, one.id) for one in snapshot.living):
+        return True
     arriving = any(disk["state"] == "new" for disk in snapshot.disks.others.values())
     return arriving or any(
         one in snapshot.epoch.joining or snapshot.healing(one).get("fetching") for one in able

@@ -97,6 +97,8 @@ def test_no_more_disks_are_advised_while_full_ones_give_their_data_away() -> Non
         world.holds[name] = world.size
         world.healing[name] = {"workers": [{"name": "garbage", "state": "idle", "queue": 9}]}
     assert [one["do"] for one in world.steps()] == ["wait"]
+    world.silent = {"m1-3", "m1-4"}
+    assert [one["do"] for one in world.steps()] == ["wait"]
 
 
 def test_the_advice_comes_before_the_disks_are_full() -> None:
