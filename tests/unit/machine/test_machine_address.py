@@ -64,6 +64,7 @@ def box(monkeypatch: pytest.MonkeyPatch) -> Box:
 def test_a_new_lease_is_followed_once_it_lasts(box: Box) -> None:
     box.start(options(OLD))
     assert box.given({"eth0": f"{NEW} {OLD}"}) == OLD
+    assert box.given({"eth0": "10.0.0.50"}, looks=1) == OLD
     assert box.given({"eth0": NEW}, looks=1) == OLD
     assert box.given({"wlan0": "10.5.0.2", "eth0": NEW}, looks=1) == NEW
     assert box.given({"eth0": f"{NEW} {OLD}"}) == OLD
