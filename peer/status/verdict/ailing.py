@@ -52,4 +52,4 @@ def _advise(snapshot: Snapshot, member: Member, reason: Reason) -> None:
         steps.append(
             step("clone", machine=member.zone, path=path, bytes=size, otherwise="it stays read-only")
         )
-    reason.update(advice(*steps))
+    reason["remedy"], reason["steps"] = advice(*steps)["remedy"], steps
