@@ -7,7 +7,12 @@ import ctypes
 import os
 import runpy
 import socket
+from functools import partial
 from importlib import import_module
+
+from peer.alerts.teller import Times
+from peer.machine import supervisor
+from peer.runtime import assembly
 
 CLONE_NEWUTS, CLONE_NEWNET = 0x04000000, 0x40000000
 TIMERS_S = {
@@ -33,4 +38,7 @@ if __name__ == "__main__":
         module, _, name = timer.rpartition(".")
         assert getattr(import_module(module), name) > seconds
         setattr(import_module(module), name, seconds)
-    runpy.run_module("tests.support.cluster.alert_world", run_name="__main__", alter_sys=True)
+    alerts = Times(hold_s=6.0, calm_s=(6.0,))
+    assembly.Alerts = partial(assembly.Alerts, times=alerts)
+    supervisor.Outage = partial(supervisor.Outage, times=alerts)
+    runpy.run_module("tools.cli", run_name="__main__", alter_sys=True)
