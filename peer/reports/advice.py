@@ -56,11 +56,16 @@ class Step(Details):
     do: Action
 
 
-class Advice(TypedDict):
-    """The fields that advice adds to a reason."""
+class Advice(TypedDict, total=False):
+    """A part of a `Reason`. It has only the first two fields, but could not be merged into one without declaring all."""
 
     remedy: str
     steps: list[Step]
+    code: str
+    message: str
+    node: str
+    machine: str
+    removable: bool
 
 
 _SENTENCES: Final[dict[Action, str]] = {

@@ -166,7 +166,7 @@ def verdict(snapshot: Snapshot, partitions: Partitions, not_ready: Iterable[str]
             warnings += coded.exposed(tolerates)
         for one in warnings if len(spread.machines) > 2 else ():
             if one["code"] == "no_machine_may_fail" and (steps := rezoning.steps(snapshot)):
-                one.update(one | advice(*steps))
+                one.update(advice(*steps))
     shared = shared_rows.of(snapshot) if tolerates else []
     vital = [one for one in shared if partitions.count(snapshot, one.members, coded)[0]["unavailable"]]
     if shared:  # a second failure is not promised beside one that takes several members
