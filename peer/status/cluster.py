@@ -238,7 +238,7 @@ class ClusterView:
         """Whether every other peer still reaches a majority and k fragments of every partition, if the member or machine
         `name` is stopped, too (REACH-1). One failed probe or missing answer counts. `name` and the errors are those of
         `find_all`. Nor may the stop leave further partitions without a majority that takes writes, or take away the
-        last master key."""
+        last master key or valid certificate."""
         gone, snapshot = tuple(one.id for one in self.find_all(name)), self.snapshot()
         stuck = snapshot.read_only | snapshot.full
 
@@ -246,6 +246,10 @@ class ClusterView:
             return self._partitions.count(snapshot, {*stuck, *out})[0]["unavailable"]
 
         if stuck and max(map(unwritable, snapshot.reach_after(0).views(gone))) > unwritable(()):
+            return False
+        certificates = {one.id: snapshot.info(one.id).get("tls") for one in snapshot.answering}
+        valid = {member for member, tls in certificates.items() if not tls or tls["expires_in_s"] > 0}
+        if valid and valid.issubset(gone):
             return False
         return not Keyless(snapshot).needs(gone) and self._can_spare(gone, recoding=False)
 

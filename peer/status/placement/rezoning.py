@@ -55,4 +55,5 @@ def _is_busy(snapshot: Snapshot) -> bool:
 def _overfull(snapshot: Snapshot, epoch: Located) -> Member | None:
     data = forecast.stored(epoch, {one.id: snapshot.info(one.id) for one in snapshot.answering})
     before, after = forecast.fills(epoch, data), forecast.fills(epoch.wanted, data)
-    return next((epoch.member(one) for one in after if after[one] > max(FULLEST, before[one])), None)
+    overfull = [one for one, fill in after.items() if fill > FULLEST and fill > before[one]]
+    return epoch.member(overfull[0]) if overfull else None

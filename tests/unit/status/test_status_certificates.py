@@ -29,4 +29,5 @@ def test_people_work_only_through_valid_certificates(
     assert [one["answer"] for one in summary["answers"]] == [work, "No", may_fail, "Now"]
     steps = sorted((step["do"], step["machine"]) for one in summary["remedies"] for step in one["steps"])
     assert steps == [("renew", machine) for machine in renewed.split()]
+    assert world.view.safe_without("m1") == (renewed != "m2 m3")
     assert "certificate" in summary["title"] + summary["told"]
