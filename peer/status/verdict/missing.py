@@ -15,6 +15,7 @@ from peer.reports.records import Reason
 from peer.status.disks import FORMER
 from peer.status.members import Snapshot
 from peer.status.standing import DISK_CODES
+from peer.status.tolerance.zones import Located
 from peer.status.verdict.machines import absent, removable, typed
 from ring.eviction import lost_fragments
 from ring.members import Member
@@ -126,7 +127,10 @@ def _give_up(snapshot: Snapshot, units: list[Unit], codes: set[str]) -> list[Ste
     if any(member.id in snapshot.read_only for member in survivors):
         return [step("wait", purpose="you have mended the read-only disks; status then says how to go on")]
     survivor = min(survivors, key=lambda member: (member.id in snapshot.full, member.name))
-    lost = [word for unit in units for word in ("--lost", _argument(snapshot, unit))]
+    names = [_argument(snapshot, unit) for unit in units]
+    if isinstance(epoch, Located):  # the command runs offline, and would take a machine for its zone
+        names = [member.name for unit in units for member in unit]
+    lost = [word for name in names for word in ("--lost", name)]
     command = ["atoll", "recover", "epoch", "--data", disks[survivor.id]["path"], *lost, "--accept-data-loss"]
     return [step("recover", machine=survivor.zone, command=join(command))]
 

@@ -184,3 +184,10 @@ def test_a_moved_disk_does_not_write_the_backup_folder_of_its_former_machine() -
     world.told()
     assert Replica.members_on(world, "m3") == [world.member("m3-1").id]
     assert len(Replica.members_on(world, "")) == 6
+
+
+def test_a_moved_disk_is_not_declared_lost_with_its_former_machine() -> None:
+    world = moved()
+    world.dead = {"m2-1", "m2-2", "m3-1"}
+    command = world.told()["summary"]["todo"]["steps"][-1]["command"]
+    assert command.split()[6::2] == sorted(world.dead)
