@@ -132,7 +132,10 @@ def _give_up(snapshot: Snapshot, units: list[Unit], codes: set[str]) -> list[Ste
         names = [member.name for unit in units for member in unit]
     lost = [word for name in names for word in ("--lost", name)]
     command = ["atoll", "recover", "epoch", "--data", disks[survivor.id]["path"], *lost, "--accept-data-loss"]
-    return [step("recover", machine=survivor.zone, command=join(command))]
+    recover = step("recover", machine=survivor.zone, command=join(command))
+    if len(epoch.members) == 2 and len(snapshot.machines) == 1:
+        recover["purpose"] = "if the missing disk ran alone, all that was written meanwhile"
+    return [recover]
 
 
 def _argument(snapshot: Snapshot, unit: Unit) -> str:

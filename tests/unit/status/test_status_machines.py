@@ -407,6 +407,7 @@ def test_after_the_loss_of_one_of_two_disks_the_command_goes_on_with_the_other(
         in told["summary"]["advice"][0]
     )
     assert "the latest changes may be lost" in told["summary"]["advice"][0]
+    assert ("ran alone" in told["summary"]["advice"][0]) == (counts == (2,))
     assert "node remove" not in str(told) and "start the peers" not in str(told).lower()
 
 
