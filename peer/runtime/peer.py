@@ -271,21 +271,8 @@ class Peer:
         spawn_loop(self._resignation.watch, "resignation")
         if self._twin is not None:
             spawn_loop(self._twin.watch, "twin")
-            spawn_loop(self._watch_zone, "zone")
-
-    async def _watch_zone(self) -> None:
-        """Ends when this member's zone has changed (ZONE-3). Polls only while that zone and this machine differ."""
-        parts, zone = self._parts, self._config.zone
-        while (board := parts.sources.board) and (zones := self._zones()).get(self.me) == zone:
-            mates = {one for one in zones if zones[one] == zone and parts.cluster.lives(one)}
-            if (
-                self._replica.strays
-                or board.notice().machine[0] != zone
-                or not mates.issubset(board.members())
-            ):
-                with suppress(AtollError):
-                    await rezoning.rezone(self._replica, await parts.cluster.polled())
-            await parts.env.sleep(rezoning.EVERY_S)
+        if (board := parts.sources.board) is not None:
+            spawn_loop(lambda: rezoning.watch(self._replica, parts.cluster, board, self._config.zone), "zone")
 
     async def _confirm(self) -> None:
         """Wait until this peer may vote, then have its workers started. If its disk is an old copy, end the peer."""

@@ -6,8 +6,12 @@ ZONE-3  That happens only while every member takes writes, and if the data fits.
 
 from __future__ import annotations
 
+from contextlib import suppress
 from shlex import quote
+from typing import Protocol
 
+from peer.base.machine import Board
+from peer.errors import AtollError
 from peer.replication.replica import Replica
 from peer.reports.advice import Step, step
 from peer.status.capacity import forecast
@@ -17,6 +21,30 @@ from ring.members import Member
 from ring.room import FULLEST
 
 EVERY_S = 3.0
+MAX_PAUSE_S = 60.0
+
+
+class View(Protocol):
+    def lives(self, member: str) -> bool: ...
+
+    async def polled(self) -> Snapshot: ...
+
+
+async def watch(replica: Replica, view: View, board: Board, zone: str) -> None:
+    """Ends when this member has left `zone` (ZONE-3). Polls only while zones and machines differ. That may last for good,
+    so a peer that is no stray polls less and less often."""
+    before: object = None
+    due_s = pause_s = 0.0
+    while (zones := {one.id: one.zone for one in replica.epoch.everybody}).get(replica.me) == zone:
+        elsewhere = {one for one in zones if zones[one] == zone and view.lives(one)} - set(board.members())
+        is_stray = replica.me in replica.strays or board.notice().machine[0] != zone
+        if is_stray or (zones, elsewhere) != before:
+            before, due_s, pause_s = (zones, elsewhere), replica.env.now(), EVERY_S
+        if (is_stray or elsewhere or replica.strays) and replica.env.now() >= due_s:
+            due_s, pause_s = replica.env.now() + pause_s, min(2 * pause_s, MAX_PAUSE_S)
+            with suppress(AtollError):
+                await rezone(replica, await view.polled())
+        await replica.env.sleep(EVERY_S)
 
 
 async def rezone(replica: Replica, snapshot: Snapshot) -> None:

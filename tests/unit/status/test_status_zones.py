@@ -5,12 +5,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from dataclasses import replace
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from peer.replication.replica import Replica
-from peer.status.placement.rezoning import rezone
+from peer.status.placement.rezoning import rezone, watch
 from peer.status.verdict.machines import add_machine
 from ring.changes import joint_of, revised
 from ring.epoch import Epoch
@@ -191,3 +192,26 @@ def test_a_moved_disk_is_not_declared_lost_with_its_former_machine() -> None:
     world.dead = {"m2-1", "m2-2", "m3-1"}
     command = world.told()["summary"]["todo"]["steps"][-1]["command"]
     assert command.split()[6::2] == sorted(world.dead)
+
+
+@pytest.mark.parametrize(
+    ("machine", "disks", "polls"), [("m1", ["m1-1", "m1-2"], 0), ("m1", ["m1-1"], 9), ("m2", ["m1-1"], 100)]
+)
+def test_only_a_stray_keeps_polling_quickly(machine: str, disks: list[str], polls: int) -> None:
+    world: Any = Served(2, 2, 2)
+    snapshot, slept, polled = world.view.snapshot(), list[float](), list[float]()
+
+    async def sleep(seconds: float) -> None:
+        slept.append(seconds)
+        if len(slept) == 100:
+            world.rename("m1", "new")
+
+    async def poll() -> Any:
+        polled.append(sum(slept))
+        return snapshot
+
+    world.env, world.view.polled = SimpleNamespace(now=lambda: sum(slept), sleep=sleep), poll
+    ids = [world.member(name).id for name in disks]
+    board: Any = SimpleNamespace(members=lambda: ids, notice=lambda: SimpleNamespace(machine=[machine]))
+    asyncio.run(watch(world, world.view, board, "m1"))
+    assert len(polled) == polls
