@@ -20,7 +20,7 @@ from ring.eviction import is_changing
 class Resignation:
     def __init__(self, parts: Assembly, shared: Shared | None, twin: Twin | None) -> None:
         self._parts, self._shared, self._twin = parts, shared, twin
-        self._release = parts.healing.release
+        self._release, self._vitals = parts.healing.release, parts.vitals
         self._writable_s = self._spare_s = self._prepare_s = parts.env.now()
 
     async def watch(self) -> NoReturn:
@@ -28,9 +28,9 @@ class Resignation:
 
     async def _look(self) -> None:
         parts, now_s = self._parts, self._parts.env.now()
-        if not (read_only := READ_ONLY in parts.vitals.flags):
+        if not (read_only := READ_ONLY in self._vitals.flags):
             self._writable_s = now_s
-        if not (read_only or self._silent_s()):
+        if not (read_only or self._vitals.silent_s):
             parts.running.resigning, self._spare_s = None, now_s
             if now_s >= self._prepare_s:
                 self._prepare_s = now_s + EVERY_S * len(self._release.ring.members)
@@ -40,18 +40,15 @@ class Resignation:
         if need is not Need.VITAL:
             self._spare_s = now_s
         parts.running.resigning = now_s - self._spare_s < READ_ONLY_S  # one late answer changes no advice
-        if need is Need.NONE and self._silent_s() > HANGS_S:
+        if need is Need.NONE and self._vitals.silent_s > HANGS_S:
             self._resign(hangs=True)
-        if need is Need.NONE and READ_ONLY in parts.vitals.flags and now_s - self._writable_s > READ_ONLY_S:
+        if need is Need.NONE and READ_ONLY in self._vitals.flags and now_s - self._writable_s > READ_ONLY_S:
             self._resign(hangs=False)
-
-    def _silent_s(self) -> float:
-        return max(self._parts.vitals.rows.silent(), self._parts.vitals.segments.silent())
 
     async def _need(self) -> Need:
         if self._twin is not None and self._twin.stands_in():
             return Need.NONE
-        need, ring = await self._release.need(reads=not self._silent_s()), self._release.ring
+        need, ring = await self._release.need(reads=not self._vitals.silent_s), self._release.ring
         has_siblings = self._shared is not None and len(self._shared.board.members()) > 1
         holds_up = is_changing(ring) or ring.order > self._parts.replica.epoch.order
         return need if has_siblings or holds_up else Need.VITAL
@@ -60,7 +57,7 @@ class Resignation:
         """A process with a thread that hangs in its disk is not reaped, so the board must tell."""
         if self._shared is not None:
             self._shared.board.resign(self._shared.slot, hangs)
-        why = f"has not answered for {self._silent_s():.0f} s" if hangs else "has become read-only"
+        why = f"has not answered for {self._vitals.silent_s:.0f} s" if hangs else "has become read-only"
         end_process(
             f"the disk of {self._parts.sources.directory.path} {why}, and the others can go on without it"
         )

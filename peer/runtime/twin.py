@@ -51,8 +51,7 @@ class Twin:
 
     async def _look(self) -> None:
         parts, twin = self._parts, self._mirror.twin
-        silent_s = max(parts.vitals.rows.silent(), parts.vitals.segments.silent())
-        ails = silent_s or READ_ONLY in parts.vitals.flags or parts.running.damage
+        ails = parts.vitals.silent_s or READ_ONLY in parts.vitals.flags or parts.running.damage
         is_mirror = twin is not None and bool(self._states(twin.id))
         whole = is_mirror and self._mirror.is_whole and not ails
         parts.running.mirrors = whole if is_mirror else None

@@ -95,6 +95,11 @@ class Vitals:
         """The gossip flags that this peer has set now: faults such as FULL or READ_ONLY, and `members.TLS`."""
         return self._flags
 
+    @property
+    def silent_s(self) -> float:
+        """For how long one of the disks has not answered; 0 while they do."""
+        return max(self.rows.silent(), self.segments.silent())
+
     def flag(self, states: Iterable[tuple[str, bool]]) -> None:
         """Set or clear flags, given as pairs (flag, whether it is set), and tell the listener if any has changed. If
         READ_ONLY or FULL is cleared, the listener's `writable` is called first."""

@@ -21,7 +21,7 @@ from ring.eviction import lost_fragments
 from ring.members import Member
 
 OF_MEMBERS = frozenset({"peer_down", *DISK_CODES.values()})
-OF_DATA = frozenset({"no_quorum", "fragments_unreadable", "chunks_missing"})
+OF_LAST_COPIES = frozenset({"no_quorum", "fragments_unreadable", "chunks_missing"})
 """Codes which say that the missing members may have the last copy of something."""
 Unit = Sequence[Member]
 """The members of a machine that is missing, or one member."""
@@ -32,11 +32,11 @@ def advise(snapshot: Snapshot, reasons: list[Reason]) -> None:
     units, codes = _units(snapshot), {reason["code"] for reason in reasons}
     if not (units and snapshot.disks.of_member):
         return
-    common = _regain(snapshot, units, codes) if codes & OF_DATA else []
+    common = _regain(snapshot, units, codes) if codes & OF_LAST_COPIES else []
     by_name = {member.name: unit for unit in units for member in unit}
     for reason in reasons:
         unit = by_name.get(reason.get("node", "")) if reason["code"] in OF_MEMBERS else None
-        if common and (unit or reason["code"] in OF_DATA):
+        if common and (unit or reason["code"] in OF_LAST_COPIES):
             reason.update(advice(*common))
             reason.pop("removable", None)
         elif unit and (steps := _mend(snapshot, unit)):
@@ -113,7 +113,7 @@ def _regain(snapshot: Snapshot, units: list[Unit], codes: set[str]) -> list[Step
 
 def _give_up(snapshot: Snapshot, units: list[Unit], codes: set[str]) -> list[Step]:
     epoch, gone, disks = snapshot.epoch, absent(snapshot), snapshot.disks.of_member
-    if codes & OF_DATA == {"chunks_missing"}:
+    if codes & OF_LAST_COPIES == {"chunks_missing"}:
         replacing = ("start_empty", "replace", "run")
         return [step for step in _mend(snapshot, units[0]) if step["do"] in replacing][:1]
     unfit = gone | epoch.joining
