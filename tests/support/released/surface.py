@@ -102,7 +102,7 @@ def read(page: str) -> Surface:
     for path in sorted([*(ROOT / "peer").rglob("*.py"), *(ROOT / "tools").glob("cli*/**/*.py")]):
         text = path.read_text()
         found.has.update(f"environment {name}" for name in re.findall(r"\bATOLL_[A-Z_]*[A-Z]\b", text))
-        found.has.update(f"error code {code}" for code in re.findall(r'\bcode="(\w+)"', text))
+        found.has.update(f"error code {code}" for code in re.findall(r'\bcode="([A-Z]\w*)"', text))
     return found
 
 
