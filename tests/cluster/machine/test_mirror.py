@@ -192,7 +192,7 @@ def test_a_disk_that_went_on_alone_keeps_its_writes_after_it_was_replaced(nas: N
     nas.machine.start()
     wait_until(lambda: "atoll recover epoch" in str(nas.status()), "status names the command")
     (remedy,) = {one["remedy"] for one in nas.status()["reasons"] if "recover epoch" in one.get("remedy", "")}
-    assert f"holds writes that {second} lacks" in remedy
+    assert "may be lost (if the missing disk ran alone, all that was written meanwhile)" in remedy
     assert nas.machine.stop() == 0
     assert (
         nas.world.atoll(*shlex.split(re.findall("`atoll (recover epoch [^`]+)`", remedy)[0])).returncode == 0

@@ -318,7 +318,7 @@ def the_machine_of_a_backup_is_removed(you: Operator) -> None:
 
     you.sees(has_left, "m3 is no longer listed")
     assert leaver.exit_code() == 0
-    advice = you.advice("backup_failing", "on another machine")
+    advice = you.advice("backup_failing", "Add a backup on another disk")
     assert "m3, which wrote its folder" in you.run("status") and "m3" in you.run("backup", "status", code=10)
     you.obey(advice, "atoll backup remove")
     add_backup(you, folder="other")
