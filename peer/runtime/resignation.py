@@ -16,12 +16,14 @@ from peer.status.local.vitals import READ_ONLY
 from peer.storage.durable import end_process
 from ring.eviction import is_changing
 
+MAX_PREPARE_S = 30.0
+
 
 class Resignation:
     def __init__(self, parts: Assembly, shared: Shared | None, twin: Twin | None) -> None:
         self._parts, self._shared, self._twin = parts, shared, twin
         self._release, self._vitals = parts.healing.release, parts.vitals
-        self._writable_s = self._spare_s = self._prepare_s = parts.env.now()
+        self._writable_s = self._spare_s = self._prepare_s = self._began_s = parts.env.now()
 
     async def watch(self) -> NoReturn:
         await every(self._parts.env, EVERY_S, self._look, "the look at this disk")
@@ -33,7 +35,8 @@ class Resignation:
         if not (read_only or self._vitals.silent_s):
             parts.running.resigning, self._spare_s = None, now_s
             if now_s >= self._prepare_s:
-                self._prepare_s = now_s + EVERY_S * len(self._release.ring.members)
+                settled_s = min(MAX_PREPARE_S, (now_s - self._began_s) / 10)
+                self._prepare_s = now_s + max(EVERY_S * len(self._release.ring.members), settled_s)
                 await self._release.prepare()
             return
         need = await self._need()

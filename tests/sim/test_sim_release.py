@@ -118,6 +118,9 @@ def test_a_disk_that_may_hold_a_last_copy_stays_until_the_others_have_fetched(ca
                 lambda: first.live_replica.epoch.kind == machine.cluster.epoch.kind == "final"
             )
         assert await machine.need(first, reads=False) is Need.VITAL
+        machine.healing = {"fetching": 0, "behind": 0}
+        assert await machine.need(first, reads=False) is Need.VITAL, "their comparisons are too old"
+        machine.healing = {}
         await machine.resume("anti-entropy")
         assert await machine.need(first, reads=False) is Need.NONE
         if not last.running:

@@ -213,6 +213,7 @@ class BucketKeys:
 
         async def look() -> None:
             nonlocal pause_s
+            pause_s = min(LOOK_EVERY_S, 1.5 * pause_s)
             if env.now() >= self._renewed_s + self.masters.every_s:
                 self._renewed_s = env.now()
                 with suppress(AtollError):  # `Masters.problem` has it

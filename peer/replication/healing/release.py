@@ -42,6 +42,7 @@ class Release:
         self._replica = replica
         self._newest = replica.epochs.current
         self._is_copied = False  # RELEASE-3
+        self._doubted_s = float("-inf")
 
     @property
     def ring(self) -> Epoch:
@@ -55,7 +56,7 @@ class Release:
         kept = {self._replica.me, *(member.id for member in epoch.members)}
         lost = any(member.id not in kept and member.state != LEAVING for member in before.members)
         if lost or epoch.table.width < 2:
-            self._is_copied = False
+            self._is_copied, self._doubted_s = False, self._replica.env.now()
         self._newest = epoch
 
     async def prepare(self) -> None:
@@ -67,12 +68,13 @@ class Release:
         """Ask the others. `reads`: whether this peer's disk still answers. Raises Unavailable."""
         replica, ring = self._replica, self.ring
         others = [member.id for member in ring.everybody if member.id != replica.me]
+        max_age_s = replica.env.now() - self._doubted_s
         alive = all(map(replica.may_be_alive, others))
         reports = await reports_of(replica.env, replica.send, others) if alive else {}
         await self._learn(reports)
         if self.ring is not ring or len(reports) < len(others) or not all(map(_is_sound, reports.values())):
             return Need.VITAL  # RELEASE-1
-        fetched = _have_fetched(ring, reports.values())
+        fetched = _have_fetched(ring, reports.values(), max_age_s)
         complete = fetched and ring.kind == "final" and not ring.unsettled
         self._is_copied |= complete and ring.table.width > 1
         if not can_spare(ring, replica.me):
@@ -95,11 +97,13 @@ def _is_sound(report: Report) -> bool:
     return not (ails or any(map(healing.get, ("missing", "damaged", "damaged_rows", "recovering"))))
 
 
-def _have_fetched(ring: Epoch, reports: Collection[Report]) -> bool:
-    """A restarted peer does not know what it has to fetch until it has compared with all others."""
+def _have_fetched(ring: Epoch, reports: Collection[Report], max_age_s: float) -> bool:
+    """A restarted peer does not know what it has to fetch until it has compared with all others. A comparison from
+    before a loss misses what only this peer and the lost member have stored since."""
     return all(
         report["replication"]["epoch_tag"] == tag_of(ring)
         and report["healing"]["compared_s"] is not None
+        and report["healing"]["compared_s"] <= max_age_s
         and not (report["healing"]["fetching"] or report["healing"]["behind"])
         for report in reports
     )
