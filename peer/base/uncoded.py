@@ -45,5 +45,7 @@ DISK_BROKEN: Final = re.compile("Read the kernel's log")
 """Begins its remedy for a disk that has failed, unless the cause may lie elsewhere."""
 DISK_HANGS: Final = re.compile("it hangs")
 """Begins its problem with a disk whose peer has resigned, and cannot end."""
+DISK_READS: Final = re.compile("it (is|became) read-only")
+"""Begins its problem with a disk that can still be copied."""
 CODER_WAITS: Final = re.compile("waits ")
 """Begins the `last_error` of a coder that is held back, and does not fail."""

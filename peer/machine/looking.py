@@ -107,6 +107,8 @@ def look(path: Path, machine: MachineConfig) -> Seen:
             seen = replace(seen, record=record, approved=exists(path / datadir.USE_FILE), in_use=_user(path))
         if seen.exists and exists(path / datadir.PEER_FILE):
             seen = _with_member(seen, path)
+            if not seen.in_use and _refuses_writes(path / datadir.PEER_FILE):
+                return replace(seen, refusal="", damage=f"{path} is read-only")
             return replace(seen, refusal=_other_key(seen, path, machine) or _unfit(seen, path))
         return _with_room(seen, path, machine)
     except PermissionError:
@@ -126,6 +128,15 @@ def _foreign_owner(path: Path, done: str, *, create: bool) -> str:
 
 def _is_read_only(path: Path) -> bool:
     return bool(os.statvfs(path).f_flag & os.ST_RDONLY)
+
+
+def _refuses_writes(file: Path) -> bool:
+    """After an error, newer kernels refuse writes to an ext4 that they still list as writable."""
+    try:
+        os.close(os.open(file, os.O_WRONLY))
+    except OSError as error:
+        return error.errno in (errno.EROFS, errno.EPERM)
+    return False
 
 
 def _user(path: Path) -> str:

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Literal, NamedTuple
 
+from peer.base.uncoded import DISK_READS
 from peer.errors import StartupError, invalid_argument
 from peer.machine.looking import Seen
 from peer.machine.mounts import Place
@@ -77,6 +78,8 @@ class Triage:
         for path, idle in self.idle.items():
             if not (self.served or virgin or idle.state == "left" or path in self._refused):
                 remedy = idle.remedy.replace(_CHECK, f"{_CHECK} if other machines have the data")
+                if DISK_READS.match(idle.problem):
+                    remedy += ". If it stays read-only, copy all of it to a new disk (`cp -a`), and mount that in its place"
                 self.idle[path] = idle._replace(remedy=f"{remedy}. {_RESTORE}")
         if self._bad and not roll.running:
             path = self._bad[0]

@@ -73,7 +73,7 @@ CAUSES: Final = {
         "an object is replaced faster than it can be copied",
         "`atoll backup status {name}` names the object. Turn on versioning for its bucket, or raise `--garbage-after`.",
     ),
-    "key": ("an object cannot be read", "`atoll backup status {name}` names the object. Repair or delete it."),
+    "key": ("an object cannot be read", "`atoll backup status {name}` names it. If `atoll get` fails too, restore it."),
 }  # fmt: skip
 """By cause: what is wrong, and what to do unless `Standing._steps` says it."""
 _OF_FOLDERS: Final = {
@@ -113,7 +113,7 @@ class Standing:
         elif not report["leads"] and self.behind_s > FAILS_LONG_S:
             where = f" of the machine {machine}" if machine else ""
             self.problem, self._cause = f"no peer{where} is copying now", "machine" if machine else "peers"
-        self._awaited = stuck if self._cause == "peers" else ""
+        self._awaited = stuck if self._cause in ("peers", "key") else ""
         if self._awaited:
             self.problem = f"the backup waits for {stuck}"
         self._is_late = self.behind_s > (LATE_S if report["complete_us"] else FIRST_LATE_S)

@@ -240,7 +240,7 @@ class ClusterView:
         `find_all`. Nor may the stop leave further partitions without a majority that takes writes, or take away the
         last master key or valid certificate."""
         gone, snapshot = tuple(one.id for one in self.find_all(name)), self.snapshot()
-        stuck = snapshot.read_only | snapshot.full
+        stuck = snapshot.read_only | snapshot.full | snapshot.hanging
 
         def unwritable(out: Iterable[str]) -> int:
             return self._partitions.count(snapshot, {*stuck, *out})[0]["unavailable"]
@@ -353,9 +353,11 @@ class ClusterView:
 
     def _refused(self, snapshot: Snapshot) -> answers.Refused:
         """A row needs a majority of its owners. For a chunk, fallbacks may stand in for them."""
-        if not (stuck := snapshot.full | snapshot.read_only):
+        if not (stuck := snapshot.full | snapshot.read_only | snapshot.hanging):
             return "none"
-        rowless = [one for one in stuck if not snapshot.info(one).get("takes_rows")]
+        rowless = [
+            one for one in stuck if one in snapshot.hanging or not snapshot.info(one).get("takes_rows")
+        ]
         counts, _ = self._partitions.count(snapshot, rowless)
         if counts["unavailable"]:
             return "all" if counts["unavailable"] == counts["total"] else "partitions"

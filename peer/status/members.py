@@ -212,9 +212,16 @@ class Snapshot:
 
     @cached_property
     def lacking(self) -> frozenset[str]:
-        """Members that may lack copies: those that do not vote, are behind, damaged or read-only, or have missed
-        changes."""
-        return self.non_voting | self.behind | self.damaged | self.lacking_changes | self.read_only
+        """Members that may lack copies: those that do not vote, are behind, damaged, read-only or hanging, or have
+        missed changes."""
+        return (
+            self.non_voting
+            | self.behind
+            | self.damaged
+            | self.lacking_changes
+            | self.read_only
+            | self.hanging
+        )
 
     @cached_property
     def outdated(self) -> tuple[Member, ...]:

@@ -100,8 +100,11 @@ def answers_of(
 ) -> Summary:
     """`hangs`: the warnings about disks that do not answer. No copy is made on them."""
     try:
-        refused = (refused or _worst_refused(cluster)) if _stuck(cluster) else "none"
-        answers = [_work(cluster, refused), _lost(cluster), _may_fail(cluster), _whole(cluster, hangs)]
+        if _stuck(cluster):
+            refused = refused or _worst_refused(cluster)
+        elif not (hangs and refused):
+            refused = "none"
+        answers = [_work(cluster, refused, hangs), _lost(cluster), _may_fail(cluster), _whole(cluster, hangs)]
         title, look = _title(cluster, answers[0]["look"], hangs, refused)
         told = _subtitle(cluster, title, answers[0]["because"], hangs)
         if "coding" in cluster and not cluster["partitions"]["unavailable"]:
@@ -485,7 +488,7 @@ def _answer(question: str, answer: str, because: str, look: Look) -> Answer:
     return {"question": question, "answer": answer, "because": because, "look": look}
 
 
-def _work(cluster: ClusterFacts, refused: Refused) -> Answer:
+def _work(cluster: ClusterFacts, refused: Refused, hangs: Sequence[Reason]) -> Answer:
     """The answer to "Can people work?", from the partitions without a majority, the peers that take no writes, and the
     requests that fail."""
     question, accepted = "Can people work?", _accepted(cluster)
@@ -498,6 +501,9 @@ def _work(cluster: ClusterFacts, refused: Refused) -> Answer:
         return _answer(question, "No" if keyless.endswith(NO_FILE) else "Partly", keyless, ACT)
     if cut_off := _said(cluster, "cut_off"):
         return _answer(question, "Partly", cut_off, ACT)
+    if hangs and refused != "none":
+        which = names(disks(cluster, [one["node"] for one in hangs]))
+        return _answer(question, "Partly", f"writes wait for {which}, and reads may, too", ACT)
     if refused == "all":
         return _answer(question, "Read only", _no_writes(cluster), ACT)
     if refused == "partitions":

@@ -123,9 +123,8 @@ def joining(snapshot: Snapshot) -> list[str]:
 def leaving(snapshot: Snapshot) -> list[str]:
     """The living members that an operator removes, by their machine's name if none of its members stays."""
     staying = {one.zone for one in snapshot.epoch.members if one.state != LEAVING}
-    return _called(
-        snapshot, ((one.name, one.zone) for one in snapshot.living if one.state == LEAVING), staying
-    )
+    running = (one for one in snapshot.living if one.state == LEAVING and not snapshot.disks.ails(one.id))
+    return _called(snapshot, ((one.name, one.zone) for one in running), staying)
 
 
 def _called(snapshot: Snapshot, peers: Iterable[tuple[str, str]], kept: Collection[str]) -> list[str]:

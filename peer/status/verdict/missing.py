@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from shlex import join
 
+from peer.base.uncoded import DISK_READS
 from peer.base.words import with_verb
 from peer.reports.advice import Step, advice, either, step
 from peer.reports.records import Reason
@@ -82,12 +83,22 @@ def _bring_back(snapshot: Snapshot, unit: Unit) -> list[Step]:
     if disks.ails(member.id):
         disk = disks.of_member[member.id]
         mount = step("mount", machine=machine, path=disk["path"], purpose=disk["problem"])
-        return disks.steps[member.id][:1] or [mount]
-    if disks.runs(member.id):
+        clone = step("clone", machine=machine, path=disk["path"], otherwise="it stays read-only")
+        return (disks.steps[member.id][:1] or [mount]) + (
+            [clone] if DISK_READS.match(disk["problem"]) else []
+        )
+    if _is_starting(snapshot, unit):
         return _await_start(snapshot, member)
     if member.id in disks.served and disks.of_member[member.id]["state"] == "new":
         return [step("mount", machine=machine, path=disks.of_member[member.id]["path"], purpose=FORMER)]
     return [step("restart", machine=machine, purpose="with all its disks")]
+
+
+def _is_starting(snapshot: Snapshot, unit: Unit) -> bool:
+    """A supervisor tells the id of a new disk only after the ring has admitted it."""
+    member, disks = unit[0], snapshot.disks
+    is_new = member.id in snapshot.epoch.joining - disks.served and not _is_machine(snapshot, unit)
+    return is_new or disks.runs(member.id)
 
 
 def _await_start(snapshot: Snapshot, member: Member) -> list[Step]:
@@ -102,9 +113,12 @@ def _regain(snapshot: Snapshot, units: list[Unit], codes: set[str]) -> list[Step
     emptied = {member.id for member in snapshot.forgetful} - snapshot.rolled_back
     intact = [unit for unit in units if not emptied.issuperset(member.id for member in unit)]
     steps: list[Step] = []
+    here, *others = {member.zone for member in snapshot.answering} or {""}
+    if here and not others and len(snapshot.machines) > 1:
+        steps = [step("connect", machine=here, purpose="it reaches no other machine")]
     for unit in intact:
         steps = either(steps, "that fails or is not enough", _bring_back(snapshot, unit))
-    if any(snapshot.disks.runs(unit[0].id) for unit in intact if unit[0].id not in snapshot.rolled_back):
+    if any(_is_starting(snapshot, unit) for unit in intact if unit[0].id not in snapshot.rolled_back):
         return steps
     lost = snapshot.subjects({member.id for unit in intact for member in unit})
     case = "those are lost for good" if "rolled_back" in codes else f"{with_verb(lost)} lost for good"

@@ -15,7 +15,8 @@ from tests.support.effort import seeds
 IN_CI = ("quad-worn_out-removes", "mirror-new_address-obeys", "single-no_key-obeys")
 OUTSIDE = (
     "single-dead-obeys",
-    "single-read_only-obeys",
+    "single-worn_out-restarts",
+    "single-hanging-obeys",
     "single-new_name-adds",
     "single-reinstalled-obeys",
     "single-expired-obeys",
@@ -28,7 +29,7 @@ OUTSIDE = (
     "mirror-filled-adds",
     "mirror-unmounted-obeys",
     "mirror-smaller-obeys",
-    "four-read_only-obeys",
+    "four-read_only-adds",
     "quad-hanging-removes",
     "four-new_address-obeys",
     "two-off-obeys",

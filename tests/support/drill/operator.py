@@ -49,6 +49,9 @@ class Operator:
             at = {"machine": host.name}
             steps += [{"do": do, "path": str(path), **at} for path in host.disks for do in ("free", "revive")]
             steps += [{"do": do, **at} for do in ("connect", "renew", "start")]
+            worn = [path for path in host.disks if self.rig.disks[path].ailment == "read-only"]
+            if worn and "cp -a" in host.log:
+                return [{"do": "clone", "path": str(worn[0]), **at}, {"do": "start", **at}]
         if self.rig.destroyed < self.rig.shape.machines * self.rig.shape.disks:
             return steps
         assert all(host.is_lost or "backup restore" in host.log for host in self.rig.hosts), (

@@ -59,13 +59,23 @@ def test_a_change_of_the_ring_names_the_disk_that_it_waits_for(fault: str) -> No
     assert reason(world, "ring_changing")["message"].endswith("this waits for /mnt/disk3 on m1")
 
 
-def test_the_backup_names_the_disk_that_it_waits_for() -> None:
+@pytest.mark.parametrize(("disks", "work"), [((1,), "Partly"), ((1, 1, 1), "Yes")])
+def test_a_hanging_disk_counts_as_taking_no_writes(disks, work) -> None:
+    world = Machines(*disks)
+    world.more["m1-1"] = HANGS
+    answers = [one["answer"] for one in world.told()["summary"]["answers"]]
+    assert answers[0] == work and answers[2].startswith("No")
+    assert not world.view.safe_without(f"m{len(disks)}")
+
+
+@pytest.mark.parametrize("cause", ["peers", "key"])
+def test_the_backup_names_the_disk_that_it_waits_for(cause: str) -> None:
     world = Machines(2)
     backup = dict.fromkeys(("created_us", "complete_us", "failing_since_us", "leads"), 1)
     backup |= dict.fromkeys(("machine", "held", "checked", "left_out"), "")
     world.more["m1-1"] = {
         "wall_us": world.wall_us(),
-        "backups": [backup | {"name": "usb", "cause": "peers", "problem": "no majority"}],
+        "backups": [backup | {"name": "usb", "cause": cause, "problem": "no majority"}],
     }
     world.more["m1-2"] = READ_ONLY
     assert world.told()["backups"][0]["told"] == "The backup waits for /mnt/disk2 on m1."
