@@ -11,12 +11,14 @@ import contextlib
 import logging
 import os
 import pickle
+import re
 import select
 import signal
 import socket
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Any, NoReturn
 
 from peer.base import logs
@@ -29,6 +31,7 @@ log = logging.getLogger("atoll.serve")
 SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGCHLD)
 MESSAGE_BYTES = 1 << 17
 RESTART = Backoff(1.0, 60.0)
+_SWITCHES = re.compile(r"\nvoluntary_ctxt_switches:\t(\d+)")
 _RESULT = b"\0"
 
 
@@ -46,6 +49,17 @@ class Child:
     """Its exit code once it has ended; the negative number of a signal."""
     value: Any = None
     error: AtollError | None = None
+    _blocked: dict[str, float] = field(default_factory=dict)
+
+    def blocked_s(self, now_s: float) -> float:
+        """For how long calls have found one of its threads in the same uninterruptible wait, as for a disk."""
+        waits = []
+        with contextlib.suppress(OSError):  # a thread has ended
+            for thread in Path(f"/proc/{self.pid}/task").iterdir():
+                if "\nState:\tD" in (status := (thread / "status").read_text(errors="replace")):
+                    waits += [f"{thread.name} {count}" for count in _SWITCHES.findall(status)]
+        self._blocked = {wait: self._blocked.get(wait, now_s) for wait in waits}
+        return now_s - min(self._blocked.values(), default=now_s)
 
     def send(self, number: signal.Signals) -> None:
         if self.code is None:

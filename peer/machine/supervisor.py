@@ -46,6 +46,7 @@ from peer.runtime.advertise import readdressed
 from peer.runtime.notify import Supervisor
 from peer.runtime.run import run_peer
 from peer.runtime.settings import PeerConfig, is_wildcard
+from peer.runtime.twin import HANGS_S
 from peer.status.standing import DISK_CODES
 from peer.storage.durable import EXIT_IO_ERROR
 
@@ -322,6 +323,8 @@ class Machine:
                     self._resigned[path] = _RESIGNED[self._board.hangs[slot]]
                 self._board.clear(slot)
                 self._peer_ended(path, peer, last := child)
+            elif peer.child is not None and _hangs(peer.child):
+                self._give_up(path, peer.child)
             elif peer.child is not None and peer.is_ready and peer.child.silent_s > WATCHDOG_S:
                 log.error("the peer of %s has not answered for %g s, and is killed", path, WATCHDOG_S)
                 peer.child.silent_s = 0.0
@@ -345,6 +348,13 @@ class Machine:
             return None
         self._close_ports()  # clients go to another machine, rather than wait here
         return None if self._entry.child is not None else self._exit_code(last)
+
+    def _give_up(self, path: Path, child: Child) -> None:
+        """The peer ends when its disk answers, and is then started again."""
+        if self._board.standing[slot := self._began[path].slot] != Standing.RESIGNED:
+            log.error("%s: %s. %s", path, _HANGS, _AFTER_GIVING_UP)
+            child.send(signal.SIGKILL)
+            self._board.resign(slot, hangs=True)
 
     def _peer_ended(self, path: Path, peer: Task, child: Child) -> None:
         if child.code == EXIT_IO_ERROR and (seen := self._began[path].seen) is not None:
@@ -444,7 +454,7 @@ class Machine:
         if (
             disk.state == "member"
             and task.child
-            and self._board.standing_of(disk.member) == Standing.RESIGNED
+            and self._board.standing[self._began[disk.path].slot] == Standing.RESIGNED
         ):
             problem = _HANGS if self._board.hangs[self._began[disk.path].slot] else _RESIGNED[False]
             return DiskNotice(str(disk.path), "failed", disk.member, problem, _AFTER_GIVING_UP)
@@ -482,6 +492,12 @@ class Machine:
         while any(self._children) and (left_s := until_s - time.monotonic()) > 0:
             self._children.wait(min(left_s, TICK_S))
             self._above.report()
+
+
+def _hangs(peer: Child) -> bool:
+    """Whether it is stuck in its disk while it starts, stops or is silent. One that serves resigns by itself."""
+    serves = peer.said.get("SERVING") and peer.silent_s < WATCHDOG_S * 0.75
+    return not serves and peer.blocked_s(time.monotonic()) > HANGS_S
 
 
 def _check(plan: Plan) -> None:

@@ -31,6 +31,7 @@ OUTSIDE = (
     "mirror-smaller-obeys",
     "four-read_only-adds",
     "quad-hanging-removes",
+    "quad-hanging-restarts",
     "four-new_address-obeys",
     "two-off-obeys",
     "two-burnt-obeys",

@@ -19,6 +19,7 @@ TIMERS_S = {
     "peer.backup.leader.pace.CLAIM_S": 5,
     "peer.backup.leader.troubles.TRY_S": 2,
     "peer.machine.address.LOOK_EVERY_S": 1,
+    "peer.machine.supervisor.HANGS_S": 18,
     "peer.machine.supervisor.LATE_S": 15,
     "peer.machine.supervisor.STOP_S": 5,
     "peer.replication.healing.antientropy.PASS_EVERY_S": 20,
