@@ -103,6 +103,8 @@ def _steps(machine: str, disk: DiskReport, size: int, *, lost: bool) -> list[Ste
     anew = step("replace", machine=machine, path=path)
     if DISK_HANGS.match(disk["problem"]):
         back["purpose"] = UNPLUG
+    elif consent and state == "failed":  # not every directory can be unmounted
+        back["purpose"] = f"if `dmesg` shows that the disk was not at fault, {consent[0]} is enough"
     if size:
         anew["bytes"] = size
     if consent and disk["member"] and (state == "waiting" or (lost and state == "not_mounted")):

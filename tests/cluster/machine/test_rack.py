@@ -173,7 +173,7 @@ def a_disk_is_not_mounted(rack: Rack) -> None:
     assert machine.stop() == 0
     image = rack.shelf.unmount(disk)
     machine.start().wait_ready()
-    assert f"`mount {disk}`" in rack.says("disk_not_mounted")["remedy"]
+    assert f"Mount {disk} on {machine.host}." in rack.says("disk_not_mounted")["remedy"]
     rack.goes_on()
     assert not any(disk.iterdir())
     rack.shelf.mount(image, disk)
