@@ -107,7 +107,9 @@ def message_of(cluster: Cluster, snapshot: Snapshot, begun: Sequence[str], over:
     summary = cluster["summary"]
     full = {name: part for name, part in _used_parts(cluster, snapshot).items() if part >= FILLING}
     for_room = cluster["room"].get("remedy") if "room" in cluster else None
-    advice = [*summary["advice"], *([for_room or remedy("disk_full", disks(cluster, full))] if full else [])]
+    advice = list(summary["advice"])
+    if full and cluster["verdict"] != "unavailable":  # deleting needs a majority
+        advice.append(for_room or remedy("disk_full", disks(cluster, full)))
     title = summary["title"]
     if full and cluster["verdict"] == "healthy" and not any(cause.is_serious for cause in leading(cluster)):
         fullest = [name for name, part in full.items() if part >= NEARLY_FULL]

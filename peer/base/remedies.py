@@ -11,6 +11,8 @@ from typing import Final
 from peer.base.words import names
 
 TWO_MACHINES: Final = "with two machines, keep both running: if one stops, storage can go offline"
+COMPARING: Final = "both disks are needed to answer, until they have compared their data"
+PUBLIC_KEY: Final = "`age-keygen -o new.key` prints a PUBLIC-KEY; keep new.key elsewhere, for restores."
 
 EXPIRED: Final = "its TLS certificate has expired"
 RENEWAL: Final = "replace the files of --tls-cert and --tls-key; no restart is needed"
@@ -26,11 +28,11 @@ REMEDIES: Final[Mapping[str, str]] = {
     "disk_failed": "Check the disk and mount it anew, or mount an empty one in its place.",
     "peer_down": 'Start {peers} again. If that cannot be done, see "A dead peer" in docs/troubleshoot.md.',
     "rolled_back": "Keep {peers} running. It joins again once a majority of the others answers, and copies what it lacks.",
+    "encryption_key": "Restart Atoll on {peers} with the master key (--encryption-key-file).",
     "disk_full": "Free space on {peers} (old versions too), add a disk, or raise --capacity.",
     "disk_read_only": "Check the disk of {peers} and its mount. Writes resume by themselves.",
     "chunks_missing": "Start the peers that are down. They may have the missing data.",
     "recovering": "Start the surviving peers that are down.",
-    "encryption_key": "Restart {peers} with the master key (--encryption-key-file).",
     "old_version": "Start {peers} with the version of the others.",
     "too_few_peers": "Add a disk or a machine to `atoll serve`, or a peer with `atoll peer --join`.",
     "seats_vacant": "Add a disk or a machine, or choose a code that fits: `atoll ring set-code auto`.",
@@ -53,7 +55,7 @@ REMEDIES: Final[Mapping[str, str]] = {
     "codec_slow": "Install the package pyeclib or the system's ISA-L for {peers}, and restart. The log has the cause.",
     "database_damaged": "Start the peers that are down; {peers} then rejoins by itself. If this recurs, replace the disk.",
     "not_ready": "Wait, or ask another peer with --endpoint.",
-    "leaving": "Keep {peers} running until `atoll status` no longer lists it. Then it may be switched off.",
+    "leaving": "Keep {peers} running until `atoll status` no longer says that it is leaving.",
     "copies_waiting": "Add a disk. Or free space, then raise the copies with `atoll ring set-replicas`.",
     "no_machine_may_fail": "Do not stop any machine now. Add machines until there are three.",
     "no_failures_tolerated": "Do not stop any peer now. Start those that are down, or add peers.",

@@ -7,6 +7,7 @@ ADVICE-2  A step that can lose data is only the last alternative, and only where
 from collections import defaultdict
 from typing import Final, Literal, TypedDict, Unpack
 
+from peer.base.remedies import PUBLIC_KEY
 from peer.base.shapes import Count
 from peer.base.words import size_text
 
@@ -76,8 +77,9 @@ _SENTENCES: Final[dict[Action, str]] = {
     "restart": "restart `atoll serve` on {machine}",
     "connect": "check the network cable, address and firewall of {machine}",
     "mount": "mount {disk}",
-    "remount": "unmount {disk}, check it, and mount it again",
-    "revive": "stop `atoll serve` on {machine}, unmount {path}, check it, mount it again, and start `atoll serve`",
+    "remount": "unmount {disk}, check it (`dmesg`, `fsck`), and mount it again",
+    "revive": "stop `atoll serve` on {machine}, unmount {path}, check it (`dmesg`, `fsck`),"
+    " mount it again, and start `atoll serve`",
     "clone": (
         "stop `atoll serve` on {machine}, copy all of {path} to a new disk{least} (`cp -a`),"
         " mount that in its place, and start `atoll serve`"
@@ -86,17 +88,25 @@ _SENTENCES: Final[dict[Action, str]] = {
     "drop": "restart `atoll serve` on {machine} without {path}",
     "free": "free space on {disk}",
     "raise_capacity": "restart `atoll serve` on {machine} with a larger --capacity",
-    "delete": "delete files in Atoll, and their old versions; the space returns after some minutes",
+    "delete": "delete files in Atoll for good, with their old versions"
+    " (`atoll rm -r --versions BUCKET/FOLDER`); the space returns after some minutes",
     "add_disks": "add {disks}{least} to `atoll serve` on {machine}",
-    "add_machine": "add a machine, and run there: `{command}`",
+    "add_machine": "add a machine, copy cluster.key from any disk to it as FILE, and run there: `{command}`",
     "add_backup": "add a backup on another disk, by running on the machine of that disk:"
-    " `atoll backup add NEW --to FOLDER --encrypt-to PUBLIC-KEY`. When `atoll backup status NEW --wait` has"
-    " succeeded, run `atoll backup remove {backup}`, and keep the old files",
-    "give_key": "restart {machine} with your existing master key (--encryption-key-file), not with a new one",
+    f" `atoll backup add NEW --to FOLDER --encrypt-to PUBLIC-KEY`. {PUBLIC_KEY}"
+    " When `atoll backup status NEW --wait` has succeeded, run `atoll backup remove {backup}`, and keep the old files",
+    "give_key": "put your existing master key back on {machine} (--encryption-key-file), not a new one."
+    " Then restart `atoll serve` there",
     "renew": "renew the TLS certificate of {machine}",
     "recover": "stop `atoll serve` on {machine}, run `{command}`, and start it again; the latest changes may be lost",
-    "restore": "start a new cluster on empty disks, and restore your backup into it: `atoll backup restore`",
+    "restore": "start a new cluster on new disks, and restore your backup into it: `atoll backup restore`."
+    " Keep the old disks as they are",
 }
+_REACHABLE: Final = (
+    "first make {machine} reachable: restart Atoll there with the options that follow, and without --host."
+    " Its clients then need https. Then "
+)
+"""Precedes an `add_machine` that names a `machine`: the only one, which listens on loopback."""
 
 
 def step(do: Action, **details: Unpack[Details]) -> Step:
@@ -121,6 +131,8 @@ def _sentence(step: Step) -> str:
     text = _SENTENCES[step["do"]].format_map(words)
     if "purpose" in step and "{purpose}" not in _SENTENCES[step["do"]]:
         text += f" ({step['purpose']})"
+    if step["do"] == "add_machine" and "machine" in step:
+        text = _REACHABLE.format_map(words) + text
     if step["do"] == "free" and "backup" in step:
         text = (
             f"enlarge {words['disk']}, or move unrelated files off it; delete nothing in the backup's folder"

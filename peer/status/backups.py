@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 from typing import Final
 
-from peer.base.remedies import remedy
+from peer.base.remedies import PUBLIC_KEY, remedy
 from peer.base.times import SECOND_US, iso_time
 from peer.base.words import counted
 from peer.reports.advice import Advice, Step, advice, step
@@ -26,7 +26,7 @@ FIRST_LATE_S: Final = 86_400
 _AGAIN: Final = "`atoll backup add {name}"
 _LARGER: Final = (
     "Enlarge the store or its quota, and the backup resumes; delete none of its files. Or add a second, larger target:"
-    " `atoll backup add NEW --to URL --to-credentials-file FILE --encrypt-to PUBLIC-KEY`."
+    f" `atoll backup add NEW --to URL --to-credentials-file FILE --encrypt-to PUBLIC-KEY`. {PUBLIC_KEY}"
     " When `atoll backup status NEW --wait` has succeeded, run `atoll backup remove {name}`,"
     " and keep the full target for its earlier states."
 )
@@ -164,7 +164,11 @@ class Standing:
     def _confirm(self) -> Advice:
         if self._orphaned:  # it will record nothing again
             return advice(*self._steps())
-        purpose = "restore the files that you miss (`atoll backup restore`), then let the backup record deletions again"
+        purpose = (
+            "list what each bucket lacks: `atoll backup restore BUCKET --from TARGET --dry-run`"
+            " (with --identity KEY-FILE if the backup is encrypted). Repeat that without --dry-run to restore it."
+            " Then let the backup record deletions again"
+        )
         return advice(step("run", purpose=purpose, command=f"atoll backup add {self.name} --confirm"))
 
     def _steps(self) -> list[Step]:

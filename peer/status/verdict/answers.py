@@ -10,7 +10,7 @@ import re
 from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING, Final, Literal, cast
 
-from peer.base.remedies import EXPIRED, REMEDIES, remedy
+from peer.base.remedies import COMPARING, EXPIRED, REMEDIES, remedy
 from peer.base.words import counted, names, with_verb
 from peer.status import standing
 from peer.status.standing import ACT, FINE, MIND
@@ -107,7 +107,7 @@ def answers_of(
         answers = [_work(cluster, refused, hangs), _lost(cluster), _may_fail(cluster), _whole(cluster, hangs)]
         title, look = _title(cluster, answers[0]["look"], hangs, refused)
         told = _subtitle(cluster, title, answers[0]["because"], hangs)
-        if "coding" in cluster and not cluster["partitions"]["unavailable"]:
+        if "coding" in cluster and answers[0]["look"] != ACT:
             told = f"{told} {cluster['coding']['message']}"
     except KeyError:  # a client was sent too little to answer the questions
         answers, title, look, told = [], "", MIND, ""
@@ -161,9 +161,12 @@ def _tolerance(cluster: ClusterFacts) -> str:
     peers = None if _unknown(cluster) and not _down(cluster) else cluster.get("tolerates")
     if "machines" not in cluster or not peers:
         return tolerance(peers)
-    if machines := cluster["machines"].get("tolerates"):
-        return f"tolerates the failure of {counted(machines, 'machine')} now"
-    return f"tolerates the failure of {counted(peers, 'disk')} now, but not of a machine"
+    machines = cluster["machines"].get("tolerates", 0)
+    fewer = _stuck(cluster) and cluster["machines"].get("tolerates_writing", 0) < max(machines, 1)
+    when = "for reads" if fewer else "now"
+    if machines:
+        return f"tolerates the failure of {counted(machines, 'machine')} {when}"
+    return f"tolerates the failure of {counted(peers, 'disk')} {when}, but not of a machine"
 
 
 def intolerant(verdict: str, tolerates: int | None) -> list[Reason]:
@@ -225,7 +228,8 @@ def _can_wait(cluster: ClusterFacts, reason: Reason) -> bool:
     advised = {one["code"] for one in (*cluster["reasons"], *cluster["warnings"]) if "steps" in one}
     code = reason["code"]
     if advised & {"no_quorum", "fragments_unreadable"}:
-        return code in NEED_A_MAJORITY or (code in OF_DISKS and "node" not in reason)
+        deletes = code == "disk_full" and "steps" not in reason
+        return deletes or code in NEED_A_MAJORITY or (code in OF_DISKS and "node" not in reason)
     if code == "backup_held":  # it is not known yet what is to be restored
         return "losses" in cluster and cluster["losses"]["checking"]
     awaits = code == "backup_failing" and "steps" in reason and reason["steps"][0]["do"] in ("wait", "start")
@@ -241,6 +245,8 @@ def _remedy(cluster: ClusterFacts, code: str, peers: list[str]) -> str:
     if code == "no_failures_tolerated" and _said(cluster, "link_down"):
         return "Repair the network before you stop anything."
     if code == "no_failures_tolerated" and "machines" in cluster:
+        if may := _stoppable(cluster):
+            return f"Until all copies are there again, only {may} may be stopped."
         return "Stop nothing else until all copies are there again."
     if code == "no_failures_tolerated" and not _down(cluster):
         owners = sum(node.get("ring") != "drained" for node in cluster["nodes"])
@@ -391,6 +397,9 @@ def _title(cluster: ClusterFacts, work: Look, hangs: Sequence[Reason], refused: 
         return f"Working, with {'one copy' if cluster['replicas'] == 1 else 'two copies'} of everything", MIND
     if "copies_waiting" in warned:
         return "Working, with too little room for all copies", MIND
+    if not warned and "room" in cluster and "remedy" in cluster["room"]:
+        filling = [node["name"] for node in cluster["nodes"] if node["standing"]["space"] in (MIND, ACT)]
+        return f"Working, but {with_verb(disks(cluster, filling))} filling up", MIND
     return (f"Working, but no {noun} may fail", MIND) if warned else ("All is well", FINE)
 
 
@@ -593,6 +602,12 @@ def _another(cluster: ClusterFacts) -> Answer:
     return _answer(question, "Not now", "some data would be unavailable", ACT)
 
 
+def _stoppable(cluster: ClusterFacts) -> str:
+    each, owning = cluster["machines"]["each"], {one["zone"] for one in cluster["nodes"] if one["partitions"]}
+    spared = [one["name"] for one in each if one["may_fail"] and not one["down"] and one["name"] in owning]
+    return f"one of {names(spared)}" if spared[1:] else names(spared)
+
+
 def _machine(cluster: ClusterFacts, machines: Machines) -> Answer:
     """The answer to "May a machine fail?", whichever machine it is."""
     question, each, stuck = "May a machine fail?", machines["each"], _stuck(cluster)
@@ -603,8 +618,7 @@ def _machine(cluster: ClusterFacts, machines: Machines) -> Answer:
         return _answer(question, "No, writes would fail", _no_writes(cluster), MIND)
     owners = [node for node in cluster["nodes"] if node["partitions"]]
     owning = {node["zone"] for node in owners}
-    spared = [one["name"] for one in each if one["may_fail"] and not one["down"] and one["name"] in owning]
-    may = f"one of {names(spared)}" if spared[1:] else names(spared)
+    may = _stoppable(cluster)
     if cluster["partitions"]["unavailable"]:
         return _answer(question, "No", "some data is unavailable already", ACT)
     only = f"; only {may} may be stopped" if may else ""
@@ -619,7 +633,7 @@ def _machine(cluster: ClusterFacts, machines: Machines) -> Answer:
         return _answer(question, "No" if stuck else f"No, but {some_disks} may", because, MIND)
     if min(cluster["replicas"], len(owners)) < 3:
         few = {
-            1: "there is only one disk",
+            1: "only one disk is in use",
             2: f"both {'machines' if len(owning) == 2 else 'disks'} are needed to answer",
         }
         return _answer(question, "No", few.get(len(owners), "that needs three replicas"), MIND)
@@ -637,6 +651,8 @@ def _whole(cluster: ClusterFacts, hangs: Sequence[Reason]) -> Answer:
         "tls_certificate",
         *RESTORES,
     }:
+        if any(one["message"] == COMPARING for one in cluster["warnings"]):
+            return _answer(question, "Not yet", "Atoll is comparing the copies", MIND)
         return _answer(question, "Now", "nothing waits for repair", FINE)
     if _damaged(cluster):
         return _answer(
@@ -646,7 +662,8 @@ def _whole(cluster: ClusterFacts, hangs: Sequence[Reason]) -> Answer:
         return _answer(question, "Not yet", "when the network is repaired", MIND)
     if not down and hangs:
         which = names(disks(cluster, [one["node"] for one in hangs]))
-        return _answer(question, "Not yet", f"when {which} answers again", MIND)
+        leaves = all(one["node"] in cluster.get("leaving", ()) for one in hangs)
+        return _answer(question, "Not yet", f"when {which} {'has left' if leaves else 'answers again'}", MIND)
     if not (down or cluster.get("leaving") or cluster.get("joining")) and (
         stuck := disks(cluster, _stuck(cluster))
     ):
@@ -663,6 +680,10 @@ def _whole(cluster: ClusterFacts, hangs: Sequence[Reason]) -> Answer:
                 question, "Not yet", f"when {with_verb(disks(cluster, some), 'has', 'have')} {what}", MIND
             )
     if TOO_FEW & _codes(cluster["reasons"]):
+        if out := [
+            one["message"].partition(": ")[0] for one in cluster["reasons"] if one["code"] in OF_DISKS
+        ]:
+            return _answer(question, "Not yet", f"when {with_verb(out)} back or replaced", MIND)
         return _answer(question, "Not yet", "when there are more disks", MIND)
     if "fragments_moving" in _codes(cluster["reasons"]):
         return _answer(question, "Not yet", "when all fragments are in their places", MIND)

@@ -14,7 +14,7 @@ _SERIOUS: Final = {
     "peer_down": "{place} {is} down",
     "disk_failed": "{disk} {has} failed",
     "disk_not_mounted": "{disk} {is} not mounted",
-    "disk_waiting": "{disk} cannot be used yet",
+    "disk_waiting": "{disk} {is} out of use",
     "rolled_back": "",
     "link_down": "",
     "encryption_key": "the master key is missing on {machine}",
@@ -45,7 +45,7 @@ _MINOR: Final = {
 }
 _PHRASES: Final = _SERIOUS | _MINOR
 """By health code. Without a phrase, the message names the cause before its first colon, and explains it after that."""
-_EXPLAINED: Final = ("requests_failing", "tls_certificate", "clock_skew")
+_EXPLAINED: Final = ("disk_waiting", "requests_failing", "tls_certificate", "clock_skew")
 
 
 class Cause(NamedTuple):

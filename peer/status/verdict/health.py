@@ -256,7 +256,7 @@ def _reasons(snapshot: Snapshot, coded: Coded | None, lost: int, majority: bool)
             reasons[-1].update(machines.growth(snapshot, missing))
     for name in map(snapshot.place, machines.leaving(snapshot)):
         message = f"{name} is leaving: it hands over its data, and then stops by itself"
-        wait = step("wait", purpose=f"`atoll status` no longer lists {name}, and keep it running until then")
+        wait = step("wait", purpose=f"status no longer says that {name} is leaving, and keep it running")
         reasons.append({"code": "leaving", "message": message, **advice(wait)})
     return with_losses(
         snapshot, reasons + moves(snapshot) + unhealed(snapshot) + reasons_of(snapshot.reports)

@@ -55,5 +55,7 @@ class Keyless:
                 "message": f"{name} lacks the master key ({why}), so {effect}",
                 **advice(step("give_key", machine=name), *restore),
             }
+            if peer.id not in snapshot.disks.served:
+                reason["remedy"] = reason["remedy"].replace("`atoll serve`", "`atoll peer`")
             conditions.setdefault(name, reason | {"machine": name} if snapshot.by_machine else reason)
         return list(conditions.values())

@@ -11,7 +11,7 @@ from shlex import quote
 from typing import Final
 
 from peer.base.addresses import is_loopback
-from peer.base.remedies import TWO_MACHINES
+from peer.base.remedies import COMPARING, TWO_MACHINES
 from peer.base.words import counted, names, with_verb
 from peer.reports.advice import Advice, Step, advice, step
 from peer.reports.records import Machine, Node, Reason
@@ -203,6 +203,10 @@ def growth(snapshot: Snapshot, disks: int) -> Advice:
 
 def add_machine(snapshot: Snapshot) -> Step:
     add = step("add_machine", command=_joining(snapshot, "serve DIR..."))
+    first = snapshot.epoch.members[0]
+    if len(snapshot.machines) == 1 and is_loopback(snapshot.addresses(first)["host"]):
+        command = "atoll serve DIR... --join THIS-HOST,NEW-HOST --cluster-key-file FILE --tls auto"
+        add = step("add_machine", machine=first.zone, command=command)
     return add | {"purpose": TWO_MACHINES} if len(snapshot.machines) == 1 else add
 
 
@@ -301,12 +305,8 @@ def waiting(epoch: Epoch, snapshot: Snapshot | None = None) -> list[Reason]:
 def _few_copies(snapshot: Snapshot, disks: int) -> Reason:
     epoch, copies = snapshot.epoch, snapshot.epoch.table.width
     if copies == 2 and snapshot.info(snapshot.me).get("mirrors") is not None:
-        message = "both disks are needed to answer, until they have compared their data"
-        return {
-            "code": "no_failures_tolerated",
-            "message": message,
-            "remedy": "Wait until the two disks have compared their data.",
-        }
+        remedy = "Wait until the two disks have compared their data."
+        return {"code": "no_failures_tolerated", "message": COMPARING, "remedy": remedy}
     if copies == 1:
         which = "this" if disks == 1 else "a"
         message = f"nothing has a second copy: if {which} disk fails, its data is lost"

@@ -493,7 +493,7 @@ def a_peer_lacks_the_master_key(you: Operator) -> None:
     world = you.peers(environment={"ATOLL_ENCRYPTION_KEY_FILE": str(you.home / "master")})
     world.stop(2)
     world.start(2, "--encryption-key-file", str(you.home / "other"))
-    you.advice("encryption_key", "Restart peer-3 with your existing master key")
+    you.advice("encryption_key", "Put your existing master key back on peer-3")
     world.stop(2)
     world.start(2, "--encryption-key-file", str(you.home / "master"))
 

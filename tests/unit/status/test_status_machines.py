@@ -245,7 +245,8 @@ def test_after_one_of_three_machines_was_removed_not_all_is_well(served: bool) -
     assert "2 of the 3 copies lie on one machine" in told["summary"]["told"]
     assert told["summary"]["tolerance"] == "tolerates the failure of 1 disk now, but not of a machine"
     assert told["summary"]["todo"]["remedy"] == (
-        "Add a machine, and run there: `atoll serve DIR... --join 10.0.0.1:7402 --cluster-key-file FILE"
+        "Add a machine, copy cluster.key from any disk to it as FILE, and run there:"
+        " `atoll serve DIR... --join 10.0.0.1:7402 --cluster-key-file FILE"
         " --insecure`."
     )
 

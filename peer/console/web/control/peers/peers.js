@@ -265,13 +265,18 @@ function keys(on) {
 
 /** How to add a peer. In a cluster of `atoll dev` a button does it. */
 function more() {
-  const near = derived(() => everybody()[0]?.peer_address ?? "HOST:PEERPORT");
-  const secured = derived(() => (everybody()[0]?.api_url.startsWith("http:") ? "--insecure" : "--tls auto"));
+  const local = derived(() => /^(127\.|localhost:|\[::1\])/.test(everybody()[0]?.peer_address ?? ""));
+  const near = derived(() => (local.value ? "THIS-HOST,NEW-HOST" : everybody()[0]?.peer_address ?? "HOST:PEERPORT"));
+  const plain = () => !local.value && everybody()[0]?.api_url.startsWith("http:");
+  const secured = derived(() => (plain() ? "--insecure" : "--tls auto"));
+  const first = "No other machine can reach this one yet. Before you add one, restart atoll serve here with the " +
+    "options below, and without --host. Clients then need https.";
   const second = "With two machines, both are needed: if one stops, storage can go offline. With three, one may fail.";
   const way = () =>
     dev.value ? [h("p", {}, "It is started on this machine, and stopped with the others."), addButton()] : [
       h("p", {}, "For a disk, add its path to the line of atoll serve on its machine, and start that again."),
       h("p", { hidden: () => new Set(everybody().map((one) => one.zone)).size !== 1 }, h("strong", {}, second)),
+      h("p", { hidden: () => !local.value }, first),
       h("p", {}, "For a machine, copy cluster.key from any disk to it, and run there:"),
       copyable("", `atoll serve DIR... --join ${near.value} --cluster-key-file cluster.key ${secured.value}`),
     ];
