@@ -14,6 +14,9 @@ from peer.status.local.sources import Running
 from peer.status.local.vitals import FULL, READ_ONLY, SLOW
 from ring import levels
 
+UNMET_S = 30.0
+"""Gossip never declares a member dead that was gone before this peer started. Its duties pass to others after this time."""
+
 
 class Network:
     """`replication.env.Network` on real sockets.
@@ -26,6 +29,7 @@ class Network:
     def __init__(self, book: AddressBook, running: Running) -> None:
         self._book = book
         self._running = running
+        self._unmet_s: dict[str, float] = {}
         self._replica: Replica
         self._peers: Peers
 
@@ -43,10 +47,15 @@ class Network:
         return self._peers.wire_level(member_id)
 
     def may_be_alive(self, member_id: str) -> bool:
-        """False if gossip believes that the member is dead or has left. True otherwise, also before gossip runs, and
-        for a member that gossip has not met yet."""
+        """False if gossip believes that the member is dead or has left, or has not met it within UNMET_S of the first
+        call. True before gossip runs."""
         members = self._running.membership
-        return members is None or members.is_alive(member_id) or members.get(member_id) is None
+        if members is None or members.is_alive(member_id):
+            return True
+        if members.get(member_id) is not None:
+            return False
+        now_s = self._replica.env.now()
+        return now_s < self._unmet_s.setdefault(member_id, now_s) + UNMET_S
 
     def is_known_alive(self, member_id: str) -> bool:
         """Whether gossip runs, and believes the member alive or suspect."""

@@ -25,6 +25,7 @@ TIMERS_S = {
     "peer.replication.healing.antientropy.PASS_EVERY_S": 20,
     "peer.replication.healing.eviction.MEASURE_S": 10,
     "peer.replication.healing.eviction.STALLED_S": 15,
+    "peer.runtime.network.UNMET_S": 15,
     "peer.runtime.resignation.HANGS_S": 18,
     "peer.runtime.resignation.READ_ONLY_S": 3,
     "peer.status.backups.FAILS_LONG_S": 10,
