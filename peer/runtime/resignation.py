@@ -52,6 +52,7 @@ class Resignation:
         if self._twin is not None and self._twin.stands_in():
             return Need.NONE
         need, ring = await self._release.need(reads=not self._vitals.silent_s), self._release.ring
+        self._parts.running.dispensable = need is Need.NONE
         has_siblings = self._shared is not None and len(self._shared.board.members()) > 1
         holds_up = is_changing(ring) or ring.order > self._parts.replica.epoch.order
         return need if has_siblings or holds_up else Need.VITAL

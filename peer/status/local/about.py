@@ -60,6 +60,7 @@ def about(sources: Sources) -> Report:
         "given_up": running.given_up,
         "mirrors": running.mirrors,
         "resigning": running.resigning,
+        "dispensable": running.dispensable,
         "arriving": ARRIVALS.expected(),
         "journal": list(sources.journal.newest),
         "wall_us": replica.env.wall_us(),

@@ -69,6 +69,7 @@ class Running:
     """As in `Report`."""
     mirrors: bool | None = None
     """As in `Report`."""
+    dispensable: bool = False
     resigning: bool | None = None
     """As in `Report`."""
     service: Service = field(default_factory=Service)

@@ -47,6 +47,9 @@ def _advise(snapshot: Snapshot, member: Member, reason: Reason) -> None:
         steps = [step("wait", purpose=f"Atoll has stopped using {disk}; status then says what to do")]
     elif hangs:
         steps[0]["purpose"] = f"not if it is only frozen for a snapshot; {UNPLUG}"
+    elif info.get("dispensable") and snapshot.machines[member.zone] == [member]:
+        remark = "stop `atoll serve` first; the others have all data"
+        steps.append(step("start_empty", machine=member.zone, purpose=remark, otherwise="it stays read-only"))
     else:
         size = info.get("disk_bytes", member.weight)
         steps.append(

@@ -34,6 +34,12 @@ def test_a_disk_in_use_is_unmounted_only_after_a_stop(report, code, words, actio
     assert [step["do"] for step in said["steps"]] == actions
 
 
+def test_the_only_disk_of_a_machine_is_not_copied_if_the_others_have_all() -> None:
+    world = Machines(1, 1, 1)
+    world.more["m2-1"] = READ_ONLY | {"resigning": False, "dispensable": True}
+    assert [step["do"] for step in reason(world, "disk_read_only")["steps"]] == ["revive", "start_empty"]
+
+
 def test_the_last_flags_of_a_released_disk_give_no_advice() -> None:
     world = Machines(4)
     world.fail("m1-3")
