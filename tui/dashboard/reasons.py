@@ -74,7 +74,8 @@ def reason_lines(state: State, width: int, *, unicode: bool, room: int = ROOM) -
     arrow = "\N{RIGHTWARDS ARROW}" if unicode else "->"
     later = {one["remedy"] for one in cluster.summary["remedies"][1:]}
     advice = sorted(cluster.summary["advice"], key=later.__contains__)  # a pause must not be crowded out
-    hints = [_hint(f"{arrow} {one_line(hint)}", width) for hint in advice]
+    with_steps = {one["remedy"] for one in cluster.summary["remedies"] if "steps" in one}
+    hints = [_hint(f"{arrow} {one_line(hint)}", width, has_steps=hint in with_steps) for hint in advice]
     copies = _redundancy(cluster.told["redundancy"], width)
     if wrong and "machines" in cluster.told:
         headline = one_line("{title}. {told}".format_map(cluster.summary))
@@ -90,9 +91,9 @@ def reason_lines(state: State, width: int, *, unicode: bool, room: int = ROOM) -
     return lines
 
 
-def _hint(words: str, width: int) -> list[Line]:
-    """A remedy on one row, unless it has a command or an alternative: these are never cut off."""
-    if "`" not in words and ". If " not in words:
+def _hint(words: str, width: int, *, has_steps: bool) -> list[Line]:
+    """A remedy on one row, unless it has a command or steps: these are never cut off."""
+    if "`" not in words and not has_steps:
         return [(_cut(words, width), "bold")]
     pieces = wrap(words, width, subsequent_indent=" " * INDENT, break_on_hyphens=False)
     return [(piece, "bold") for piece in pieces]
