@@ -55,8 +55,9 @@ def said(machine: Machine, code: str, words: str = "") -> Any:
 
 
 def obey(reason: Any) -> None:
-    """Run the last command of the remedy."""
-    subprocess.run(re.findall("`([^`]+)`", reason["remedy"])[-1], shell=True, check=True)
+    """Run the remedy's command that accepts the directory."""
+    (command,) = (one for one in re.findall("`([^`]+)`", reason["remedy"]) if "touch " in one)
+    subprocess.run(command, shell=True, check=True)
 
 
 def is_replaced(machine: Machine, before: dict[str, str], name: str) -> bool:
