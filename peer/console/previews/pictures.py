@@ -88,8 +88,14 @@ def _decoded(data: bytes, edge: int) -> Image.Image:
         raise TooLarge from None
     # A little less than the edge will do: so 12 megapixels are decoded at half their width, three times as fast.
     scale = min(1.0, 0.9 * edge / max(picture.size))
+    is_huge = picture.width * picture.height > DECODED_PIXELS
     picture.draft(None, (max(1, int(picture.width * scale)), max(1, int(picture.height * scale))))
     if picture.width * picture.height > DECODED_PIXELS:
         raise TooLarge
-    picture.load()
+    try:
+        picture.load()
+    except OSError:  # libjpeg holds all of a progressive picture, and reports a lack of memory as damage
+        if is_huge and picture.info.get("progressive"):
+            raise TooLarge from None
+        raise
     return picture

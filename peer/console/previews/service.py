@@ -196,9 +196,9 @@ class Previews:
         content_type = next((told for start, told in kind.made.items() if content.startswith(start)), None)
         if outcome != MADE or content_type is None:
             why, spare = WHY.get(outcome, WHY[UNREADABLE]), self._budget.spare_bytes
-            if (
-                spare < MEMORY_BYTES and outcome != UNSUPPORTED
-            ):  # some decoders report a lack of memory as damage
+            if spare < MEMORY_BYTES and outcome != UNSUPPORTED:
+                if outcome != TOO_LARGE:
+                    why = WHY[STOPPED]  # some decoders report a lack of memory as damage
                 why += f" (this machine has only {spare // MB} MB of memory for previews)"
             raise no_preview(why)
         return Preview(content, content_type, facts.decode() if FACTS.fullmatch(facts) else "")

@@ -208,6 +208,10 @@ def test_previews_of_a_machine_stay_within_its_memory(monkeypatch: pytest.Monkey
             monkeypatch.setitem(globals(), "PHOTO", large.getvalue())
             with pytest.raises(Invalid, match=r"too large .* MB of memory"):
                 await first.get("large")
+            Image.new("L", (8000, 6000)).save(sound := io.BytesIO(), "JPEG", progressive=True)
+            monkeypatch.setitem(globals(), "PHOTO", sound.getvalue())
+            with pytest.raises(Invalid, match=r"too much time or memory .* MB of memory"):
+                await first.get("progressive")
             assert not any(board.previews)
 
     uvloop.run(scenario())
