@@ -135,9 +135,7 @@ def _give_up(snapshot: Snapshot, units: list[Unit], codes: set[str]) -> list[Ste
     owners = (epoch.previous or epoch.table).all_owners
     incomplete = lost_fragments(epoch, gone) or any(map(gone.issuperset, owners))
     if "no_quorum" not in codes or not survivors or incomplete:
-        return [
-            step("restore", purpose="keep the old disks: `atoll recover export` saves what is left on them")
-        ]
+        return [step("restore", purpose="`atoll recover export` saves what is left on them")]
     if any(member.id in snapshot.read_only for member in survivors):
         return [step("wait", purpose="you have mended the read-only disks; status then says how to go on")]
     survivor = min(survivors, key=lambda member: (member.id in snapshot.full, member.name))
