@@ -36,7 +36,7 @@ class Earlier:
         return list(found)
 
     def replaced(self, old: Epoch | None, new: Epoch) -> tuple[list[Write], Callable[[], None]]:
-        """Prepare to keep the tables that the epoch `new` replaces: that of `old`, and `new.previous`. A kept table
+        """Prepare to keep the tables that the epoch `new` replaces: those of `old`, and `new.previous`. A kept table
         that equals the one of `new` is dropped, as are the oldest beyond KEPT.
 
         Nothing changes yet. Return the writes for the commit that installs `new`, and a function to call once that
@@ -47,6 +47,9 @@ class Earlier:
         if new.previous is not None and new.previous not in before.values():
             before[tag - 1] = new.previous
         tables = dict(self.tables)
+        if old is not None and old.previous is not None and old.previous not in tables.values():
+            # The first epoch of a new disk is stored, not installed.
+            tables[(old.generation << 40 | old.number) - 1] = old.previous
         for at, table in before.items():
             tables = {known: other for known, other in tables.items() if other != table} | {at: table}
         tables = {at: table for at, table in tables.items() if table != new.table}

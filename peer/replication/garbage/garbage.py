@@ -135,7 +135,9 @@ class Garbage(Worker):
         self._replaced: deque[_Replaced] = deque()
         self._failed: deque[_Failed] = deque()
         self._doubted: dict[bytes, tuple[bytes, float]] = {}  # reference -> (back pointer, when to check it)
-        self.orphans = Orphans(env, rows, cluster, chunks.store, states, self._drop, self.check_reference)
+        self.orphans = Orphans(
+            env, rows, cluster, chunks.store, states, self._drop, self.check_reference, chunks.hints
+        )
         self.fragment_orphans = FragmentOrphans(
             env, rows, cluster, chunks.store.fragments, states, self._drop, self.check_reference
         )

@@ -23,6 +23,7 @@ from peer.replication.chunks.rows import COPIES, chunk_partition, copy_key
 from peer.replication.chunks.store import ChunkStore
 from peer.replication.env import Cluster, Env, Reply, RowStore, durable, read_rows
 from peer.replication.garbage.attempt_state import AttemptStates, ask_for_each
+from peer.replication.hints import Hints
 from peer.replication.messages import Backs, Items, Request, T
 from ring.epoch import Epoch
 
@@ -30,6 +31,8 @@ CHUNKS_A_STEP = 64
 REFERENCES_MOST = 1_000
 """Most references to one chunk that owners compare in one message."""
 ORPHANS_MOST = 100_000
+OFFERED_MOST = 1_000
+"""An owner for which so many hints wait is offered no further chunk."""
 RETRY_S = 30.0
 ASK_S = 5.0
 
@@ -71,6 +74,7 @@ class Orphans:
     def __init__(
         self, env: Env, rows: RowStore, cluster: Cluster, store: ChunkStore, states: AttemptStates,
         drop: Callable[[Sequence[bytes]], Awaitable[None]], check_reference: Callable[[bytes, bytes], None],
+        hints: Hints | None = None,
     ) -> None:  # fmt: skip
         self._env = env
         self._rows = rows
@@ -79,6 +83,7 @@ class Orphans:
         self._states = states
         self._drop = drop
         self._check_reference = check_reference
+        self._hints = hints
         self._due: list[tuple[float, bytes]] = []  # a heap: (when to check, chunk)
         self._queued: dict[bytes, float] = {}  # chunk -> when to check it; the heap may say earlier
         self.counts = {"removed": 0, "removed_bytes": 0, "kept": 0, "forgotten": 0}
@@ -255,12 +260,15 @@ class Orphans:
         }  # fmt: skip
         sets = {chunk: live_sets(self._cluster.epoch, chunk) for chunk in chunks}
         held_by: dict[bytes, set[str]] = {chunk: set() for chunk in chunks}
+        lacking: dict[bytes, list[str]] = {chunk: [] for chunk in chunks}
         for member, batch in self._by_member(sets).items():
             asked = [(copy_key(chunk, tables), references[chunk]) for chunk in batch]
             answer = await self._ask(member, messages.Held(tag, asked))
             for chunk, held in zip(batch, answer or (), strict=answer is not None):
                 if held:
                     held_by[chunk].add(member)
+                else:
+                    lacking[chunk].append(member)
         done = {}
         for chunk in chunks:
             owners = {owner for one in sets[chunk] for owner in one}
@@ -268,7 +276,24 @@ class Orphans:
                 done[chunk] = references[chunk]
             else:
                 self.add(chunk, RETRY_S)
+                if not held_by[chunk]:
+                    self._offer(chunk, lacking[chunk])
         return done
+
+    def _offer(self, chunk: bytes, owners: Sequence[str]) -> None:
+        """Keep hints for the owners of a chunk that none of them has: they may not know that this peer owned it, as
+        when they joined later. With a code, the coder hands it over."""
+        if (
+            self._hints is None
+            or self._cluster.epoch.seats is not None
+            or self._store.find(chunk[2:]) is None
+        ):
+            return
+        owing = self._hints.owing()
+        for attempt, back in self._store.references_of(chunk, REFERENCES_MOST):
+            for owner in owners:
+                if back is not None and owing.get(owner, 0) < OFFERED_MOST:
+                    self._hints.missed_chunk(owner, chunk + attempt, back)
 
     def _by_member(self, sets: dict[bytes, Sets]) -> dict[str, list[bytes]]:
         """Member -> the chunks that it owns, for all owners but this peer. `sets` has the sets of owners of each

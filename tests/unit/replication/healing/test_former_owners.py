@@ -1,0 +1,42 @@
+"""Chunks of a partition whose owners have all changed reach the new ones."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from functools import partial
+
+from peer.replication.agreement.earlier import Earlier
+from peer.replication.env import durable
+from ring.changes import joint_of
+from tests.support.replication.chunks import SMALL, Store, name_of, owners_first, simulate_stores
+from tests.support.replication.collected import collected
+from tests.support.replication.healers import Healers
+from tests.support.replication.world import KEY, World, member, ring_of
+from tests.support.waiting import until
+
+
+def test_a_disk_whose_first_epoch_is_joint_remembers_the_owners_before_it() -> None:
+    """`atoll serve` stores that epoch without installing it."""
+
+    async def scenario(world: World, store: Store, *_: Store) -> None:
+        first = ring_of(member(9))
+        joint = joint_of(first, replace(ring_of(*map(member, range(5, 10))), number=2))
+        writes, _kept = Earlier(store.rows).replaced(joint, replace(ring_of(*joint.members), number=3))
+        await durable(store.peer.env, partial(store.rows.commit, writes))
+        assert Earlier(store.rows).owners(0) == [member(9).id]
+
+    simulate_stores(scenario)
+
+
+def test_a_chunk_that_no_owner_knows_of_is_handed_to_them() -> None:
+    async def scenario(world: World, *stores: Store) -> None:
+        healers = Healers(world, *stores)
+        *owners, stranger = collected(*owners_first(stores, name_of(SMALL)))
+        with stranger.peer.replica.attempts.one() as attempt:
+            await stranger.name(attempt)
+        extent = await stranger.store.append(SMALL)
+        stranger.store.chunks.store.commit(name_of(SMALL), extent, attempt, KEY, lambda _: None)
+        await until(lambda: all(one.holds(SMALL) for one in owners), 100)
+        await until(lambda: not stranger.holds(SMALL) and not healers.kept, 100)
+
+    simulate_stores(scenario, 4)
