@@ -576,13 +576,10 @@ class ChunkFiles:
 
     @property
     def stats(self) -> dict[str, int | bool]:
-        """Counters since the start, and the fields of `SegmentsStats`. `dying_bytes` includes failed punches."""
+        """Counters since the start, and the fields of `SegmentsStats`. `dying_bytes` includes unfinished punches."""
         with self._lock:
             machine = self._machine.stats
-            stats = self._counts | {name: getattr(machine, name) for name in machine.__slots__}
-            for _, punch in self._failed_punches:
-                stats["dying_bytes"] += sum(size for _, size in punch.ranges)
-            return stats
+            return self._counts | {name: getattr(machine, name) for name in machine.__slots__}
 
     @property
     def full(self) -> str | None:

@@ -192,6 +192,7 @@ class Segments:
         self._with_dying: set[int] = set()
         self._maybe_empty: set[int] = set()  # may have become removable since `operations`
         self._free_bytes = 0
+        self._punching_bytes = 0
         self._held = 0  # bytes of records that are named, or may be soon
         # So that `stats` need not look at every segment:
         self._live_count = self._live_bytes = self._pinned = 0
@@ -489,6 +490,7 @@ class Segments:
         self._maybe_empty.add(home.id)
         for extent in punch.extents:
             _require(home.stages.pop(extent.offset, None) is Stage.PUNCHING, "SEG-6")
+            self._punching_bytes -= extent.record_bytes
 
     def punch_failed(self, punch: Punch) -> None:
         """Queue the extents of a failed `Punch` again, for the next batch."""
@@ -496,6 +498,7 @@ class Segments:
         home.punching -= 1
         for extent in punch.extents:
             home.stages[extent.offset] = Stage.UNNAMED
+            self._punching_bytes -= extent.record_bytes
             self._add_dying(home, extent)
 
     def removed(self, segment: int) -> None:
@@ -540,6 +543,7 @@ class Segments:
         homes = [self.all[segment] for segment in self._with_dying]
         live, dying = self._live_bytes + self._uncounted, sum(s.dying_bytes for s in homes)
         preallocated = sum(s.size - s.end for s in self._unsealed.values())
+        dying += self._punching_bytes
         return SegmentsStats(
             segments=len(self.all),
             live_count=self._live_count,
@@ -623,6 +627,7 @@ class Segments:
             home.stages[extent.offset] = Stage.PUNCHING
             del home.dying[extent.offset]
             home.dying_bytes -= extent.record_bytes
+            self._punching_bytes += extent.record_bytes
         home.punching += 1
         if not home.dying:
             self._with_dying.discard(home.id)

@@ -76,7 +76,8 @@ def steps_for_room(snapshot: Snapshot) -> list[Step]:
     rooms = {one: one.weight for one in epoch.members if one.state == ACTIVE}
     used = {one: snapshot.info(one.id).get("used_bytes", 0) for one in rooms if one.id in free}
     for one, size in used.items():
-        rooms[one] = min(size + free[one.id], snapshot.info(one.id)["storage"]["room_bytes"])
+        info = snapshot.info(one.id)
+        rooms[one] = min(size + free[one.id] + _returning(snapshot, one), info["storage"]["room_bytes"])
     load = load_of(snapshot)._replace(replicas=max(epoch.replicas, epoch.wanted_replicas))
     due = load.spread(list(rooms))
     tight = [one for one, size in used.items() if max(size, due[one.id]) >= TARGET_FILL * rooms[one]]
@@ -88,9 +89,16 @@ def steps_for_room(snapshot: Snapshot) -> list[Step]:
     disks = _new_disks(snapshot, load, rooms)
     if steps:
         return either(steps + _new_disks(snapshot, load, regained), "you cannot spare that space", disks)
-    if _is_moving(snapshot) or (not disks and any(_sheds(snapshot, one.id) for one in tight)):
+    frees = any(_returning(snapshot, one) for one in used if one not in tight)
+    if _is_moving(snapshot) or (not disks and (frees or any(_sheds(snapshot, one.id) for one in tight))):
         return [WAIT]
     return disks and either(disks, "you would rather store less", [step("delete")])
+
+
+def _returning(snapshot: Snapshot, member: Member) -> int:
+    """The bytes that a full member has deleted, and its file system has yet to get back."""
+    info = snapshot.info(member.id)
+    return info["storage"].get("dying_bytes", 0) if info.get("full") else 0
 
 
 def _is_moving(snapshot: Snapshot) -> bool:

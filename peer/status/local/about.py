@@ -22,6 +22,7 @@ from peer.status.verdict.service import UPLOAD_POOL
 
 def about(sources: Sources) -> Report:
     """What this peer reports about itself. Raises Unavailable before this peer is in a ring."""
+    full = sources.files.full  # first, as it measures the free space for the stats
     files, rows, replica, running = sources.files.stats, sources.rows, sources.replica, sources.running
     pending, doubts = sources.healing.pending, not_alive(sources)
     requests, pools = sources.requests, [pool.stats for pool in sources.pools]
@@ -82,7 +83,7 @@ def about(sources: Sources) -> Report:
         "disk_bytes": sources.directory.total_bytes,
         "file_system": file_system(sources.directory.segments_path),
         "rows_apart": None if apart is None else (file_system(apart), str(apart)),
-        "full": full_disk(sources.files.full, rows.roomy, rows.stranded_bytes),
+        "full": full_disk(full, rows.roomy, rows.stranded_bytes),
         "takes_rows": rows.roomy and not rows.read_only,
         "codec": erasure.loaded(),
         "disks": [cast(DiskReport, disk._asdict()) for disk in disks],

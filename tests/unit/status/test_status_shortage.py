@@ -147,3 +147,15 @@ def test_people_cannot_work_once_the_others_keep_no_more_for_the_full_disks() ->
     assert world.told()["summary"]["answers"][0]["answer"] == "Yes"
     world.healing["m1-1"] = {"hints_full": [world.member("m1-3").id]}
     assert world.told()["summary"]["answers"][0]["answer"] == "Partly"
+
+
+def test_deleted_bytes_that_still_fill_a_disk_are_not_those_of_other_programs() -> None:
+    class Shedding(Full):
+        def _report(self, member: str) -> Any:
+            report = super()._report(member)
+            report["storage"]["dying_bytes"] = self.size - report["used_bytes"]
+            return report | {"full": "no room"}
+
+    world = Shedding(3)
+    world.data_bytes //= 2
+    assert [one["do"] for one in world.steps()] == ["wait"]

@@ -376,6 +376,7 @@ class SegmentsModel(RuleBasedStateMachine):
         assert stats.live_count == len(live)
         assert stats.live_bytes == sum(e.record_bytes for e in live)
         assert stats.dying_count == len(self.of("unnamed"))
+        assert stats.dying_bytes == sum(e.record_bytes for e in self.of("unnamed", "punching"))
         held = [*live, *self.of("allocated", "written", "synced")]
         assert self.machine._held == sum(e.record_bytes for e in held)
         for extent in self.of("synced", "written"):
