@@ -88,6 +88,8 @@ class Drill:
             insist(trials.can_people_work)
             insist(trials.unreadable)
             trials.backup_has_all()
+            if sum(len(host.disks) for host in rig.hosts) > len(places):
+                insist(trials.left_behind)
             trials.room()
             trials.may_fail()
 

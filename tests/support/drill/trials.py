@@ -176,6 +176,13 @@ class Trials:
                 return ""  # with its only disk; the others cannot tell that from a restart
         return "one disk holds up the change of the ring" if waits else ""
 
+    def left_behind(self) -> str:
+        """A disk keeps a chunk that it has given away in its queue of garbage, until all owners have it."""
+        answer = self.rig.call(self.serving()[0], "GET", "/v1/cluster/workers")
+        workers = json.loads(answer.body)["workers"]
+        keepers = [one["node"]["name"] for one in workers if one["worker"] == "garbage" and one["queue"]]
+        return f"{keepers} keep chunks that their owners lack" if keepers else ""
+
     def room(self) -> None:
         status, hosts = self.status(), self.serving()
         if (
