@@ -98,7 +98,8 @@ def test_a_folder_on_the_disk_of_a_data_directory_is_warned_of(atoll: Atoll, bac
 def test_a_folder_is_added_changed_removed_and_taken_up_again(
     site: ClusterWorld, atoll: Atoll, backup: Run, disk: Path, tmp_path: Path
 ) -> None:
-    assert "no backup" in backup("status", code=3).err and "backup" not in atoll("status").out
+    assert "no backup" in backup("status", code=3).err and "\nbackup " not in atoll("status").out
+    wait_until(lambda: "Note: There is no backup." in atoll("status").out, "status notes it")
     assert "`atoll backup add`" in backup("list").err
     assert "written by the machine nas-1" in backup("add", "usb", "--to", f"nas-1:{disk}/", *SEALED).out
     backup("status", "--wait")
