@@ -93,9 +93,10 @@ class Operator:
     # --- machines
 
     def start(self, step) -> None:
-        """With its disks mounted."""
+        """With its disks mounted. An empty replacement is none of them."""
         rig, host = self.rig, self._host(step)
-        usable = [path for path in host.disks if not rig.disks[path].broken]
+        its = [path for path in host.disks if rig.disks[path].ailment or (path / "peer.json").exists()]
+        usable = [path for path in its if not rig.disks[path].broken]
         away = [path for path in usable if rig.disks[path].ailment not in ("", "full")]
         need(usable and (away == usable or not host.running))
         rig.stop(host)
