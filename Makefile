@@ -207,7 +207,7 @@ $(VENV)/bin/python:
 INSTALL := $(BIN)/python -m pip install --quiet
 # setuptools warns about folders called as packages are, which these are meant to be.
 PROJECT := PYTHONWARNINGS=ignore $(INSTALL) --no-deps --no-build-isolation --editable .
-$(STAMP): $(VENV)/bin/python pyproject.toml requirements.txt requirements-media.txt
+$(STAMP): $(VENV)/bin/python pyproject.toml peer/__init__.py requirements.txt requirements-media.txt
 	$(INSTALL) --require-hashes --requirement requirements.txt
 	$(INSTALL) --require-hashes --only-binary :all: --requirement requirements-media.txt \
 	  || echo "Atoll runs without previews of HEIC and videos: their decoders could not be installed."
