@@ -114,7 +114,9 @@ function todo() {
     return todo ? [todo, ...more].slice(0, TODO_MOST) : [];
   };
   const key = (/** @type {Told} */ one) =>
-    [one.code, ...(one.nodes ?? []), (one.machine || one.steps || !one.nodes?.length) && one.remedy, dev.value].join(" ");
+    [one.code, ...(one.nodes ?? []), (one.machine || one.steps || !one.nodes?.length) && one.remedy, dev.value].join(
+      " ",
+    );
   // The headline names the cause of what has steps.
   const brief = (/** @type {Told} */ one) => (one.steps ? { remedy: one.remedy } : one);
   const row = (/** @type {{value: Told}} */ one) =>
@@ -140,7 +142,9 @@ function buttons({ code, nodes = [], machine: name, removable: spared }) {
     ];
   }
   const peer = states.value.cluster?.nodes.find((/** @type {Told} */ node) => node.name === nodes[0]);
-  if (!peer || code === "no_quorum") return [h("a", { class: "button", href: to("~control", "peers") }, "Look at the peers")];
+  if (!peer || code === "no_quorum") {
+    return [h("a", { class: "button", href: to("~control", "peers") }, "Look at the peers")];
+  }
   const down = code === "peer_down" && mayAct();
   const look = () => h("a", { class: "button", href: to("~control", "peers", peer.name) }, `Look at ${peer.name}`);
   // `atoll dev` can start its peers again.

@@ -147,7 +147,9 @@ function inFull(peer) {
 function comeBack(peer, told) {
   const figures = () => told.value?.told_ms ? `The figures below are from ${time(told.value.told_ms)}. ` : "";
   const reason = () =>
-    states.value.cluster?.reasons.find((/** @type {Peer} */ one) => one.machine === peer.zone && one.code === "peer_down");
+    states.value.cluster?.reasons.find((/** @type {Peer} */ one) =>
+      one.machine === peer.zone && one.code === "peer_down"
+    );
   const remedy = () =>
     states.value.cluster?.summary?.remedies.find((/** @type {Peer} */ one) =>
       one.nodes.includes(peer.name) || one.remedy === reason()?.remedy
