@@ -214,7 +214,7 @@ $(STAMP): $(VENV)/bin/python pyproject.toml peer/__init__.py requirements.txt re
 	$(PROJECT)
 	@touch $@
 
-$(DEV): $(VENV)/bin/python pyproject.toml requirements-dev.txt
+$(DEV): $(VENV)/bin/python pyproject.toml peer/__init__.py requirements-dev.txt
 	$(INSTALL) --require-hashes --requirement requirements-dev.txt
 	$(PROJECT)
 	@touch $@ $(STAMP)
