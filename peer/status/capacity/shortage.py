@@ -82,7 +82,7 @@ def steps_for_room(snapshot: Snapshot) -> list[Step]:
     due = load.spread(list(rooms))
     tight = [one for one, size in used.items() if max(size, due[one.id]) >= TARGET_FILL * rooms[one]]
     regained, steps = dict(rooms), list[Step]()
-    for one in in_order(tight):
+    for one in in_order([one for one in used if one in tight or _returning(snapshot, one)]):
         if unused := _unused(snapshot, one, rooms[one]):
             first, regained[one] = unused
             steps += [first] * (first not in steps)
