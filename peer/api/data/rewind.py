@@ -145,7 +145,8 @@ async def _advance(
         differing = sum(line.name in page.changes for line in lines)
         answer.looked += looked - differing if progress.measuring else differing
         if not progress.measuring:
-            changes |= page.changes
+            # A name that an earlier pass has written was not left alone, even if a client has written it since.
+            changes |= page.changes | {name: change for name, change in changes.items() if not change.error}
         if goes_on is not None:
             progress.after = goes_on
             break
