@@ -9,7 +9,8 @@ EVICT-1  A member counts as dead for as long as this peer itself has seen it dea
     not count.
 EVICT-2  No member is removed unless enough are left for all replicas. The last ones of a zone are not removed if fewer
     zones than replicas would be left, because copies would share a machine. A drained member owns nothing, so this rule
-    does not apply to it.
+    does not apply to it. Nor do the zones count for the only dead member while a change waits for it: then the
+    copies are on fewer machines already, and no other change could add one.
 EVICT-3  No member is removed while a partition has lost the majority of its owners, because its new owner must copy from
     that majority. No member is removed while more than one zone is completely dead: the cause is probably a network
     partition, which an operator should examine.
@@ -168,9 +169,11 @@ def obstacles(
         return {}
     for_all = lost_majorities(epoch, dead) or _zones(epoch.members, dead) or _fragments(epoch, dead, lacking)
     awaited = _awaited(epoch)
+    waits = epoch.kind == "joint" or any(one.state == LEAVING for one in epoch.members)
+    holds_up = waits and sum(map(len, groups)) == 1
     found: dict[str, str] = {}
     for group in groups:
-        why_not = _obstacle(epoch, group, awaited, for_all, copy_bytes, fragment_bytes)
+        why_not = _obstacle(epoch, group, awaited, for_all, copy_bytes, fragment_bytes, holds_up)
         found |= dict.fromkeys(group, why_not)
         idle = frozenset(one.id for one in epoch.members if one.id in group and one.state != ACTIVE)
         if why_not and idle:
@@ -273,6 +276,7 @@ def _obstacle(
     for_all: str,
     copy_bytes: int,
     fragment_bytes: int,
+    holds_up: bool = False,
 ) -> str:
     """What prevents the removal of these members; "" if nothing does. `awaited` is the result of `_awaited`. `for_all`
     is the obstacle under EVICT-3 and EVICT-8, or ""."""
@@ -290,7 +294,7 @@ def _obstacle(
         return for_all
     if why_not := too_few_for(left, replicas) or for_all:
         return why_not
-    if (zones := zones_of(left)) < min(replicas, zones_of(before.members)):
+    if (zones := zones_of(left)) < min(replicas, zones_of(before.members)) and not holds_up:
         return f"{zones} machine{'s' * (zones != 1)} would be left for {replicas} replicas"
     if full := overfull(left, replicas, copy_bytes, before.table, before.seats, fragment_bytes):
         return f"{_some(sorted(one.name for one in full))} would be more than {int(100 * FULLEST)} % full"

@@ -171,9 +171,6 @@ class Trials:
     def ring_goes_on(self) -> str:
         status = self.status()
         waits = answers(status)[0] == "Yes" and status["epoch"]["kind"] == "joint"
-        for machine in status["machines"]["each"] if waits else ():
-            if machine["down"] and f"waits for {machine['name']}" in str(status["reasons"]):
-                return ""  # with its only disk; the others cannot tell that from a restart
         return "one disk holds up the change of the ring" if waits else ""
 
     def left_behind(self) -> str:

@@ -151,6 +151,19 @@ def test_a_dead_machine_stays_if_copies_would_share_another_one() -> None:
     assert why_not(drained(three, one.id), {two.id: 1e6}) == "2 machines would be left for 3 replicas"
 
 
+def test_the_only_disk_of_a_machine_stays_unless_a_change_waits_for_it() -> None:
+    """Goal (EVICT-2): a machine with two dead disks stays even then."""
+    ring, (only,), (one, two) = ring_of(machines(1, 2, 2)), disks(1, 1), disks(2, 2)
+    growing = joint_of(ring, joined(ring, disks(3, 3)[-1]))
+    assert not going(ring, {only.id: 1e6}) and not going(growing, {only.id: AFTER_S - 1})
+    assert (
+        going(growing, {only.id: 1e6})
+        == going(drained(ring, one.id, leave=True), {only.id: 1e6})
+        == {only.id}
+    )
+    assert not going(growing, {one.id: 1e6, two.id: 1e6})
+
+
 @pytest.mark.parametrize("sizes", [(4,), (3, 3)])
 def test_with_fewer_zones_than_replicas_a_dead_member_is_still_removed(sizes: tuple[int, ...]) -> None:
     (one,) = disks(1, 1)
