@@ -24,6 +24,14 @@ def redacted(url: str, *, path: bool = True) -> str:
     return scheme + (at and "***@") + secret.sub(r"\1***", rest)
 
 
+def is_address(host: str) -> bool:
+    try:
+        ipaddress.ip_address(host)
+    except ValueError:
+        return False
+    return True
+
+
 def is_loopback(host: str) -> bool:
     """Whether `host` is a loopback address or the name "localhost". Other names are not resolved, and give False."""
     if host == "localhost":

@@ -11,9 +11,9 @@ from __future__ import annotations
 import logging
 from collections.abc import Collection
 
-from peer.base.addresses import is_loopback
+from peer.base.addresses import is_address, is_loopback
 from peer.machine.looking import Seen
-from peer.machine.whereabouts import is_address, source_towards
+from peer.machine.whereabouts import source_towards
 from peer.runtime.advertise import is_own
 from peer.runtime.settings import PeerConfig, is_wildcard
 from peer.status.local.interface import is_virtual, lasting_addresses

@@ -14,7 +14,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, NamedTuple
 
-from peer.base.addresses import address_text, is_loopback
+from peer.base.addresses import address_text, is_address, is_loopback
 from peer.errors import Invalid
 from peer.machine.settings import MachineConfig
 from peer.rpc.resolver import LOOKUPS_MOST, resolve_blocking
@@ -131,14 +131,6 @@ def _name(entry: Entry, entries: Sequence[Entry]) -> str:
 
 def _label(host: str) -> str:
     return plain(host).partition(".")[0]
-
-
-def is_address(host: str) -> bool:
-    try:
-        ipaddress.ip_address(host)
-    except ValueError:
-        return False
-    return True
 
 
 def _resolved(hosts: Sequence[str]) -> Addresses:

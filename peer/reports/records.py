@@ -229,6 +229,8 @@ class Certificate(TypedDict):
     """SHA-256 of the certificate of the cluster's own authority."""
     problem: str
     """Why a newer certificate cannot be used; empty if there is none."""
+    lacks: NotRequired[str]
+    """The machine's new address, if the certificate is still for a former one."""
     connections: dict[str, Count]
     """How connections began since the start, and how often the certificate was replaced."""
 
@@ -272,6 +274,8 @@ class Reason(TypedDict):
     """`remedy` as a value."""
     removable: NotRequired[bool]
     """True if the cluster can go on without this peer or machine, which is down; otherwise absent."""
+    refused: NotRequired[bool]
+    """True if clients refuse the certificate that it is about; otherwise absent."""
 
 
 class Partitions(TypedDict):

@@ -20,7 +20,7 @@ from peer.status.capacity import room, shortage
 from peer.status.infos import Infos
 from peer.status.members import Snapshot, flags_of, in_order
 from peer.status.placement.ringview import RingView, epoch_of
-from peer.status.reasons import hanging, lacks_master, read_only
+from peer.status.reasons import hanging, is_refused, lacks_master, read_only
 from peer.status.standing import LIVING
 from peer.status.timeline import growth
 from peer.status.tolerance import coding, links
@@ -247,8 +247,7 @@ class ClusterView:
 
         if stuck and max(map(unwritable, snapshot.reach_after(0).views(gone))) > unwritable(()):
             return False
-        certificates = {one.id: snapshot.info(one.id).get("tls") for one in snapshot.answering}
-        valid = {member for member, tls in certificates.items() if not tls or tls["expires_in_s"] > 0}
+        valid = {one.id for one in snapshot.answering if not is_refused(snapshot.info(one.id).get("tls"))}
         if valid and valid.issubset(gone):
             return False
         return not Keyless(snapshot).needs(gone) and self._can_spare(gone, recoding=False)

@@ -10,7 +10,9 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Sequence
+from ipaddress import ip_address, ip_network
 
+from peer.base.addresses import is_address, is_loopback
 from peer.base.remedies import EXPIRED
 from peer.base.times import iso_time
 from peer.base.words import counted
@@ -79,7 +81,8 @@ def warnings_of(reports: Iterable[Reported]) -> list[Reason]:
         if why := _failing(info.get("failing") or ()):
             found.append(_sentence("software_failing", name, f"{name}: {why}"))
         if why := _certificate(info.get("tls")):
-            found.append(_sentence("tls_certificate", name, f"{name}: {why}"))
+            warning = _sentence("tls_certificate", name, f"{name}: {why}")
+            found.append(warning | {"refused": True} if is_refused(info.get("tls")) else warning)
         if why := lacks_master(info):
             found.append(_sentence("encryption_key", name, f"{name}: {why}"))
     if any(info.get("old_seals") for _, info, _ in reports):
@@ -167,9 +170,29 @@ def _certificate(told: Certificate | None) -> str:
         return f"its new TLS certificate cannot be used: {why}; {until}"
     if left_s <= 0:
         return f"{until}, and clients refuse it; replace the files of --tls-cert and --tls-key"
+    if address := told.get("lacks"):
+        return f"its TLS certificate is not for its new address {address}, so clients refuse it there"
     if left_s < EXPIRES_SOON_S:
         return f"its TLS certificate expires on {day}, in {left_s / 86_400:.1f} days; have it renewed"
     return ""
+
+
+def is_refused(certificate: Certificate | None) -> bool:
+    """Whether it has expired, or has no name that still leads to its machine."""
+    if not certificate:
+        return False
+    has_name = any(not is_address(name) and not is_loopback(name) for name in certificate["names"])
+    return certificate["expires_in_s"] <= 0 or ("lacks" in certificate and not has_name)
+
+
+def is_left_behind(names: Sequence[str], first: str, present: str) -> bool:
+    """Whether a certificate is for a former address: the machine's first, or a neighbour of the present one. Any other
+    may be that of a NAT."""
+    if present in (first, *names) or not is_address(present):
+        return False
+    near = ip_network((present, 64 if ":" in present else 24), strict=False)
+    addresses = (name for name in names if is_address(name) and not is_loopback(name))
+    return any(name == first or ip_address(name) in near for name in addresses)
 
 
 def read_only(info: Report, flags: Iterable[str] = ()) -> str:

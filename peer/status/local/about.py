@@ -10,13 +10,14 @@ from peer.base import erasure
 from peer.base.failures import FAILURES
 from peer.membership.service import MemberView
 from peer.replication.agreement.epochs import tag_of
-from peer.reports.records import Doubt, Pool, Process
+from peer.reports.records import Certificate, Doubt, Pool, Process
 from peer.reports.report import DiskReport, MachineReport, Report
 from peer.status.capacity.room import file_system
 from peer.status.local.arrivals import ARRIVALS
 from peer.status.local.interface import interface_of
 from peer.status.local.sources import Sources
 from peer.status.placement.ringview import bitmap
+from peer.status.reasons import is_left_behind
 from peer.status.verdict.service import UPLOAD_POOL
 
 
@@ -113,8 +114,20 @@ def watched(sources: Sources) -> Report:
         },
         "healing": healing.info(),
         "condition": sources.vitals.info(),
-        "tls": running.certificates.info() if running.certificates is not None else None,
+        "tls": _certificate(sources),
     }
+
+
+def _certificate(sources: Sources) -> Certificate | None:
+    running, me = sources.running, sources.replica.epoch.member(sources.replica.me)
+    if running.certificates is None:
+        return None
+    certificate = running.certificates.info()
+    if certificate["mode"] == "files" and me and running.membership is not None:
+        present = next((view.host for view in running.membership.members() if view.id == me.id), me.host)
+        if is_left_behind(certificate["names"], me.host, present):
+            certificate["lacks"] = present
+    return certificate
 
 
 def full_disk(why: str | None, roomy: bool, stranded_bytes: int = 0) -> str:

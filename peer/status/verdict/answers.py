@@ -10,7 +10,7 @@ import re
 from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING, Final, Literal, cast
 
-from peer.base.remedies import COMPARING, EXPIRED, REMEDIES, remedy
+from peer.base.remedies import COMPARING, REMEDIES, remedy
 from peer.base.words import counted, names, with_verb
 from peer.status import standing
 from peer.status.standing import ACT, FINE, MIND
@@ -337,13 +337,11 @@ def _keyless(cluster: ClusterFacts) -> str:
 
 
 def _accepted(cluster: ClusterFacts) -> list[str] | None:
-    """The running machines whose certificate has not expired; None if no certificate has."""
+    """The running machines whose certificate clients accept; None if that is all of them."""
     running = [node for node in cluster["nodes"] if not _is_down(node)]
-    due = (
-        one for one in (*cluster["reasons"], *cluster.get("warnings", [])) if one["code"] == "tls_certificate"
-    )
-    expired = {one.get("machine", one.get("node", "")) for one in due if EXPIRED in one["message"]}
-    valid = [node["name"] for node in running if expired.isdisjoint((node["name"], node.get("zone")))]
+    conditions = (*cluster["reasons"], *cluster.get("warnings", []))
+    refused = {one.get("machine", one.get("node", "")) for one in conditions if one.get("refused")}
+    valid = [node["name"] for node in running if refused.isdisjoint((node["name"], node.get("zone")))]
     return hosts(cluster, valid) if len(valid) < len(running) else None
 
 
@@ -502,7 +500,7 @@ def _work(cluster: ClusterFacts, refused: Refused, hangs: Sequence[Reason]) -> A
     requests that fail."""
     question, accepted = "Can people work?", _accepted(cluster)
     if accepted == []:
-        return _answer(question, "No", "clients refuse the expired certificate", ACT)
+        return _answer(question, "No", "clients refuse the certificate", ACT)
     if cluster["partitions"]["unavailable"]:
         answer, files = ("No", "no file can") if _offline(cluster) else ("Partly", "some files cannot")
         return _answer(question, answer, f"{files} be reached", ACT)

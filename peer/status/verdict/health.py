@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterable
 
 from peer.base.addresses import address_text
-from peer.base.remedies import EXPIRED, RENEWAL, remedy
+from peer.base.remedies import RENEWAL, remedy
 from peer.base.words import counted, with_verb
 from peer.replication.quorum import Owners
 from peer.reports import records
@@ -194,12 +194,12 @@ def verdict(snapshot: Snapshot, partitions: Partitions, not_ready: Iterable[str]
 
 
 def _with_renewals(snapshot: Snapshot, warnings: list[Reason]) -> tuple[list[Reason], list[Reason]]:
-    """Reasons and warnings. Certificates under `atoll serve` get a step, and are reasons once all have expired."""
+    """Reasons and warnings. Certificates under `atoll serve` get a step, and are reasons once clients refuse all."""
     zones = {one.name: one.zone for one in snapshot.answering if one.id in snapshot.disks.served}
     due = [one for one in warnings if one["code"] == "tls_certificate" and one["node"] in zones]
     for warning in due:
         warning.update(advice(step("renew", machine=zones[warning["node"]], purpose=RENEWAL)))
-    if sum(EXPIRED in one["message"] for one in due) == len(snapshot.answering):
+    if sum("refused" in one for one in due) == len(snapshot.answering):
         return due, [one for one in warnings if one not in due]
     return [], warnings
 

@@ -96,11 +96,17 @@ def unplugged(rig, host, path):
 
 
 def new_address(rig, host, path):
-    old, host.host = host.host, rig.network.address(host.index + 10)
+    old, host.host = host.host, rig.network.address(int(host.host.rpartition(".")[2]) + 9)
+    host.is_expired |= bool(rig.authority)
     for verb, address in (("del", old), ("add", host.host)):
         run_program(
             "ip", "-n", rig.network.namespace(host.index), "addr", verb, f"{address}/24", "dev", "eth0"
         )
+
+
+def misnamed(rig, host, path):
+    """A new address, which the certificate lacks."""
+    new_address(rig, host, path)
 
 
 def new_name(rig, host, path):
@@ -148,7 +154,7 @@ def target_unmounted(rig, host, path):
 
 
 OF_DISKS = (dead, read_only, worn_out, full, hanging, unmounted, smaller, moved)
-OF_MACHINES = (new_address, new_name, reinstalled, no_key, unplugged, off, burnt)
+OF_MACHINES = (new_address, misnamed, new_name, reinstalled, no_key, unplugged, off, burnt)
 OF_TARGETS = (target_full, target_read_only, target_unmounted)
 FAULTS = {fault.__name__: fault for fault in (filled, expired, *OF_TARGETS, *OF_DISKS, *OF_MACHINES)}
 """In an order in which any two can be caused."""

@@ -166,16 +166,15 @@ class Rig(ExitStack):
         return [host for host in self.hosts if host.running and host.is_connected]
 
     def certify(self, host: Host, days: float = 90) -> None:
-        """For the machine's name, as it were: any address that it may get."""
         if self.authority:
-            addresses = [self.network.address(host.index + step) for step in range(0, 100, 10)]
-            put_pair(host.place, self.authority.issue(*addresses, days=days))
+            put_pair(host.place, self.authority.issue(host.host, days=days))
 
     def start(self, host: Host) -> None:
         files = ["--tls-cert", host.place / "cert.pem", "--tls-key", host.place / "key.pem"]
         options = [
             *FEW,
             *("--code", self.shape.code, "--garbage-after", "2s", "--drain", "1s"),
+            *("--evict-after", "60s" if self.shape.disks == 1 else "15m"),  # no sibling reports a failed disk
             *("--cluster-key-file", self.home / "cluster.key"),
             *("--alert", f"http://{self.network.address(253)}:8000/"),
             *(files if self.authority else ["--tls", "auto"]),

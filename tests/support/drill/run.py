@@ -44,7 +44,7 @@ def drawn(seed: int) -> str:
 
 def play(home: Path, case: str) -> None:
     shape, faults, first = case.split("-")
-    with Rig(home, SHAPES[shape], own_certificates="expired" in faults) as rig:
+    with Rig(home, SHAPES[shape], own_certificates="expired" in faults or "misnamed" in faults) as rig:
         rig.build()
         drill = Drill(rig)
         try:

@@ -1,33 +1,36 @@
-"""What status says about machines whose certificates expire."""
+"""When a certificate no longer fits its machine's address."""
 
 from __future__ import annotations
 
 import pytest
 
-from tests.support.status.machines import Machines
+from peer.status.reasons import is_left_behind, warnings_of
 
 
 @pytest.mark.parametrize(
-    ("days", "verdict", "work", "may_fail", "renewed"),
+    ("names", "present", "expected"),
     [
-        ((90, 3, 90), "healthy", "Yes", "Yes, one", "m2"),
-        ((90, -1, 90), "healthy", "Partly", "Yes, one", "m2"),
-        ((90, -1, -1), "healthy", "Partly", "Not now", "m2 m3"),
-        ((-1, -1, -1), "degraded", "No", "Not now", "m1 m2 m3"),
+        (["10.0.0.1"], "192.168.1.5", True),
+        (["10.0.0.2"], "10.0.0.3", True),  # renewed after an earlier move
+        (["10.0.0.1", "10.0.0.3"], "10.0.0.3", False),
+        (["10.0.0.9"], "10.0.0.1", False),  # a floating address
+        (["203.0.113.7", "::1"], "10.0.0.3", False),  # behind a NAT
+        (["files.home.test"], "10.0.0.3", False),
+        (["10.0.0.1"], "nas-1", False),
     ],
 )
-def test_people_work_only_through_valid_certificates(
-    days: tuple[int, ...], verdict: str, work: str, may_fail: str, renewed: str
-) -> None:
-    world = Machines(2, 2, 2)
-    for member in world.epoch.members:
-        left_s = days[int(member.zone[1:]) - 1] * 86_400
-        world.more[member.name] = {"tls": {"not_after": "2027-01-01", "expires_in_s": left_s, "problem": ""}}
-    status = world.told()
-    summary = status["summary"]
-    assert status["verdict"] == verdict
-    assert [one["answer"] for one in summary["answers"]] == [work, "No", may_fail, "Now"]
-    steps = sorted((step["do"], step["machine"]) for one in summary["remedies"] for step in one["steps"])
-    assert steps == [("renew", machine) for machine in renewed.split()]
-    assert world.view.safe_without("m1") == (renewed != "m2 m3")
-    assert "certificate" in summary["title"] + summary["told"]
+def test_only_a_former_address_counts(names, present, expected):
+    assert is_left_behind(names, "10.0.0.1", present) == expected
+
+
+@pytest.mark.parametrize(("name", "refused"), [("localhost", True), ("files.home.test", False)])
+def test_clients_still_come_by_a_name(name, refused):
+    tls = {
+        "names": ["10.0.0.1", name],
+        "lacks": "10.0.0.3",
+        "not_after": "",
+        "expires_in_s": 1 << 30,
+        "problem": "",
+    }
+    (warning,) = warnings_of([("nas-1", {"tls": tls}, ())])
+    assert "10.0.0.3" in warning["message"] and ("refused" in warning) == refused
