@@ -67,6 +67,7 @@ class Advice(TypedDict, total=False):
     node: str
     machine: str
     removable: bool
+    refused: bool
 
 
 _SENTENCES: Final[dict[Action, str]] = {

@@ -146,6 +146,10 @@ def test_a_ring_change_that_waits_for_a_dead_peer_ends_by_itself() -> None:
     ends_well(ringschedules.dies_over_a_join, evict_after_s=2.0)
 
 
+def test_a_full_disk_does_not_hold_up_a_join() -> None:
+    ends_well(ringschedules.full_bystander)
+
+
 def test_the_command_reports_a_batch() -> None:
     """Goal: `atoll sim` prints faults, safeguards and the verdict, and exits with 0."""
     result = CliRunner().invoke(sim, ["--seeds", "2", "--jobs", "1", "--operations", "40"])

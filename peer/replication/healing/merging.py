@@ -16,6 +16,8 @@ MERGE-3  If this peer was an old owner, too, it is part of the majority from whi
 MERGE-4  If this peer has accepted a value with a higher ballot in this epoch, it keeps that value, as its ballot was
     promised by a majority of each set of owners.
 MERGE-5  This peer takes over the old owners' purge promises and floors together with the rows (FLOOR-5).
+MERGE-6  A peer with a full disk settles the rows that it has no room for, and does not wait for its own accept. The value
+    is then chosen in the joint epoch, above whatever this peer holds, like any write that it has missed.
 
 Partitions with equal digests need no comparison of rows. Every old owner answers under the joint epoch's tag, so it has
 stored that epoch.
@@ -111,6 +113,8 @@ class Merging:
                 first = self._agreed(versions[key], len(sources))
                 if first is None:
                     doubtful.append(key)  # MERGE-2
+                elif mine[key] < first and self._lacks_room(key):
+                    doubtful.append(key)  # MERGE-6
                 elif mine[key] < first:  # else MERGE-4
                     agreed[key] = first
             is_last = after is None and not doubtful  # to settle a row, its gate must be here
@@ -208,9 +212,16 @@ class Merging:
             some = [key for key in keys if (key[0] < OBJECT) == first]
             for at in range(0, len(some), SETTLES_AT_ONCE):
                 batch = some[at : at + SETTLES_AT_ONCE]
-                tasks = [self._env.spawn(self._dataset.settle(key, pulled), "merge a row") for key in batch]
+                tasks = [self._env.spawn(self._settle_one(key, pulled), "merge a row") for key in batch]
                 results = await asyncio.gather(*tasks, return_exceptions=True)
                 pulled.settled += len(batch)
                 for result in results:
                     if isinstance(result, BaseException):
                         raise result
+
+    async def _settle_one(self, key: bytes, pulled: Pulled) -> None:
+        await (self._replica.settle(key) if self._lacks_room(key) else self._dataset.settle(key, pulled))
+
+    def _lacks_room(self, key: bytes) -> bool:
+        """Gates and bucket records may use the reserve."""
+        return key[0] >= OBJECT and not self._replica.rows.roomy

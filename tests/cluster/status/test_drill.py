@@ -31,6 +31,7 @@ OUTSIDE = (
     "mirror-unmounted-obeys",
     "mirror-smaller-obeys",
     "four-read_only-adds",
+    "quad-full-adds",
     "quad-hanging-removes",
     "quad-hanging-restarts",
     "four-new_address-obeys",

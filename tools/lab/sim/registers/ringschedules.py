@@ -1,7 +1,7 @@
 """Directed schedules for changes of the ring.
 
-`restart_with_one_behind`, `there_and_back`, `accepted_on_two` and `dies_over_a_join` must end well with every seed. Each of
-the others breaks a promise if, and only if, one safeguard is missing (docs/internals/consensus.md).
+`restart_with_one_behind`, `there_and_back`, `accepted_on_two`, `full_bystander` and `dies_over_a_join` must end well with
+every seed. Each of the others breaks a promise if, and only if, one safeguard is missing (docs/internals/consensus.md).
 """
 
 from __future__ import annotations
@@ -78,6 +78,23 @@ async def stale_source(world: World) -> None:
     world.story.fault("crash", b.name, "takes its copy with it")
     b.crash()
     await work.open_gates()  # so that a new owner that has merged nothing has the gates
+    for reader in (a, d):
+        await work.operate("c2", reader, linear.GET, key)
+    b.start()
+
+
+async def full_bystander(world: World) -> None:
+    """X, A and B own a key, and the new machine D replaces X. The disk of A or D is full, and misses a put. The change
+    must end nevertheless (MERGE-6), and the put must outlast B."""
+    _x, a, b, d, key = await _joining(world)
+    full, work = world.rng.choice((a, d)), world.workload
+    full.disk.low = True
+    await work.operate("c1", b, linear.PUT, key)
+    d.start()
+    await _until(world, lambda: d.serving and world.cluster.whole)
+    assert world.cluster.whole, "the full disk holds up the change"
+    b.crash()
+    full.disk.low = False
     for reader in (a, d):
         await work.operate("c2", reader, linear.GET, key)
     b.start()
