@@ -18,10 +18,13 @@ CONDA  := micromamba create --yes --quiet --channel conda-forge --prefix
 # Where this is set, every peer and every command of the tests would compile all of Atoll anew, half of a start's work.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: run check test test-rest coverage mutants compiled test-slow test-changed test-outside test-soak test-figures test-full test-newest test-oldest test-pythons acceptance s3-tests test-deps clients containers processors guest windows lint types lock dist picture screens clean
+.PHONY: run install check test test-rest coverage mutants compiled test-slow test-changed test-outside test-soak test-figures test-full test-newest test-oldest test-pythons acceptance s3-tests test-deps clients containers processors guest windows lint types lock dist picture screens clean
 
 run: $(STAMP)
 	$(BIN)/atoll dev
+
+install:
+	@sh deploy/install.sh $(PYTHON)
 
 # `check` is the part that needs no socket and no process.
 test: QUICK := @tests/quick.txt
@@ -126,7 +129,7 @@ containers: .venv-containers/.installed
 	rm -rf .venv-containers && mkdir .venv-containers
 	set -e; . /etc/os-release; if [ "$$ID $$(id -u)" = "debian 0" ]; then \
 	  tests/install-deps.sh containers; \
-	  mmdebstrap --quiet --variant=essential --include=passwd,procps,systemd,python3-venv,python-is-python3 \
+	  mmdebstrap --quiet --variant=essential --include=make,passwd,procps,sudo,systemd,python3-venv,python-is-python3 \
 	    $$VERSION_CODENAME .venv-containers/base.tar; \
 	  $(BIN)/python -m pip --python /usr/bin/python3 download --quiet --require-hashes --requirement requirements.txt \
 	    --dest .venv-containers/wheels; fi

@@ -22,13 +22,13 @@ _OF_DATA: Final = ("rows", "segments")
 """What every data directory holds."""
 
 
-async def run(store: Store, address: Address, objects: Objects) -> bool:
+async def run(store: Store, address: Address, objects: Objects | None) -> bool:
     """Write, list and read a file, and return whether the target keeps versions. The file stays if the target refuses to
     delete it."""
     name, data = f"{TRIAL}{secrets.token_hex(16)}", secrets.token_hex(32).encode()
     await store.put(name, data)
     try:
-        if address.bucket and await _is_here(objects, address.bucket, address.prefix + name):
+        if objects and address.bucket and await _is_here(objects, address.bucket, address.prefix + name):
             raise _own(address)
         if not any([entry.name == name async for page in store.list(TRIAL) for entry in page]):
             raise TargetError(f"{address} does not list a file that was just written to it", "missing")

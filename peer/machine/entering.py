@@ -17,7 +17,7 @@ from peer.base.system import exists
 from peer.errors import ProtocolError, StartupError
 from peer.machine.admission import admitted, named_apart
 from peer.machine.firstring import first_epoch, misfit
-from peer.machine.founding import Candidate, Entry, Founding
+from peer.machine.founding import Candidate, Entry, Founding, cluster_at
 from peer.machine.newcomer import Newcomer
 from peer.machine.roster import NOTE_FILE
 from peer.machine.settings import MachineConfig
@@ -211,6 +211,17 @@ async def _search(
         listener_log.setLevel(level)
         await listener.close()
         await peers.close()
+
+
+async def ring_at(entries: Sequence[Entry], keys: Sequence[bytes]) -> Epoch | None:
+    """The newest ring of the members that answer at these addresses, and have one of the keys."""
+    peers = Peers(lambda: Hello("", "", 0, WIRE_LEVEL, 0), lambda: keys, lambda *_: None, lambda _: None)
+    try:
+        clusters = await asyncio.gather(*(cluster_at(peers, entry) for entry in entries))
+    finally:
+        await peers.close()
+    rings = [cluster.epoch for cluster in clusters if cluster and cluster.epoch]
+    return max(rings, key=lambda ring: ring.order, default=None)
 
 
 def _ports_at(machine: MachineConfig, entry: Entry) -> int:

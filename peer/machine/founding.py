@@ -220,17 +220,10 @@ class Founding:
         except Unavailable as error:
             host, first = entry
             ports = range(first + 1, min(first + self._me.ports_at(entry), 1 << 16))
-            calls = [self._env.spawn(self._member_at((host, port)), "founding") for port in ports]
+            calls = [self._env.spawn(cluster_at(self._peers, (host, port)), "founding") for port in ports]
             return next(filter(None, await asyncio.gather(*calls)), None) or _why(error, entry)
         except AtollError as error:
             return _why(error, entry)
-
-    async def _member_at(self, entry: Entry) -> Cluster | None:
-        try:
-            answer = _answer_in(await self._peers.call_address(*entry, _QUESTION, ASK_S), entry)
-        except AtollError:
-            return None
-        return answer if isinstance(answer, Cluster) else None
 
     def _disagreements(self, offers: Mapping[Entry, Offer]) -> str:
         """What keeps these machines from founding together (FOUND-4, FOUND-6); "" if nothing does."""
@@ -271,6 +264,15 @@ class Founding:
         if offer.listed == own:
             return f"it finds {_some(offer.heard)} under the names of the list, this machine {_some(self._heard)}"
         return f"--join is {_some(offer.listed)} there and {_some(own)} here; these must be the same machines"
+
+
+async def cluster_at(peers: Caller, entry: Entry) -> Cluster | None:
+    """The cluster of the member at this address, if one answers."""
+    try:
+        answer = _answer_in(await peers.call_address(*entry, _QUESTION, ASK_S), entry)
+    except AtollError:
+        return None
+    return answer if isinstance(answer, Cluster) else None
 
 
 def _offers_of_all(answers: Mapping[Entry, Offer | Cluster | str]) -> dict[Entry, Offer] | str:

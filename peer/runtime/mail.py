@@ -33,13 +33,13 @@ class LoggedMails:
         self._journal.note(INFO, ADMIN, MAIL, text)
 
 
-def carrier_of(config: PeerConfig, journal: Journal) -> Carrier | None:
+def carrier_of(config: PeerConfig, journal: Journal | None) -> Carrier | None:
     """The sender of this peer's mails; None without `--smtp`. With `--smtp log` it only logs them (`LoggedMails`).
     Raises StartupError if the options are wrong, or the password file cannot be read."""
     if not config.smtp:
         return None
     if config.smtp == SMTP_LOG:
-        return LoggedMails(journal)
+        return None if journal is None else LoggedMails(journal)
     password, file = config.smtp_password, config.smtp_password_file
     own_host = urlsplit(config.links_url).hostname or config.advertised_host
     try:
@@ -50,7 +50,7 @@ def carrier_of(config: PeerConfig, journal: Journal) -> Carrier | None:
         raise StartupError(f"mails cannot be sent: {error}") from None
 
 
-def receivers_of(config: PeerConfig, journal: Journal) -> list[Receiver]:
+def receivers_of(config: PeerConfig, journal: Journal | None) -> list[Receiver]:
     """The receivers of this peer's alerts. Raises StartupError if the options are wrong."""
     sender = urlsplit(config.public_url).hostname or config.zone or socket.gethostname()
     addresses = addresses_in(config.alert, mails=bool(config.smtp))

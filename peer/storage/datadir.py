@@ -44,6 +44,7 @@ MIRRORED_FILE = "mirrored"
 _OURS = {
     PID_FILE, PEER_FILE, KEY_FILE, ROOT_FILE, CLUSTER_FILE, RETURN_FILE, CA_FILE, "rows", "segments", "ballast",
 }  # fmt: skip
+OWN_FILES = (*sorted(_OURS), MACHINE_FILE, FAILED_FILE)
 HARMLESS = {"lost+found", ".zfs", USE_FILE}
 """What an empty directory may hold."""
 _REMEDIES = {

@@ -27,6 +27,7 @@ from tools.clikit.output import JSON_FORMS, clean_lines, emit_done
 
 # name -> module:attribute. The docstring of `cli` describes them.
 COMMANDS: dict[str, str] = {
+    "setup": "tools.cli.setup.command:setup",
     "serve": "tools.cli.machine.serve_command:serve",
     "peer": "tools.cli.machine.peer_command:peer",
     "init": "tools.cli.machine.init_command:init",
@@ -84,11 +85,24 @@ COMMANDS: dict[str, str] = {
     "completion": "tools.cli.misc:completion",
     "version": "tools.cli.misc:version",
 }
-LINUX_ONLY = ("serve", "peer", "init", "dev", "demo", "doctor", "recover", "apply", "bench", "sim", "chaos")
+LINUX_ONLY = (
+    "setup",
+    "serve",
+    "peer",
+    "init",
+    "dev",
+    "demo",
+    "doctor",
+    "recover",
+    "apply",
+    "bench",
+    "sim",
+    "chaos",
+)
 """They import the code of a peer, which does not load elsewhere."""
 _OWN_JSON = ("bucket policy", "bucket cors", "bucket setting")
 """They show JSON with or without `-o`."""
-_NO_JSON = ("cat", "completion", "serve", "top", "demo", "dev", "sim", "init")
+_NO_JSON = ("cat", "setup", "completion", "serve", "top", "demo", "dev", "sim", "init")
 """With their subcommands: scripts read their output, or it is a display. `-o json` was released as accepted."""
 
 
@@ -343,7 +357,7 @@ def cli() -> None:
       apply                      Create buckets, users and keys from a file
 
     Run a cluster:
-      serve                      Run the server on this machine's disks
+      setup, serve               Make this machine a server; run one by hand
       status, health, doctor     Is it healthy? If not, why, and what to do
       top, events                Watch the cluster live
       backup                     Back up and restore

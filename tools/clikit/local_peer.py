@@ -2,17 +2,24 @@
 
 from __future__ import annotations
 
+import json
 import ssl
 import time
+from contextlib import closing, suppress
+from functools import partial
+from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from pathlib import Path
 
 from peer.accounts.machine import MACHINE, machine_secret
 from peer.accounts.sealing import Sealer
 from peer.base.addresses import address_text
+from peer.client.protocol.attempts import PATIENCE_S
 from peer.client.sync import Client
 from peer.errors import Invalid
 from peer.runtime import settings
 from peer.storage.datadir import KEY_FILE, read_cluster_keys
+
+ASK_S = 15.0
 
 
 def machine_pass(data: Path) -> tuple[str, str]:
@@ -29,10 +36,27 @@ def local_url(peer: settings.PeerConfig) -> str:
     return f"{'https' if peer.serves_tls else 'http'}://{address_text(host, peer.api_port)}"
 
 
-def local_client(peer: settings.PeerConfig) -> Client:
-    """A client that acts as the root key, through this machine's own port."""
-    access_key, secret_key = machine_pass(peer.data)
-    return Client(local_url(peer), access_key=access_key, secret_key=secret_key, pin=True, tls=_own(peer))
+def local_client(peer: settings.PeerConfig, patience_s: float = PATIENCE_S, root_key: str = "") -> Client:
+    """A client that acts as the root key, through this machine's own port. Without `root_key`, which is ACCESS:SECRET,
+    it works for an hour."""
+    access, secret = root_key.split(":", 1) if root_key else machine_pass(peer.data)
+    return Client(
+        local_url(peer), access_key=access, secret_key=secret, pin=True, tls=_own(peer), patience_s=patience_s
+    )
+
+
+def may_stop(peer: settings.PeerConfig) -> bool:
+    """Whether the others can spare this machine, or storage is offline anyway. It sends no key, so an expired
+    certificate does not matter."""
+    unverified = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    unverified.check_hostname, unverified.verify_mode = False, ssl.CERT_NONE
+    connect = partial(HTTPSConnection, context=unverified) if peer.serves_tls else HTTPConnection
+    with suppress(OSError, HTTPException, ValueError):
+        with closing(connect(local_url(peer).partition("://")[2], timeout=ASK_S)) as connection:
+            connection.request("GET", "/health/cluster?maintenance=self")
+            answer = json.load(connection.getresponse())
+        return bool(answer.get("safe") or answer.get("verdict") == "unavailable")
+    return False
 
 
 def _own(peer: settings.PeerConfig) -> ssl.SSLContext | None:

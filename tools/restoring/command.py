@@ -54,9 +54,13 @@ class Command(Survey):
         at: datetime | None,
         files: list[str],
         reading: Sequence[str] = (),
+        advises: bool = True,
     ) -> None:
         """`files`: the options that give `atoll backup add` the keys and authorities of the source. `reading`: those that
-        open it here."""
+        open it here. `advises`: say at the end how to go on with the backup."""
+        self._advises = advises
+        self.is_finished = False
+        """Whether another run would restore nothing more."""
         self._at = at
         self._reading = reading
         self._lag: Lag | None = None
@@ -67,6 +71,10 @@ class Command(Survey):
         reach = ["--to", str(source.address), *(() if source.address.folder else files)]
         reach += ["--local"] if is_local(source.address.endpoint) else []
         self._take_over = shlex.join(["atoll", "backup", "add", "main", *reach, *how, "--confirm"])
+
+    @property
+    def size(self) -> int:
+        return sum(part.amount.size for part in self._plan.parts)
 
     def run(self, client: Client, jobs: int, dry_run: bool, delete: bool = False) -> int:
         """Restore, or only list; return the exit code. `delete`: after a success, delete the later objects."""
@@ -161,6 +169,7 @@ class Command(Survey):
         tell(work.take_notes())
         tell(to_share_again(plan, client))
         self._doubt_pruning()
+        self.is_finished = work.tally.failed <= work.damaged + work.unfit
         tell(self._ending(work))
         partly = plan.everything or bool(work.damaged or only_current)
         return work.tally.exit_code(partly=partly) or (PARTLY if work.doubts or self._warnings() else DONE)
@@ -234,6 +243,8 @@ class Command(Survey):
             yield "all else is restored, but this cluster cannot take a damaged backup over; back up to a new place"
         elif self._plan.everything:
             yield "the restore is finished; the root key is this cluster's own, and users must sign in again"
+            if not self._advises:
+                return
             if self._source.target_at_us is not None:
                 yield "this cluster has no backup yet; add one at a new place, with a new key of the store"
                 return

@@ -64,6 +64,7 @@ class Engine:
         }
         (home / "containers.conf").write_text(SETTINGS.format(home=home))
         (home / "storage.conf").write_text(STORAGE.format(home=home))
+        (home / "pip.conf").write_text("[global]\nno-index = true\nfind-links = /wheels\n")
 
     def attempt(self, *words: str | Path) -> subprocess.CompletedProcess[str]:
         return subprocess.run(
@@ -82,7 +83,6 @@ class Engine:
         for base in {line.split()[1] for line in lines if line.startswith("FROM ")}:
             if self.attempt("image", "exists", base).returncode:
                 self.podman("import", "--change=ENV PATH=/usr/sbin:/usr/bin", TOOLS / "base.tar", base)
-        (self.home / "pip.conf").write_text("[global]\nno-index = true\nfind-links = /wheels\n")
         self.podman(
             "build", "--format=docker", "--pull-never", "--network=none", f"--tag={tag}",
             f"--volume={TOOLS / 'wheels'}:/wheels:ro", f"--volume={self.home / 'pip.conf'}:/etc/pip.conf:ro", source,
@@ -130,7 +130,7 @@ class Engine:
 
 
 @contextmanager
-def engine(home: Path) -> Iterator[Engine]:
+def engine(home: Path, *, builds: bool = True) -> Iterator[Engine]:
     """An engine that has the image of this checkout. Skips the test without root or the tools."""
     if not (shutil.which("podman") and (TOOLS / "base.tar").exists()):
         pytest.skip("podman or the base image is missing; make containers installs them")
@@ -148,7 +148,8 @@ def engine(home: Path) -> Iterator[Engine]:
         _enter(stack.enter_context(open(f"/proc/{holder}/ns/net")).fileno())
         made = Engine(home, holder)
         stack.callback(made.clear)
-        made.build(IMAGE, ROOT)
+        if builds:
+            made.build(IMAGE, ROOT)
         yield made
 
 

@@ -21,6 +21,7 @@ from peer.errors import AtollError, Invalid, NotFound
 from tools.cli.backup import text as backup_text
 from tools.cli.backup.reading import get, ls
 from tools.cli.backup.restore import opened, reads_target, restore
+from tools.cli.setup.kit import RENEW
 from tools.clikit import candidates
 from tools.clikit.common_options import LIFETIME, Seconds, confirms, connects, current, lists
 from tools.clikit.exits import DEGRADED, DONE, PARTLY
@@ -174,6 +175,10 @@ def add(
         note(f"`atoll backup status {made.name} --wait` waits until all is copied")
         if encrypt_to:
             note("keep the private key outside of this cluster: nothing can be restored without it")
+        if to or credentials:
+            more = " --identity KEY-FILE" * bool(encrypt_to)
+            more += f" --backup {made.to} --backup-credentials-file FILE" * bool(keys)
+            note(RENEW + more + " --backup-ca-file FILE" * bool(ca))
         if made.raw.get("target_versions"):
             note(VERSIONS)
         if plain:

@@ -6,7 +6,7 @@ import os
 import re
 import socket
 from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager
+from contextlib import AbstractContextManager, closing, contextmanager
 from datetime import datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -14,8 +14,9 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 from click.core import ParameterSource
 
-from peer.base.textfile import read_text
-from peer.errors import Invalid
+from peer.errors import AtollError, Invalid
+from tools.cli.setup import kit as kits
+from tools.cli.setup.kit import Kit, Target
 from tools.clikit.common_options import confirms, connects, lists
 from tools.clikit.moments import PastTime
 from tools.clikit.output import clean
@@ -35,8 +36,8 @@ def reads_target(*, required: bool) -> Callable[[F], F]:
     """Add the options that name a target and open it; `opened` takes their values."""
     options = (
         click.option(
-            "--from", "place", metavar="URL|FOLDER", required=required,
-            help="Where the backup is: the --to of `atoll backup add`.",
+            "--from", "place", metavar="KIT|URL|FOLDER", required=required,
+            help="The recovery kit (`-` reads stdin), or the --to of `atoll backup add`.",
         ),
         click.option(
             "--from-credentials-file", "keys", type=click.Path(path_type=Path), metavar="FILE",
@@ -44,7 +45,7 @@ def reads_target(*, required: bool) -> Callable[[F], F]:
         ),
         click.option("--from-ca-file", "ca", metavar="FILE", help="Certificate authorities to trust there, as PEM."),
         click.option(
-            "--identity", metavar="FILE", help="The private key of an encrypted backup. It stays on this machine."
+            "--identity", metavar="FILE", help="The backup's private key, or a kit with it. It stays on this machine."
         ),
         click.option(
             "--target-at", type=PastTime(),
@@ -64,8 +65,74 @@ def reads_target(*, required: bool) -> Callable[[F], F]:
 def opened(
     place: str, keys: Path | None, ca: str | None, identity: str | None, target_at: datetime | None
 ) -> Iterator[tuple[Source, Cipher | None]]:
-    identities = None if identity is None else _identities(identity)
-    with terminable(), closing(_source(place, store_credentials(keys, ca), target_at)) as source:
+    credentials, text = store_credentials(keys, ca), None if identity is None else kits.read_input(identity)
+    if _is_kit(place):
+        kit = kits.read(place)
+        kit.backup_keys += [text] if text else []
+        for store in (target for target in kit.backups.values() if credentials and not target.machine):
+            store.credentials = (store.credentials or {}) | (credentials or {})
+        target = kit.backups[newest_target(kit, target_at)]
+        place, credentials, text = target.place, target.credentials, _private_key(kit, target)
+    elif text and kits.is_kit(text):
+        kit = kits.parse(text, "--identity")
+        text = "\n".join(key for key in kit.backup_keys if "-----BEGIN " not in key) or "".join(
+            kit.backup_keys
+        )
+        for target in (target for target in kit.backups.values() if target.place == place.rstrip("/")):
+            credentials, text = (target.credentials or {}) | (credentials or {}), _private_key(kit, target)
+    with _opened(place, credentials, text, target_at) as pair:
+        yield pair
+
+
+def _is_kit(place: str) -> bool:
+    path = os.path.expanduser(place)
+    return place == "-" or (os.path.exists(path) and not os.path.isdir(path))
+
+
+def _private_key(kit: Kit, target: Target) -> str | None:
+    """Never None for an encrypted backup, or a plain one could be put in its place."""
+    if not (key := kit.identity(target)) and target.encrypt_to:
+        raise Invalid(f"this kit lacks the private key for {target.place}; give it as --identity")
+    return key
+
+
+def opened_target(
+    kit: Kit, target: Target, target_at: datetime | None
+) -> AbstractContextManager[tuple[Source, Cipher | None]]:
+    return _opened(target.place, target.credentials, _private_key(kit, target), target_at)
+
+
+def newest_target(kit: Kit, target_at: datetime | None) -> str:
+    """The name of the kit's backup to read: of those within reach, one of everything, and of these the newest."""
+    if not kit.backups:
+        raise Invalid(
+            f"this {kit.atoll} names no backup; give the kit that was written when the backup was added"
+        )
+    ranks = dict.fromkeys(kit.backups, (False, 0))
+    for name, target in kit.backups.items() if len(ranks) > 1 else ():
+        try:
+            with opened_target(kit, target, target_at) as (source, identities):
+                source.open(identities)
+                if claims := source.claims(None):
+                    ranks[name] = not (claims.at.buckets or claims.at.left_out), claims.last_us
+        except AtollError as error:
+            note(f"warning: the backup {name} may be newer, but cannot be read: {error}")
+    best = max(ranks, key=ranks.__getitem__)
+    if len(ranks) > 1:
+        note(
+            f"of the kit's backups, only {best} is read; for another, give its place, and the kit as --identity"
+        )
+    return best
+
+
+@contextmanager
+def _opened(
+    place: str, credentials: dict[str, str] | None, private_key: str | None, target_at: datetime | None
+) -> Iterator[tuple[Source, Cipher | None]]:
+    from peer.backup.target.ciphers import for_identities
+
+    identities = None if private_key is None else for_identities(private_key)
+    with terminable(), closing(_source(place, credentials, target_at)) as source:
         yield source, identities
 
 
@@ -139,11 +206,13 @@ def restore(
             source.open(identities)
             with connect() as client:
                 return mend(source, client, named, jobs, dry_run)
+        if _is_kit(place):
+            identity = identity or place
         reading = _file_options(
             {"--from-credentials-file": keys, "--from-ca-file": ca, "--identity": identity}
         )
         reading += ["--target-at", target_at.isoformat()] if target_at else []
-        adding = _file_options({"--to-credentials-file": keys, "--to-ca-file": ca})
+        adding = _file_options({"--to-credentials-file": keys or "FILE", "--to-ca-file": ca})
         work = Command(source, identities, at, adding, ["--from", str(source.address), *reading])
         try:
             work.look(named, elsewhere, utf8_name(tenant or ""))
@@ -173,17 +242,6 @@ def utf8_name(name: str) -> str:
     return name
 
 
-def _identities(name: str) -> Cipher:
-    from peer.backup.target.ciphers import for_identities
-
-    if "AGE-SECRET-KEY-" in name.upper():
-        raise Invalid("--identity takes the name of a file with the private key, not the key itself")
-    try:
-        return for_identities(read_text(Path(name).expanduser()))
-    except OSError as problem:
-        raise Invalid(f"{name} cannot be read: {problem.strerror}") from None
-
-
 def _source(place: str, credentials: dict[str, str] | None, target_at: datetime | None) -> Source:
     from peer.backup.target.store import Address, Credentials
     from tools.restoring.plan import us_of
@@ -199,7 +257,7 @@ def _source(place: str, credentials: dict[str, str] | None, target_at: datetime 
                 )
         elif re.fullmatch(r"[a-z0-9-]+", place):
             raise Invalid(
-                f"there is no folder {place}; --from takes a backup's address, which `atoll backup list` shows"
+                f"there is no folder {place}; --from takes a kit, or a backup's address, which `atoll backup list` shows"
             )
     if has_drive or place.startswith(("~", "./", "../")) or (place and os.path.isdir(place)):
         place = os.path.abspath(os.path.expanduser(place))

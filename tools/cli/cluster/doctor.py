@@ -22,6 +22,7 @@ from peer.runtime.examine import OK, PROBLEM, WARNING, Finding
 from peer.runtime.settings import PeerConfig, is_wildcard
 from tools.cli.cluster import checkup
 from tools.cli.machine.peer_command import Choice, need_key, peer_options
+from tools.cli.setup.state import State, Work
 from tools.clikit.common_options import Settings, connects, current, lists
 from tools.clikit.exits import DEGRADED, DOWN, remedy, sentence
 from tools.clikit.output import Records, clean, count_text, write
@@ -88,6 +89,8 @@ def _findings(options: dict[str, Any]) -> Iterator[Finding]:
     cluster are skipped if the peer's options are not valid. The cluster is also skipped if that peer is stopped and
     neither --endpoint nor --profile is given."""
     yield from examine.machine()
+    with suppress(OSError, Invalid):
+        yield from _of_setup(State.read())
     settings = current()
     if options["data"] is not None:
         try:
@@ -108,6 +111,17 @@ def _findings(options: dict[str, Any]) -> Iterator[Finding]:
                 return
             settings = _of_peer(config, settings)
     yield from _cluster(settings)
+
+
+def _of_setup(state: State) -> Iterator[Finding]:
+    for path in state.kits_here:
+        message = f"{path} is still on this server, where a thief finds it and a fire destroys it"
+        yield Finding("recovery kit", WARNING, message, "put it into a password manager, and delete it here")
+    if state.work != Work():
+        yield Finding("setup", WARNING, "`atoll setup` has not finished", "run the same command again")
+    elif state.drill:
+        message = "this cluster is a drill, without backup and alerts"
+        yield Finding("setup", WARNING, message, "to keep it: sudo atoll setup --from KIT --no-drill")
 
 
 def _of_peer(config: PeerConfig, settings: Settings) -> Settings:

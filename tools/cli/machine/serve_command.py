@@ -101,7 +101,7 @@ def serve(
     machine = MachineConfig(
         paths=paths,
         given=given,
-        join=_machines(join, given.get("peer_port", settings.DEFAULT_PORT + 2)),
+        join=machines_in(join, given.get("peer_port", settings.DEFAULT_PORT + 2)),
         rows=rows and rows.absolute(),
         trial=trial,
         code=parse_code(code),
@@ -155,7 +155,7 @@ def _may_hold_a_peer(path: Path) -> bool:
         return True  # the look at the disks will name the cause
 
 
-def _machines(join: tuple[str, ...], port: int) -> tuple[tuple[str, int], ...]:
+def machines_in(join: tuple[str, ...], port: int) -> tuple[tuple[str, int], ...]:
     expanded = [one for word in re.findall(_ENTRY, " ".join(join)) for one in braces.words(word)]
     names = [name for name in expanded if name]
     if join and not names:

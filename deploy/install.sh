@@ -1,0 +1,44 @@
+#!/bin/sh
+# `make install`: installs this checkout with the locked versions below /opt, and links /usr/local/bin/atoll to it.
+# Each state of the source gets a directory of its own, so a running service keeps its files.
+set -eu
+umask 022
+python=$1 link=/usr/local/bin/atoll
+sources="pyproject.toml README.md LICENSE requirements.txt requirements-media.txt atoll gossip peer ring tools tui"
+fail() { echo "$1" >&2; exit 1; }
+
+[ "$(id -u)" = 0 ] || fail "This needs root: sudo make install"
+"$python" -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null ||
+  fail "Atoll needs Python 3.11 or newer, with venv. On Debian or Ubuntu: sudo apt install python3-venv"
+base=$("$python" -c 'import sys; print(sys.base_prefix, *sys.version_info[:2])')
+case $base in /root/* | /home/*)
+  fail "A service cannot use a Python in a home directory. Try: sudo make install PYTHON=/usr/bin/python3" ;;
+esac
+
+# pip builds in place, and would leave root's files in the checkout.
+copy=$(mktemp -d)
+trap 'rm -rf "$copy"' EXIT
+# shellcheck disable=SC2086
+tar -c --exclude=__pycache__ --mode=go+rX $sources | tar -x -C "$copy"
+cd "$copy"
+digest=$({ echo "$base"; find . -type f -exec sha256sum {} + | LC_ALL=C sort; } | sha256sum | cut -c1-8)
+home=/opt/atoll-$(sed -n 's/^__version__ = "\(.*\)".*/\1/p' peer/__init__.py)-$digest
+
+if [ ! -e "$home/.installed" ]; then
+  echo "Installing into $home ..."
+  "$python" -m venv --clear "$home"
+  install() { PYTHONWARNINGS=ignore "$home/bin/python" -m pip install --quiet --disable-pip-version-check "$@"; }
+  install --require-hashes --requirement requirements.txt
+  install --require-hashes --only-binary :all: --requirement requirements-media.txt 2>/dev/null ||
+    echo "Atoll runs without previews of HEIC and videos: their decoders could not be installed."
+  install --no-deps --no-build-isolation .
+  sync -f "$home"
+  touch "$home/.installed"
+fi
+mkdir -p "$(dirname $link)"
+ln -sfn "$home/bin/atoll" $link
+
+atoll=atoll disks=" /mnt/disk1 ..."
+[ "$(command -v atoll)" = $link ] || { atoll=$link; echo "Your PATH does not lead to $link first; correct that."; }
+[ ! -e /etc/atoll/atoll.toml ] || disks=
+echo "Installed. Next: sudo $atoll setup$disks"

@@ -1,0 +1,292 @@
+"""What speaks against a plan (SETUP-1), and the ring that it leads to."""
+
+from __future__ import annotations
+
+import os
+import re
+import secrets
+import tempfile
+import time
+from dataclasses import replace
+from pathlib import Path
+
+from peer.accounts.names import check_name
+from peer.alerts.faults import Message
+from peer.backup import trial
+from peer.backup.reaching import guarded_store, need_allowed
+from peer.backup.target import marks
+from peer.backup.target.store import Address, Credentials
+from peer.base.memory import Budget, memory_bytes
+from peer.errors import Conflict, Invalid, StartupError, Unavailable
+from peer.machine import disks, whereabouts
+from peer.machine.admission import arrivals
+from peer.machine.firstring import first_epoch
+from peer.machine.mounts import FSTAB, place_of, shares_disk
+from peer.machine.settings import MachineConfig, parse_code
+from peer.runtime import examine, preflight
+from peer.runtime.join import member_of
+from peer.runtime.mail import receivers_of
+from peer.runtime.settings import SMTP_LOG, PeerConfig
+from peer.tls.certificates import Pair, Unusable, context_of
+from ring.changes import Arrival, admitted, completed, rebalanced
+from ring.epoch import Epoch
+from ring.levels import READS
+from tools.cli.machine.serve_command import machines_in
+from tools.cli.setup import options, system
+from tools.cli.setup.host import ring_of
+from tools.cli.setup.kit import CLUSTER, MASTER, Target
+from tools.cli.setup.options import SMTP_PASSWORD
+from tools.cli.setup.plan import INVITE, Plan
+
+EARLIEST_S = 1_767_225_600
+"""2026-01-01: a clock before that is not set."""
+MAX_STEPS = 16
+_MOUNT_IT = "mount a disk there; setup formats and mounts nothing"
+_SECOND = (
+    "with two machines both are needed: if one stops, storage can go offline. Add a third one soon;"
+    " otherwise a backup is the better use for this machine"
+)
+
+
+class Checked:
+    """Raises for what must not be, and adds the rest to the plan's warnings."""
+
+    def __init__(self, plan: Plan, ring: Epoch | None) -> None:
+        """`ring`: that of this machine, if it runs."""
+        self._plan, self._warn, self.ring = plan, plan.warnings.append, ring
+        self.is_running = system.is_running()
+        self._check_machine()
+        if plan.task == "join" and ring is None:
+            self.ring = self._ring_to_join()
+        if self.ring and self.ring.format_level > READS:
+            raise Conflict(
+                "the cluster's format is newer than this version of Atoll; install the others' version"
+            )
+        survey = self._survey()
+        self.directories = [disk.path for disk in survey.disks if disk.peer]
+        self.new = [disk.peer for disk in survey.disks if disk.peer and disk.state == "new"]
+        self._peer = survey.peer
+        self._check_options()
+        self.afterwards = self._afterwards(survey.machine.code)
+
+    def _check_machine(self) -> None:
+        plan, service = self._plan, system.service()
+        if time.time() < EARLIEST_S:
+            raise Invalid(
+                f"the clock shows {time.strftime('%Y-%m-%d')}; set it, as with `timedatectl set-ntp true`"
+            )
+        if service["ExecStart"] and (
+            service["User"] != system.USER or "atoll serve ;" not in service["ExecStart"]
+        ):
+            raise Conflict(
+                f"{service['FragmentPath']} does not run a plain `atoll serve` as the user {system.USER};"
+                f" move its options to {plan.host.file}, remove it, and run `systemctl daemon-reload`"
+            )
+        for finding in examine.machine():
+            if finding.state == examine.PROBLEM:
+                raise StartupError(f"{finding.message}; {finding.remedy}")
+            if finding.state == examine.WARNING and finding.check == "clock":
+                self._warn(f"{finding.message}; {finding.remedy}")
+        plan.warnings.extend(Budget(memory_bytes(), len(plan.host.seen)).warnings())
+
+    def _ring_to_join(self) -> Epoch:
+        plan, keys = self._plan, self._plan.kit.keys(CLUSTER)
+        if (twin := plan.base.machines.get(plan.host.name)) and not self.is_running and ring_of([twin], keys):
+            raise Conflict(
+                f"the cluster has a machine named {plan.host.name} already;"
+                " rename this one: hostnamectl set-hostname NAME"
+            )
+        if not (ring := ring_of(places := plan.options.get("join", ()), keys)):
+            raise Unavailable(
+                f"the cluster does not answer at {', '.join(places)}; open its ports from 7402 on, TCP and UDP,"
+                " or make a new invitation"
+            )
+        if len(zones := {member.zone for member in ring.members}) == 1 and plan.host.name not in zones:
+            self._warn(_SECOND)
+        return ring
+
+    def _survey(self) -> disks.Plan:
+        plan, host = self._plan, self._plan.host
+        stated = {name: value for name, value in (host.written | plan.changes).items() if value is not None}
+        given = options.for_peers(stated)
+        join = (options.as_text(stated["join"]),) if "join" in stated else ()
+        machine = MachineConfig(
+            paths=tuple(host.seen),
+            given=given,
+            join=machines_in(join, given.get("peer_port", whereabouts.FIRST_PEER_PORT)),
+            trial=bool(stated.get("trial")),
+            code=parse_code(stated.get("code")),
+            state=system.STATE,
+        )
+        added = [path for path in host.seen if path not in host.listed or not host.is_installed]
+        for path in added:
+            if host.seen[path].place:
+                self._check_mount(
+                    path, must=len(host.seen) > 1 and not (machine.trial or host.seen[path].member)
+                )
+        looks = {
+            path: replace(seen, in_use="") if self.is_running else seen for path, seen in host.seen.items()
+        }
+        try:
+            survey = disks.plan(machine, whereabouts.find(machine), looks, {})
+        except (Invalid, StartupError) as error:
+            raise Invalid(str(error).replace("--trial", f"`trial = true` in {host.file}")) from None
+        for disk in survey.disks:
+            if looks[disk.path].in_use or (disk.problem and disk.path in added and plan.task != "revive"):
+                raise Invalid(disk.message)
+            if disk.problem:
+                self._warn(disk.message)
+        return survey
+
+    def _check_mount(self, path: Path, *, must: bool) -> None:
+        """`must`: the system's disk will not do."""
+        system.refuse_hidden(path, "mount the disk below /mnt")
+        place = place_of(path)
+        if place.mount == Path("/"):
+            is_mount_point = place.listed_mount.strip("/") or re.match("/(mnt|media)/", str(path))
+            if (
+                (must or is_mount_point)
+                and self._plan.task != "revive"
+                and not self._plan.options.get("trial")
+            ):
+                raise Invalid(f"{path} is on the system's disk; {_MOUNT_IT}")
+            keyed = ", beside the master key" * (MASTER in self._plan.kit.secrets)
+            self._warn(f"{path} is on the system's disk{keyed}, and would not survive a reinstallation")
+        elif place.listed_mount == str(place.mount):
+            line = rf"(?m)^\s*[^#\s]+\s+{re.escape(place.listed_mount)}/?\s+\S+\s+(\S+)"
+            flags = ",".join(re.findall(line, system.text_in(FSTAB) or "")).split(",")
+            if "x-systemd.automount" not in flags and ("noauto" in flags or "nofail" not in flags):
+                self._warn(
+                    f"give {place.mount} the options defaults,nofail in {FSTAB}, so that each reboot works"
+                )
+        elif not (
+            place.pool.startswith("zfs") or system.service(system.mount_unit(place.mount))["FragmentPath"]
+        ):
+            self._warn(
+                f"{place.mount} will be missing after a reboot; add it to {FSTAB}, with defaults,nofail"
+            )
+
+    def _with_secrets(self) -> PeerConfig:
+        """Their files do not exist yet."""
+        texts = {} if self._plan.state.drill else self._plan.kit.secrets
+        password = texts.get(SMTP_PASSWORD, "")
+        return replace(self._peer, alert=texts.get("alert", ""), smtp_password=password, access_log="")
+
+    def _check_options(self) -> None:
+        plan = self._plan
+        preflight.refuse_options(self._with_secrets())
+        if plan.work.operator:
+            check_name(plan.work.operator)
+        if not self.is_running:
+            try:
+                for peer in (self._peer, *self.new):
+                    preflight.try_ports(peer)
+            except StartupError as error:
+                remedy = f"stop that program, such as `make run`, or set `port` in {plan.host.file}"
+                raise Conflict(f"{str(error).partition(';')[0]}; {remedy}") from None
+        if "tls-cert" in plan.files:
+            try:
+                _, leaf = context_of(Pair(plan.files["tls-cert"].encode(), plan.files["tls-key"].encode()))
+            except Unusable as error:
+                raise Invalid(f"--tls-cert: {error}") from None
+            if (
+                not leaf.not_valid_before_utc.timestamp()
+                <= time.time()
+                < leaf.not_valid_after_utc.timestamp()
+            ):
+                raise Invalid(
+                    "the certificate has expired, or is not valid yet; give a valid one as --tls-cert"
+                )
+
+    def _afterwards(self, code: str) -> Epoch | None:
+        seen = self._plan.host.seen
+        members = [member_of(peer, secrets.token_hex(8), seen[peer.data].at.total_bytes) for peer in self.new]
+        if self.ring is None:
+            return first_epoch(self.new[0], code, members) if members and not self._plan.host.disk else None
+        ring = balanced(self.ring)
+        coming = arrivals([Arrival(member) for member in members], ring, guess=True, own_zone=True)
+        return balanced(admitted(ring, coming)) if coming else ring
+
+    def check_folder(self, folder: Path) -> None:
+        """For a backup that this machine is to write."""
+        self._check_mount(folder, must=False)
+        if shares_disk(folder, self.directories) and not self._plan.options.get("trial"):
+            raise Invalid(
+                f"{folder} is on one of Atoll's disks, and would be lost with it; choose another disk"
+            )
+        if not folder.parent.is_dir():
+            raise Invalid(f"{folder.parent} does not exist; mount the backup's disk, or create that folder")
+        self._plan.state.folders = sorted({*self._plan.state.folders, str(folder)})
+
+    def check_kit(self) -> None:
+        path = Path(self._plan.work.kit)
+        folders = (*self._plan.host.seen, *map(Path, self._plan.state.folders))
+        if any(path.resolve().is_relative_to(folder.resolve()) for folder in folders):
+            raise Invalid(f"{path} would lie beside the data that its keys protect; give another --kit")
+        try:
+            with tempfile.TemporaryFile(dir=path.parent) as file:
+                if os.fstat(file.fileno()).st_mode & 0o077:
+                    raise Invalid(f"others can read all files in {path.parent}; give another --kit")
+        except OSError as error:
+            raise Invalid(f"{path} cannot be written: {error.strerror}; give another --kit") from None
+
+    async def try_alerts(self) -> None:
+        """Sends a message."""
+        message = Message(
+            "Trial: setup reaches you", ["Atoll is being set up. The service sends a second trial."]
+        )
+        config = self._with_secrets()
+        for receiver in receivers_of(config, None) if config.smtp != SMTP_LOG else ():
+            if problem := await receiver.send(message, time.time_ns() // 1000):
+                raise Unavailable(f"a trial alert has not reached {receiver.name}: {problem}")
+
+
+async def try_target(target: Target) -> None:
+    """Raise unless a new backup can go there. It writes and removes a file."""
+    address = Address.parse(target.place)
+    credentials = Credentials(**target.credentials) if target.credentials else None
+    if address.folder and credentials:
+        raise Invalid(
+            "a folder needs no credentials; leave out --backup-credentials-file and --backup-ca-file"
+        )
+    if not address.folder:
+        await need_allowed(address, target.local)
+    if exists := not address.folder or os.path.exists(address.folder):
+        store = guarded_store(address, credentials, target.local)
+        try:
+            if await marks.Marks.find(store):
+                raise Conflict(
+                    f"{address} holds a backup already; choose an empty place, or restore it: --from KIT"
+                )
+            await marks.refuse_foreign(store)
+            if not address.folder:
+                await trial.run(store, address, None)
+        finally:
+            await store.close()
+    await marks.refuse_nested(address, lambda above: guarded_store(above, credentials, target.local))
+    if address.folder:
+        with tempfile.TemporaryDirectory(
+            dir=address.folder if exists else Path(address.folder).parent
+        ) as scratch:
+            await guarded_store(Address(folder=scratch), None, False).probe()
+
+
+def refuse_living(plan: Plan, drill: bool | None) -> None:
+    """For a kit whose cluster is to be restored, or to lose its backup."""
+    kit = plan.base
+    keys = kit.keys(CLUSTER) + [key.partition("=")[2] for key in kit.earlier_keys if key.startswith(CLUSTER)]
+    for place in () if drill else plan.state.former:
+        if (ring := ring_of([place], keys)) and ring.cluster_id != plan.host.cluster:
+            raise Conflict(
+                f"the cluster of this kit still runs. To add this machine to it: {INVITE.format(place.rpartition(':')[0])}"
+                "\nTo try a restore beside it, give --drill. To replace it, stop all its machines first"
+            )
+
+
+def balanced(ring: Epoch) -> Epoch:
+    """The ring when all data has moved."""
+    ring = completed(ring) if ring.kind == "joint" else ring
+    for _ in range(MAX_STEPS):
+        if ring is (ring := rebalanced(ring)):
+            break
+    return ring

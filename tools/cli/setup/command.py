@@ -1,0 +1,216 @@
+"""The options and questions of `atoll setup`."""
+
+from __future__ import annotations
+
+import os
+import stat
+import sys
+from contextlib import nullcontext
+from datetime import date
+from pathlib import Path
+from typing import Any
+
+import click
+
+from peer.alerts.receivers import addresses_in
+from peer.backup.target.ciphers import for_identities
+from peer.base.addresses import is_loopback
+from peer.errors import AtollError, Conflict, Denied, Invalid
+from tools.cli.setup import checks, system
+from tools.cli.setup import kit as kits
+from tools.cli.setup.host import Host, machines_of
+from tools.cli.setup.kit import INVITATION, MASTER, ROOT, Kit, read_input
+from tools.cli.setup.options import KEY_COMMAND, SHARED, SMTP_PASSWORD
+from tools.cli.setup.plan import INVITE, Answers, Plan, default_operator
+from tools.cli.setup.run import Run
+from tools.cli.setup.state import State
+from tools.clikit.common_options import Folder, confirms, current
+from tools.clikit.moments import PastTime
+from tools.clikit.output import clean_lines, note
+from tools.clikit.rules import needs
+from tools.clikit.session import can_ask, confirm, store_credentials
+
+_FILE = click.Path(path_type=Path, dir_okay=False)
+
+
+@click.command()
+@needs("--tls-cert", "--tls-key")
+@needs("--tls-key", "--tls-cert")
+@click.argument("directories", nargs=-1, metavar="[DIR]...", type=Folder())
+@click.option("--name", metavar="HOST|URL", help="The name under which people reach it.  [its address]")
+@click.option("--tls-cert", metavar="FILE", help="A certificate for that name.  [Atoll's own]")
+@click.option("--tls-key", metavar="FILE", help="The certificate's key.")
+@click.option("--encrypt/--no-encrypt", default=None, help="Encrypt all that is stored.  [yes]")
+@click.option("--backup", metavar="FOLDER|URL", help="Back up to an empty folder, or to https://HOST/BUCKET.")
+@click.option(
+    "--backup-credentials-file", type=_FILE, help="That store's access_key and secret_key, as JSON."
+)
+@click.option("--backup-ca-file", metavar="FILE", help="Certificate authorities to trust there, as PEM.")
+@click.option(
+    "--alert", metavar="TO,...", help="Mail addresses or webhooks; put secret ones into a file, and name it."
+)
+@click.option("--smtp", metavar="URL", help="The mail server, smtp://USER@HOST.")
+@click.option("--smtp-password-file", metavar="FILE", help="File with its password.")
+@click.option("--operator", metavar="NAME", help="Create this operator, and print a link to sign in.  [you]")
+@click.option("--kit", type=_FILE, help="Write a recovery kit to this new file.  [~/atoll-kit]")
+@click.option("--from", "source", metavar="FILE", help="A recovery kit or an invitation; `-` reads stdin.")
+@click.option(
+    "--identity", metavar="FILE", help="For the kit: the private key of a backup that you added by hand."
+)
+@click.option("--invite", is_flag=True, help="Print an invitation for a further machine.")
+@click.option(
+    "--drill/--no-drill", default=None, help="A restored drill only reads the backup, and sends nothing."
+)
+@click.option("--at", type=PastTime(), help="Restore the state of this time, not the newest.")
+@click.option("--target-at", type=PastTime(), help="Read a tampered backup as it was at this time.")
+@click.option("-n", "--dry-run", is_flag=True, help="Show the plan and the files, and change nothing.")
+@confirms
+def setup(
+    directories: tuple[Path, ...], source: str | None, invite: bool, dry_run: bool, **flags: Any
+) -> int:
+    """Make this machine a server: give one directory on each mounted disk. Setup asks, shows its plan, starts the
+    service, and tries it. With --yes it asks nothing. You can always run it again.
+
+    \b
+    The first machine:    sudo atoll setup /mnt/disk{1..4}
+    A further one:        ssh root@nas-1 atoll setup --invite | sudo atoll setup /mnt/disk{1..2} --from -
+    After a disaster:     sudo atoll setup /mnt/disk{1..4} --from atoll-kit
+    After `make install`: sudo atoll setup
+    """
+    if os.geteuid():
+        raise Denied("setup needs root; run it with sudo")
+    if invite:
+        if directories or source or dry_run or any(value is not None for value in flags.values()):
+            raise click.UsageError("--invite takes no directories or other options")
+        return _invite()
+    if not dry_run:
+        if not system.has_systemd():
+            raise Invalid(
+                "setup needs systemd, which does not run here; see `atoll serve`, or docs/containers.md"
+            )
+        system.refuse_hidden_program()
+    os.umask(0o022)
+    given, answers = None if source is None else kits.read(source), _answers(**flags)
+    with nullcontext() if dry_run else system.lock():
+        plan = Plan(Host(directories), State.read(), given)
+        if source and os.path.isfile(source):
+            _note_kit(plan, Path(source).resolve())
+        if plan.state.drill and (answers.drill is False or (plan.task and not plan.is_repeated)):
+            checks.refuse_living(plan, answers.drill)
+        if can_ask() and not (current().yes or plan.is_repeated):
+            _ask(plan, answers)
+        plan.decide(answers)
+        with Run(plan) as run:
+            run.check()
+            click.echo(clean_lines("\n".join([*run.lines(), *(run.files() if dry_run else ())])))
+            if dry_run:
+                return 0
+            confirm("Go on?")
+            run.try_others()
+            try:
+                return run.carry_out()
+            except (AtollError, OSError, KeyboardInterrupt):
+                note("setup is not finished; when the cause below is removed, run the same command again")
+                raise
+
+
+def _note_kit(plan: Plan, path: Path) -> None:
+    plan.state.kits = list(dict.fromkeys((*plan.state.kits, str(path))))
+    if path.stat().st_mode & 0o044:
+        plan.warnings.append(f"others may be able to read the keys in {path}; run `chmod 600` on it")
+
+
+def _answers(
+    tls_cert: str | None,
+    tls_key: str | None,
+    alert: str | None,
+    smtp_password_file: str | None,
+    backup_credentials_file: Path | None,
+    backup_ca_file: str | None,
+    **others: Any,
+) -> Answers:
+    if "" in (tls_cert, tls_key, alert, smtp_password_file, *others.values()):
+        raise click.UsageError("an option is empty; give a value, or leave it out")
+    files = {"tls-cert": tls_cert, "tls-key": tls_key, SMTP_PASSWORD: smtp_password_file}
+    secrets = {name: read_input(file).strip() for name, file in files.items() if file}
+    answers = Answers(
+        secrets, credentials=store_credentials(backup_credentials_file, backup_ca_file), **others
+    )
+    answers.kit = answers.kit and answers.kit.expanduser().absolute()
+    if alert:
+        secrets["alert"] = _receivers(alert)
+    if answers.identity:
+        for_identities(text := read_input(answers.identity))
+        answers.identity = "\n".join(line for line in text.strip().splitlines() if not line.startswith("#"))
+    return answers
+
+
+def _receivers(text: str) -> str:
+    text = os.path.abspath(text) if os.path.isfile(text) else text
+    return ",".join(addresses_in(text, mails=True)) or "off"
+
+
+def _ask(plan: Plan, answers: Answers) -> None:
+    """Ask for what no flag has said."""
+    secrets = answers.secrets
+    if plan.task == "restore" and answers.drill is None:
+        question = "Is the old cluster gone for good? Then this one takes over its backup and alerts"
+        answers.drill = not click.confirm(question, err=True)
+    if plan.task != "found":
+        return
+    if not answers.name:
+        answers.name = _prompt("Name under which people reach it, such as files.example.org", "its address")
+        if answers.name and "tls-cert" not in secrets and (file := _prompt("  File with its certificate")):
+            secrets["tls-cert"] = read_input(file).strip()
+            secrets["tls-key"] = read_input(
+                _prompt("  File with the certificate's key", file) or file
+            ).strip()
+    if answers.encrypt is None:
+        answers.encrypt = click.confirm("Encrypt all that is stored?", default=True, err=True)
+    answers.backup = answers.backup or _prompt("Backup: a folder on another disk, or https://HOST/BUCKET")
+    if "://" in (answers.backup or "") and "access_key" not in (answers.credentials or ()):
+        keys = {"access_key": _secret("  Its access key"), "secret_key": _secret("  Its secret key")}
+        answers.credentials = (answers.credentials or {}) | keys
+    if "alert" not in secrets and (text := _prompt("Alerts: a mail address, or the URL of a webhook")):
+        secrets["alert"] = _receivers(text)
+    if any("@" in to and ":" not in to for to in secrets.get("alert", "").split(",")):
+        answers.smtp = answers.smtp or _prompt("  Mail server, as smtp://USER@HOST")
+        if "@" in (answers.smtp or "") and SMTP_PASSWORD not in secrets:
+            secrets[SMTP_PASSWORD] = _secret("  Its password")
+    answers.operator = answers.operator or _prompt("Your user name", default_operator())
+
+
+def _prompt(question: str, default: str = "none") -> str | None:
+    answer: str = click.prompt(question, default=default, err=True).strip().strip("'\"")
+    return None if answer.lower() in (default.lower(), "", "none", "no", "n") else answer
+
+
+def _secret(question: str) -> str:
+    return str(click.prompt(question, hide_input=True, err=True)).strip()
+
+
+def _invite() -> int:
+    host = Host()
+    if not host.ring():
+        raise Conflict(
+            "the service atoll does not run here; start it with `atoll setup`, or ask another machine"
+        )
+    if State.read().drill:
+        raise Conflict("a drill takes no further machines; end it with `atoll setup --from KIT --no-drill`")
+    if is_loopback(host.peer.advertised_host):
+        raise Conflict("other machines cannot reach this one; change that with `atoll setup --name ITS-NAME`")
+    if host.unreadable:
+        raise Conflict(f"this machine cannot read its {min(host.unreadable)}; run `atoll setup` here first")
+    if sys.stdout.isatty():
+        raise Invalid(
+            f"an invitation holds keys, and is not shown. On the new machine, run:\n{INVITE.format(host.name)}"
+        )
+    if stat.S_ISREG(os.fstat(1).st_mode):
+        os.fchmod(1, 0o600)
+    private = (ROOT, MASTER) if KEY_COMMAND in host.options else (ROOT,)
+    with host.client() as client:
+        invitation = Kit(INVITATION, str(date.today()), host.cluster, machines_of(client))
+    invitation.options = {name: value for name, value in host.options.items() if name in SHARED}
+    invitation.secrets = {name: text for name, text in host.secrets.items() if name not in private}
+    click.echo(invitation.text(), nl=False)
+    return 0

@@ -1,0 +1,254 @@
+"""One run of setup, from its plan to its last words."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+from contextlib import ExitStack, suppress
+from pathlib import Path
+
+from peer import __version__
+from peer.errors import AtollError, Conflict, Invalid, NotFound, Unavailable
+from ring.levels import READS
+from ring.space import survives, usable_bytes
+from tools.cli.backup.restore import newest_target, opened_target
+from tools.cli.setup import checks, proof, steps, system
+from tools.cli.setup.host import PATIENCE_S, Host
+from tools.cli.setup.kit import KEYS, MASTER, ROOT, assignment
+from tools.cli.setup.options import KEY_COMMAND
+from tools.cli.setup.plan import Plan
+from tools.cli.setup.state import Work
+from tools.clikit.exits import DONE, PARTLY
+from tools.clikit.local_peer import local_client
+from tools.clikit.output import clean_lines, size_text
+from tools.restoring.command import Command
+
+JOBS = 8
+_TITLES = {
+    "": "Run Atoll {version} on {name}",
+    "found": "Create a new cluster on {name}",
+    "join": "Add {name} to the cluster",
+    "revive": "Start {name} as it was",
+    "restore": "Restore the backup into a new cluster on {name}",
+}
+_NEW_BACKUP = "add one at a new place: sudo atoll setup --from KIT --backup PLACE"
+_KEEP_THE_KIT = (
+    "The recovery kit is {}. Without it, a lost system disk or a fire can cost you all data."
+    "\nPut it into a password manager, and then delete it from this machine."
+)
+
+
+class Run(ExitStack):
+    def __init__(self, plan: Plan) -> None:
+        super().__init__()
+        self._plan, self._state, self._work = plan, plan.state, plan.work
+        self._restore: Command | None = None
+        self._existing: set[str] | None = None
+        """The names of the cluster's backups; None if it does not answer yet."""
+
+    # --- before any change
+
+    def check(self) -> None:
+        plan, work, state = self._plan, self._work, self._state
+        self._ring = plan.host.ring()
+        self._checked = checks.Checked(plan, self._ring)
+        if self._ring:
+            with suppress(AtollError), local_client(plan.host.peer) as client:
+                self._existing = {backup.name for backup in client.backups()}
+                plan.take_backups(client)
+        if self._existing is None and plan.founds:
+            self._existing = set()
+        if self._existing is None and (plan.answers.backup or plan.answers.credentials):
+            raise Unavailable("the cluster does not answer here yet; run setup without --backup first")
+        plan.take_place()
+        if work.backup not in plan.kit.backups:  # a run was killed before it wrote its kit
+            work.backup = ""
+        if plan.task == "restore":
+            self._open_backup()
+        target = plan.kit.backups.get(work.backup or state.inherits)
+        is_only_read = (plan.task == "restore" or not work.backup) and state.drill
+        if target and target.place.startswith("/") and not is_only_read:
+            target.to = f"{plan.host.name}:{target.place}"
+            self._checked.check_folder(Path(target.place))
+        self._note_folders()
+        if self._existing is not None:
+            self._decide_kit()
+
+    def _note_folders(self) -> None:
+        """Those that the cluster writes here. A drill must not get at the backup that it reads."""
+        backups, state = self._plan.kit.backups, self._state
+        own = (
+            backups[name] for name in self._existing or () if backups[name].machine == self._plan.host.name
+        )
+        state.folders = sorted({*state.folders, *(target.place for target in own)})
+
+    def _decide_kit(self) -> None:
+        self._plan.decide_kit()
+        if self._plan.writes_kit:
+            self._checked.check_kit()
+
+    def _open_backup(self) -> None:
+        plan, work, kit = self._plan, self._work, self._plan.kit
+        if not kit.backups:
+            raise Invalid(
+                "the disks are empty, and this kit names no backup; mount the old disks, or give a newer kit"
+            )
+        work.backup = work.backup or newest_target(kit, work.target_at)
+        if others := [target.place for name, target in kit.backups.items() if name != work.backup]:
+            plan.warnings.append(
+                f"the backup at {', '.join(others)} is not continued; add a new one with --backup"
+            )
+        kit.backups = {work.backup: kit.backups[work.backup]}
+        source, identities = self.enter_context(opened_target(kit, kit.backups[work.backup], work.target_at))
+        self._restore = Command(source, identities, work.at, [], ["--from", "KIT"], advises=False)
+        self._restore.look(None, None)
+        if (ring := self._checked.afterwards) and self._restore.size > usable_bytes(ring):
+            plan.warnings.append(
+                "the backup is larger than these disks; when they are full, add more and repeat this"
+            )
+
+    def lines(self) -> Iterator[str]:
+        """The plan, for people."""
+        plan, kit, ring = self._plan, self._plan.kit, self._checked.afterwards
+        yield _TITLES[plan.task].format(name=plan.host.name, version=__version__) + ":"
+        rows = {"disks": ", ".join(map(str, plan.host.seen))}
+        if ring:
+            copies = "1 copy" if ring.table.width == 1 else f"{ring.table.width} copies"
+            rows["room"] = (
+                f"{size_text(usable_bytes(ring))} in all, as {f'code {ring.code}' if ring.code else copies}"
+            )
+            is_mirror = len(ring.members) == ring.table.width == 2 and len(plan.host.seen) == 2
+            rows["may fail"] = "1 disk" if is_mirror else str(survives(ring))
+        rows["encryption"] = "on" if MASTER in kit.secrets or KEY_COMMAND in plan.options else "off"
+        if self._existing is not None:
+            rows["backup"] = ", ".join(target.to for target in kit.backups.values()) or "none"
+        rows["alerts"] = "on" if "alert" in kit.secrets and not self._state.drill else "none"
+        rows["drill"] = "only reads the backup; no alerts, mails or webhooks" * self._state.drill
+        rows["operator"] = self._work.operator
+        rows["recovery kit"] = self._work.kit * plan.writes_kit
+        rows["writes"] = ", ".join(map(str, plan.texts()))
+        rows["owner"] = f"the user {system.USER} gets the directories above" * bool(
+            plan.task or self._checked.new
+        )
+        if self._restarts:
+            rows["restart"] = (
+                "once the other machines can spare this one" if self._waits else "clients must wait"
+            )
+        yield from (f"  {title:<14}{text}" for title, text in rows.items() if text)
+        yield from (f"warning: {warning}" for warning in plan.warnings)
+
+    def files(self) -> Iterator[str]:
+        """What would be written, without secrets."""
+        for path, text in self._plan.texts().items():
+            yield f"\n--- {path}"
+            if path == self._plan.host.file:
+                for name, value in self._plan.changes.items():
+                    shown = "(hidden)" if name in ("code-hook", "smtp", KEY_COMMAND) else value
+                    yield f"# without {name}" if value is None else assignment(name, shown)
+            else:
+                yield "(hidden)" if path.parent == system.ETC else text.rstrip()
+
+    @property
+    def _restarts(self) -> bool:
+        return self._checked.is_running and bool(self._work.restart or self._plan.texts())
+
+    @property
+    def _waits(self) -> bool:
+        return self._ring is not None and survives(checks.balanced(self._ring)).zones > 0
+
+    def try_others(self) -> None:
+        """The checks that send something or wait."""
+        plan, name = self._plan, self._work.backup
+        was_tried = plan.is_repeated and not plan.writes_kit
+        if name and plan.task != "restore" and name not in (self._existing or ()) and not was_tried:
+            asyncio.run(checks.try_target(plan.kit.backups[name]))
+        if self._work.tries_alerts and (
+            plan.answers.smtp or plan.answers.secrets.keys() - {"tls-cert", "tls-key"}
+        ):
+            asyncio.run(self._checked.try_alerts())
+        if self._restarts and self._waits:
+            steps.wait_until_spare(plan.host)
+
+    # --- the changes
+
+    def carry_out(self) -> int:
+        plan, work, state = self._plan, self._work, self._state
+        if plan.writes_kit:
+            steps.write_kit(plan)
+        host = steps.start(plan, self._checked.directories)
+        if plan.founds and not work.has_root_key:
+            steps.finish_founding(plan, host)
+        if self._existing is None:
+            host = self._catch_up(host)
+        if state.drill or work.resumes:
+            steps.switch_webhooks(host, "pause" if state.drill else "resume")
+        if warning := steps.keep_profile(host):
+            plan.warnings.append(warning)
+        codes = [self._fill(host)]
+        link = work.operator and steps.make_operator(host, work.operator)
+        codes.append(proof.prove_storage(host, plan.kit if work.kit or work.resumes else None))
+        if work.tries_alerts and "alert" in host.secrets:
+            try:
+                proof.prove_alerts(host)
+            except Unavailable as error:
+                plan.warnings.append(f"{error}; correct that with --alert")
+                codes.append(PARTLY)
+        if plan.task == "join":
+            proof.offer_code(host)
+        codes.append(proof.report_health(host))
+        print(clean_lines("\n".join(self._last_words(host, link))), flush=True)
+        state.work = Work()
+        state.save()
+        return max(codes)
+
+    def _catch_up(self, host: Host) -> Host:
+        """Do what needed an answer of the cluster."""
+        plan = self._plan
+        plan.host = host
+        plan.kit.secrets |= {name: host.secrets[name] for name in KEYS if name in host.secrets}
+        with host.client() as client:
+            self._existing = {backup.name for backup in client.backups()}
+            plan.take_backups(client)
+        self._decide_kit()
+        if plan.writes_kit:
+            steps.write_kit(plan)
+        self._note_folders()
+        plan.options = dict(host.options) | {"data": plan.options["data"]}
+        return steps.start(plan, [])
+
+    def _fill(self, host: Host) -> int:
+        """Restore, and add or take over the backup."""
+        plan, work, state, code = self._plan, self._work, self._state, DONE
+        if self._restore:
+            with local_client(host.peer, PATIENCE_S, host.secrets[ROOT]) as client:
+                code = self._restore.run(client, JOBS, dry_run=False)
+            if not self._restore.is_finished:
+                raise Unavailable("the restore is not finished")
+            state.inherits, work.task, work.backup = "" if work.target_at else work.backup, "", ""
+            if work.target_at:
+                plan.warnings.append(f"this cluster has no backup; {_NEW_BACKUP}")
+            state.save()
+        if work.backup:
+            steps.add_backup(plan, host, work.backup, takes_over=False)
+        if state.inherits in plan.kit.backups and not state.drill:
+            try:
+                steps.add_backup(plan, host, state.inherits, takes_over=True)
+            except (Conflict, NotFound) as error:
+                plan.warnings.append(f"the backup is not taken over ({error}); {_NEW_BACKUP}")
+                code = PARTLY
+            state.inherits = ""
+        return code
+
+    def _last_words(self, host: Host, link: str) -> Iterator[str]:
+        yield from (f"warning: {warning}" for warning in self._plan.warnings)
+        if self._ring and self._ring.format_level < READS:
+            yield "When all machines run this version: sudo atoll ring upgrade"
+        if self._state.drill:
+            yield "This is a drill. If the old cluster is gone for good: sudo atoll setup --from KIT --no-drill"
+        yield f"\nSign in as {self._work.operator}: {link}" if link else f"\nThe page: {steps.page_of(host)}"
+        if link and host.peer.tls:
+            yield "Your browser warns once, because the certificate is Atoll's own."
+        if self._work.kit in self._state.kits_here:
+            yield "\n" + _KEEP_THE_KIT.format(self._work.kit)
+        if others := [path for path in self._state.kits_here if path != self._work.kit]:
+            yield f"A kit must not stay on a server. Once it is safe elsewhere, delete {', '.join(others)}."

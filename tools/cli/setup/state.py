@@ -1,0 +1,68 @@
+"""/etc/atoll/setup.json: what setup remembers between its runs (SETUP-3). It holds no secret."""
+
+from __future__ import annotations
+
+import os
+from datetime import datetime
+from typing import Literal
+
+import msgspec
+
+from peer.errors import Invalid
+from tools.cli.setup import system
+
+Task = Literal["", "found", "join", "revive", "restore"]
+
+
+class Work(msgspec.Struct, omit_defaults=True):
+    """What a run has begun and not finished."""
+
+    task: Task = ""
+    """Empty on a machine that has the service already."""
+    kit: str = ""
+    """The path of the kit that it writes."""
+    backup: str = ""
+    """The name of the backup that it adds, or restores."""
+    operator: str = ""
+    at: datetime | None = None
+    target_at: datetime | None = None
+    restart: bool = False
+    tries_alerts: bool = False
+    resumes: bool = False
+    """Whether it ends a drill."""
+    has_root_key: bool = False
+    """Whether the new cluster has got the root key of its kit."""
+
+
+class State(msgspec.Struct, omit_defaults=True):
+    work: Work = msgspec.field(default_factory=Work)
+    kits: list[str] = []
+    """Where kits were written or read."""
+    edition: str = ""
+    """That of the newest kit."""
+    source: str = ""
+    """`Kit.check` of the kit from which this cluster was restored."""
+    former: list[str] = []
+    """The addresses in that kit."""
+    drill: bool = False
+    inherits: str = ""
+    """The restored backup, until it is taken over."""
+    folders: list[str] = []
+    """Of this machine's backups."""
+
+    @property
+    def kits_here(self) -> list[str]:
+        return list(filter(os.path.isfile, self.kits))
+
+    @staticmethod
+    def read() -> State:
+        file = system.ETC / "setup.json"
+        try:
+            return msgspec.json.decode(file.read_bytes(), type=State)
+        except FileNotFoundError:
+            return State()
+        except msgspec.DecodeError:
+            raise Invalid(f"{file} is damaged; remove it, and run `atoll setup` again") from None
+
+    def save(self) -> None:
+        system.put(system.ETC / "setup.json", msgspec.json.encode(self).decode() + "\n", 0o644)

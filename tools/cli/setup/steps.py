@@ -1,0 +1,179 @@
+"""Carries a plan out. Each step can be repeated (SETUP-3)."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+
+import msgspec
+
+from peer.backup.target.marks import MARKER
+from peer.client.profile import Profile, read_profiles
+from peer.errors import AtollError, Conflict, NotFound, StartupError, Unavailable
+from peer.storage.datadir import CA_FILE, OWN_FILES, PEER_FILE
+from tools.cli.setup import kit as kits
+from tools.cli.setup import system
+from tools.cli.setup.host import Host, machines_of
+from tools.cli.setup.kit import ROOT
+from tools.cli.setup.options import FILES
+from tools.cli.setup.plan import Plan
+from tools.clikit import profiles
+from tools.clikit.local_peer import local_url, may_stop
+from tools.clikit.progress import Waiting
+from tools.clikit.session import members_of, note
+
+WAIT_S = 600.0
+PROFILE = "this-server"
+
+
+def wait(obstacle: Callable[[], str], within_s: float = WAIT_S) -> str:
+    """Show the obstacle until there is none. Returns the last one if the time is up."""
+    until_s = time.monotonic() + within_s
+    with Waiting() as screen:
+        while (text := obstacle()) and time.monotonic() < until_s:
+            screen.show(text)
+            time.sleep(1)
+    return text
+
+
+def wait_until_spare(host: Host) -> None:
+    if wait(lambda: "" if may_stop(host.peer) else f"waiting until the other machines can spare {host.name}"):
+        raise Unavailable(
+            f"the other machines cannot spare {host.name}; see `atoll status`."
+            " To go on at the cost of an outage, run `systemctl stop atoll` first"
+        )
+
+
+def write_kit(plan: Plan) -> None:
+    """SETUP-2. It belongs to the user of sudo, who will fetch it."""
+    plan.state.save()
+    path = plan.work.kit
+    system.put(Path(path), plan.kit.text(), 0o600, (int(os.environ.get("SUDO_UID", -1)), -1))
+    if kits.read(path) != plan.kit:
+        raise AtollError(f"{path} does not hold what was written to it; remove it, and give another --kit")
+    plan.state.kits.append(path)
+    plan.state.edition = plan.kit.edition
+    plan.state.save()
+
+
+def start(plan: Plan, directories: list[Path]) -> Host:
+    """Write the files, and have the service run with them. Returns the machine as it is then."""
+    texts, (uid, gid) = plan.texts(), system.make_user()
+    plan.work.restart |= bool(texts)
+    plan.state.save()
+    for path, text in texts.items():
+        if path == plan.host.file:
+            system.put(path, text, 0o640, (0, gid))
+        else:
+            system.put(path, text, *((0o600, (uid, gid)) if path.parent == system.ETC else (0o644, (0, 0))))
+    for name in plan.files:  # also those that were made by hand
+        os.chown(path := system.ETC / FILES[name][1], uid, gid)
+        path.chmod(0o600)
+    for directory in directories:
+        names = [directory / name for name in OWN_FILES if os.path.lexists(directory / name)]
+        rows = [path.resolve() for path in names if path.name == "rows" and (path / "atoll.db").exists()]
+        system.own(directory, PEER_FILE, names + rows)
+    if rows_home := plan.options.get("rows"):
+        system.own(Path(rows_home), PEER_FILE, ())
+    own_folders(plan)
+    system.run("systemctl", "daemon-reload")
+    system.run("systemctl", "enable", "atoll")
+    if plan.work.restart or not system.is_running():
+        note("starting the service")
+        system.run("systemctl", "stop", "atoll")
+        with suppress(AtollError):  # a unit that is not loaded has not failed
+            system.run("systemctl", "reset-failed", "atoll")
+        system.run("systemctl", "start", "--no-block", "atoll")
+        plan.work.restart = False
+        plan.state.save()
+    if why := wait(_starting):
+        raise Unavailable(f"the service is not ready yet, and keeps trying: {why}")
+    return Host()
+
+
+def own_folders(plan: Plan) -> None:
+    new = plan.kit.backups.get(plan.work.backup)
+    for folder in map(Path, plan.state.folders):
+        if (folder / MARKER).exists() or (new and new.place == str(folder)):
+            system.own(folder, MARKER, [folder.resolve()])
+
+
+def _starting() -> str:
+    service = system.service()
+    if service["ActiveState"] == "failed" or service["SubState"] == "auto-restart":
+        lines = system.run("journalctl", "--unit=atoll", "--lines=8", "--output=cat", "--no-pager")
+        raise StartupError(f"the service does not start. Its log ends with:\n{lines.strip()}")
+    return "" if service["ActiveState"] == "active" else service["StatusText"] or "starting"
+
+
+def finish_founding(plan: Plan, host: Host) -> None:
+    """Give the new cluster the root key of its kit, and the kit the cluster's id and address."""
+    with host.client() as client:
+        client.set_root_key(*plan.kit.secrets[ROOT].split(":", 1))
+        host.secrets[ROOT] = plan.kit.secrets[ROOT]
+        if (path := Path(plan.work.kit)).is_file():
+            kit = msgspec.structs.replace(
+                kits.read(str(path)), cluster=host.cluster, machines=machines_of(client)
+            )
+            system.put(path, kit.text(), 0o600, (path.stat().st_uid, -1))
+    plan.work.has_root_key = True
+    plan.state.save()
+
+
+def switch_webhooks(host: Host, verb: str) -> None:
+    with host.client() as client:
+        if wait(
+            lambda: "waiting for all disks" * bool(client.command_workers(verb, "notifications")["failed"])
+        ):
+            raise Unavailable(f"not all disks could {verb} their webhooks; see `atoll status`")
+
+
+def add_backup(plan: Plan, host: Host, name: str, *, takes_over: bool) -> None:
+    target = plan.kit.backups[name]
+    with host.client() as client:
+        if all(backup.name != name for backup in client.backups()):
+            arguments = msgspec.structs.asdict(target)
+            client.set_backup(name, **arguments, plain=not target.encrypt_to, confirm=takes_over)
+
+
+def make_operator(host: Host, name: str) -> str:
+    """Returns a link at which the operator chooses a password, or else signs in."""
+    with host.client() as client:
+        try:
+            user = client.user(name)
+        except NotFound:
+            user = client.create_user(name, role="operator")
+        if user.role != "operator":
+            raise Conflict(f"{name} is a user, but no operator; give another --operator")
+        return client.make_sign_in_link(name, invite=not user.password).url
+
+
+def page_of(host: Host) -> str:
+    return host.peer.links_url
+
+
+def keep_profile(host: Host) -> str:
+    """Have the commands of root reach the cluster. Returns a warning, or ""."""
+    known, peer, name, page = read_profiles(), host.peer, PROFILE, page_of(host)
+    if ROOT not in host.secrets:
+        return ""
+    ways: list[tuple[str, str | None]]
+    ways = [(local_url(peer), None)] if not peer.serves_tls else [(page, None), (page, str(peer.tls_cert))]
+    if peer.tls:
+        ways = [
+            (local_url(peer), str(profiles.keep_file(f"{name}.ca.pem", (peer.data / CA_FILE).read_bytes())))
+        ]
+    for url, authority in ways:
+        if members_of(Profile(name, (url,), ca_file=authority), brief=True):
+            is_default = known.default == "dev" or not known.usable.keys() - {"dev", name}
+            access_key, _, secret_key = host.secrets[ROOT].partition(":")
+            if not (is_default or known.default) and len(known.usable) == 1:
+                profiles.set_default(*known.usable)
+            profiles.write_profile(name, [url], access_key, secret_key, is_default, ca_file=authority)
+            return ""
+    return (
+        f"{page} does not lead here, so root has no profile; enter the name in your DNS, and run this again"
+    )
