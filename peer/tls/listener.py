@@ -11,12 +11,14 @@ import asyncio
 import logging
 import socket
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 
 from peer.base.accepting import accept
 from peer.base.failures import caught
 from peer.jobs.loops import supervised
 from peer.tls.certificates import Certificates
+from peer.tls.redirect import redirect
 
 log = logging.getLogger(__name__)
 
@@ -26,6 +28,8 @@ LINGER_S = 1.0
 LINGER_BYTES = 1 << 20
 """How long, and how many bytes, of a refused request are still read. Closing earlier would reset the connection, and
 the client would lose the answer."""
+HEAD_S = 0.5
+MAX_HEAD_BYTES = 65536
 TLS_HANDSHAKE = 0x16
 """The first byte of a TLS connection: the type of its first record (RFC 8446, 5.1)."""
 
@@ -133,19 +137,32 @@ class TlsListener:
         return False
 
     async def _refuse(self, sock: socket.socket) -> None:
-        """Send `refusal` to a client that does not speak TLS, then read and discard its request, until LINGER_S or
-        LINGER_BYTES is reached. Socket errors are ignored."""
+        """Send a redirect or `refusal` to a client that does not speak TLS, then discard the rest of its request, until
+        LINGER_S or LINGER_BYTES is reached. Socket errors are ignored."""
         loop = asyncio.get_running_loop()
         try:
+            self._on_plain(sock.getpeername()[0])
+            head = await _head(sock)
             async with asyncio.timeout(LINGER_S):
-                self._on_plain(sock.getpeername()[0])
-                await loop.sock_sendall(sock, self._refusal())
+                await loop.sock_sendall(sock, redirect(head) or self._refusal())
                 sock.shutdown(socket.SHUT_WR)
                 read = 0
                 while read < LINGER_BYTES and (piece := await loop.sock_recv(sock, 65536)):
                     read += len(piece)
         except OSError:
             pass  # the client has the answer, or has closed the connection
+
+
+async def _head(sock: socket.socket) -> bytes:
+    """Read a request's line and headers; empty unless they end within HEAD_S and MAX_HEAD_BYTES."""
+    loop, read = asyncio.get_running_loop(), b""
+    with suppress(TimeoutError):
+        async with asyncio.timeout(HEAD_S):
+            while len(read) < MAX_HEAD_BYTES and (piece := await loop.sock_recv(sock, 4096)):
+                read += piece
+                if (end := read.find(b"\r\n\r\n")) >= 0:
+                    return read[: end + 2]
+    return b""
 
 
 async def _first_byte(sock: socket.socket) -> int:

@@ -204,3 +204,32 @@ def test_a_port_in_use_raises_os_error_and_leaves_no_socket(certificates: Certif
             assert listener.sockets == []
 
     asyncio.run(run())
+
+
+def test_only_a_browser_is_redirected(certificates: Certificates) -> None:
+    page = b"GET /s/a?b=%20 HTTP/1.1\r\nHost: [::1]:7401\r\nAccept: text/html,*/*\r\n\r\n"
+
+    async def play(listener: TlsListener, port: int) -> None:
+        async def answer(request: bytes) -> bytes:
+            reader, writer = await asyncio.open_connection("127.0.0.1", port)
+            writer.write(request)
+            try:
+                return await reader.read()
+            finally:
+                writer.close()
+
+        for request in (page, page.replace(b"Host", b"Cookie: " + b"x" * 9000 + b"\r\nhost")):
+            assert b"307 Temporary Redirect\r\nLocation: https://[::1]:7401/s/a?b=%20\r\n" in await answer(
+                request
+            )
+        for old, new in (
+            (b"GET", b"POST"),
+            (b"text/html,", b""),
+            (b"[::1]", b"a@b"),
+            (b"%20", b"\nSet-Cookie:a"),
+            (b"Accept", b"Authorization: Bearer a:b\r\nAccept"),
+            (b"Accept", b"X-Forwarded-For: ::1\r\nAccept"),
+        ):
+            assert await answer(page.replace(old, new)) == REFUSAL
+
+    with_listener(certificates, play)
