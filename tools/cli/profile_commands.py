@@ -13,7 +13,7 @@ from peer.client.profile import Profile, config_path, read_profiles
 from peer.client.protocol.peers import normal_url
 from peer.client.sync import Client
 from peer.errors import AtollError, Invalid
-from tools.clikit import profiles
+from tools.clikit import fallback, profiles
 from tools.clikit.common_options import connects, current, lists, profile_names
 from tools.clikit.output import Column, emit
 from tools.clikit.rules import COMMAND, excludes
@@ -101,6 +101,7 @@ def add(name: str, default: bool | None, add_endpoint: tuple[str, ...], ca_finge
     profiles.write_profile(
         name, endpoints, access_key, secret_key, first if default is None else default, ca_file=ca_file
     )
+    fallback.file_of(name).unlink(missing_ok=True)
     note(f"profile {name} written to {config_path()}, with {', '.join(endpoints)}")
 
 
@@ -178,3 +179,4 @@ def use(name: str) -> None:
 def remove(name: str) -> None:
     """Remove a profile from this machine. Its keys and its session stay valid in the cluster."""
     profiles.remove_profile(name)
+    fallback.file_of(name).unlink(missing_ok=True)

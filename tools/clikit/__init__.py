@@ -4,5 +4,6 @@
 prints records as `-o` asks for, and `exits` turns an error into an exit code. With `rules` a command states which of its
 options need or exclude others. `parallel` and `progress` run and show many transfers. `habits` has the advice for
 commands and options of other programs. `audience` says who will see the files that a command stores. `localtree`
-reads and writes local folders, with `folders` for what differs between systems and disks.
+reads and writes local folders, with `folders` for what differs between systems and disks. `fallback` remembers the
+machines that a profile lacks.
 """

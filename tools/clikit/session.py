@@ -25,6 +25,7 @@ from peer.errors import AtollError, Denied, Invalid, NotFound
 from tools.clikit.common_options import Settings, current
 from tools.clikit.common_options import read_secret as read_secret
 from tools.clikit.exits import OfOtherTenant, UnsafeRefusal
+from tools.clikit.fallback import with_fallback
 from tools.clikit.output import note as note
 
 if TYPE_CHECKING:
@@ -97,8 +98,10 @@ def connect_async(settings: Settings) -> AsyncClient:
 
 def resolve(settings: Settings) -> Profile:
     """The profile to connect with. An endpoint, keys or a CA file from options or the environment replace the stored
-    ones; such keys also displace the session token. Without --endpoint, warns if others can read the profile file. With
-    --endpoint and no --profile, stored credentials are used only if they are for that cluster; finding that out may
+    ones; such keys also displace the session token. Without --endpoint, warns if others can read the profile file, and
+    turns to other machines if those of the profile are down (`with_fallback`).
+
+    With --endpoint and no --profile, stored credentials are used only if they are for that cluster; finding that out may
     send requests.
 
     Raises NotFound (code NoSuchProfile) if the named profile does not exist, or if there is neither an endpoint nor a
@@ -108,6 +111,8 @@ def resolve(settings: Settings) -> Profile:
     if settings.endpoint is None:
         profile = load_profile(settings.profile)
         _warn_if_readable()
+        profile = replace(profile, ca_file=settings.ca_file or profile.ca_file)
+        profile = with_fallback(profile, quiet=settings.patience == 0)  # as in the shell's completion
     elif settings.profile is not None:
         profile = replace(load_profile(settings.profile), endpoints=(settings.endpoint,))
     else:
