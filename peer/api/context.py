@@ -10,6 +10,7 @@ from typing import Final, TypeAlias
 from peer.alerts.service import Alerts
 from peer.backup.service import Backups
 from peer.backup.setup import Setup
+from peer.base.addresses import covers, host_of, is_address, is_loopback, named_url, with_host
 from peer.clusterkey.rotation import Rotation
 from peer.console.lab import Lab
 from peer.console.previews.service import Previews
@@ -21,7 +22,7 @@ from peer.moves.service import Mover
 from peer.notifications.targets import Targets
 from peer.replication.replica import Replica
 from peer.status.cluster import ClusterView
-from peer.status.endpoints import Endpoints
+from peer.status.endpoints import Endpoint, Endpoints
 from peer.status.placement.lookup import Lookup
 from peer.status.placement.ringadmin import RingAdmin
 from peer.status.timeline.events import Events
@@ -142,11 +143,37 @@ Call: TypeAlias = context.Call[ApiContext]
 
 def links_url(call: Call) -> str:
     """The URL with which links in the answer begin: `--public-url`, else the address at which the client has reached a
-    trusted proxy, else this peer's. Not for mails, because the client chooses the Host header."""
+    trusted proxy, else this peer's, under a name in its certificate. Not for mails, because
+    the client chooses the Host header."""
     host = call.request.headers.get("Host", "")
     if call.forwarded and not call.context.has_public_url and _HOST.fullmatch(host):
         return f"{call.request.scheme}://{host}"
-    return call.context.accounts.public_url
+    url, certificates = call.context.accounts.public_url, call.context.certificates
+    if call.context.has_public_url or certificates is None:
+        return url
+    named = _reached_by_name(call)
+    return named if named and not is_loopback(host_of(named)) else named_url(certificates.names, url)
+
+
+def endpoints_for(call: Call) -> list[Endpoint]:
+    """Where this client can reach the members, this peer first. If it would refuse this peer's address, it gets the name
+    that it has used instead, and no other IP address that the certificate lacks."""
+    named, certificates = _reached_by_name(call), call.context.certificates
+    if not named or certificates is None:
+        return call.context.endpoints.all
+    own, *others = call.context.endpoints.all
+    others = [
+        one for one in others if not is_address(host_of(one.url)) or covers(certificates.names, one.url)
+    ]
+    return [own._replace(url=named, s3_url=with_host(own.s3_url, host_of(named))), *others]
+
+
+def _reached_by_name(call: Call) -> str:
+    """`reached_url`, if the certificate is valid for it but not for the address that this peer advertises; else ""."""
+    if call.forwarded or call.context.certificates is None:
+        return ""
+    names, url = call.context.certificates.names, reached_url(call)
+    return url if covers(names, url) and not covers(names, call.context.endpoints.all[0].url) else ""
 
 
 def reached_url(call: Call) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from html import escape
 
-from peer.api.context import Call
+from peer.api.context import Call, endpoints_for
 from peer.errors import Invalid
 
 SCHEMES = ("AWS4-", "AWS ")
@@ -31,7 +31,7 @@ def is_of_s3(call: Call) -> bool:
 
 def strayed(call: Call) -> WrongPort:
     """The error with the address of this peer's S3 port, unless the client has come through a proxy."""
-    address = "the proxy's address for S3" if call.forwarded else call.context.endpoints.all[0].s3_url
+    address = "the proxy's address for S3" if call.forwarded else endpoints_for(call)[0].s3_url
     return WrongPort(f"This is the port of Atoll's HTTP API. Give S3 clients {address}")
 
 

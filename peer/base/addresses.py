@@ -1,9 +1,11 @@
-"""Hosts, their ports, and networks."""
+"""Hosts, their ports, networks, and the names in certificates."""
 
 from __future__ import annotations
 
 import ipaddress
 import re
+from collections.abc import Sequence
+from urllib.parse import urlsplit
 
 Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 
@@ -40,3 +42,31 @@ def is_loopback(host: str) -> bool:
         return ipaddress.ip_address(host).is_loopback
     except ValueError:
         return False
+
+
+def host_of(url: str) -> str:
+    """The host of a URL, in lower case; "" if it is malformed."""
+    try:
+        return urlsplit(url).hostname or ""
+    except ValueError:
+        return ""
+
+
+def with_host(url: str, host: str) -> str:
+    """An https:// address with the port of `url`."""
+    return f"https://{address_text(host, urlsplit(url).port or 443)}"
+
+
+def covers(names: Sequence[str], url: str) -> bool:
+    """Whether a certificate with these names is valid for the host of `url`. A wildcard stands for one label."""
+    host = host_of(url).removesuffix(".")
+    if is_address(host):
+        return str(ipaddress.ip_address(host)) in names
+    return any(name.lower() in (host, f"*.{host.partition('.')[2]}") for name in names)
+
+
+def named_url(names: Sequence[str], url: str) -> str:
+    """`url`, with the certificate's first full DNS name as its host if clients would refuse its own. Unchanged if there
+    is no such name."""
+    full = [name for name in names if "*" not in name and not is_address(name) and not is_loopback(name)]
+    return url if covers(names, url) or not full else with_host(url, full[0].lower())

@@ -21,6 +21,7 @@ from peer.errors import AtollError, Denied, Invalid, NotFound, Unavailable
 CA_FILE_VARIABLE: Final = "ATOLL_CA_FILE"
 MOST_BYTES: Final = 64 * 1024
 UNTRUSTED: Final = "CertificateNotTrusted"
+FOR_OTHER_NAMES: Final = "it is for other names"
 _UNKNOWN_ISSUER = (2, 18, 19, 20, 21, 24)
 _EXPIRED, _NOT_YET, _OTHER_NAMES = 10, 9, (62, 64)
 """Results of X509_verify_cert(3)."""
@@ -137,9 +138,7 @@ def refusal(problem: BaseException, url: str, tls: ssl.SSLContext | None) -> Ato
                 f" {CA_FILE_VARIABLE}, or for an existing profile `atoll profile add NAME --ca-file FILE`"
             )
         elif code in _OTHER_NAMES:
-            said = (
-                f"it is for other names ({problem.verify_message}); use one of them, or have this one added"
-            )
+            said = f"{FOR_OTHER_NAMES} ({problem.verify_message}); use one of them, or have this one added"
         elif code == _EXPIRED:
             said = (
                 "it has expired. Renew it on that machine: replace the files of --tls-cert and --tls-key; no restart is"

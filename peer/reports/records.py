@@ -231,6 +231,8 @@ class Certificate(TypedDict):
     """Why a newer certificate cannot be used; empty if there is none."""
     lacks: NotRequired[str]
     """The machine's new address, if the certificate is still for a former one."""
+    links_url: NotRequired[str]
+    """How the links in this peer's mails begin."""
     connections: dict[str, Count]
     """How connections began since the start, and how often the certificate was replaced."""
 

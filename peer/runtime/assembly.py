@@ -65,7 +65,7 @@ from peer.rpc.listener import Listener, Service
 from peer.rpc.peers import Peers
 from peer.rpc.siblings import Siblings
 from peer.rpc.stats import Stats
-from peer.runtime import join, rejoin
+from peer.runtime import join, rejoin, tls_options
 from peer.runtime.bulkservice import BulkService
 from peer.runtime.census import Census
 from peer.runtime.changes import Changes
@@ -383,7 +383,7 @@ class Assembly:
             **{name: getattr(config, name) for name in ACCOUNTS},
             registration=config.registration,
             registration_domains=tuple(config.registration_domains.replace(",", " ").split()),
-            public_url=config.links_url,
+            public_url=tls_options.links_url(config),
         )
         self.accounts = Accounts(
             self.replica, self.cluster_keys.sealer, self.hasher, options, carrier=carrier_of(config, self.journal),

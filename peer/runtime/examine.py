@@ -25,9 +25,10 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from peer import __version__
-from peer.base.addresses import address_text
+from peer.base.addresses import address_text, covers, host_of, named_url, with_host
 from peer.base.system import exists
 from peer.errors import AtollError, StartupError
+from peer.reports.records import Certificate
 from peer.runtime import preflight, tls_options
 from peer.runtime.cluster_file import known_peers
 from peer.runtime.selftest import TRIALS, try_packages
@@ -218,6 +219,33 @@ def _secrets(data: Path) -> Iterator[Finding]:
         with suppress(OSError):
             if path.stat().st_mode & 0o077:
                 yield Finding("permissions", PROBLEM, f"others can read {path}", f"chmod 600 {path}")
+
+
+def certificate_names(
+    machine: str, api_url: str, certificate: Certificate, answers_at: Callable[[str], bool]
+) -> Finding | None:
+    """A warning if clients refuse a machine's links, or if no name in its certificate leads to it. A name may have several
+    addresses. `answers_at` says whether the machine answers at a URL with another address, as behind a NAT."""
+    names, links, host = certificate["names"], certificate.get("links_url", ""), host_of(api_url)
+    start = f"the certificate of {machine} is for {', '.join(names) or 'no name'}"
+    direct = with_host(api_url, host_of(links))
+    if not covers(names, links) and links.lower() == direct:  # another port is a proxy's
+        way = "restart it with a --public-url that has such a name, or get another certificate"
+        return Finding("certificates", WARNING, f"{start}, but its links begin with {links}", way)
+    if covers(names, api_url):
+        return None
+    for url in dict.fromkeys([direct, *(named_url([name], api_url) for name in names)]):
+        if covers(names, url) and (_addresses(url) & _addresses(api_url) or answers_at(url)):
+            return None
+    way = f"add {host} to the DNS records of such a name, or give the machine one of its own with --advertise"
+    return Finding("certificates", WARNING, f"{start}, which does not lead from here to {host}", way)
+
+
+def _addresses(url: str) -> set[object]:
+    try:
+        return {entry[4][0] for entry in socket.getaddrinfo(host_of(url), None)}
+    except (OSError, ValueError):
+        return set()
 
 
 def _certificate(config: PeerConfig) -> Finding:

@@ -203,6 +203,7 @@ class Peer:
         found = self._with_tls_options(tls_options.certificates)
         if found is not None:
             self._running.certificates = found
+            self._running.links_url = parts.accounts.public_url
             parts.vitals.flag([(TLS, True)])
             parts.env.spawn_loop(found.watch, "certificates")
 

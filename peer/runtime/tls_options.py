@@ -10,6 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 from urllib.parse import urlsplit
 
+from peer.base.addresses import named_url
 from peer.base.system import exists
 from peer.runtime.settings import PeerConfig, is_wildcard
 from peer.storage.datadir import CA_FILE
@@ -27,6 +28,13 @@ def check(config: PeerConfig) -> None:
     Changes nothing."""
     if config.tls_cert is not None and config.tls_key is not None:
         Certificates(Files(config.tls_cert, config.tls_key))
+
+
+def links_url(config: PeerConfig) -> str:
+    """`config.links_url`. Without `--public-url`, under a name for which the given certificate is valid."""
+    if config.public_url or config.tls_cert is None or config.tls_key is None:
+        return config.links_url
+    return named_url(Certificates(Files(config.tls_cert, config.tls_key)).names, config.links_url)
 
 
 def certificates(

@@ -148,6 +148,11 @@ class Certificates:
         """When the certificate in use expires, in seconds since 1970."""
         return self._leaf.not_valid_after_utc.timestamp()
 
+    @property
+    def names(self) -> list[str]:
+        """The DNS names and IP addresses of the certificate in use."""
+        return names_in(self._leaf)
+
     def info(self) -> records.Certificate:
         """The fields that the cluster's status shows. `expires_in_s` is by this peer's clock."""
         from cryptography import x509
@@ -155,7 +160,7 @@ class Certificates:
         authority = self._source.authority
         return {
             "mode": self._source.mode,
-            "names": names_in(self._leaf),
+            "names": self.names,
             "not_after": self._leaf.not_valid_after_utc.strftime("%Y-%m-%dT%H:%M:%SZ"),
             "expires_in_s": round(_left_s(self._leaf, self._clock())),
             "fingerprint": fingerprint_of(self._leaf),

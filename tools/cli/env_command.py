@@ -73,6 +73,10 @@ def s3_access(command: str, profile: Profile | None = None) -> tuple[Profile, li
             nodes = client.nodes()
         except Denied:  # only operators may list the nodes
             nodes = client.members()
+        else:
+            urls = set(map(normal_url, profile.endpoints)) - {node.api_url for node in nodes}
+            if any(url.startswith("https:") for url in urls):
+                nodes = client.members()  # these have the name for which the certificate is valid
     addresses = s3_addresses(nodes, profile.endpoints)
     if addresses[0].startswith("http:") and all(url.startswith("https:") for url in profile.endpoints):
         click.echo(f"warning: S3 is reached at {addresses[0]}, past the proxy and without TLS", err=True)

@@ -22,7 +22,7 @@ from peer.accounts.principal import Principal
 from peer.api.accounts.auth import Me, me
 from peer.api.arguments import decode
 from peer.api.browsers import is_own_page
-from peer.api.context import Call
+from peer.api.context import Call, endpoints_for
 from peer.api.data.archives import ARCHIVES, get_signed_archive
 from peer.api.data.objects import get_object
 from peer.api.declare import Later, as_json, route
@@ -193,7 +193,7 @@ async def enter_console(call: Call, body: Visit) -> web.StreamResponse:
     answer = Console(
         version=__version__,
         cluster=call.context.replica.epoch.cluster_id,
-        members=[ConsoleMember(*endpoint) for endpoint in call.context.endpoints.all],
+        members=[ConsoleMember(*endpoint) for endpoint in endpoints_for(call)],
         chunk_bytes=call.context.replica.epoch.chunk_bytes,
         registration=accounts.registration.mode,
         domains=sorted(accounts.registration.domains),

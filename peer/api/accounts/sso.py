@@ -12,7 +12,7 @@ from aiohttp import web
 
 from peer.access.actions import Action
 from peer.api.accounts.console import keep_session
-from peer.api.context import Call, reached_url
+from peer.api.context import Call, endpoints_for, reached_url
 from peer.api.declare import Answer, Header, route
 from peer.base.shapes import about
 from peer.errors import Denied
@@ -30,7 +30,7 @@ _ONWARDS: Final = [
 
 def redirect_urls(call: Call) -> list[str]:
     """Where providers may have to send browsers back to. Without `--public-url` that is wherever the browser began."""
-    others = [] if call.context.has_public_url else call.context.endpoints.origins
+    others = [] if call.context.has_public_url else [one.url for one in endpoints_for(call)]
     return [url + CALLBACK for url in dict.fromkeys([_home(call), *others])]
 
 

@@ -111,6 +111,7 @@ class Attempts:
         self._fates: dict[str, Fate] = {}  # how the last attempt at each peer ended
         self._lost = 0  # number of lost answers
         self._doubt = False  # an earlier attempt may have been applied
+        self._last: tuple[str, AttemptError] | None = None  # the failure to report, and its peer
         self.last_problem = ""
         self.last_kind: tuple[object, ...] = ()
         """The same for two failures that differ only in details, such as the id of the request."""
@@ -190,8 +191,6 @@ class Attempts:
         assert peer is not None
         overloaded = failure.fate is Fate.ANSWERED
         self._over(worked=None if overloaded else False)
-        self.last_problem = f"{peer}: {failure}"
-        self.last_kind = peer, type(failure.cause), getattr(failure.cause, "code", None)
         self._fates[peer] = failure.fate
         self._lost += failure.fate is Fate.LOST
         unknown = isinstance(failure.cause, UnknownOutcome)
@@ -200,6 +199,13 @@ class Attempts:
                 raise self._unknown(peer, failure) from failure.cause
             self._doubt = self._doubt or self._request.repeat is Repeat.SAME_RESULT
         self._tried.add(peer)
+        # A certificate may lack a learned address. That must neither end the patience nor hide the real failure.
+        is_refused = getattr(failure.cause, "code", None) == "CertificateNotTrusted"
+        if self._last is None or not is_refused or self._book.is_configured(peer):
+            self._last = peer, failure
+        peer, failure = self._last
+        self.last_problem = f"{peer}: {failure}"
+        self.last_kind = peer, type(failure.cause), getattr(failure.cause, "code", None)
         if not can_repeat or self._exhausted(failure):
             raise self._final(failure) from failure.cause
         return self._pause_s(failure)

@@ -120,6 +120,11 @@ class PeerBook:
         with self._lock:
             return [peer.url for peer in self._peers.values()]
 
+    def is_configured(self, url: str) -> bool:
+        """Whether this is one of the given endpoints, and not a learned one."""
+        with self._lock:
+            return url in self._peers and self._peers[url].configured
+
     def promising(self) -> set[str]:
         """The peers that are not known to be dead, suspected, gone or silent; all peers if that leaves none."""
         with self._lock:

@@ -7,6 +7,7 @@ import time
 from typing import cast
 
 from peer.base import erasure
+from peer.base.addresses import redacted
 from peer.base.failures import FAILURES
 from peer.membership.service import MemberView
 from peer.replication.agreement.epochs import tag_of
@@ -123,6 +124,7 @@ def _certificate(sources: Sources) -> Certificate | None:
     if running.certificates is None:
         return None
     certificate = running.certificates.info()
+    certificate["links_url"] = redacted(running.links_url)
     if certificate["mode"] == "files" and me and running.membership is not None:
         present = next((view.host for view in running.membership.members() if view.id == me.id), me.host)
         if is_left_behind(certificate["names"], me.host, present):

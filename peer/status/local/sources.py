@@ -49,6 +49,8 @@ class Running:
 
     membership: Membership | None = None
     """Gossip; None until this peer is in a ring."""
+    links_url: str = ""
+    """With TLS: how the links in mails begin."""
     certificates: Certificates | None = None
     """The TLS certificates for clients; None without TLS, and until this peer is in a ring."""
     damage: str = ""

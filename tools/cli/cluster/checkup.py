@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
@@ -12,8 +12,9 @@ from peer.base.remedies import remedy as remedy_of
 from peer.client.methods.people import KeyInfo
 from peer.client.model import ClusterInfo, NodeInfo, parse_time
 from peer.client.sync import Client
+from peer.client.trust import FOR_OTHER_NAMES
 from peer.errors import AtollError, Denied, Unavailable
-from peer.runtime.examine import OK, PROBLEM, WARNING, Finding
+from peer.runtime.examine import OK, PROBLEM, WARNING, Finding, certificate_names
 from peer.status.standing import ACT, FINE, SKEW_S, free_bytes, used_part
 from peer.status.verdict import opinions
 from peer.status.verdict.answers import BY_ITSELF
@@ -22,7 +23,7 @@ from tools.clikit.exits import remedy, sentence
 from tools.clikit.output import count_text, size_text
 
 if TYPE_CHECKING:
-    from peer.reports.records import Cluster, Node, Views
+    from peer.reports.records import Certificate, Cluster, Node, Views
 
 CHECKS = {"clock_skew": "clocks", "tls_certificate": "certificates", "disk_full": "space"}
 """Health codes that are shown under another check than `health`."""
@@ -52,14 +53,15 @@ def of_cluster(
     cluster = text.judged(info.raw)
     yield from health(cluster)
     yield from _reach(client)
-    yield from _from_here(info, connect_to)
+    certificates = _certificates_of(client, info.nodes)
+    yield from _from_here(info, connect_to, certificates)
     compared = clocks(cluster, datetime.now(UTC))
     if compared.state != OK or all(one["code"] != "clock_skew" for one in cluster["warnings"]):
         yield compared
     yield versions(cluster["nodes"])
     yield from space(cluster["nodes"], cluster["room"].get("remedy", "") if "room" in cluster else "")
     yield from coding(cluster)
-    yield from _certificates(client, info.nodes)
+    yield from _certificates(info.nodes, certificates, connect_to)
     yield from _access_keys(client)
     yield from _providers(client, info.nodes, connect_as)
 
@@ -110,7 +112,9 @@ def _reach(client: Client) -> Iterator[Finding]:
         yield Finding("reach", WARNING, line, way)
 
 
-def _from_here(info: ClusterInfo, connect_to: Callable[[str], Client]) -> Iterator[Finding]:
+def _from_here(
+    info: ClusterInfo, connect_to: Callable[[str], Client], certificates: Mapping[str, Certificate]
+) -> Iterator[Finding]:
     """A warning for each living peer whose API this machine cannot reach, otherwise one OK finding."""
     # The peers of one `atoll serve` share their address.
     living = list(
@@ -122,16 +126,15 @@ def _from_here(info: ClusterInfo, connect_to: Callable[[str], Client]) -> Iterat
         try:
             with connect_to(node.api_url) as one:
                 one.ready()
-        except Unavailable:
-            return False
+        except Unavailable as problem:
+            return FOR_OTHER_NAMES in str(problem) and node.id in certificates  # `_certificates` judges that
         except AtollError:
             return True  # even an error is an answer, for example from a proxy
         return True
 
     silent = [node for node, there in _each(living, answers) if not there]
     for node in silent:
-        name = node.raw["zone"] if "disk" in node.raw else node.name
-        message = f"this machine cannot reach {name} at {node.api_url}"
+        message = f"this machine cannot reach {_machine(node)} at {node.api_url}"
         yield Finding(
             "API",
             WARNING,
@@ -140,6 +143,10 @@ def _from_here(info: ClusterInfo, connect_to: Callable[[str], Client]) -> Iterat
         )
     if not silent:
         yield Finding("API", OK, "this machine reaches the API of every living peer")
+
+
+def _machine(node: NodeInfo) -> str:
+    return str(node.raw["zone"]) if "disk" in node.raw else node.name
 
 
 def _each(nodes: Sequence[NodeInfo], ask: Callable[[NodeInfo], Any]) -> list[tuple[NodeInfo, Any]]:
@@ -268,9 +275,8 @@ def _providers(
             )
 
 
-def _certificates(client: Client, nodes: Sequence[NodeInfo]) -> Iterator[Finding]:
-    """An OK finding with the earliest expiry of the peers' certificates; nothing if no peer reports one. If the expiry
-    is near, it is among the warnings of `health`."""
+def _certificates_of(client: Client, nodes: Sequence[NodeInfo]) -> dict[str, Certificate]:
+    """The certificates that the peers report, by their ids."""
 
     def ask(node: NodeInfo) -> Any:
         """Fetch the peer's `tls` record; None if it has none or the request fails."""
@@ -279,7 +285,29 @@ def _certificates(client: Client, nodes: Sequence[NodeInfo]) -> Iterator[Finding
         except AtollError:
             return None
 
-    ends = [(str(tls["not_after"])[:10], node.name) for node, tls in _each(nodes, ask) if tls]
-    if ends:
-        day, name = min(ends)
+    return {node.id: tls for node, tls in _each(nodes, ask) if tls}
+
+
+def _certificates(
+    nodes: Sequence[NodeInfo], certificates: Mapping[str, Certificate], connect_to: Callable[[str], Client]
+) -> Iterator[Finding]:
+    """Warnings about addresses that clients will refuse, or else an OK finding with the earliest expiry; nothing without
+    TLS. If the expiry is near, it is among the warnings of `health`."""
+
+    def compare(node: NodeInfo) -> Finding | None:
+        ids = {one.id for one in nodes if one.api_url == node.api_url}
+
+        def answers_at(url: str) -> bool:
+            with suppress(AtollError), connect_to(url) as client:
+                return client.members(brief=True)[0].id in ids
+            return False
+
+        return certificate_names(_machine(node), node.api_url, certificates[node.id], answers_at)
+
+    secured = [node for node in nodes if node.id in certificates]
+    machines = {node.api_url: node for node in secured if node.state == "alive"}
+    warnings = [warning for _, warning in _each(list(machines.values()), compare) if warning]
+    yield from warnings
+    if secured and not warnings:
+        day, name = min((certificates[node.id]["not_after"][:10], node.name) for node in secured)
         yield Finding("certificates", OK, f"the first certificate to expire is that of {name}, on {day}")
