@@ -221,6 +221,14 @@ def _secrets(data: Path) -> Iterator[Finding]:
                 yield Finding("permissions", PROBLEM, f"others can read {path}", f"chmod 600 {path}")
 
 
+def certified_url(config: PeerConfig, url: str) -> str:
+    """`url`, under a name for which the certificate of `--tls-cert` is valid."""
+    if config.tls_cert and config.tls_key:
+        with suppress(StartupError):
+            return named_url(Certificates(Files(config.tls_cert, config.tls_key)).names, url)
+    return url
+
+
 def certificate_names(
     machine: str, api_url: str, certificate: Certificate, answers_at: Callable[[str], bool]
 ) -> Finding | None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import subprocess
 import threading
 from collections.abc import Iterator
@@ -29,7 +30,11 @@ class Server:
         self.engine, self.name, self.address = site.engine, f"nas-{number}", f"{NETWORK}.{10 + number}"
         self.disks = disks
         volumes = [f"{site.disk(name)}:/mnt/{folder}" for folder, name in disks.items()]
-        volumes += [f"{ROOT}:/clone:ro", f"{TOOLS}/wheels:/wheels:ro", f"{site.home}/pip.conf:/etc/pip.conf:ro"]
+        volumes += [
+            f"{ROOT}:/clone:ro",
+            f"{TOOLS}/wheels:/wheels:ro",
+            f"{site.home}/pip.conf:/etc/pip.conf:ro",
+        ]
         rights = "--cap-add=SYS_ADMIN", "--systemd=always", "--network=home", f"--ip={self.address}"
         mounts = (f"--volume={volume}" for volume in volumes)
         self.engine.run(self.name, {}, *rights, *mounts, f"--hostname={self.name}", image, "sh", "-c", _BOOT)
@@ -39,7 +44,14 @@ class Server:
         self.sh("cat > /etc/fstab", "".join(lines))
 
     def _await_systemd(self) -> None:
-        wait_until(lambda: self.attempt("systemctl is-active basic.target").returncode == 0, "it boots")
+        wait_until(
+            lambda: (
+                not self.engine.attempt(
+                    "exec", self.name, "systemctl", "is-active", "basic.target"
+                ).returncode
+            ),
+            "it boots",
+        )
 
     def command(self, script: str, *flags: str) -> list[str]:
         podman = [*self.engine.inside, "podman", "exec", "--interactive", *flags, self.name]
@@ -62,6 +74,23 @@ class Server:
         done = self.attempt(script, stdin, user)
         assert done.returncode == 0, done.stdout + self.attempt("journalctl -u atoll -o cat -n 15").stdout
         return done.stdout
+
+    def converse(self, script: str, replies: dict[str, str]) -> str:
+        """Run it as Ann in a terminal, and type each reply when its question appears."""
+        command = ["timeout", str(DEADLINE_S), *self.command(f"cd; {script}", "--tty", "--user=ann")]
+        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "bufsize": 0}
+        with subprocess.Popen(command, env=self.engine.environment, **pipes) as process:
+            screen = b""
+            for question, reply in replies.items():
+                begin = len(screen)
+                while question.encode() not in screen[begin:]:
+                    assert (more := process.stdout.read(4096)), screen.decode()
+                    screen += more
+                process.stdin.write(f"{reply}\n".encode())
+            screen += process.stdout.read()
+        print(text := re.sub(r".*\x1b\[2K|\x1b\[[?\d;]*[a-zA-Z]|\r", "", screen.decode()))
+        assert process.returncode == 0
+        return text
 
     def await_health(self) -> None:
         self.sh("until atoll health >/dev/null 2>&1; do sleep 3; done")

@@ -131,6 +131,8 @@ def _of_peer(config: PeerConfig, settings: Settings) -> Settings:
     host = "127.0.0.1" if is_wildcard(config.host) else config.host
     shown = f"[{host}]" if ":" in host else host
     endpoint = f"{'https' if config.serves_tls else 'http'}://{shown}:{config.api_port}"
+    if config.tls_cert:  # it may not be for that address
+        endpoint = examine.certified_url(config, endpoint)
     root, ca_file = config.data / "root.json", config.data / "ca.pem"
     return replace(
         settings,

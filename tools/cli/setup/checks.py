@@ -16,6 +16,7 @@ from peer.backup import trial
 from peer.backup.reaching import guarded_store, need_allowed
 from peer.backup.target import marks
 from peer.backup.target.store import Address, Credentials
+from peer.base.addresses import covers
 from peer.base.memory import Budget, memory_bytes
 from peer.errors import Conflict, Invalid, StartupError, Unavailable
 from peer.machine import disks, whereabouts
@@ -27,10 +28,12 @@ from peer.runtime import examine, preflight
 from peer.runtime.join import member_of
 from peer.runtime.mail import receivers_of
 from peer.runtime.settings import SMTP_LOG, PeerConfig
-from peer.tls.certificates import Pair, Unusable, context_of
+from peer.storage.datadir import floor_bytes
+from peer.tls.certificates import Pair, Unusable, context_of, names_in
 from ring.changes import Arrival, admitted, completed, rebalanced
 from ring.epoch import Epoch
 from ring.levels import READS
+from ring.space import usable_bytes
 from tools.cli.machine.serve_command import machines_in
 from tools.cli.setup import options, system
 from tools.cli.setup.host import ring_of
@@ -41,6 +44,8 @@ from tools.cli.setup.plan import INVITE, Plan
 EARLIEST_S = 1_767_225_600
 """2026-01-01: a clock before that is not set."""
 MAX_STEPS = 16
+RESERVED = 0.05
+"""The part that ext4 keeps for root."""
 _MOUNT_IT = "mount a disk there; setup formats and mounts nothing"
 _SECOND = (
     "with two machines both are needed: if one stops, storage can go offline. Add a third one soon;"
@@ -197,6 +202,9 @@ class Checked:
                 raise Invalid(
                     "the certificate has expired, or is not valid yet; give a valid one as --tls-cert"
                 )
+            name = plan.answers.name
+            if name and "://" not in name and not covers(names_in(leaf), self._peer.public_url):
+                raise Invalid(f"the certificate is for {', '.join(names_in(leaf))}, not for {name}")
 
     def _afterwards(self, code: str) -> Epoch | None:
         seen = self._plan.host.seen
@@ -281,6 +289,14 @@ def refuse_living(plan: Plan, drill: bool | None) -> None:
                 f"the cluster of this kit still runs. To add this machine to it: {INVITE.format(place.rpartition(':')[0])}"
                 "\nTo try a restore beside it, give --drill. To replace it, stop all its machines first"
             )
+
+
+def room(ring: Epoch) -> int:
+    """For large objects, in empty disks."""
+    free = {
+        member.id: int(member.weight * (1 - RESERVED)) - floor_bytes(member.weight) for member in ring.members
+    }
+    return usable_bytes(ring, free)
 
 
 def balanced(ring: Epoch) -> Epoch:

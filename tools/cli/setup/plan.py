@@ -273,10 +273,8 @@ class Plan:
         kit.backups = {name: target for name, target in kit.backups.items() if name in awaited}
         kit.machines = machines_of(client)
         for backup in client.backups():
-            raw = backup.raw
-            target = Target(
-                backup.to, raw["recipient"], None, raw["buckets"], raw["bytes_per_s"], raw["local"]
-            )
+            raw, to = backup.raw, ":".join(filter(None, (backup.raw["machine"], backup.to)))
+            target = Target(to, raw["recipient"], None, raw["buckets"], raw["bytes_per_s"], raw["local"])
             if not target.machine and target.place in known:
                 target.credentials = known[target.place].credentials
             kit.backups[backup.name] = target
@@ -365,7 +363,9 @@ class Plan:
         if self.task:  # an empty disk in the place of the last one remembers nothing
             named = {*SHARED, *(option for option, _ in FILES.values())}
             had = {name: value for name, value in had.items() if name in host.written or name not in named}
-        changes = {name: value for name, value in self.options.items() if had.get(name) != value}
+        changes = {
+            name: value for name, value in self.options.items() if had.get(name) not in (value, [value])
+        }
         changes |= dict.fromkeys(host.written.keys() - self.options.keys())
         if fixed := sorted(changes.keys() & host.variables.keys()):
             raise Invalid(f"{system.ETC}/environment sets --{fixed[0]}; remove that line, and run this again")

@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 import os
+import sys
 from contextlib import suppress
 
 from peer.client.sync import Client
 from peer.errors import AtollError, Conflict, Unavailable
 from peer.status.verdict.answers import MOVING
 from ring.changes import ChangeRefused
-from ring.space import survives, usable_bytes
+from ring.space import survives
 from ring.wishes import AUTO, with_wish
 from tools.cli.backup.restore import opened_target
-from tools.cli.setup.checks import balanced
+from tools.cli.setup.checks import balanced, room
 from tools.cli.setup.host import Host
 from tools.cli.setup.kit import Kit
 from tools.cli.setup.steps import wait
@@ -56,6 +57,7 @@ def _prove_backup(host: Host, kit: Kit, name: str) -> int:
                 raise Unavailable(why)
         with opened_target(kit, target, None) as (source, identities):
             code = Proof(source, identities).run(None)
+        sys.stdout.flush()
     except AtollError as error:
         note(
             f"warning: the backup {name} is not proven: {error}\nAfter `atoll backup status --wait`, {later}"
@@ -96,7 +98,7 @@ def offer_code(host: Host) -> None:
         return note("Once the data is spread, any one machine may fail.")
     with suppress(ChangeRefused):
         if survives(coded := with_wish(ring, AUTO)).zones:
-            how = f"With {coded.code or 'copies'}, which holds {size_text(usable_bytes(coded))}, any machine may fail"
+            how = f"With {coded.code or 'copies'}, which holds {size_text(room(coded))}, any machine may fail"
             with suppress(UnsafeRefusal, Conflict), host.client() as client:
                 confirm(f"{how}, but not with {ring.code}. Switch?")
                 wait(lambda: _set_code(client), SETTLE_S)

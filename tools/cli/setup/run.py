@@ -9,8 +9,9 @@ from pathlib import Path
 
 from peer import __version__
 from peer.errors import AtollError, Conflict, Invalid, NotFound, Unavailable
+from peer.runtime.tls_options import links_url
 from ring.levels import READS
-from ring.space import survives, usable_bytes
+from ring.space import survives
 from tools.cli.backup.restore import newest_target, opened_target
 from tools.cli.setup import checks, proof, steps, system
 from tools.cli.setup.host import PATIENCE_S, Host
@@ -102,7 +103,7 @@ class Run(ExitStack):
         source, identities = self.enter_context(opened_target(kit, kit.backups[work.backup], work.target_at))
         self._restore = Command(source, identities, work.at, [], ["--from", "KIT"], advises=False)
         self._restore.look(None, None)
-        if (ring := self._checked.afterwards) and self._restore.size > usable_bytes(ring):
+        if (ring := self._checked.afterwards) and self._restore.size > checks.room(ring):
             plan.warnings.append(
                 "the backup is larger than these disks; when they are full, add more and repeat this"
             )
@@ -115,7 +116,7 @@ class Run(ExitStack):
         if ring:
             copies = "1 copy" if ring.table.width == 1 else f"{ring.table.width} copies"
             rows["room"] = (
-                f"{size_text(usable_bytes(ring))} in all, as {f'code {ring.code}' if ring.code else copies}"
+                f"about {size_text(checks.room(ring))} in all, as {f'code {ring.code}' if ring.code else copies}"
             )
             is_mirror = len(ring.members) == ring.table.width == 2 and len(plan.host.seen) == 2
             rows["may fail"] = "1 disk" if is_mirror else str(survives(ring))
@@ -124,6 +125,7 @@ class Run(ExitStack):
             rows["backup"] = ", ".join(target.to for target in kit.backups.values()) or "none"
         rows["alerts"] = "on" if "alert" in kit.secrets and not self._state.drill else "none"
         rows["drill"] = "only reads the backup; no alerts, mails or webhooks" * self._state.drill
+        rows["takes over"] = "the backup; if the old cluster still runs, it loses it" * self._work.resumes
         rows["operator"] = self._work.operator
         rows["recovery kit"] = self._work.kit * plan.writes_kit
         rows["writes"] = ", ".join(map(str, plan.texts()))
@@ -243,9 +245,11 @@ class Run(ExitStack):
         yield from (f"warning: {warning}" for warning in self._plan.warnings)
         if self._ring and self._ring.format_level < READS:
             yield "When all machines run this version: sudo atoll ring upgrade"
+        if self._work.task == "join" and host.peer.tls_cert:
+            yield f"Add {host.peer.advertised_host} to the DNS records of your certificate, and renew it here, too."
         if self._state.drill:
             yield "This is a drill. If the old cluster is gone for good: sudo atoll setup --from KIT --no-drill"
-        yield f"\nSign in as {self._work.operator}: {link}" if link else f"\nThe page: {steps.page_of(host)}"
+        yield f"\nSign in as {self._work.operator}: {link}" if link else f"\nThe page: {links_url(host.peer)}"
         if link and host.peer.tls:
             yield "Your browser warns once, because the certificate is Atoll's own."
         if self._work.kit in self._state.kits_here:

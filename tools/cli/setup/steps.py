@@ -13,6 +13,7 @@ import msgspec
 from peer.backup.target.marks import MARKER
 from peer.client.profile import Profile, read_profiles
 from peer.errors import AtollError, Conflict, NotFound, StartupError, Unavailable
+from peer.runtime.tls_options import links_url
 from peer.storage.datadir import CA_FILE, OWN_FILES, PEER_FILE
 from tools.cli.setup import kit as kits
 from tools.cli.setup import system
@@ -151,13 +152,9 @@ def make_operator(host: Host, name: str) -> str:
         return client.make_sign_in_link(name, invite=not user.password).url
 
 
-def page_of(host: Host) -> str:
-    return host.peer.links_url
-
-
 def keep_profile(host: Host) -> str:
     """Have the commands of root reach the cluster. Returns a warning, or ""."""
-    known, peer, name, page = read_profiles(), host.peer, PROFILE, page_of(host)
+    known, peer, name, page = read_profiles(), host.peer, PROFILE, links_url(host.peer)
     if ROOT not in host.secrets:
         return ""
     ways: list[tuple[str, str | None]]

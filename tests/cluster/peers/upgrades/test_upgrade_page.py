@@ -1,4 +1,4 @@
-"""The commands of docs/upgrade.md and docs/advisories.md, taken from the pages, on clusters of version 0.17.0."""
+"""The commands of an upgrade by hand and of docs/advisories.md, taken from the pages, on clusters of version 0.17.0."""
 
 from __future__ import annotations
 
@@ -153,7 +153,7 @@ def check_drive(ann: Client, bob: Client, diary: dict[str, bytes], folder: str) 
 def test_the_steps_upgrade_a_cluster_under_load(tmp_path: Path) -> None:
     """Goal: three machines with TLS fail no request and lose no acknowledged write, also if one
     goes back. Versions, shares, links and the backup outlive the upgrade, and the new features work."""
-    install, catch_up, restart, finish = fences(PAGE, "sh")
+    install, catch_up, restart, finish = fences(ROOT / "docs/internals/setup.md", "sh")
     target = Target.folder(tmp_path / "target")
     options = [*FEW, "--tls", "auto"]
     with MachineWorld(tmp_path, 3, options=options, start=False) as world, ExitStack() as stack:
