@@ -3,6 +3,7 @@ a mail was sent."""
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial
@@ -10,12 +11,13 @@ from typing import Any, Final, Protocol
 
 from peer.accounts.mail.texts import Mail
 from peer.accounts.records import User
-from peer.errors import AtollError, Invalid
+from peer.errors import AtollError, Conflict, Invalid
 from peer.replication.env import Env
 
 WAITING_MOST: Final = 200
 PAUSES_S: Final = (5.0, 30.0)
 """Between the tries to send something."""
+AT_ONCE_S: Final = 10.0
 log = logging.getLogger(__name__)
 
 
@@ -63,6 +65,17 @@ class Outbox:
         if self._carrier is not None:
             self._waiting += 1
             await self._send(f"a mail to {to}", partial(self._carrier.send, to, mail))
+
+    async def mail_at_once(self, to: str, mail: Mail) -> None:
+        """Try once, for an operator who waits. Raises Conflict, because clients would repeat after Unavailable."""
+        problem = "this peer has no mail server (--smtp)"
+        if self._carrier is not None:
+            try:
+                async with asyncio.timeout(AT_ONCE_S):
+                    return await self._carrier.send(to, mail)
+            except (AtollError, TimeoutError) as error:
+                problem = str(error) or f"the mail server did not answer within {AT_ONCE_S:g} s"
+        raise Conflict(f"the mail was not sent: {problem}", code="NotMailed", status=409)
 
     def code(self, user: User, code: str) -> None:
         """Give a code to the hook in the background. Do nothing without a hook. The code is dropped, with an error in

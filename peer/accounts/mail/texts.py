@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from typing import Final, NamedTuple
-from urllib.parse import urlsplit
+from urllib.parse import quote, urlsplit
 
 NOT_YOU: Final = "If this was not you, somebody knows your password: change it."
 
@@ -14,6 +14,11 @@ class Mail(NamedTuple):
 
     subject: str
     text: str
+
+
+def invitation_place(name: str, code: str) -> str:
+    """What follows `#/` in the link of an invitation."""
+    return f"~invite/{code}/{quote(name, safe='')}"
 
 
 class Mails:
@@ -58,6 +63,15 @@ class Mails:
             f"Somebody has asked for a new password for your account {name}. Set it within {_duration(life_s)}"
             f" {self._how_to_use('reset', code)}",
             "If this was not you, do nothing: your password stays.",
+        )
+
+    def invitation(self, name: str, code: str, life_s: int) -> Mail:
+        return self._mail(
+            f"You are invited to {self._host}",
+            f"The account {name} was made for you, to keep and share files."
+            f" Choose its password within {life_s // 86_400} days at",
+            f"{self._url}/#/{invitation_place(name, code)}",
+            "The link works once, for whoever uses it first. Afterwards you sign in at",
         )
 
     def password_changed(self, name: str) -> Mail:

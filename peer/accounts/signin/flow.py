@@ -114,8 +114,8 @@ class SignIn:
         await self._check_usable(user)
         return await self._proofs.begin(user, LINK, LINK_S)
 
-    async def invite(self, user: User) -> str:
-        """Return a code with which a user chooses a first password within INVITED_S (`reset`)."""
+    async def invite(self, user: User, *, mail: bool = False) -> str:
+        """Return a code with which a user chooses a first password within INVITED_S (`reset`). `mail`: also send it."""
         need_local(user)
         await self._check_usable(user)
         if user.password:
@@ -124,7 +124,12 @@ class SignIn:
                 code="HasPassword",
                 status=409,
             )
-        return await self._proofs.begin(user, RESET, INVITED_S)
+        if mail and not user.email:
+            raise Conflict(f"{user.name} has no e-mail address; set one first", code="NotMailed", status=409)
+        code = await self._proofs.begin(user, RESET, INVITED_S)
+        if mail:
+            await self._outbox.mail_at_once(user.email, self._mails.invitation(user.name, code, INVITED_S))
+        return code
 
     async def hand_over(self, user: User, challenge: str) -> str:
         """Return a ticket for `by_link` that works only with the verifier whose SHA-256 is `challenge`."""
@@ -236,7 +241,8 @@ class SignIn:
         proof = await self._proofs.find(RESET, code)
         user = await self._proofs.owner(proof)
         await self._noted("user.password", user, origin, self._users.set_password(user, password))
-        self._outbox.mail(user.email, self._mails.password_changed(user.name))
+        if user.password:  # a first password is no change
+            self._outbox.mail(user.email, self._mails.password_changed(user.name))
 
     # --- inside
 

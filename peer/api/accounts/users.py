@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Annotated, Any, Final, TypeAlias
-from urllib.parse import quote
 
 from msgspec import UNSET, Struct
 
 from peer.access.actions import Action
 from peer.accounts import records
 from peer.accounts.builtin import BUILT_IN
+from peer.accounts.mail.texts import invitation_place
 from peer.accounts.names import check_email
 from peer.accounts.records import (
     ACTIVE,
@@ -73,6 +73,8 @@ class Password(Struct):
 class LinkWanted(Struct):
     invite: bool = False
     """An invitation instead: within 7 days, a user without a password chooses one there."""
+    mail: bool = False
+    """Also mail the invitation to the user. The answer waits until the mail server has accepted it."""
 
 
 class SignInLink(Struct):
@@ -262,14 +264,17 @@ async def set_user_password(call: Call, name: Named, body: Password) -> None:
 
 @route(
     "POST /v1/users/{user}/link", "change_account", Action.Operate, status=201, audit="user.link", secret=True,
-    errors=[(409, "HasPassword: only a user without a password can be invited.")],
+    errors=[(409, "HasPassword: only a user without a password can be invited. NotMailed: the message says why.")],
 )  # fmt: skip
 async def make_link(call: Call, name: Named, body: LinkWanted) -> SignInLink:
     """An address that signs a user in once, without the password. A second factor is asked for all the same."""
     accounts = call.context.accounts
     user = await accounts.users.find(name)
     if body.invite:
-        place, life_s = f"~invite/{await accounts.signin.invite(user)}/{quote(user.name, safe='')}", INVITED_S
+        code = await accounts.signin.invite(user, mail=body.mail)
+        place, life_s = invitation_place(user.name, code), INVITED_S
+    elif body.mail:
+        raise invalid_argument("only an invitation can be mailed; give invite, too")
     else:
         place, life_s = f"~in/{await accounts.signin.make_link(user)}", LINK_S
     until_us = call.context.replica.env.wall_us() + life_s * SECOND_US

@@ -351,13 +351,14 @@ class AccountOperations:
         return Call(json_request("PUT", path, what, {"password": password}), nothing, ok=(204,))
 
     @Operation
-    def make_sign_in_link(self, name: str, *, invite: bool = False) -> Call[SignInLink]:
+    def make_sign_in_link(self, name: str, *, invite: bool = False, mail: bool = False) -> Call[SignInLink]:
         """Create a link that signs a user in without the password, once, within 15 minutes. The user still needs the
         second factor, if there is one. The link becomes void if all sessions of the user are ended, as by a new
         password. Raises NotFound, and Denied if the account is disabled or not confirmed yet.
 
-        With `invite`, the link lets a user who has no password choose one, within 7 days."""
-        body = {"invite": True} if invite else {}
+        With `invite`, the link lets a user who has no password choose one, within 7 days. `mail` also sends that
+        invitation to the user, or raises Conflict."""
+        body = {option: True for option, wanted in (("invite", invite), ("mail", mail)) if wanted}
         return send(
             "POST", f"{_path('users', name)}/link", f"make a link for {name}", body, SignInLink.from_json
         )

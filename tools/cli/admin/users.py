@@ -169,22 +169,26 @@ def passwd(name: str, password_file: str | None) -> None:
 
 
 @user.command()
+@needs("--mail", "--invite")
 @click.argument("name", metavar="USER", shell_complete=users)
 @click.option(
     "--invite",
     is_flag=True,
     help="Print a link at which a user without a password chooses one, within 7 days.",
 )
+@click.option("--mail", is_flag=True, help="Also mail the invitation to the user.")
 @lists
 @connects
-def link(name: str, invite: bool) -> None:
+def link(name: str, invite: bool, mail: bool) -> None:
     """Print a link that signs a user in, once.
 
     It works for 15 minutes, without the password. A second factor is still asked for.
     """
     with connect() as client:
-        made = client.make_sign_in_link(name, invite=invite)
+        made = client.make_sign_in_link(name, invite=invite, mail=mail)
     emit_one(made.to_json(), made.url, [("link", made.url), ("works until", time_text(made.expires))])
+    if mail:
+        note(clean(f"the invitation was mailed to {name}"))
 
 
 @user.command()
