@@ -92,14 +92,15 @@ class Alerts:
             problem = await receiver.send(message, news.told.stamp_us)
         finally:
             teller.failed() if problem else teller.sent(news, self._env.now())
+        # Viewers read the journal, so only the log has the address, and the problem, which may quote it.
+        numbered = f"receiver {self.receivers.index(receiver) + 1} of --alert"
         if problem:
-            text = f"an alert has not reached {receiver.name}, and is tried again: {problem}"
-            log.warning("%s", text)
+            log.warning("an alert has not reached %s, and is tried again: %s", receiver.name, problem)
+            text = f"an alert has not reached {numbered}, and is tried again; the machine's log says why"
             self._journal.note(WARNING, ADMIN, "alert_failed", text)
         else:
-            text = f"{receiver.name} was told: {message.title}"
-            log.info("%s", text)
-            self._journal.note(INFO, ADMIN, "alert_sent", text)
+            log.info("%s was told: %s", receiver.name, message.title)
+            self._journal.note(INFO, ADMIN, "alert_sent", f"{numbered} was told: {message.title}")
             self._keep()
 
     def _keep(self) -> None:

@@ -108,6 +108,12 @@ _REACHABLE: Final = (
     " Its clients then need https. Then "
 )
 """Precedes an `add_machine` that names a `machine`: the only one, which listens on loopback."""
+INVITATION: Final = "atoll setup --invite | sudo atoll setup DIR... --from -"
+"""The end of the command of an `add_machine` that brings all keys and options along."""
+_INVITED: Final = "add a machine, install Atoll on it, and run there: `{command}`"
+GO_ALONG: Final = (
+    "Also give it the options and files that you use for the master key, alerts and certificates"
+)
 
 
 def step(do: Action, **details: Unpack[Details]) -> Step:
@@ -129,9 +135,12 @@ def _sentence(step: Step) -> str:
     words["disk"] = " on ".join(filter(None, (disk, step.get("machine"))))
     words["disks"] = "a disk" if step.get("count", 1) == 1 else f"{step['count']} disks"
     words["least"] = f" of at least {size_text(step['bytes'])}" if "bytes" in step else ""
-    text = _SENTENCES[step["do"]].format_map(words)
+    invited = step.get("command", "").endswith(INVITATION)
+    text = (_INVITED if invited else _SENTENCES[step["do"]]).format_map(words)
     if "purpose" in step and "{purpose}" not in _SENTENCES[step["do"]]:
         text += f" ({step['purpose']})"
+    if step["do"] == "add_machine" and not invited:
+        text += f". {GO_ALONG}"
     if step["do"] == "add_machine" and "machine" in step:
         text = _REACHABLE.format_map(words) + text
     if step["do"] == "free" and "backup" in step:

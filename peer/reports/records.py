@@ -552,6 +552,15 @@ class Losses(TypedDict):
     """When the last scrub ended, on the living peer where that is longest ago; null if one has never ended a scrub."""
 
 
+class AlertSummary(TypedDict):
+    """The receivers of `--alert` on the peers that answer, without their addresses."""
+
+    receivers: Count
+    failing: Count
+    """Those that did not accept the last alert. Trials do not count."""
+    last_sent: Time | None
+
+
 class ClusterFacts(Health):
     cluster_id: Annotated[str, Meta(pattern="^[0-9a-f]{32}$")]
     time: Time
@@ -576,6 +585,10 @@ class ClusterFacts(Health):
     """Those that run until they are removed."""
     backups: NotRequired[list[BackupSummary]]
     """Present if there are any."""
+    alerts: NotRequired[AlertSummary]
+    """Present if there are receivers."""
+    add_machine: NotRequired[str]
+    """How to add a machine, as a remedy."""
     notes: NotRequired[list[Reason]]
     """What operators should know, although it is no fault. Viewers and events get only no_backup and no_alert."""
 

@@ -158,6 +158,8 @@ class MachineReport(TypedDict):
     """Whether that is from `--zone`."""
     zone: str
     """The peer's zone when it started."""
+    service: NotRequired[bool]
+    """Whether systemd runs it with the usual settings file, so that `atoll setup --invite` works there."""
 
 
 class Report(TypedDict, total=False):

@@ -312,6 +312,7 @@ class ClusterView:
             "format_level": epoch.format_level,
             "upgrade_to": snapshot.upgrade_to,
             "nodes": self._nodes(snapshot),
+            "add_machine": advice(machines.add_machine(snapshot))["remedy"],
         }
         if facts["losses"]["objects"] and not snapshot.dead:
             facts["redundancy"]["message"] = "Some objects are damaged, and no peer can repair them."
@@ -341,6 +342,8 @@ class ClusterView:
             facts["leaving"] = leaving
         if snapshot.backups:
             facts["backups"] = [one.summary() for one in snapshot.backups]
+        if alerts := precautions.alerts(snapshot):
+            facts["alerts"] = alerts
         if health["verdict"] == "healthy" and (notes := precautions.missing(snapshot)):
             facts["notes"] = notes
         limit = ""

@@ -1,7 +1,8 @@
-"""Notes about a missing backup or alert. They are no faults."""
+"""Notes about a missing backup or alert, which are no faults, and the state of the alerts."""
 
+from peer.base.times import iso_time
 from peer.base.words import with_verb
-from peer.reports.records import Reason
+from peer.reports.records import AlertSummary, Reason
 from peer.status.members import Snapshot
 
 
@@ -26,3 +27,17 @@ def missing(snapshot: Snapshot) -> list[Reason]:
         )
         notes.append({"code": "no_alert", "message": message})
     return notes
+
+
+def alerts(snapshot: Snapshot) -> AlertSummary | None:
+    stances = [
+        pair for peer in snapshot.answering for pair in snapshot.info(peer.id).get("alerts", {}).items()
+    ]
+    if not stances:
+        return None
+    sent_us = max(stance["told"][0] for _, stance in stances)
+    return {
+        "receivers": len({receiver for receiver, _ in stances}),
+        "failing": len({receiver for receiver, stance in stances if stance["failures"]}),
+        "last_sent": iso_time(sent_us) if sent_us else None,
+    }

@@ -166,6 +166,8 @@ def _machine(sources: Sources) -> Report:
         return {}
     name, own, given = board.notice().machine
     machine = MachineReport(supervisor=board.id, name=name, host_name=own, given=given, zone=sources.zone)
+    if "INVOCATION_ID" in os.environ and os.environ.get("ATOLL_CONFIG") == "/etc/atoll/atoll.toml":
+        machine["service"] = True
     return {"machine": machine} if name else {}
 
 

@@ -13,7 +13,7 @@ from typing import Final
 from peer.base.addresses import is_loopback
 from peer.base.remedies import COMPARING, TWO_MACHINES
 from peer.base.words import counted, names, with_verb
-from peer.reports.advice import Advice, Step, advice, step
+from peer.reports.advice import GO_ALONG, INVITATION, Advice, Step, advice, step
 from peer.reports.records import Machine, Node, Reason
 from peer.status.capacity.forecast import is_mirror
 from peer.status.capacity.shortage import steps_for_room
@@ -158,7 +158,7 @@ def revive(snapshot: Snapshot, member: Member) -> str:
     if any(one.id in disks.served and snapshot.addresses(one)["api_url"] == api for one in answering):
         return f"Give the disk of {member.name} to `atoll serve` on {machine} again.{removal}"
     replace = _joining(snapshot, "peer --data DIR", f" --replace {quote(member.name)}")
-    other = removal or f" If its disk is lost, start a new peer in its place: `{replace}`."
+    other = removal or f" If its disk is lost, start a new peer in its place: `{replace}`. {GO_ALONG}."
     return f"Start {member.name} again.{other}"
 
 
@@ -187,13 +187,18 @@ def _joining(snapshot: Snapshot, start: str, end: str = "") -> str:
     at = snapshot.addresses(seed)
     command = f"atoll {start} --join {at['peer_address']} --cluster-key-file FILE{end}"
     if at["api_url"].startswith("https:"):
-        return f"{command} --tls auto"
+        return f"{command} {_tls_options(snapshot, seed)}"
     return command if is_loopback(at["host"]) else f"{command} --insecure"  # as the others
+
+
+def _tls_options(snapshot: Snapshot, like: Member) -> str:
+    certificate = snapshot.info(like.id).get("tls")
+    return "--tls-cert CERT --tls-key KEY" if certificate and certificate["mode"] == "files" else "--tls auto"
 
 
 def grow(snapshot: Snapshot) -> str:
     """The remedy for fewer peers than replicas."""
-    return f"Start another peer: `{_joining(snapshot, 'peer --data DIR')}`."
+    return f"Start another peer: `{_joining(snapshot, 'peer --data DIR')}`. {GO_ALONG}."
 
 
 def growth(snapshot: Snapshot, disks: int) -> Advice:
@@ -205,9 +210,16 @@ def add_machine(snapshot: Snapshot) -> Step:
     add = step("add_machine", command=_joining(snapshot, "serve DIR..."))
     first = snapshot.epoch.members[0]
     if len(snapshot.machines) == 1 and is_loopback(snapshot.addresses(first)["host"]):
-        command = "atoll serve DIR... --join THIS-HOST,NEW-HOST --cluster-key-file FILE --tls auto"
-        add = step("add_machine", machine=first.zone, command=command)
+        command = "atoll serve DIR... --join THIS-HOST,NEW-HOST --cluster-key-file FILE"
+        add = step("add_machine", machine=first.zone, command=f"{command} {_tls_options(snapshot, first)}")
+    elif hosts := [snapshot.addresses(one)["host"] for one in snapshot.answering if _invites(snapshot, one)]:
+        add = step("add_machine", command=f"ssh {quote(f'root@{min(hosts)}')} {INVITATION}")
     return add | {"purpose": TWO_MACHINES} if len(snapshot.machines) == 1 else add
+
+
+def _invites(snapshot: Snapshot, member: Member) -> bool:
+    machine = snapshot.info(member.id).get("machine")
+    return bool(machine and machine.get("service")) and not is_loopback(snapshot.addresses(member)["host"])
 
 
 def typed(snapshot: Snapshot, machine: str) -> str:

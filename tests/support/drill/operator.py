@@ -132,6 +132,7 @@ class Operator:
 
     def add_machine(self, step) -> None:
         words, host = shlex.split(step["command"]), self.rig.new_host()
+        assert "--tls-cert" in words if self.rig.authority else "auto" in words
         host.join = words[words.index("--join") :][:2]
         self.rig.start(host)
 

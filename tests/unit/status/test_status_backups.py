@@ -6,6 +6,7 @@ from typing import Any, get_args
 
 import pytest
 
+from peer.alerts.teller import Stance
 from peer.backup.instance import cause_of
 from peer.backup.target.store import Cause
 from peer.base.remedies import REMEDIES
@@ -112,7 +113,7 @@ def test_a_missing_backup_or_alert_is_a_note_and_no_fault() -> None:
     status = cluster.told()
     assert [note["code"] for note in status["notes"]] == ["no_backup", "no_alert"] and not status["warnings"]
     assert [finding.state for finding in checkup.health(status)] == ["ok"] * 3
-    cluster.more["m1-1"] = {"alerts": {"id": {}}, "backups": [report()], "wall_us": NOW}
+    cluster.more["m1-1"] = {"alerts": {"id": Stance()._asdict()}, "backups": [report()], "wall_us": NOW}
     (note,) = (line for line in text.summary(cluster.told()) if line.startswith("Note:"))
     assert "m2 and m3 send no alerts" in note
     cluster.more["m2-1"] = cluster.more["m3-1"] = cluster.more["m1-1"]

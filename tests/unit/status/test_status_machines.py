@@ -14,6 +14,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from peer.errors import NotFound
+from peer.reports.advice import GO_ALONG
 from peer.reports.records import Cluster
 from peer.status.members import TLS
 from peer.status.timeline.health_journal import HealthJournal
@@ -247,7 +248,7 @@ def test_after_one_of_three_machines_was_removed_not_all_is_well(served: bool) -
     assert told["summary"]["todo"]["remedy"] == (
         "Add a machine, copy cluster.key from any disk to it as FILE, and run there:"
         " `atoll serve DIR... --join 10.0.0.1:7402 --cluster-key-file FILE"
-        " --insecure`."
+        " --insecure`. Also give it the options and files that you use for the master key, alerts and certificates."
     )
 
 
@@ -255,7 +256,9 @@ def test_a_further_machine_is_told_to_use_tls_if_the_others_do() -> None:
     world: Any = Machines(2, 2)
     plain = world.get
     world.get = lambda member: replace(plain(member), flags=frozenset([TLS]))
-    assert world.told()["summary"]["todo"]["remedy"].endswith("--cluster-key-file FILE --tls auto`.")
+    assert world.told()["summary"]["todo"]["remedy"].endswith(
+        "--cluster-key-file FILE --tls auto`. " + GO_ALONG + "."
+    )
 
 
 def test_a_drained_machine_is_to_be_taken_back() -> None:

@@ -215,3 +215,15 @@ def test_only_a_stray_keeps_polling_quickly(machine: str, disks: list[str], poll
     board: Any = SimpleNamespace(members=lambda: ids, notice=lambda: SimpleNamespace(machine=[machine]))
     asyncio.run(watch(world, world.view, board, "m1"))
     assert len(polled) == polls
+
+
+def test_a_living_service_invites_further_machines() -> None:
+    world = Served(1, 1, 1)
+    world.homes["m2"]["service"] = True
+    inviter = world.view.find_all("m2")[0]
+    assert world.told()["add_machine"] == (
+        "Add a machine, install Atoll on it, and run there:"
+        f" `ssh root@{inviter.host} atoll setup --invite | sudo atoll setup DIR... --from -`."
+    )
+    world.dead.add(inviter.name)
+    assert "master key, alerts and certificates" in world.told()["add_machine"]
