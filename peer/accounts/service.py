@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from peer.accounts.applied import AppliedFiles
 from peer.accounts.audit import Audit
 from peer.accounts.credentials import Credentials
+from peer.accounts.fresh import Fresh
 from peer.accounts.groups import Groups
 from peer.accounts.keys import AccessKeys
 from peer.accounts.links import Links
@@ -24,6 +25,7 @@ from peer.accounts.quotas.usage import MissingRows, Usage
 from peer.accounts.sealing import Sealer
 from peer.accounts.shares import Shares
 from peer.accounts.signin.factors import Factors
+from peer.accounts.signin.first import needs_first
 from peer.accounts.signin.flow import SignIn
 from peer.accounts.signin.passwords import Hasher
 from peer.accounts.signin.proofs import Proofs
@@ -71,6 +73,8 @@ class Accounts:
         self.sealer = sealer
         self.tenants = Tenants(env, self.tables)
         self.users = Users(env, self.tables, self.tenants, hasher)
+        self.needs_first = Fresh[bool](env, lambda _: needs_first(self.users))
+        """Its only key is empty."""
         self.groups = Groups(env, self.tables, self.tenants)
         self.providers = Providers(replica, sealer)
         self.policies = Policies(env, self.tables, self.tenants, self.groups, self.providers)

@@ -1,5 +1,5 @@
-"""The first operator, which the peers of a new cluster create when they start. It is meant for containers, where no
-command is typed."""
+"""The first operator: whether a cluster still needs one, and its creation when the peers start, which is meant for
+containers, where no command is typed."""
 
 from __future__ import annotations
 
@@ -15,7 +15,26 @@ from peer.errors import AtollError, Conflict, NotFound, Unavailable
 from peer.replication.env import Env
 
 RETRY: Final = Backoff(1.0, 60.0)
+MAX_PAGES: Final = 5
+PAGE_USERS: Final = 20
 log = logging.getLogger(__name__)
+
+
+async def needs_first(users: Users) -> bool:
+    """Whether there is no operator, and nobody else who signs in. Strangers cause this read, so it is bounded: a cluster
+    with more users is not new."""
+    start = b""
+    for _ in range(MAX_PAGES):
+        page = await users.page(start, PAGE_USERS)
+        if any(
+            user.state != NEW and (user.role == OPERATOR or user.password or user.sso)
+            for user in page.records
+        ):
+            return False
+        if page.next is None:
+            return True
+        start = page.next
+    return False
 
 
 async def make_first(env: Env, users: Users, name: str, password: str) -> None:

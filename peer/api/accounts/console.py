@@ -156,6 +156,8 @@ class Console(Struct):
     view: str | UnsetType = UNSET
     """For operators and viewers: sent as x-atoll-view beside their credentials it shows /v1/cluster and /v1/events also
     while no majority of the peers can be asked about a session. As long-lived as the pass."""
+    needs_operator: bool | UnsetType = UNSET
+    """Present while there is no operator, and nobody else who signs in."""
 
 
 class Visit(Struct):
@@ -207,6 +209,8 @@ async def enter_console(call: Call, body: Visit) -> web.StreamResponse:
         answer.encrypts = bool(permit.objects.keys.masters.fingerprints)
         if principal.sees_cluster:
             answer.view = accounts.passes.issue(principal, VIEWS)
+    elif principal is None and await _needs_operator(call):
+        answer.needs_operator = True
     response = as_json(answer, headers={"Cache-Control": "no-store"})
     if ends or (token and principal is None):
         response.del_cookie(cookie, path=path, secure=over_tls(call))
@@ -231,6 +235,13 @@ async def _buttons(call: Call) -> list[Button]:
         async with asyncio.timeout(BUTTONS_S):
             await providers.cached()
     return [Button(one.name, one.label) for one in providers.last if one.label]
+
+
+async def _needs_operator(call: Call) -> bool:
+    with suppress(AtollError, TimeoutError):
+        async with asyncio.timeout(BUTTONS_S):
+            return bool(await call.context.accounts.needs_first.get(b""))
+    return False
 
 
 def over_tls(call: Call) -> bool:

@@ -4,9 +4,9 @@ import { h, show } from "../core/dom.js";
 import { count, counted, size } from "../core/format.js";
 import { icon } from "../core/icons.js";
 import { plain } from "../core/plain.js";
-import { go } from "../core/route.js";
+import { quoted } from "../core/shell.js";
 import { signal } from "../core/signal.js";
-import { ask, at } from "../link/api.js";
+import { ask, at, query, request, user } from "../link/api.js";
 import { field } from "../ui/dialog.js";
 import { PLAIN } from "../ui/fields.js";
 import { fail } from "../ui/toast.js";
@@ -27,18 +27,35 @@ const ORDERS = {
   Used: (a, b) => (b.held?.bytes ?? 0) - (a.held?.bytes ?? 0),
 };
 
-/** Makes a bucket with exactly the name that is typed, as programs need it. Resolves to it. */
-function newBucket() {
-  const typed = signal("");
+/** Makes a bucket, and gives it to a tenant. One that exists is never given away. @param {string} name @param {string} tenant */
+async function createFor(name, tenant) {
+  await ask(`/v1/buckets${query({ tenant, limit: 1 })}`); // fails if there is no such tenant
+  const { status } = await request(at(name), { method: "PUT", json: {} });
+  if (status !== 201) throw new Error(`You have a bucket ${name} already. Choose another name.`);
+  return ask(at(name), { method: "PATCH", json: { tenant } }).catch((error) => {
+    throw new Error(`${name} is made, but may still be yours. ${error.message}`);
+  });
+}
+
+/** Makes a bucket with exactly the name that is typed, as programs need it. Resolves to it.
+ * @param {boolean} all For any tenant. */
+function newBucket(all) {
+  const [typed, owner] = [signal(""), signal("")];
   const rule = "3 to 63 small letters, digits, dots and hyphens. No other tenant can have the same name.";
-  const form = [field("Name", typed, { ...PLAIN, autofocus: true }, rule)];
+  const form = [
+    field("Name", typed, { ...PLAIN, autofocus: true }, rule),
+    all && field("Tenant", owner, { ...PLAIN, placeholder: "your own" }, "Only its users see the files."),
+  ];
+  const tenant = () => owner.value.trim();
   const plan = () => {
     const name = typed.value.trim();
     if (!/^[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]$/.test(name)) return { wrong: "Type a name such as backups-2027." };
     const says = [`The bucket ${name} is made, private and empty. It keeps no old versions until you turn that on.`];
-    return { says, json: {}, command: `atoll mb ${name}` };
+    const give = tenant() && ` && atoll bucket set ${name} --tenant ${quoted(tenant())}`;
+    return { says, json: {}, command: `atoll mb ${name}${give}` };
   };
-  const create = () => ask(at(typed.value.trim()), { method: "PUT", json: {} });
+  const create = () =>
+    tenant() ? createFor(typed.value.trim(), tenant()) : ask(at(typed.value.trim()), { method: "PUT", json: {} });
   return planned({ title: "New bucket", form, does: "Create" }, plan, create);
 }
 
@@ -132,7 +149,7 @@ export function bucketList(all, href) {
   ];
   const hint = all ? "Find by name, tenant or mark" : "Find by name or mark";
   const oninput = (/** @type {Event} */ event) => (words.value = /** @type {HTMLInputElement} */ (event.target).value);
-  const make = () => newBucket().then((made) => made && go("~buckets", made.name), fail);
+  const make = () => newBucket(all).then((made) => made && location.assign(href(made.name)), fail);
   const empty = (/** @type {string} */ title, /** @type {import("../core/dom.js").Child[]} */ ...more) =>
     h("div", { class: "empty" }, icon("drive"), h("h2", {}, title), ...more);
   return h(
@@ -142,7 +159,7 @@ export function bucketList(all, href) {
       "div",
       { class: "bucket-bar" },
       h("input", { type: "search", "aria-label": hint, placeholder: hint, oninput }),
-      all ? "" : h("button", { onclick: make }, icon("plus"), "New bucket"),
+      all && !user.value?.operator ? "" : h("button", { onclick: make }, icon("plus"), "New bucket"),
     ),
     show(h("div", {}), () => {
       if (state.value) return state.value.buckets.length ? table : empty("No bucket yet");

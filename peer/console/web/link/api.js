@@ -39,6 +39,8 @@ export const registration = signal("off");
 export const domains = signal(/** @type {string[]} */ ([]));
 /** Whether the cluster can send mails. */
 export const mails = signal(false);
+/** Whether nobody can sign in yet. */
+export const needsOperator = signal(false);
 /** Whether the peers have a master key. */
 export const encrypts = signal(true);
 /** Where users can sign in without a password. */
@@ -203,6 +205,7 @@ export async function renewPass(token) {
   registration.value = told.registration;
   domains.value = told.domains ?? [];
   mails.value = told.mails ?? true;
+  needsOperator.value = told.needs_operator ?? false;
   encrypts.value = told.encrypts ?? true;
   if (JSON.stringify(providers.value) !== JSON.stringify(told.providers ?? [])) providers.value = told.providers ?? [];
   version.value = told.version;

@@ -23,7 +23,6 @@ const LIVES = /** @type {const} */ ([
   ["a year", "year"],
 ]);
 const RIGHTS = /** @type {const} */ ([
-  ["all", "Everything that you may do"],
   ["unlock", "Read, change and unlock files"],
   ["write", "Read and change files"],
   ["read", "Only read files"],
@@ -58,8 +57,8 @@ const forDevice = (made) => [
   ),
 ];
 
-/** Shows a new key. Its secret cannot be shown again. @param {any} made */
-async function tell(made) {
+/** Shows a new key. Its secret cannot be shown again. @param {any} made @param {string} title */
+async function tell(made, title) {
   const ca = await authority();
   const here = members.value.find((one) => one.url === home.value);
   const given = {
@@ -71,7 +70,7 @@ async function tell(made) {
   };
   const file = JSON.stringify({ access_key: made.access_key, secret_key: made.secret_key }, null, 2);
   await dialog(
-    "Your new key",
+    title,
     [
       h("p", {}, "The secret is shown only now. Copy or save it."),
       copyable("Access key", made.access_key),
@@ -93,11 +92,18 @@ async function tell(made) {
   );
 }
 
-/** Asks what a new key may do, creates it, and shows it. @param {() => void} changed */
-async function newKey(changed) {
+/** The drives of a tenant, by default the reader's. @param {string} [tenant] @returns {Promise<{name: string, title?: string}[]>} */
+async function drivesOf(tenant) {
+  if (tenant) return (await ask(`/v1/buckets${query({ tenant })}`)).buckets;
   if (!drives.value) await loadDrives();
+  return drives.value ?? [];
+}
+
+/** Asks what a new key may do, creates it, and shows it.
+ * @param {() => void} changed @param {string} [user] Whose key, if not the reader's. @param {string} [tenant] That user's. */
+async function newKey(changed, user, tenant) {
   const policy = signal("");
-  const known = await allOf("policies").catch((error) => error.message);
+  const known = await allOf("policies", tenant).catch((error) => error.message);
   const about = () => BUILT_IN[policy.value] ? `${BUILT_IN[policy.value]}.` : "";
   const policies = typeof known === "string" ? [h("p", { class: "soft" }, known)] : [
     choice("Policy", policy, [["", "None"], ...known.map((/** @type {any} */ one) => [one.name, one.name])]),
@@ -110,11 +116,12 @@ async function newKey(changed) {
   const [label, days, may, where] = [signal(""), signal(""), signal("all"), signal("")];
   const places = /** @type {[string, string][]} */ ([
     ["", "in all drives"],
-    ...(drives.value ?? []).map((one) => [one.name, `in ${one.title}`]),
+    ...(await drivesOf(tenant)).map((one) => [one.name, `in ${one.title || one.name}`]),
   ]);
   const make = () => {
     const grant = { bucket: where.value || null, prefix: "", read: true, write: may.value !== "read" };
     const json = {
+      user,
       label: label.value.trim(),
       expires: days.value ? after(days.value) : undefined,
       grants: may.value === "all" ? undefined : [grant],
@@ -126,10 +133,10 @@ async function newKey(changed) {
     );
   };
   const made = await dialog(
-    "New access key",
+    user ? `New access key for ${user}` : "New access key",
     [
       field("What is it for?", label, { autofocus: true, placeholder: "Laptop", maxlength: 100, autocomplete: "off" }),
-      choice("It may", may, RIGHTS),
+      choice("It may", may, [["all", `Everything that ${user ?? "you"} may do`], ...RIGHTS]),
       h("div", { hidden: () => may.value === "all" }, choice("Where", where, places)),
       ...policies,
       choice("It works", days, LIVES.map(([name, long]) => [long, long ? `for ${name}` : name])),
@@ -139,7 +146,7 @@ async function newKey(changed) {
   );
   if (!made) return;
   changed();
-  await tell(made);
+  await tell(made, user ? `The new key of ${user}` : "Your new key");
 }
 
 /** What a key may do, in short. @param {any} one @param {string} [user] */
@@ -205,13 +212,19 @@ function table(found, changed, user) {
   return h("table", {}, h("tbody", {}, ...found.map(row)));
 }
 
-/** Shows an operator the keys of a user. @param {string} user @param {() => void} changed */
-export async function keysOf(user, changed) {
+/** Shows an operator the keys of a user. @param {string} user @param {string} tenant @param {() => void} changed */
+export async function keysOf(user, tenant, changed) {
   const read = async () => /** @type {any[]} */ ((await ask(`/v1/keys${query({ user })}`)).keys);
   const found = signal(await read());
   const load = () => read().then((now) => (found.value = now), fail).finally(changed);
   const shown = () => found.value.length ? table(found.value, load, user) : h("p", {}, `${user} has no access keys.`);
-  await dialog(`Access keys of ${user}`, [show(h("div", { class: "keys-of" }), shown)], () => true, {
+  const add = h(
+    "button",
+    { type: "button", onclick: () => newKey(load, user, tenant).catch(fail) },
+    icon("plus"),
+    "New key",
+  );
+  await dialog(`Access keys of ${user}`, [show(h("div", { class: "keys-of" }), shown), h("p", {}, add)], () => true, {
     does: "Done",
     told: true,
     wide: true,

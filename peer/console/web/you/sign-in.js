@@ -3,9 +3,10 @@
 import { h, show } from "../core/dom.js";
 import { icon } from "../core/icons.js";
 import { signal } from "../core/signal.js";
-import { ask, domains, mails, Problem, registration, renewPass, user } from "../link/api.js";
+import { ask, domains, mails, needsOperator, Problem, registration, renewPass, user } from "../link/api.js";
 import { field } from "../ui/dialog.js";
 import { toast } from "../ui/toast.js";
+import { firstOperator } from "./first-operator.js";
 import { mailed } from "./mailed.js";
 import { providerButtons } from "./providers.js";
 import { newPasswordField, passwordField } from "./secret.js";
@@ -202,6 +203,7 @@ export function signIn({ wrong: first = "", refused: reason = "", challenge = ""
   const FORMS = {
     in: () => [
       h("h1", {}, "Sign in"),
+      firstOperator(),
       providerButtons(refused),
       nameField("Name or e-mail"),
       passwordField("Password", password, { name: "password", autocomplete: "current-password" }),
@@ -209,7 +211,7 @@ export function signIn({ wrong: first = "", refused: reason = "", challenge = ""
       others(
         way("Password forgotten?", "forgotten"),
         registration.value === "off"
-          ? h("span", { class: "soft" }, "Operators make the accounts here.")
+          ? h("span", { class: "soft", hidden: () => needsOperator.value }, "Operators make the accounts here.")
           : way("Create an account", "new"),
       ),
     ],

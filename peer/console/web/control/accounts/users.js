@@ -7,7 +7,7 @@ import { counted, exactly, when } from "../../core/format.js";
 import { quoted } from "../../core/shell.js";
 import { signal } from "../../core/signal.js";
 import { ask, mails, user as me } from "../../link/api.js";
-import { cannot, isOlder } from "../../link/older.js";
+import { cannot, isOlder, orOlder } from "../../link/older.js";
 import { BUILT_IN } from "../../link/policies.js";
 import { copyable, dialog, field } from "../../ui/dialog.js";
 import { oneOf, only, pair, PLAIN, tick } from "../../ui/fields.js";
@@ -27,13 +27,23 @@ const ROLES = /** @type {const} */ ([
   ["operator", "Operator", "Can change the cluster, and every account."],
 ]);
 
-/** Makes an invitation for a user without a password, and shows it. @param {One} one */
-async function invite({ name }) {
+/** Makes an invitation for a user without a password, shows it, and offers to mail it. @param {One} one */
+async function invite({ name, email }) {
   const path = `/v1/users/${encodeURIComponent(name)}/link`;
   const made = await ask(path, { method: "POST", json: { invite: true } }).catch((error) => {
     const why = isOlder(error) ? cannot("invite") : error.message;
     throw new Error(`${why} ${name} has an account, but no invitation; the user's menu makes one, or sets a password.`);
   });
+  const [sending, outcome] = [signal(false), signal("")];
+  const mail = async () => {
+    [sending.value, outcome.value] = [true, "Sending…"];
+    try {
+      await ask(path, { method: "POST", json: { invite: true, mail: true } }).catch(orOlder("mail an invitation"));
+      outcome.value = `The invitation was mailed to ${email}.`;
+    } catch (error) {
+      [sending.value, outcome.value] = [false, /** @type {Error} */ (error).message];
+    }
+  };
   await dialog(
     `Invitation for ${name}`,
     [
@@ -44,6 +54,15 @@ async function invite({ name }) {
           `${when(Date.parse(made.expires))}, for whoever opens it first. “End all sessions” withdraws it.`,
       ),
       copyable("", made.url),
+      only(
+        () => Boolean(email) && mails.value,
+        h("p", {}, h("button", { type: "button", disabled: () => sending.value, onclick: mail }, "Send it by mail")),
+        h(
+          "p",
+          { role: "status", class: () => (outcome.value && !sending.value ? "wrong" : "soft") },
+          () => outcome.value || `To ${email}`,
+        ),
+      ),
     ],
     () => true,
     { does: "Done", told: true, wide: true },
@@ -72,12 +91,11 @@ function newUser() {
     if (!who) return { wrong: "Type a name." };
     const options = Object.entries(given).map(([option, value]) => (value ? ` --${option} ${quoted(value)}` : ""));
     const then = invited() ? ` --no-password && atoll user link ${quoted(who)} --invite` : "";
+    const mailing = given.email && mails.value ? "You can then have it mailed." : "No mail is sent.";
     return {
       says: [
         given.tenant ? `${who} shares all drives of ${given.tenant}.` : `${who} gets drives that nobody else sees.`,
-        invited()
-          ? `You get a link to pass on, at which ${who} chooses a password within 7 days. No mail is sent.`
-          : "",
+        invited() ? `You get a link to pass on, at which ${who} chooses a password within 7 days. ${mailing}` : "",
       ],
       json: { name: who, ...given, password: invited() ? undefined : password.value },
       command: `atoll user create ${quoted(who)}${options.join("")}${then}`,
@@ -220,7 +238,7 @@ function userActs(one, changed) {
       changed(now);
       tell(now, `The policies of ${one.name} are saved`);
     }],
-    ["Access keys…", "key", () => keysOf(one.name, () => changed(one))],
+    ["Access keys…", "key", () => keysOf(one.name, one.tenant, () => changed(one))],
     ...(one.sso ? [] : [
       ...(one.password ? [] : [["Invite by link", "link", () => invite(one).finally(() => changed(one))]]),
       ["New password…", "key", newPassword],

@@ -22,6 +22,8 @@ const AGAIN_MS = 3_000;
 const DAMAGED_MOST = 100;
 const PAGE = to("~control", "backups");
 const VERSIONS = "The store keeps versions. Let a lifecycle rule expire the noncurrent ones, or it grows forever.";
+const RENEW_KIT = "If you have a recovery kit, renew it: `sudo atoll setup --from OLD-KIT`, " +
+  "with `--identity KEYFILE` if this backup has a new key.";
 
 /** What viewers see, too. @returns {Told[]} */
 const summaries = () => states.value.cluster?.backups ?? [];
@@ -242,9 +244,13 @@ function watched(lost) {
 export function backupsPage() {
   const lost = derived(() => states.value.cluster?.losses?.objects ?? 0);
   const { all, objects, trouble, load } = watched(lost);
+  const kit = signal("");
   const add = async () => {
     const made = await addBackup((all.value ?? summaries()).map((one) => one.name));
-    if (made) toast(`The backup ${made.name} is added`);
+    if (made) {
+      toast(`The backup ${made.name} is added`);
+      kit.value = RENEW_KIT;
+    }
     await load();
   };
   // Only what the commands need, so that a selected command is not drawn anew with each answer.
@@ -274,6 +280,7 @@ export function backupsPage() {
       { class: "notice-line", hidden: () => !trouble.value },
       () => `The details cannot be read. ${trouble.value}`,
     ),
+    h("p", { class: "notice-line", hidden: () => !kit.value }, withCommands(() => kit.value)),
     showFor(h("section", { class: "card backup damaged", hidden: () => !damage.value }), damage, listed),
     h("div", { hidden: () => Boolean(all.value?.length) }, backups(false)),
     each(h("div", { class: "page-part" }), () => all.value ?? [], (one) => one.name, (one) => card(one, load)),

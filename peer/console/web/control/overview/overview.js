@@ -13,10 +13,12 @@ import { mayAct, remove } from "../ring/act.js";
 import { backups } from "../backups/backups.js";
 import { coding } from "../ring/coding.js";
 import { byMachine, folded, LOOKS, sentence, told } from "../log/folding.js";
+import { alerts } from "./alerts.js";
 import { growth } from "./growth.js";
 import { addButton, backButtons, dev } from "../lab/lab.js";
 import { whole } from "../peers/machines.js";
 import { peerTable } from "../peers/peers.js";
+import { replaceButton } from "../peers/replace.js";
 import { requests } from "../requests/requests.js";
 import { ring } from "../ring/ring.js";
 import { advice, everybody, withCommands } from "../health/standing.js";
@@ -54,10 +56,6 @@ function room() {
 /** The offer of five replicas, with their costs. @returns {string} */
 const offer = () => (isOld() ? "" : (states.value.cluster?.coding?.offer ?? ""));
 
-/** The note about missing alerts. A missing backup has its own row. @returns {string} */
-const unalerted = () =>
-  states.value.cluster?.notes?.find((/** @type {Told} */ note) => note.code === "no_alert")?.message ?? "";
-
 function verdict() {
   const title = derived(titled);
   const answer = (/** @type {string} */ question, /** @type {number} */ at) => {
@@ -90,7 +88,7 @@ function verdict() {
     h("div", { class: () => (isOld() ? "coded old" : "coded") }, coding()),
     h("p", { class: "soft offer", hidden: () => !offer() }, withCommands(offer)),
     h("div", { class: () => (isOld() ? "coded old" : "coded") }, backups()),
-    h("p", { class: "soft unalerted", hidden: () => !unalerted() }, withCommands(unalerted)),
+    h("div", { class: () => (isOld() ? "coded old" : "coded") }, alerts()),
   );
 }
 
@@ -120,7 +118,13 @@ function todo() {
   // The headline names the cause of what has steps.
   const brief = (/** @type {Told} */ one) => (one.steps ? { remedy: one.remedy } : one);
   const row = (/** @type {{value: Told}} */ one) =>
-    h("div", { class: "todo" }, advice(() => brief(one.value), toldNow), ...buttons(one.value));
+    h(
+      "div",
+      { class: "todo" },
+      advice(() => brief(one.value), toldNow),
+      replaceButton(one.value),
+      ...buttons(one.value),
+    );
   return each(h("div", { class: "next" }), things, key, row);
 }
 

@@ -14,6 +14,7 @@ import { folded, LOOKS, sentence } from "../log/folding.js";
 import { isDown, standingOf, workStanding } from "../health/judged.js";
 import { backButton, dev } from "../lab/lab.js";
 import { advice, everybody, heardOf, stateWord, usedBar } from "../health/standing.js";
+import { replaceDisk } from "./replace.js";
 import { WORK } from "../repair/work.js";
 
 /** @typedef {Record<string, any>} Peer */
@@ -203,6 +204,7 @@ function actions(peer, ring) {
     ring === "active" ? button("Drain…", drain) : button("Take back…", undrain),
     button("Capacity…", setCapacity),
     button("Zone…", setZone),
+    untracked(() => peer.value.disk) ? button("Replace…", (one) => replaceDisk(one.zone, one.disk.path)) : "",
     ring === "leaving" ? "" : button("Remove…", remove, true),
   ];
 }

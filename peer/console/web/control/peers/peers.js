@@ -10,6 +10,7 @@ import { plain } from "../../core/plain.js";
 import { go, place, to } from "../../core/route.js";
 import { derived, ended, signal, untracked } from "../../core/signal.js";
 import { states } from "../../link/events.js";
+import { cannot } from "../../link/older.js";
 import { copyable } from "../../ui/dialog.js";
 import { fail } from "../../ui/toast.js";
 import { drain, mayAct, remove, undrain } from "../ring/act.js";
@@ -17,7 +18,8 @@ import { isDown, standingOf, usedPart } from "../health/judged.js";
 import { addButton, dev } from "../lab/lab.js";
 import { disksOf, grouped, whole } from "./machines.js";
 import { onePeer } from "./peer.js";
-import { advice, everybody, heardOf, stateWord, usedBar } from "../health/standing.js";
+import { ADD_DISK, replaceButton } from "./replace.js";
+import { advice, everybody, heardOf, stateWord, usedBar, withCommands } from "../health/standing.js";
 
 /** @typedef {Record<string, any>} Peer */
 /** @typedef {{value: Peer}} Live */
@@ -265,21 +267,20 @@ function keys(on) {
 
 /** How to add a peer. In a cluster of `atoll dev` a button does it. */
 function more() {
-  const local = derived(() => /^(127\.|localhost:|\[::1\])/.test(everybody()[0]?.peer_address ?? ""));
-  const near = derived(() => (local.value ? "THIS-HOST,NEW-HOST" : everybody()[0]?.peer_address ?? "HOST:PEERPORT"));
-  const plain = () => !local.value && everybody()[0]?.api_url.startsWith("http:");
-  const secured = derived(() => (plain() ? "--insecure" : "--tls auto"));
-  const first = "No other machine can reach this one yet. Before you add one, restart atoll serve here with the " +
-    "options below, and without --host. Clients then need https.";
-  const second = "With two machines, both are needed: if one stops, storage can go offline. With three, one may fail.";
-  const way = () =>
-    dev.value ? [h("p", {}, "It is started on this machine, and stopped with the others."), addButton()] : [
-      h("p", {}, "For a disk, add its path to the line of atoll serve on its machine, and start that again."),
-      h("p", { hidden: () => new Set(everybody().map((one) => one.zone)).size !== 1 }, h("strong", {}, second)),
-      h("p", { hidden: () => !local.value }, first),
-      h("p", {}, "For a machine, copy cluster.key from any disk to it, and run there:"),
-      copyable("", `atoll serve DIR... --join ${near.value} --cluster-key-file cluster.key ${secured.value}`),
+  const remedy = derived(() => states.value.cluster?.add_machine ?? cannot("say how to add a machine"));
+  const way = () => {
+    if (dev.value) return [h("p", {}, "It is started on this machine, and stopped with the others."), addButton()];
+    const [before, command, after = ""] = remedy.value.split("`");
+    const remarks = after.replace(/[()]/g, "").replace(/^[. ]+/, "");
+    return [
+      h("h2", {}, "A disk"),
+      h("p", {}, withCommands(() => ADD_DISK)),
+      h("h2", {}, "A machine"),
+      h("p", {}, before),
+      command ? copyable("", command) : "",
+      remarks ? h("p", {}, h("strong", {}, remarks[0].toUpperCase() + remarks.slice(1))) : "",
     ];
+  };
   return h(
     "details",
     { class: "card" },
@@ -332,7 +333,7 @@ function oneMachine(name) {
         h("div", { class: "next" }),
         remedies,
         (one) => one.remedy,
-        (one) => h("div", { class: "todo" }, advice(() => one.value)),
+        (one) => h("div", { class: "todo" }, advice(() => one.value), replaceButton(one.value)),
       ),
       table(
         FULL,
