@@ -240,7 +240,15 @@ class ClusterOperations:
         """Replace the root key by this one. For operators. Returns how many share links of the former key have ended; None
         if some may be left. After UnknownOutcome, either key may be the valid one."""
         body = {"access_key": access_key, "secret_key": secret_key}
-        return send("PUT", "/v1/root-key", "replace the root key", body, _links_ended, Repeat.NEVER)
+        return send(
+            "PUT",
+            "/v1/root-key",
+            "replace the root key",
+            body,
+            _links_ended,
+            Repeat.NEVER,
+            silence_s=wire.RING_SILENCE_S,
+        )
 
     @Operation
     def switch_root_key_off(self) -> Call[int | None]:

@@ -10,7 +10,7 @@ MERGE-1  If a majority of the old owners has accepted a value under one ballot, 
     proposal is based on this value.
 MERGE-2  The register is settled if the owners differ, if one of them cannot read its row, or if the row has changed by
     the time it is fetched. To settle it means that a majority of the old owners and a majority of the new ones accept
-    its value anew, this peer included.
+    its value anew, this peer included (but see MERGE-6).
 MERGE-3  If this peer was an old owner, too, it is part of the majority from which it merges. Otherwise it could keep a
     value that only it has accepted.
 MERGE-4  If this peer has accepted a value with a higher ballot in this epoch, it keeps that value, as its ballot was

@@ -84,7 +84,8 @@ class Server:
             for question, reply in replies.items():
                 begin = len(screen)
                 while question.encode() not in screen[begin:]:
-                    assert (more := process.stdout.read(4096)), screen.decode()
+                    more = process.stdout.read(4096)
+                    assert more, screen.decode()
                     screen += more
                 process.stdin.write(f"{reply}\n".encode())
             screen += process.stdout.read()

@@ -95,7 +95,8 @@ def setup(
         plan = Plan(Host(directories), State.read(), given)
         if source and os.path.isfile(source):
             _note_kit(plan, Path(source).resolve())
-        if plan.state.drill and (answers.drill is False or (plan.task and not plan.is_repeated)):
+        is_undecided = plan.task == "restore" and not plan.is_repeated
+        if is_undecided or plan.work.resumes or (plan.state.drill and answers.drill is False):
             checks.refuse_living(plan, answers.drill)
         if can_ask() and not (current().yes or plan.is_repeated):
             _ask(plan, answers)

@@ -97,7 +97,7 @@ class Host:
     def _output(self, *command: str) -> str:
         if self.disk is None:
             return system.run(*command)
-        return system.run_as((self.disk / PEER_FILE).lstat().st_uid, *command)
+        return system.run_as(self.disk.stat().st_uid or (self.disk / PEER_FILE).lstat().st_uid, *command)
 
     def belongs_to(self, kit: Kit) -> bool:
         if self.cluster and kit.cluster:

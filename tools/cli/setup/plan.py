@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 import os
 import secrets
+from collections.abc import Collection
 from copy import deepcopy
 from dataclasses import dataclass
 from datetime import date, datetime
@@ -16,9 +17,8 @@ from peer.backup.target.store import Address
 from peer.base.addresses import address_text, is_loopback
 from peer.base.rootkey import new_root_key
 from peer.base.textfile import read_text
-from peer.client.sync import Client
 from peer.errors import Conflict, Invalid
-from peer.runtime.advertise import is_own
+from peer.machine.whereabouts import source_towards
 from peer.runtime.settings import DEFAULT_PORT, parse_address
 from tools.cli.setup import kit as kits
 from tools.cli.setup import options, system
@@ -26,14 +26,13 @@ from tools.cli.setup.host import Host, machines_of
 from tools.cli.setup.kit import CERTIFICATE, CLUSTER, INVITATION, KEYS, KIT, MASTER, ROOT, Kit, Target
 from tools.cli.setup.options import FILES, KEY_COMMAND, OF_ONE_MACHINE, SHARED, Options
 from tools.cli.setup.state import State, Task, Work
+from tools.clikit.local_peer import local_client
 from tools.restoring.command import is_local
 
 NOT_IN_A_DRILL = ("alert", "smtp", "smtp-password-file", "code-hook", "registration")
 INVITE = "ssh root@{} atoll setup --invite | sudo atoll setup DISK... --from -"
-_START_ANEW = (
-    "If all its disks are lost for good, put its files aside first:"
-    " systemctl stop atoll; mv /etc/atoll /etc/atoll.old; mv /var/lib/atoll /var/lib/atoll.old"
-)
+_PUT_ASIDE = "systemctl stop atoll; mv /etc/atoll /etc/atoll.old; mv /var/lib/atoll /var/lib/atoll.old"
+_START_ANEW = f"If all its disks are lost for good, put its files aside first: {_PUT_ASIDE}"
 
 
 @dataclass(slots=True)
@@ -61,7 +60,8 @@ class Plan:
         self.host, self.state, self.warnings = host, state, list[str]()
         begun = kits.read(state.work.kit) if os.path.isfile(state.work.kit) else None
         uses_keys = host.disk or CLUSTER in host.secrets
-        if given and not uses_keys and given.check not in (state.source, begun and begun.check):
+        goes_on = begun and (given is None or given.check in (state.source, begun.check))
+        if not (uses_keys or goes_on):
             begun, self.state = None, State(kits=state.kits)
         is_own_kit = given is not None and host.belongs_to(given)
         self.own = begun or (given if is_own_kit or (given and given.atoll == INVITATION) else None)
@@ -73,7 +73,8 @@ class Plan:
         self.work.task = self.work.task or self._task(given)
         if self.work.kit in self.state.kits and not self.own:
             raise Invalid(
-                f"the last setup is unfinished, and needs its kit, {self.work.kit}; give it as --from"
+                f"the last setup is unfinished, and needs its kit, {self.work.kit}; give it as --from."
+                f" If it is lost, remove {system.ETC}/setup.json, and a backup that was added with it"
             )
         if self.task == "restore" and not self.is_repeated:
             self.state.source, self.state.drill = self.base.check, True
@@ -124,17 +125,7 @@ class Plan:
 
     def decide(self, answers: Answers) -> None:
         state, work, self.answers = self.state, self.work, answers
-        if self.task == "restore" and not (self.is_repeated and self.host.disk):
-            work.at, work.target_at = answers.at or work.at, answers.target_at or work.target_at
-        if (answers.at or answers.target_at or answers.drill is not None) and not state.source:
-            raise Invalid(
-                "--at, --target-at and --drill need a kit and empty disks; see `atoll backup restore`"
-            )
-        ends_drill = state.drill and answers.drill is False
-        if ends_drill and not self.base.backups:
-            raise Invalid("to end the drill, also give its kit as --from")
-        state.drill &= not ends_drill
-        work.resumes |= ends_drill
+        self._take_restore()
         work.operator = (
             answers.operator or work.operator or (default_operator() if self.task == "found" else "")
         )
@@ -142,9 +133,8 @@ class Plan:
         self._take_options()
         self._take_answers()
         self._place_secrets()
-        self.kit.options = {
-            name: self.options[name] for name in sorted(self.options) if self._is_for_kit(name)
-        }
+        kept = sorted(self.options.keys() & {*SHARED, *OF_ONE_MACHINE})
+        self.kit.options = {name: self.options[name] for name in kept}
         for name in NOT_IN_A_DRILL if state.drill else ():
             self.options.pop(name, None)
         self.files = {name: text for name, text in self.files.items() if FILES[name][0] in self.options}
@@ -152,22 +142,49 @@ class Plan:
             "alert" in self.files or bool(answers.smtp) or options.SMTP_PASSWORD in self.files
         )
 
-    @staticmethod
-    def _is_for_kit(name: str) -> bool:
-        return name in SHARED or name in OF_ONE_MACHINE
+    def _take_restore(self) -> None:
+        state, answers = self.state, self.answers
+        if (answers.at or answers.target_at or answers.drill is not None) and not state.source:
+            raise Invalid(
+                "--at, --target-at and --drill need a kit and empty disks; see `atoll backup restore`"
+            )
+        times = answers.at or state.at, answers.target_at or state.target_at
+        if times != (state.at, state.target_at) and (self.task != "restore" or self.work.has_root_key):
+            raise Conflict(
+                f"the state of {state.at or state.target_at or 'the newest time'} is restored here; leave the time out."
+                f" For another one, begin again with empty disks, after: {_PUT_ASIDE}"
+            )
+        state.at, state.target_at = times
+        if answers.drill and not state.drill:
+            raise Conflict(
+                f"this was begun with --no-drill. For a drill, use empty disks, after: {_PUT_ASIDE}"
+            )
+        if state.drill and answers.drill is False:
+            if not self.base.secrets:
+                raise Invalid("to end the drill, also give its kit as --from")
+            state.drill, self.work.resumes = False, True
 
     def _take_keys(self) -> None:
         """SETUP-2"""
         keys, own, encrypt = self.kit.secrets, self.own or Kit(KIT), self.answers.encrypt
-        if self.task or MASTER in self.host.unreadable:
-            keys[MASTER] = "\n".join(dict.fromkeys(own.keys(MASTER) + self.kit.keys(MASTER)))
+        is_named = KEY_COMMAND in self.options or os.path.lexists(self.options.get(FILES[MASTER][0], ""))
+        is_there = (is_named and not self.task) or (system.ETC / FILES[MASTER][1]).exists()
+        if MASTER in self.host.unreadable and is_there:
+            raise Invalid(
+                "the master key's file is unreadable or malformed, or its command fails; mend that first"
+            )
+        if self.task or MASTER in self.host.unreadable or own.atoll == INVITATION:
+            have = self.kit.keys(MASTER)
+            more = [key for key in own.keys(MASTER) if key not in have]
+            keys[MASTER] = "\n".join(more + have if self.task else have + more)
         if (
             CLUSTER not in keys or f"{CLUSTER}={keys[CLUSTER]}" in own.earlier_keys
         ):  # replaced while it was away
             keys[CLUSTER] = "\n".join(own.keys(CLUSTER) + self.kit.keys(CLUSTER)) or secrets.token_hex(32)
         if self.founds and not self.work.has_root_key:
             keys[ROOT] = own.secrets.get(ROOT) or ":".join(new_root_key())
-        if self.founds and not keys[MASTER] and (self.encrypts_by_default if encrypt is None else encrypt):
+        may_choose = self.task == "restore" or (self.founds and not self.host.disk)
+        if may_choose and not keys[MASTER] and (self.encrypts_by_default if encrypt is None else encrypt):
             keys[MASTER] = secrets.token_hex(32)
         self.kit.secrets = keys = {name: text for name, text in keys.items() if text}
         if MASTER in self.host.unreadable and MASTER not in keys:
@@ -204,7 +221,7 @@ class Plan:
             offered |= {} if offered.get("insecure") else {"tls": "auto"}
         elif self.task:
             places = (place for name, place in base.machines.items() if name != host.name)
-            if others := [place for place in places if not is_own(parse_address(place)[0])]:
+            if others := [place for place in places if not _is_here(place)]:
                 offered["join"] = others
         leads = base.atoll == INVITATION and not self.task
         self.options = options.over(self.options, offered) if leads else options.over(offered, self.options)
@@ -266,20 +283,22 @@ class Plan:
 
     # --- backups and the kit
 
-    def take_backups(self, client: Client) -> None:
-        """Make the kit's backups and machines those of the cluster."""
+    def take_backups(self, patience_s: float) -> set[str]:
+        """Make the kit's backups and machines those of the cluster. Returns the names of its backups."""
+        with local_client(self.host.peer, patience_s) as client:
+            backups, self.kit.machines = client.backups(), machines_of(client)
         kit, known = self.kit, {target.place: target for target in self.kit.backups.values()}
         awaited = {self.work.backup, self.state.inherits}
         kit.backups = {name: target for name, target in kit.backups.items() if name in awaited}
-        kit.machines = machines_of(client)
-        for backup in client.backups():
+        for backup in backups:
             raw, to = backup.raw, ":".join(filter(None, (backup.raw["machine"], backup.to)))
             target = Target(to, raw["recipient"], None, raw["buckets"], raw["bytes_per_s"], raw["local"])
             if not target.machine and target.place in known:
                 target.credentials = known[target.place].credentials
             kit.backups[backup.name] = target
+        return {backup.name for backup in backups}
 
-    def take_place(self) -> None:
+    def take_place(self, existing: Collection[str]) -> None:
         """Apply --backup and its credentials: to a backup that is there, else to the unfinished or a new one."""
         kit, work, answers = self.kit, self.work, self.answers
         place = answers.backup and str(Address.parse(answers.backup))
@@ -290,7 +309,7 @@ class Plan:
             return
         if not place and len(fitting) != 1:
             raise Invalid("say with --backup which store the credentials are for")
-        name = next(iter(fitting), work.backup)
+        name = next(iter(fitting), "" if work.backup in existing else work.backup)
         if not name and self.task == "restore" and kit.backups:
             name = max(kit.backups, key=lambda name: kit.backups[name].place[0] == str(place)[0])
         if not name:
@@ -304,6 +323,10 @@ class Plan:
         if place and not fitting:
             target.to = f"{self.host.name}:{place}" if place.startswith("/") else place
             target.local, target.credentials = is_local(place), None
+        if answers.credentials and name in existing:
+            self.warnings.append(
+                f"only the kit gets these credentials; for the cluster, see `atoll backup add {name}`"
+            )
         if answers.credentials:
             target.credentials = (target.credentials or {}) | answers.credentials
         if self.task == "restore":
@@ -314,38 +337,42 @@ class Plan:
         kit, state, base, path = self.kit, self.state, self.base, self.answers.kit
         former = (f"{name}={key}" for name in KEYS for key in base.keys(name) if key not in kit.keys(name))
         kit.earlier_keys = list(dict.fromkeys((*base.earlier_keys, *former))) if base.atoll == KIT else []
-        is_asked = bool(path and str(path) not in state.kits)
-        is_needed = is_asked or self.founds or bool(self.work.backup)
-        if base.atoll == INVITATION and not is_needed:
+        is_new_path = bool(path and str(path) not in state.kits)
+        is_asked = is_new_path or bool(path and not (self.is_repeated or path.exists()))
+        is_needed = is_new_path or self.founds or bool(self.work.backup)
+        if base.atoll == INVITATION:
+            is_current = not is_needed
+        else:
+            is_current = (
+                self._is_current(self.own) if self.own else state.edition == kit.edition and not is_needed
+            )
+        if is_current and not is_asked:
             state.edition = kit.edition
-            return
-        if self.own and not is_asked and self._is_current(self.own):
-            state.edition = kit.edition
-            return
-        if not (self.own or is_needed) and state.edition == kit.edition:
-            return
-        lacking = self._lacking()
-        if state.edition and not (self.own or is_needed or self.answers.identity):
+        elif state.edition and not (self.own or is_needed or is_asked or self.answers.identity):
             self.warnings.append(f"keys or backups have changed since the last setup here; {kits.RENEW}")
-        elif lacking and (is_needed or self.answers.identity):
+        elif (lacking := self.lacking()) and (is_needed or self.answers.identity):
             raise Invalid(f"the recovery kit {lacking}")
         elif lacking:
             self.warnings.append(f"no recovery kit is written, as it {lacking}")
+        elif is_asked and os.path.lexists(str(path)):
+            raise Conflict(f"{path} exists, and no kit is overwritten; give another --kit")
         else:
-            if is_asked and path and os.path.lexists(path):
-                raise Conflict(f"{path} exists, and no kit is overwritten; give another --kit")
             home = os.path.expanduser(f"~{os.environ.get('SUDO_USER', '')}")
             names = _numbered(str(path or f"{home}/atoll-kit{'-drill' * state.drill}"))
+            state.kits = [name for name in state.kits if not (is_asked and name == str(path))]
             self.work.kit = next(name for name in names if not (os.path.lexists(name) or name in state.kits))
             self.writes_kit = True
 
     def _is_current(self, old: Kit) -> bool:
         kit = self.kit
-        credentials = [[target.credentials for target in one.backups.values()] for one in (old, kit)]
+        credentials = [
+            {name: target.credentials for name, target in one.backups.items()} for one in (old, kit)
+        ]
         has_all = (old.edition, old.check, credentials[0]) == (kit.edition, kit.check, credentials[1])
         return has_all and (self.task == "revive" or (old.secrets, old.options) == (kit.secrets, kit.options))
 
-    def _lacking(self) -> str:
+    def lacking(self) -> str:
+        """Why the kit does not open all backups; "" if it does."""
         for name, target in self.kit.backups.items():
             if target.encrypt_to and not self.kit.identity(target):
                 return f"needs the private key of the backup {name}; give --from OLD-KIT or --identity backup.key"
@@ -390,6 +417,11 @@ class Plan:
 def default_operator() -> str:
     name = os.environ.get("SUDO_USER", "root")
     return "admin" if name == "root" else name
+
+
+def _is_here(place: str) -> bool:
+    host, _ = parse_address(place)
+    return source_towards(host) == host
 
 
 def _numbered(name: str) -> itertools.chain[str]:

@@ -16,16 +16,18 @@ from tools.cli.backup.restore import opened_target
 from tools.cli.setup.checks import balanced, room
 from tools.cli.setup.host import Host
 from tools.cli.setup.kit import Kit
-from tools.cli.setup.steps import wait
+from tools.cli.setup.steps import persist, wait
 from tools.clikit.exits import DEGRADED, DONE, PARTLY, UnsafeRefusal
 from tools.clikit.output import note, size_text
 from tools.clikit.session import confirm
 from tools.restoring.proof import Proof
 
+OF_BACKUPS = {"backup_failing", "backup_late", "backup_damaged", "backup_held"}
 TRIAL_BYTES = 1 << 20
 SETTLE_S, COPY_S = 120.0, 300.0
 
 
+@persist
 def prove_storage(host: Host, kit: Kit | None) -> int:
     """Store and read an object, and read the backups of `kit` while they have it. Returns an exit code."""
     bucket, body = f"atoll-setup-{host.cluster[:8]}", os.urandom(TRIAL_BYTES)
@@ -120,6 +122,7 @@ def _set_code(client: Client) -> str:
     return ""
 
 
+@persist
 def report_health(host: Host) -> int:
     """Data that still moves is no fault."""
     with host.client() as client:
@@ -129,6 +132,7 @@ def report_health(host: Host) -> int:
         cluster = client.cluster().raw
     note("{title}. {told}".format_map(cluster["summary"]))
     codes = {condition["code"] for condition in cluster["reasons"]} - MOVING
-    if codes or any(warning["code"].startswith("backup_") for warning in cluster["warnings"]):
+    codes |= {warning["code"] for warning in cluster["warnings"]} & OF_BACKUPS
+    if codes:
         note("\n".join(f"To do: {line}" for line in cluster["summary"]["advice"]))
     return DEGRADED if codes else DONE

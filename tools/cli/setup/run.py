@@ -25,6 +25,7 @@ from tools.clikit.output import clean_lines, size_text
 from tools.restoring.command import Command
 
 JOBS = 8
+ASK_S = 10.0
 _TITLES = {
     "": "Run Atoll {version} on {name}",
     "found": "Create a new cluster on {name}",
@@ -54,16 +55,15 @@ class Run(ExitStack):
         self._ring = plan.host.ring()
         self._checked = checks.Checked(plan, self._ring)
         if self._ring:
-            with suppress(AtollError), local_client(plan.host.peer) as client:
-                self._existing = {backup.name for backup in client.backups()}
-                plan.take_backups(client)
+            with suppress(AtollError):
+                self._existing = plan.take_backups(ASK_S)
         if self._existing is None and plan.founds:
             self._existing = set()
         if self._existing is None and (plan.answers.backup or plan.answers.credentials):
             raise Unavailable("the cluster does not answer here yet; run setup without --backup first")
-        plan.take_place()
         if work.backup not in plan.kit.backups:  # a run was killed before it wrote its kit
             work.backup = ""
+        plan.take_place(self._existing or ())
         if plan.task == "restore":
             self._open_backup()
         target = plan.kit.backups.get(work.backup or state.inherits)
@@ -94,14 +94,16 @@ class Run(ExitStack):
             raise Invalid(
                 "the disks are empty, and this kit names no backup; mount the old disks, or give a newer kit"
             )
-        work.backup = work.backup or newest_target(kit, work.target_at)
+        work.backup = work.backup or newest_target(kit, self._state.target_at)
         if others := [target.place for name, target in kit.backups.items() if name != work.backup]:
             plan.warnings.append(
                 f"the backup at {', '.join(others)} is not continued; add a new one with --backup"
             )
         kit.backups = {work.backup: kit.backups[work.backup]}
-        source, identities = self.enter_context(opened_target(kit, kit.backups[work.backup], work.target_at))
-        self._restore = Command(source, identities, work.at, [], ["--from", "KIT"], advises=False)
+        source, identities = self.enter_context(
+            opened_target(kit, kit.backups[work.backup], self._state.target_at)
+        )
+        self._restore = Command(source, identities, self._state.at, [], ["--from", "KIT"], advises=False)
         self._restore.look(None, None)
         if (ring := self._checked.afterwards) and self._restore.size > checks.room(ring):
             plan.warnings.append(
@@ -120,7 +122,8 @@ class Run(ExitStack):
             )
             is_mirror = len(ring.members) == ring.table.width == 2 and len(plan.host.seen) == 2
             rows["may fail"] = "1 disk" if is_mirror else str(survives(ring))
-        rows["encryption"] = "on" if MASTER in kit.secrets or KEY_COMMAND in plan.options else "off"
+        if plan.founds:
+            rows["encryption"] = "on" if MASTER in kit.secrets else "off"
         if self._existing is not None:
             rows["backup"] = ", ".join(target.to for target in kit.backups.values()) or "none"
         rows["alerts"] = "on" if "alert" in kit.secrets and not self._state.drill else "none"
@@ -187,8 +190,9 @@ class Run(ExitStack):
         if warning := steps.keep_profile(host):
             plan.warnings.append(warning)
         codes = [self._fill(host)]
+        has_kit = work.kit or plan.base.backups
         link = work.operator and steps.make_operator(host, work.operator)
-        codes.append(proof.prove_storage(host, plan.kit if work.kit or work.resumes else None))
+        codes.append(proof.prove_storage(host, plan.kit if has_kit and not plan.lacking() else None))
         if work.tries_alerts and "alert" in host.secrets:
             try:
                 proof.prove_alerts(host)
@@ -208,9 +212,7 @@ class Run(ExitStack):
         plan = self._plan
         plan.host = host
         plan.kit.secrets |= {name: host.secrets[name] for name in KEYS if name in host.secrets}
-        with host.client() as client:
-            self._existing = {backup.name for backup in client.backups()}
-            plan.take_backups(client)
+        self._existing = steps.persist(plan.take_backups)(PATIENCE_S)
         self._decide_kit()
         if plan.writes_kit:
             steps.write_kit(plan)
@@ -223,11 +225,13 @@ class Run(ExitStack):
         plan, work, state, code = self._plan, self._work, self._state, DONE
         if self._restore:
             with local_client(host.peer, PATIENCE_S, host.secrets[ROOT]) as client:
+                if MASTER in host.secrets:  # it may have been given after the founding
+                    client.encryption(new_buckets=True)
                 code = self._restore.run(client, JOBS, dry_run=False)
             if not self._restore.is_finished:
                 raise Unavailable("the restore is not finished")
-            state.inherits, work.task, work.backup = "" if work.target_at else work.backup, "", ""
-            if work.target_at:
+            state.inherits, work.task, work.backup = "" if self._state.target_at else work.backup, "", ""
+            if self._state.target_at:
                 plan.warnings.append(f"this cluster has no backup; {_NEW_BACKUP}")
             state.save()
         if work.backup:

@@ -24,8 +24,6 @@ class Work(msgspec.Struct, omit_defaults=True):
     backup: str = ""
     """The name of the backup that it adds, or restores."""
     operator: str = ""
-    at: datetime | None = None
-    target_at: datetime | None = None
     restart: bool = False
     tries_alerts: bool = False
     resumes: bool = False
@@ -44,6 +42,8 @@ class State(msgspec.Struct, omit_defaults=True):
     """`Kit.check` of the kit from which this cluster was restored."""
     former: list[str] = []
     """The addresses in that kit."""
+    at: datetime | None = None
+    target_at: datetime | None = None
     drill: bool = False
     inherits: str = ""
     """The restored backup, until it is taken over."""

@@ -6,7 +6,9 @@ import os
 import time
 from collections.abc import Callable
 from contextlib import suppress
+from functools import wraps
 from pathlib import Path
+from typing import ParamSpec, TypeVar
 
 import msgspec
 
@@ -26,7 +28,10 @@ from tools.clikit.local_peer import local_url, may_stop
 from tools.clikit.progress import Waiting
 from tools.clikit.session import members_of, note
 
+P = ParamSpec("P")
+T = TypeVar("T")
 WAIT_S = 600.0
+REPEATS = 2
 PROFILE = "this-server"
 
 
@@ -38,6 +43,21 @@ def wait(obstacle: Callable[[], str], within_s: float = WAIT_S) -> str:
             screen.show(text)
             time.sleep(1)
     return text
+
+
+def persist(step: Callable[P, T]) -> Callable[P, T]:
+    """Repeat a step after a lost answer, as of a busy machine."""
+
+    @wraps(step)
+    def repeated(*arguments: P.args, **more: P.kwargs) -> T:
+        for _ in range(REPEATS):
+            try:
+                return step(*arguments, **more)
+            except Unavailable as error:
+                note(f"trying again: {error}")
+        return step(*arguments, **more)
+
+    return repeated
 
 
 def wait_until_spare(host: Host) -> None:
@@ -98,7 +118,8 @@ def start(plan: Plan, directories: list[Path]) -> Host:
 def own_folders(plan: Plan) -> None:
     new = plan.kit.backups.get(plan.work.backup)
     for folder in map(Path, plan.state.folders):
-        if (folder / MARKER).exists() or (new and new.place == str(folder)):
+        is_anothers = os.path.exists(folder / MARKER) and (folder / MARKER).lstat().st_uid != system.user_id()
+        if is_anothers or (new and new.place == str(folder)):
             system.own(folder, MARKER, [folder.resolve()])
 
 
@@ -110,6 +131,7 @@ def _starting() -> str:
     return "" if service["ActiveState"] == "active" else service["StatusText"] or "starting"
 
 
+@persist
 def finish_founding(plan: Plan, host: Host) -> None:
     """Give the new cluster the root key of its kit, and the kit the cluster's id and address."""
     with host.client() as client:
@@ -132,6 +154,7 @@ def switch_webhooks(host: Host, verb: str) -> None:
             raise Unavailable(f"not all disks could {verb} their webhooks; see `atoll status`")
 
 
+@persist
 def add_backup(plan: Plan, host: Host, name: str, *, takes_over: bool) -> None:
     target = plan.kit.backups[name]
     with host.client() as client:
@@ -140,6 +163,7 @@ def add_backup(plan: Plan, host: Host, name: str, *, takes_over: bool) -> None:
             client.set_backup(name, **arguments, plain=not target.encrypt_to, confirm=takes_over)
 
 
+@persist
 def make_operator(host: Host, name: str) -> str:
     """Returns a link at which the operator chooses a password, or else signs in."""
     with host.client() as client:
@@ -164,7 +188,7 @@ def keep_profile(host: Host) -> str:
             (local_url(peer), str(profiles.keep_file(f"{name}.ca.pem", (peer.data / CA_FILE).read_bytes())))
         ]
     for url, authority in ways:
-        if members_of(Profile(name, (url,), ca_file=authority), brief=True):
+        if not peer.tls_cert or members_of(Profile(name, (url,), ca_file=authority)):
             is_default = known.default == "dev" or not known.usable.keys() - {"dev", name}
             access_key, _, secret_key = host.secrets[ROOT].partition(":")
             if not (is_default or known.default) and len(known.usable) == 1:

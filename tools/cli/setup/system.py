@@ -68,7 +68,7 @@ def lock() -> TextIO:
 
 
 def service(unit: str = "atoll") -> dict[str, str]:
-    names = ["ActiveState", "SubState", "StatusText", "ExecStart", "User", "FragmentPath", "InvocationID"]
+    names = ["ActiveState", "SubState", "StatusText", "ExecStart", "User", "FragmentPath"]
     shown = run("systemctl", "show", f"--property={','.join(names)}", "--", unit) if has_systemd() else ""
     return dict.fromkeys(names, "") | dict(line.partition("=")[::2] for line in shown.splitlines())
 
@@ -165,6 +165,10 @@ def own(directory: Path, mark: str, contents: Iterable[Path]) -> None:
     comes last, so that this can be repeated."""
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     if (directory / mark).exists() and (former := (directory / mark).lstat().st_uid) != user_id():
+        if (
+            former == 0 and directory.stat().st_uid != 0
+        ):  # SETUP-5: it may be a file that the service has renamed
+            raise Conflict(f"{directory / mark} belongs to root; run `chown -R {USER}: {directory}`")
         others = ("-uid", str(former), "!", "-samefile", directory / mark)
         run(
             "find",
@@ -179,6 +183,6 @@ def own(directory: Path, mark: str, contents: Iterable[Path]) -> None:
             "+",
             timeout_s=CHOWN_S,
         )
-        run("chown", "-h", f"{USER}:", directory / mark)
+        run("chown", "-h", f"{USER}:", directory / mark, directory.resolve())
     if directory.stat().st_uid != user_id():
         shutil.chown(directory, USER, USER)
