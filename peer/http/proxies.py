@@ -1,6 +1,6 @@
 """Who the client of a request is, and whether it uses TLS, if reverse proxies stand between it and the peer.
 
-PROXY-1  X-Forwarded-For and X-Forwarded-Proto count only if the connection comes from a trusted proxy.
+PROXY-1  X-Forwarded-For, -Proto and -Prefix count only if the connection comes from a trusted proxy.
 PROXY-2  Each proxy appends the address of its own client to X-Forwarded-For, and the client may have sent anything. So the
     list is read from its end, up to the first entry that is not a trusted proxy.
 """
@@ -47,6 +47,9 @@ class Proxies:
         self._now = now
         self._quiet_until_s = now()
         self._hop = lru_cache(4096)(self._read_hop)
+
+    def trusts(self, request: web.BaseRequest) -> bool:
+        return self._hop(request.remote or UNKNOWN)[1]
 
     def seen_through(self, request: web.BaseRequest) -> web.BaseRequest:
         """Return a copy of the request with the `remote` and `scheme` of its client; the request itself unless it comes

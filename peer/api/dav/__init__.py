@@ -5,6 +5,7 @@ signin        Basic with an access key
 documents     XML of requests and answers
 quirks        what depends on the User-Agent, with sources
 
+mount         the path that a proxy shows for /dav/
 places        path -> bucket and key
 names         keys that are no file names
 spellings     refuses deletions that rest on a confusion of names

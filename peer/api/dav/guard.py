@@ -12,7 +12,7 @@ from peer.api.context import Call
 from peer.api.dav import visible
 from peer.api.dav.ifheader import Clause, parse_if
 from peer.api.dav.locktable import Lock, LockTable, contains, locked
-from peer.api.dav.places import Place, find, resolve
+from peer.api.dav.places import Place, find, resolve_in_header
 from peer.errors import AtollError, Conflict, Invalid
 from peer.objects.conditions import Conditions
 
@@ -62,7 +62,7 @@ class Guard:
         compared = {clause.resource for clause in guard._clauses if clause.etags}
         for resource in {clause.resource for clause in guard._clauses}:
             with suppress(Invalid):
-                named = await resolve(call, resource) if resource else place
+                named = await resolve_in_header(call, resource) if resource else place
                 if resource in compared and (head := await visible.file_at(call, named.bucket, named.key)):
                     guard._etags[resource] = head.etag
                 locks = _near(await guard._read(named.bucket), named)

@@ -11,6 +11,7 @@ from unicodedata import normalize
 
 from peer.api.context import Call
 from peer.api.dav import names, quirks, visible
+from peer.api.dav.mount import ROOT, root_of
 from peer.api.dav.spellings import Spellings, ambiguous
 from peer.errors import Conflict, Denied, Invalid, NotFound
 from peer.http.urls import decode_name, decode_segment
@@ -18,7 +19,6 @@ from peer.objects.buckets import no_such_bucket
 from peer.objects.heads import Head
 from peer.objects.names import check_bucket_name, check_key
 
-ROOT: Final = "/dav/"
 _ORIGIN: Final = re.compile(r"\Ahttps?://[^/]*", re.IGNORECASE)
 is_finder, is_windows = quirks.DECOMPOSES_NAMES.applies, quirks.RESERVES_NAMES.applies  # released names
 
@@ -77,12 +77,12 @@ class Entry(NamedTuple):
 async def resolve(call: Call, address: str) -> Place:
     """The place of a raw path or URL. Scheme and host are ignored, because proxies change them. Reads nothing, unless a
     name has several Unicode forms or is a shortened alias. Notes the spelling (DAVNAME-3)."""
-    path = _ORIGIN.sub("", address).partition("?")[0]
+    path, root = _ORIGIN.sub("", address).partition("?")[0], root_of(call)
     if not f"{path}/".startswith(ROOT):
-        raise Invalid(f"{path[:80]!r} is not in a drive; give an address below {ROOT}", code="InvalidURI")
+        raise Invalid(f"{path[:80]!r} is not in a drive; give an address below {root}", code="InvalidURI")
     raw = [part for part in path.split("/") if part]
     if len(raw) == 1:
-        return Place("", b"", b"", ROOT[:-1], slash=True)
+        return Place("", b"", b"", root[:-1], slash=True)
     drive, *parts = map(_name_in, raw[1:])
     try:
         bucket = check_bucket_name(drive.decode())
@@ -93,9 +93,15 @@ async def resolve(call: Call, address: str) -> Place:
     prefix = await _stored_prefix(call, bucket, parts, segments, slash)
     if not quirks.DECOMPOSES_NAMES.applies(call):
         await _note_spelling(call, bucket, parts, prefix)
-    spelled = "/".join(part if part.isascii() else names.quoted(decode_segment(part)) for part in raw)
+    spelled = "/".join(part if part.isascii() else names.quoted(decode_segment(part)) for part in raw[1:])
     kind = _aliased_kind(parts[-1], prefix) if parts else None
-    return Place(bucket, prefix[:-1], prefix, f"/{spelled}", slash or kind == "folder", kind)
+    return Place(bucket, prefix[:-1], prefix, root + spelled, slash or kind == "folder", kind)
+
+
+async def resolve_in_header(call: Call, address: str) -> Place:
+    """The place of an address in Destination or If, which only some proxies translate."""
+    path, root = _ORIGIN.sub("", address), root_of(call)
+    return await resolve(call, ROOT + path[len(root) :] if f"{path}/".startswith(root) else path)
 
 
 async def destination(call: Call) -> Place:
@@ -104,7 +110,7 @@ async def destination(call: Call) -> Place:
         raise Invalid(f"{call.method} needs the header Destination; give the new address there")
     if "?" in address or "#" in address:  # cut off there, it could name another file
         raise Invalid("Destination has no query or fragment; write ? as %3F and # as %23", code="InvalidURI")
-    return await resolve(call, address)
+    return await resolve_in_header(call, address)
 
 
 async def find(call: Call, place: Place) -> Entry | None:
@@ -186,7 +192,7 @@ def href_of(call: Call, bucket: str, key: bytes) -> str:
     """The address of a key, or of a folder if it ends with a slash."""
     segments, windows = re.findall(rb"[^/]*/|[^/]+", key), quirks.RESERVES_NAMES.applies(call)
     parts = [names.quoted(names.name_of(segment, windows=windows)) for segment in segments]
-    return ROOT + "/".join([bucket, *parts]) + "/" * (not key or key.endswith(b"/"))
+    return root_of(call) + "/".join([bucket, *parts]) + "/" * (not key or key.endswith(b"/"))
 
 
 def _is_probe(call: Call, name: bytes) -> bool:

@@ -22,7 +22,8 @@ from peer.api.dav.documents import (
 )
 from peer.api.dav.locks import SUPPORTED, Discovery
 from peer.api.dav.mediatypes import shown_type
-from peer.api.dav.places import ROOT, Entry, Place
+from peer.api.dav.mount import need_known_root
+from peer.api.dav.places import Entry, Place
 from peer.base.filetimes import changed_us
 from peer.base.times import iso_time
 from peer.bucketsettings.table import TITLE
@@ -64,6 +65,8 @@ async def propfind(call: Call, place: Place) -> web.StreamResponse:
         raise places.missing(place)
     if entry.is_folder and depth == "infinity":
         raise Denied("folders are listed one at a time; send Depth: 1", code="propfind-finite-depth")
+    if entry.is_folder and depth != "0":
+        need_known_root(call)
     describe = _in_drive if place.bucket else _drives
     return await stream_multistatus(call, describe(call, entry, wanted, entry.is_folder and depth == "1"))
 
@@ -87,10 +90,10 @@ async def _need_to_know(call: Call, place: Place) -> None:
 
 async def _drives(call: Call, root: Entry, wanted: Wanted, lists: bool) -> AsyncIterator[str]:
     properties = _properties(root, call.context.replica.env.wall_us()) | {_NAME: "Atoll"}
-    yield wanted.render(ROOT, properties | await _quota(call, "", wanted))
+    yield wanted.render(root.place.href, properties | await _quota(call, "", wanted))
     if lists:
         async for bucket in visible.drives(call):
-            drive = Entry(Place(bucket.name, b"", b"", ROOT + bucket.name, slash=True), None)
+            drive = Entry(Place(bucket.name, b"", b"", root.place.href + bucket.name, slash=True), None)
             yield wanted.render(
                 drive.place.href, _properties(drive, bucket.created_us) | await _title(call, bucket)
             )

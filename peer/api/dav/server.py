@@ -13,8 +13,9 @@ from peer.api.context import Call
 from peer.api.dav import locks, tree
 from peer.api.dav.documents import DAV, document, element, escaped
 from peer.api.dav.files import get, put
+from peer.api.dav.mount import ROOT
 from peer.api.dav.patches import proppatch
-from peer.api.dav.places import ROOT, Place, resolve
+from peer.api.dav.places import Place, resolve
 from peer.api.dav.properties import propfind
 from peer.api.dav.signin import sender
 from peer.api.errors import error_fields, member_names
