@@ -15,6 +15,14 @@ from peer.http.headers import header_of
 from peer.objects.conditions import Conditions
 
 _ETAG = re.compile(r'\s*(?:(W/)?"([^"]*)"|([^",/*\s]+))\s*(?:,|$)')
+_GZIP = re.compile(r"(?<=[0-9a-f])-gzip\Z")
+
+
+def without_gzip(etag: str) -> str:
+    """An unquoted ETag without the suffix that Apache appends when it compresses an answer.
+
+    Not for If-Range: that client has compressed bytes, which a range of the stored ones would not continue."""
+    return _GZIP.sub("", etag)
 
 
 def parse_etags(header: str | None, name: str, *, weak: bool = False) -> frozenset[str]:
@@ -36,7 +44,7 @@ def parse_etags(header: str | None, name: str, *, weak: bool = False) -> frozens
             raise invalid_argument(
                 f'{name}: {header[:80]!r} is not * or a list of quoted ETags, as in "abc-1"'
             )
-        tag = match.group(3) if match.group(2) is None else match.group(2)
+        tag = without_gzip(match.group(3) if match.group(2) is None else match.group(2))
         found.add(f"W/{tag}" if match.group(1) and not weak else tag)
         at = match.end()
     if not found:

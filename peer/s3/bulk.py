@@ -6,6 +6,7 @@ from aiohttp import web
 
 from peer.access.gate import Permit
 from peer.errors import AtollError, Unavailable
+from peer.http.conditions import without_gzip
 from peer.http.urls import parse_int
 from peer.objects.conditions import Conditions
 from peer.objects.deletions import Deletion
@@ -66,7 +67,7 @@ def _unwanted(entry: Node) -> Deletion:
     conditions = None
     if etag is not None or size is not None:
         conditions = Conditions(
-            as_stored([etag.strip('"')] if etag else []),
+            as_stored([without_gzip(etag.strip('"'))] if etag else []),
             size=None if size is None else parse_int(size, "Size", 0, 2**63 - 1),
         )
     return Deletion(key.encode(), None if version is None else checked(version), conditions)

@@ -15,7 +15,7 @@ import hmac
 import math
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from email.utils import parsedate_to_datetime
 from functools import lru_cache
@@ -48,6 +48,8 @@ USUAL_HEADERS = frozenset(
 )  # fmt: skip
 """Headers that clients often send, and that need no signature. The set only saves time: a request with other headers is
 checked name by name."""
+_CONSUMED = {"content-length": "0", "expect": "100-continue", "transfer-encoding": "chunked"}
+"""Headers that proxies remove, each with the only value that it can have had."""
 # multidict finds names of this type without converting them to lower case.
 _AMZ_DATE, _CONTENT_SHA256 = istr("x-amz-date"), istr("x-amz-content-sha256")
 _DECODED_LENGTH, _TOKEN = istr("x-amz-decoded-content-length"), istr("x-amz-security-token")
@@ -225,13 +227,27 @@ class _SignedRequest:
             raise S3Error("InvalidAccessKeyId", AWSAccessKeyId=claim.access_key)
         key = signing_key(secret, claim.day, claim.region, claim.service)
         text, canonical = self._texts(self.path, claim, date, payload)
-        if not is_same_signature(signature_of(key, text), signature):
-            # Some clients, such as curl, sign a path that is encoded further than the one they send.
-            other, _ = self._texts(quote(unquote_to_bytes(_bytes(self.path)), safe="/"), claim, date, payload)
-            if not is_same_signature(signature_of(key, other), signature):
-                raise _mismatch(claim.access_key, signature, text, canonical)
+        if not is_same_signature(signature_of(key, text), signature) and not any(
+            is_same_signature(signature_of(key, other), signature)
+            for other in self._other_texts(claim, date, payload)
+        ):
+            raise _mismatch(claim.access_key, signature, text, canonical)
         seed = Seed(key, date, claim.scope, signature) if payload in SIGNED_CHUNKS else None
         return _payload(self.headers, payload, seed)
+
+    def _other_texts(self, claim: _Claim, date: str, payload: str) -> Iterator[str]:
+        """The strings to sign of requests that mean the same as this one."""
+        # Some clients, such as curl, sign a path that is encoded further than the one they send.
+        encoded = quote(unquote_to_bytes(_bytes(self.path)), safe="/")
+        yield self._texts(encoded, claim, date, payload)[0]
+        headers = CIMultiDict(self.headers)
+        for name in _CONSUMED.keys() & claim.names:
+            # A body in chunks may have any length, whatever was signed.
+            if name != "content-length" or hdrs.TRANSFER_ENCODING not in self.headers:
+                headers.setdefault(name, _CONSUMED[name])
+        if len(headers) > len(self.headers):
+            for path in {self.path, encoded}:
+                yield replace(self, headers=headers)._texts(path, claim, date, payload)[0]
 
     def _texts(self, path: str, claim: _Claim, date: str, payload: str) -> tuple[str, str]:
         """Return the string to sign, and the canonical request whose hash it contains."""

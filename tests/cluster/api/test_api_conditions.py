@@ -10,6 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.support.cluster.world import Answer, ClusterWorld
+from tests.support.s3.world import boto
 
 CHUNK = 64 * 1024  # of the shared cluster
 SMALL = bytes(range(100))
@@ -269,3 +270,16 @@ def test_concurrent_appends_with_if_match_lose_no_update(cluster: ClusterWorld, 
     assert len(log) == len(set(log))
     for entry, status in outcomes.items():
         assert status == 503 or (entry in log) == (status == 200), (entry, status)
+
+
+def test_conditions_ignore_exactly_the_suffix_that_apache_appends(cluster: ClusterWorld, bucket: str) -> None:
+    path, s3 = stored(cluster, bucket, SMALL), boto(cluster)
+    etag = cluster.call("HEAD", path).headers["etag"].strip('"')
+    packed = f'"{etag}-gzip"'
+    for wrong in (f"W/{packed}", f'"{etag}-br"', f'"{etag}-gzip-gzip"', '"*-gzip"', '"-gzip"', '"0-gzip"'):
+        assert cluster.call("PUT", path, b"x", headers={"If-Match": wrong}).status == 412, wrong
+    assert cluster.call("GET", path, headers={"If-None-Match": packed}).status == 304
+    assert cluster.call("GET", path, headers={"If-Range": packed, "Range": "bytes=1-"}).body == SMALL
+    assert cluster.call("PUT", path, SMALL, headers={"If-Match": packed}).status == 200
+    s3.copy_object(Bucket=bucket, Key="copy", CopySource=f"{bucket}/k", CopySourceIfMatch=packed)
+    assert s3.delete_objects(Bucket=bucket, Delete={"Objects": [{"Key": "k", "ETag": packed}]})["Deleted"]

@@ -401,3 +401,36 @@ def test_random_credentials_are_refused_or_anonymous(
         except S3Error as error:
             assert 400 <= error.status < 500
         assert found is None or found.access_key is None
+
+
+# --- behind a proxy
+
+
+@pytest.mark.parametrize(
+    ("signed", "arrived", "accepted"),
+    [
+        ({"content-length": "0"}, {}, True),
+        ({"content-length": ""}, {}, True),
+        ({"content-length": "0", "expect": "100-continue"}, {}, True),
+        ({"transfer-encoding": "chunked"}, {"content-length": "5"}, True),
+        ({"content-length": "0"}, {"transfer-encoding": "chunked"}, False),
+        ({"content-length": "0"}, {"content-length": "5"}, False),
+        ({"content-length": "5"}, {}, False),
+        ({"expect": "other"}, {}, False),
+        ({"expect": "100-continue", "if-none-match": "*"}, {}, False),
+    ],
+)
+def test_a_header_that_a_proxy_consumed_counts_with_its_only_possible_value(
+    signed: dict[str, str], arrived: dict[str, str], accepted: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("botocore.auth.SIGNED_HEADERS_BLACKLIST", [])
+    request = AWSRequest("PUT", "http://localhost/photos/%281%29", {"host": "localhost"} | signed)
+    S3SigV4Auth(Credentials(ACCESS_KEY, SECRET_KEY), "s3", "us-east-1").add_auth(request)
+    headers = {name: value for name, value in request.headers.items() if name not in signed} | arrived
+    for path in ("/photos/%281%29", "/photos/(1)"):
+        call = call_of("PUT", path, list(headers.items()))
+        if accepted:
+            assert authenticate(call, secret_of, time.time()).access_key == ACCESS_KEY
+        else:
+            with pytest.raises(S3Error, match="signature we calculated"):
+                authenticate(call, secret_of, time.time())
