@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import secrets
 from collections.abc import Iterator
 from pathlib import Path
@@ -112,6 +113,31 @@ def test_commands_say_what_a_rule_will_delete(atoll: Atoll, bucket: str) -> None
             "will delete ALL objects in the bucket once they are 1 day old; they cannot be restored"
             in ran.err
         )
+
+
+@pytest.mark.parametrize(
+    ("rules", "nulls"),
+    [
+        (
+            '{"rules": [{"filter": {"prefix": "a", "larger_than": null}, "expire": {"days": 1}}]}',
+            ["larger_than"],
+        ),
+        (
+            '{"rules": [{"enabled": null, "filter": null, "expire_old": {"days": 1, "keep": null}}]}',
+            ["enabled", "filter", "keep"],
+        ),
+        ('{"rules": [{"id": null, "filter": {"larger_than": 0}, "expire": {"days": 1, "date": null}}]}', []),
+        ('{"Rules": [{"Status": "Enabled", "Filter": {}, "Expiration": {"Days": 1}}]}', []),
+    ],
+)
+def test_commands_warn_of_each_null_that_widens_a_rule(
+    atoll: Atoll, bucket: str, rules: str, nulls: list[str]
+) -> None:
+    for ran in (
+        apply(atoll, bucket, "lifecycle", rules, "--dry-run"),
+        atoll("bucket", "lifecycle", bucket, "--set", "-", stdin=rules.encode()),
+    ):
+        assert ran.code == 0 and re.findall(r"warning: .* (\w+) is null", ran.err) == nulls, ran.err
 
 
 @pytest.mark.slow

@@ -41,7 +41,7 @@ from peer.objects.levels import need
 from ring.levels import IDENTITY_LEVEL
 from tools.cli.apply.providers import FIELDS
 from tools.cli.apply.rights import Rights, found_by
-from tools.cli.apply.settings import DOCUMENTS, Ambiguous
+from tools.cli.apply.settings import DOCUMENTS, Ambiguous, Doubtful
 from tools.cli.apply.tables import about, heading
 from tools.cli.apply.wishes import BUCKETS, GROUPS, KEYS, POLICIES, PROVIDERS, TENANTS, USERS, Wish, Wishes
 from tools.cli.data.aws_forms import Json
@@ -321,6 +321,8 @@ class Comparison:
                 if setting == LIFECYCLE.name and wanted:
                     versioned = values.get(VERSIONING.name, found.versioning == "enabled")
                     yield from map(Change, deletions(wanted, versioned))
+            if isinstance(wanted, Doubtful):
+                yield from map(Change, wanted.warnings)
 
     def _check_owner(self, found: BucketInfo, tenant: str | None) -> None:
         if tenant is None:

@@ -30,6 +30,7 @@ from peer.runtime.settings import parse_time
 from tools.cli.apply.tables import Table, about, called, converted, flag_in, suggestion, text_in
 from tools.cli.data import bucket_settings
 from tools.cli.data.aws_forms import Json, cors_from_aws, lifecycle_from_aws
+from tools.cli.data.lifecycle_words import null_warnings
 from tools.clikit.common_options import DAY_S
 from tools.clikit.config_file import option_keys
 
@@ -55,6 +56,14 @@ class Ambiguous(dict[str, Any]):
     def __init__(self, document: Json, problem: str) -> None:
         super().__init__(document)
         self.problem = problem
+
+
+class Doubtful(dict[str, Any]):
+    """A valid document, with warnings about how it was written."""
+
+    def __init__(self, document: Json, warnings: list[str]) -> None:
+        super().__init__(document)
+        self.warnings = warnings
 
 
 def settings_in(table: Table, bucket: str) -> dict[str, Any]:
@@ -150,6 +159,8 @@ def _document(setting: Setting[Any], given: Any, bucket: str) -> Json | None:
     value = setting.json.parse(given) if setting.json else decode(given, setting.type, "the document")
     _check(setting, value, bucket)
     shown: Json = setting.json.show(value) if setting.json else msgspec.to_builtins(value)
+    if setting is LIFECYCLE and (warnings := list(null_warnings(given))):
+        shown = Doubtful(shown, warnings)
     return Ambiguous(shown, repeat) if repeat else shown
 
 

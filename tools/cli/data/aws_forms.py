@@ -70,7 +70,7 @@ def _rule(given: Any) -> Json:
     for aws, (ours, names) in _PERIODS.items():
         if aws in given:
             rule[ours] = _renamed(given[aws], aws, names)
-    return rule
+    return {name: value for name, value in rule.items() if value is not None}
 
 
 def _conditions(given: Any) -> Json:

@@ -18,7 +18,7 @@ from peer.client.sync import Client
 from peer.errors import AtollError, Denied, Invalid, NotFound
 from tools.cli.admin.policy_files import policy_in
 from tools.cli.data.aws_forms import Json, cors_from_aws, cors_to_aws, lifecycle_from_aws
-from tools.cli.data.lifecycle_words import conditions, deletions
+from tools.cli.data.lifecycle_words import conditions, deletions, null_warnings
 from tools.cli.env_command import s3_access, s3_addresses
 from tools.clikit.candidates import buckets, targets, tenants
 from tools.clikit.common_options import confirms, connects, current, lists
@@ -613,6 +613,8 @@ def _note_deletions(client: Client, name: str, rules: Json) -> None:
     versioned = None
     with suppress(AtollError):  # the rules are set, also if the sender may not see the bucket
         versioned = client.bucket(name).versioning == "enabled"
+    for warning in null_warnings(rules):
+        note(f"warning: {warning}")
     for sentence in deletions(rules, versioned):
         note(sentence)
 
