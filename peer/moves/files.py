@@ -13,8 +13,9 @@ from peer.objects import fields
 from peer.objects.conditions import Conditions
 from peer.objects.copies import UNCHANGED, Changes, Moved
 from peer.objects.encryption.blocking import refuse_if_blocked
-from peer.objects.heads import NEVER, Found
+from peer.objects.heads import ENABLED, NEVER, Found
 from peer.objects.lifecycle.rules import SETTING, Lifecycle
+from peer.objects.renames import metadata_with_time
 
 
 class Asker(Protocol):
@@ -45,24 +46,38 @@ class FileMove(NamedTuple):
         *,
         rename: bool,
         changes: Changes = UNCHANGED,
+        keeps_versions: bool = False,
     ) -> Moved:
         """Judge what depends on the version, and move it. `conditions` apply to the target. Of `changes`, a rename
-        takes only the content type."""
+        takes only the content type and `more`. `keeps_versions`: do not rename into a bucket without versions."""
         asker, source, target = self
         bucket, key, to_bucket, to_key = source.ask.bucket, source.ask.key, target.ask.bucket, target.ask.key
         await source.need_tags(found.head)
-        renames = rename and await _may_rename(source, target)
+        stays = keeps_versions and await _leaves_versions(source, target)
+        if stays and changes.metadata is None:
+            changes = changes._replace(metadata=metadata_with_time(found.head))
+        renames = rename and not stays and await _may_rename(source, target)
         if renames and (await source.objects.buckets.find(bucket)).versioning != NEVER:
             await asker.need(Action.DeleteObject, bucket, key, found.head.version, Does(renames=True))
-        does = Does(source=(bucket, key), tags=found.head.tags or {}, copied=found.head)
+        does = Does(source=(bucket, key), tags=changes.tags or found.head.tags or {}, copied=found.head)
         target = await asker.need(Action.PutObject, to_bucket, to_key, does=does)
         if found.head.needs_key and to_bucket != bucket:
             refuse_if_blocked(await target.objects.buckets.find(to_bucket, fresh=True))
-        deletes = not source.own or fields.ASIDE.of(changes.more) is not None
+        deletes = stays or not source.own or fields.ASIDE.of(changes.more) is not None
         plain = partial(target.objects.copies.move, changes=changes, deletes=deletes)
-        move = partial(target.objects.renames.rename, content_type=changes.content_type) if renames else plain
+        renaming = partial(
+            target.objects.renames.rename, content_type=changes.content_type, more=changes.more
+        )
+        move = renaming if renames else plain
         conditions = await target.guarded(conditions)
         return await move(found, to_bucket, to_key, conditions=conditions, operation=operation)
+
+
+async def _leaves_versions(source: Permit, target: Permit) -> bool:
+    if source.ask.bucket == target.ask.bucket:
+        return False
+    old, new = [await end.objects.buckets.find(end.ask.bucket, fresh=True) for end in (source, target)]
+    return old.versioning != NEVER and new.versioning != ENABLED
 
 
 async def _may_rename(source: Permit, target: Permit) -> bool:

@@ -67,6 +67,7 @@ async def announce(
         plan = await one.plan(target if to_name is not None and within and not leaves else None, to_key)
         if plan is not None and stage == "begin":
             await scene.accounts.links.announce(link, plan[0])
+            one.link = link.noting(plan[0])
         return None if plan is None else (one, plan[1])
 
     if named and stage == "begin":
@@ -82,9 +83,14 @@ async def concerned(
     scene: Scene, user: bytes, source: Bucket, names: Collection[bytes]
 ) -> dict[Follower, bytes]:
     """Settle the links into a bucket. Return those whose files are all under one of `names`, with that name."""
-    followers = await all_settled(scene, await scene.accounts.links.into(source, user, fresh=True))
+    links = await scene.accounts.links.into(source, user, fresh=True)
+    followers = await all_settled(scene, [link for link in links if _may_concern(names, link)])
     here = [one for one in followers if one.link.bucket_id == source.id and not one.link.lost_files]
     return {one: name for one in here if (name := taken_by(names, one.link)) is not None}
+
+
+def _may_concern(names: Collection[bytes], link: Link) -> bool:
+    return bool(link.moving and not link.lost_files) or taken_by(names, link) is not None
 
 
 def _keep_in_place(shares: list[Link], steps: Steps) -> None:

@@ -22,6 +22,8 @@ from ring.levels import MOVES_LEVEL
 RUNNING_SPACE, ENDED_SPACE = 40, 41
 MAX_NAMES_BYTES: Final = 32_000
 MAX_ENDED: Final = 20
+KEEPS_VERSIONS: Final = "atoll:keeps-versions"
+"""Among the facts of an order from WebDAV (see `FileMove.run`)."""
 KEPT_S: Final = 7 * 86_400
 NEW, ADMITTED, ANNOUNCED, LISTED = range(4)
 """The stages of a move: stored; known to overlap no other; noted in the links; at its last batch."""

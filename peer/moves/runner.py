@@ -19,7 +19,7 @@ from peer.jobs.loops import every
 from peer.moves import links
 from peer.moves.cutoff import Vacant
 from peer.moves.files import FileMove
-from peer.moves.records import ANNOUNCED, LISTED, File, Move, Problem, Progress, Records
+from peer.moves.records import ANNOUNCED, KEEPS_VERSIONS, LISTED, File, Move, Problem, Progress, Records
 from peer.moves.sender import Sender
 from peer.objects.callers import ADDRESS
 from peer.objects.encryption.customer import STORED
@@ -210,7 +210,9 @@ class Run:
             found = await objects.find(order.bucket, file.key, customer=STORED)
             vacant = Vacant(before=cutoff if order.steps[file.step].replace else None)
             was_public = is_public_object(allowed.source.rights, order.bucket, found.head)
-            moved = cutoff.is_after(found.head) and await allowed.run(found, vacant, operation, rename=True)
+            moved = cutoff.is_after(found.head) and await allowed.run(
+                found, vacant, operation, rename=True, keeps_versions=KEEPS_VERSIONS in order.facts
+            )
             if not moved or not moved.removed:
                 raise Conflict(
                     "it was stored or changed after the move began, and is still under its old name",

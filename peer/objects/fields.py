@@ -90,6 +90,8 @@ HOLDER = Field[bytes]("attempt", By.NONE)
 """`Head.holder`, if that is not the head's own attempt."""
 PLACEHOLDER = Field[int]("placeholder", By.NONE)
 """Of an empty file from WebDAV: for how many seconds its content is expected (PLACEHOLDER-1)."""
+BY_HOLDER = Field[bool]("by_holder", By.NONE)
+"""The holder of a WebDAV lock has stored it (DAVLOCK-5)."""
 
 # --- from uploads in parts
 

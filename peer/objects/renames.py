@@ -119,13 +119,14 @@ class Renames:
         conditions: Conditions | None = None,
         operation: bytes = b"",
         content_type: str | None = None,
+        more: fields.More | None = None,
     ) -> Moved:
         """Rename `source`, a current version with its inline bytes, or finish an interrupted rename to this target.
         `conditions` apply to the target. Raises Denied if the version is locked, and NotFound if it is gone; see
         `repeated` then. At format level 1, which has neither versions nor quotas, this is a move that keeps the time."""
         check_move(source, bucket, key)
         head = source.head
-        changes = Changes(content_type, metadata_with_time(head), by=By.RENAME)
+        changes = Changes(content_type, metadata_with_time(head), more=more, by=By.RENAME)
         if self._replica.epoch.format_level < VERSIONS_LEVEL:
             return await self._copies.move(
                 source, bucket, key, changes, conditions=conditions, operation=operation

@@ -13,12 +13,15 @@ visible       what the sender may know of
 properties    PROPFIND
 
 files         GET, HEAD, PUT
+dates         conditions by date
+failures      spares a file after a failed upload
 patches       PROPPATCH: file times
 mediatypes    types by extension
 placeholders  the empty file that some clients store first
 
 tree          MKCOL, DELETE, COPY, MOVE
 saving        moves of files, and saves by a temporary file
+removals      what ends with a file, and what a save keeps
 folders       work on each key of a folder
 moves         waits for the move of a folder
 

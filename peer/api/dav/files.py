@@ -8,20 +8,24 @@ from typing import Final
 from aiohttp import web
 
 from peer.access.actions import Action
+from peer.access.facts import Does
 from peer.api.context import Call
-from peer.api.dav import placeholders
+from peer.api.dav import failures, placeholders, quirks
+from peer.api.dav.dates import Unmodified, conditions_of, etag_as_date_s, translate_dates
 from peer.api.dav.guard import Guard
 from peer.api.dav.mediatypes import shown_type, type_by_name
 from peer.api.dav.places import Place, find, missing, need_parent
+from peer.api.dav.removals import Kept
 from peer.api.headers import DEFAULT_TYPE
 from peer.base.filetimes import MTIME, changed_us, is_mtime
+from peer.base.times import SECOND_US
 from peer.errors import Conflict, Denied, Invalid, KeyNeeded, NotFound, invalid_argument
 from peer.http.bodies import Body
-from peer.http.conditions import write_conditions
 from peer.http.digests import md5_in, owncloud_in, sha256_in
 from peer.http.errors import MethodNotAllowed
 from peer.http.headers import content_type_of, http_time, sendable
 from peer.http.sending import answer_object
+from peer.objects import fields
 from peer.objects.heads import Attributes, Head
 from peer.objects.store import ObjectPut
 
@@ -61,6 +65,9 @@ async def get(call: Call, place: Place) -> web.StreamResponse:
         "Accept-Ranges": "bytes",
         "Cache-Control": "private, no-cache",  # caches would keep a file with an old date for long
     }
+    if quirks.VALIDATES_BY_DATE.applies(call):
+        headers["Last-Modified"] = http_time(etag_as_date_s(head) * SECOND_US)
+        translate_dates(call, head)
     return await answer_object(call, found, headers, file_us=file_us)
 
 
@@ -73,18 +80,28 @@ async def _get_folder(call: Call, place: Place, otherwise: Denied | NotFound) ->
 
 async def put(call: Call, place: Place) -> web.Response:
     """Store a file. Nothing changes until all of it has arrived."""
+    async with failures.noted(call, place):
+        return await _store(call, place)
+
+
+async def _store(call: Call, place: Place) -> web.Response:
     if place.slash:
         raise MethodNotAllowed(call.method, FOLDER_METHODS)
     headers, bucket, key = call.request.headers, place.bucket, place.key
     content_type = type_by_name(key) or content_type_of(headers, DEFAULT_TYPE)
-    metadata = _metadata(call)
+    mtime = _file_time(call)
     permit = await call.need(Action.PutObject, bucket, key)
     guard = await Guard.of(call, place)
     await guard.need(place)
-    conditions = await permit.guarded(guard.conditions(place, write_conditions(headers)))
+    conditions = await permit.guarded(guard.conditions(place, conditions_of(call)))
     old = await _replaced(call, place)
-    if old and conditions and (refusal := conditions.refusal(old)):
+    if conditions and (old or isinstance(conditions, Unmodified)) and (refusal := conditions.refusal(old)):
         raise refusal  # spares the upload; the commit judges them again
+    conditions = guard.undisturbed(place, old, conditions)
+    kept = await Kept.at(call, place, old)
+    metadata = kept.with_time(mtime)
+    if kept.tags:
+        permit = await call.need(Action.PutObject, bucket, key, does=Does(tags=kept.tags))
     fills = old and placeholders.is_own(call, old)
 
     async def before_commit() -> list[bytes]:
@@ -94,10 +111,13 @@ async def put(call: Call, place: Place) -> web.Response:
 
     with _FileBody(call) as body:
         body.expect(md5_in(headers), sha256_in(headers), owncloud_in(headers))
-        is_blank = body.size == 0 and not metadata
+        is_blank = body.size == 0 and not mtime
         more = placeholders.mark(call, replaces=bool(old and not fills)) if is_blank else None
         wanted = ObjectPut(
-            Attributes(content_type, metadata, more=more), body.size, conditions, keys=before_commit
+            Attributes(content_type, metadata, kept.tags, fields.merged(more, guard.mark)),
+            body.size,
+            conditions,
+            keys=before_commit,
         )
         try:
             head = await permit.objects.write(bucket, key, body, wanted)
@@ -105,18 +125,19 @@ async def put(call: Call, place: Place) -> web.Response:
             if error.code == "NoSuchKey":  # S3's answer to If-Match without an object
                 raise Conflict(str(error)) from None
             raise
+    await kept.revive_links(call)
     if old and fills:
         await placeholders.drop(call, bucket, key, old)
-    accepted = {FILE_TIME: "accepted"} if metadata else {}
+    accepted = {FILE_TIME: "accepted"} if MTIME in (metadata or {}) else {}
     return web.Response(status=204 if old else 201, headers={"ETag": f'"{head.etag}"'} | accepted)
 
 
-def _metadata(call: Call) -> dict[str, str] | None:
+def _file_time(call: Call) -> str | None:
     if (given := call.request.headers.get(FILE_TIME)) is None:
         return None
     if not is_mtime(given):
         raise invalid_argument(f"{FILE_TIME}: give seconds since 1970, not {given[:80]!r}")
-    return {MTIME: given}
+    return given
 
 
 async def _replaced(call: Call, place: Place) -> Head | None:

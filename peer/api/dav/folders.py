@@ -21,10 +21,11 @@ from peer.api.dav.guard import Guard
 from peer.api.dav.places import Place
 from peer.api.headers import DEFAULT_TYPE
 from peer.api.sharing.parties import scene_of
-from peer.errors import AtollError, NotFound, Unavailable
+from peer.errors import AtollError, Conflict, NotFound, Unavailable
 from peer.http.accesslog import ACCESS_LOG
 from peer.moves import links
 from peer.objects.conditions import Conditions
+from peer.objects.copies import Changes
 from peer.objects.encryption.blocking import refuse_if_blocked
 from peer.objects.encryption.customer import STORED
 from peer.objects.heads import Attributes, Head
@@ -111,13 +112,20 @@ class Folder:
         await self.check(lambda key, _: self._call.need(Action.DeleteObject, self._place.bucket, key))
         await self._announce_deletion("plan")
 
-    async def delete(self) -> None:
-        """Delete all keys, and end the links and shares in the folder."""
+    async def need_no_files(self) -> None:
+        async for page in self._pages():
+            if any(head.size or not key.endswith(b"/") for key, head in page):
+                raise _has_files()
+
+    async def delete(self, *, files: bool = True) -> None:
+        """Delete all keys, and end the links and shares in the folder. Without `files`, raise at the first file."""
         bucket = self._place.bucket
         # By this label the page shows one entry in Deleted.
         batch = f"{self._place.prefix.count(b'/')}.{self._env.rng.getrandbits(32):08x}"
 
         async def delete(key: bytes) -> None:
+            if not (files or key.endswith(b"/")):
+                raise _has_files()
             permit = await self._call.need(Action.DeleteObject, bucket, key)
             await permit.objects.delete(bucket, key, permit.guard(None), batch=batch)
             ACCESS_LOG.item(self._call, (bucket, key, None), 204)
@@ -144,7 +152,9 @@ class Folder:
             permit = await permit_copy(call, source, found.head, target.bucket, to_key)
             if there is None or there.described != found.head.described:
                 conditions = permit.guard(None if replace else VACANT)
-                await permit.objects.copies.copy(found, target.bucket, to_key, conditions=conditions)
+                await permit.objects.copies.copy(
+                    found, target.bucket, to_key, Changes(more=self._guard.mark), conditions=conditions
+                )
                 ACCESS_LOG.item(call, (target.bucket, to_key, None), 201)
 
         await self.check(judge)
@@ -198,3 +208,10 @@ class Folder:
             raise Unavailable(
                 "the folder is too large for one request, and only a part is done; repeat the request"
             )
+
+
+def _has_files() -> Conflict:
+    message = (
+        "a file cannot replace a folder that has files; to put it inside, add its name to the destination"
+    )
+    return Conflict(message, code="FolderNotEmpty", status=409)

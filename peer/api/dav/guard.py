@@ -1,20 +1,25 @@
 """Checks a request that changes something against its If header and the locks.
 
 DAVLOCK-3  A token counts only in requests of the user who took the lock. Nobody else learns it, or the lock's owner.
+DAVLOCK-5  Locks do not stop the page or S3. But the holder cannot overwrite what these have stored since the lock began.
 """
 
 from __future__ import annotations
 
 from contextlib import suppress
 from dataclasses import replace
+from itertools import chain
 
 from peer.api.context import Call
 from peer.api.dav import visible
+from peer.api.dav.dates import arrived_us
 from peer.api.dav.ifheader import Clause, parse_if
 from peer.api.dav.locktable import Lock, LockTable, contains, locked
 from peer.api.dav.places import Place, find, resolve_in_header
 from peer.errors import AtollError, Conflict, Invalid
+from peer.objects import fields
 from peer.objects.conditions import Conditions
+from peer.objects.heads import Head
 
 
 async def bucket_id(call: Call, bucket: str) -> bytes:
@@ -125,6 +130,23 @@ class Guard:
         if not (good := good & (conditions.if_match - {"*"} or good)):
             raise if_failed()
         return replace(conditions, if_match=good)
+
+    @property
+    def mark(self) -> fields.More | None:
+        """The optional fields of a file that this request stores."""
+        return fields.BY_HOLDER.into(None, any(map(self._is_submitted, chain(*self._locks.values()))))
+
+    def undisturbed(self, place: Place, old: Head | None, conditions: Conditions | None) -> Conditions | None:
+        """Check DAVLOCK-5 for the file that is replaced, and narrow the conditions so that it holds at the commit."""
+        held = [
+            lock for lock in self._locks[place.bucket] if self._is_submitted(lock) and lock.covers(place.key)
+        ]
+        since_us = max((lock.since_us or 0 for lock in held), default=0)
+        if old is None or not since_us or (conditions and conditions.if_match - {"*"}):
+            return conditions
+        if old.size and arrived_us(old) > since_us and not fields.BY_HOLDER.of(old.more):
+            raise Conflict("the file was changed elsewhere since you opened it; save under another name")
+        return replace(conditions or Conditions(), attempt=old.attempt)
 
     async def release(self, place: Place) -> None:
         """End the locks of what has been removed. If that fails, they expire."""

@@ -48,7 +48,8 @@ def parse_if(header: str) -> list[Clause]:
         end, resource, terms = opening.end(), opening[1] or resource, []
         while term := _TERM.match(header, end):
             negated, token, bare_token, weak, etag = term.groups("")
-            terms.append(Term(token or bare_token or weak + etag.strip('"'), bool(etag), bool(negated)))
+            text = token or bare_token or weak + etag.strip('"').removesuffix("-gzip")
+            terms.append(Term(text, bool(etag), bool(negated)))
             end = term.end()
         if not terms or not (closing := _CLOSE.match(header, end)):
             break

@@ -19,10 +19,12 @@ from peer.access.actions import Action
 from peer.access.gate import Permit
 from peer.api.context import Call
 from peer.api.dav import placeholders, visible
+from peer.api.dav.dates import arrived_us
 from peer.api.dav.documents import DAV, document, element, escaped, malformed, read_document
 from peer.api.dav.guard import Guard, applies, bucket_id, clauses_of, if_failed, is_own, locks_in
-from peer.api.dav.locktable import MAX_TIMEOUT_S, Lock, LockTable
+from peer.api.dav.locktable import MAX_TIMEOUT_S, Lock, LockTable, new_id
 from peer.api.dav.places import Entry, Place, find, href_of, missing_folder, need_parent
+from peer.api.dav.removals import Kept
 from peer.base.times import SECOND_US
 from peer.errors import AtollError, Conflict, Denied, Unavailable, invalid_argument
 from peer.moves.records import is_folder
@@ -45,7 +47,7 @@ async def lock(call: Call, place: Place) -> web.Response:
     if (info := await read_document(call, "lockinfo")) is None:
         return await _refresh(call, place)
     entry = await find(call, place)
-    wanted = await _requested(call, info, entry.place.name if entry else place.name)
+    wanted = await _requested(call, info, entry or Entry(place, None))
     if (permit := await _permit_unless_reader(call, place, wanted.key)) is None:
         return _granted(call, place, wanted)
     guard = await Guard.of(call, place)
@@ -59,7 +61,7 @@ async def lock(call: Call, place: Place) -> web.Response:
     bucket, _ = await call.context.gate.reach(call.principal, place.bucket, call, fresh=place.is_top)
     await table.add(bucket.id, wanted)
     try:
-        created = entry is None and await placeholders.create(call, permit)
+        created = entry is None and await placeholders.create(call, permit, await Kept.at(call, place, None))
     except AtollError:
         with suppress(AtollError):
             await table.remove(bucket.id, [wanted])
@@ -127,7 +129,7 @@ async def _held(call: Call, place: Place, tokens: list[str]) -> Lock | None:
 # --- reading requests
 
 
-async def _requested(call: Call, info: Element, key: bytes) -> Lock:
+async def _requested(call: Call, info: Element, entry: Entry) -> Lock:
     exclusive, shared = (
         info.find(f"{DAV}lockscope/{DAV}{scope}") is not None for scope in ("exclusive", "shared")
     )
@@ -138,8 +140,15 @@ async def _requested(call: Call, info: Element, key: bytes) -> Lock:
     owner = "".join(map(_content, info.findall(DAV + "owner")))
     if len(owner.encode()) > MAX_OWNER_BYTES:
         raise malformed(f"the owner of a lock may have {MAX_OWNER_BYTES} bytes")
+    id = new_id(max(call.context.replica.env.wall_us(), arrived_us(entry.head) if entry.head else 0))
     return Lock(
-        uuid4().bytes, call.principal.caller.user, key, exclusive, depth != "0", owner, await _expiry_us(call)
+        id,
+        call.principal.caller.user,
+        entry.place.name,
+        exclusive,
+        depth != "0",
+        owner,
+        await _expiry_us(call),
     )
 
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Final, NamedTuple
+from uuid import uuid4
 
 import msgspec
 
@@ -43,6 +44,12 @@ def locked() -> Conflict:
     )
 
 
+def new_id(since_us: int) -> bytes:
+    """A UUID of version 8 that ends with the time. It need not be secret (DAVLOCK-3)."""
+    random = uuid4().bytes
+    return random[:6] + b"\x80" + random[7:9] + since_us.to_bytes(7)
+
+
 class Lock(NamedTuple):
     id: bytes
     user: bytes
@@ -57,6 +64,11 @@ class Lock(NamedTuple):
     def token(self) -> str:
         id = self.id.hex()
         return f"opaquelocktoken:{id[:8]}-{id[8:12]}-{id[12:16]}-{id[16:20]}-{id[20:]}"
+
+    @property
+    def since_us(self) -> int | None:
+        """When it was taken; None if its id is from earlier software (see `new_id`)."""
+        return int.from_bytes(self.id[9:]) if self.id[6] >> 4 == 8 else None
 
     def covers(self, key: bytes) -> bool:
         return contains(self.key, key) if self.deep else key == self.key

@@ -18,7 +18,7 @@ from peer.api.dav.places import Place
 from peer.base.times import SECOND_US
 from peer.errors import AtollError, Conflict, Denied, Full, NotFound, Unavailable
 from peer.http.protocol import may_have_left
-from peer.moves.records import KEPT_S, Move, Step, is_folder, shared_name
+from peer.moves.records import KEEPS_VERSIONS, KEPT_S, Move, Step, is_folder, shared_name
 from peer.objects.heads import Head
 from peer.objects.versions.locks import LOCKED, Lock
 
@@ -58,7 +58,7 @@ class FolderMove:
                 )
 
         order = await self._mover.order(
-            call.principal, call, call.facts(), (source.bucket, target.bucket), [step]
+            call.principal, call, {**call.facts(), KEEPS_VERSIONS: ""}, (source.bucket, target.bucket), [step]
         )
         await folder.check(judge)
         await guard.again()

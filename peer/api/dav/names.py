@@ -15,7 +15,7 @@ from unicodedata import normalize
 from urllib.parse import quote
 
 MAX_NAME: Final = 255
-"""In UTF-16 units, as on macOS and Windows. An alias also fits into as many bytes."""
+"""In UTF-16 units, as on Windows. An alias also fits into as many bytes."""
 _ESCAPED: Final = re.compile(rb'[\x00-\x1f"*:<>?\\|=]|[. ]\Z')
 _NOT_ON_WINDOWS: Final = re.compile(
     rb'[\x00-\x1f"*:<>?\\|]|[. ]\Z|\A(?:con|prn|aux|nul|com[1-9]|lpt[1-9])(?:\.|\Z)', re.IGNORECASE
@@ -25,13 +25,13 @@ _SHORTENED: Final = re.compile(rb"~[0-9a-f]{24}~(.{61,192})~(?:\.\w+)?")
 _EXTENSION: Final = re.compile(rb"\.\w{1,10}\Z")
 
 
-def name_of(segment: bytes, *, windows: bool = False) -> bytes:
+def name_of(segment: bytes, *, windows: bool = False, in_bytes: bool = False) -> bytes:
     """The name under which a segment is listed."""
     name = segment.removesuffix(b"/")
     needs_alias = (
         name in (b"", b".", b"..")
         or b"\0" in name
-        or (len(name) > MAX_NAME and len(name.decode().encode("utf-16-le")) > 2 * MAX_NAME)
+        or (len(name) > MAX_NAME and (in_bytes or len(name.decode().encode("utf-16-le")) > 2 * MAX_NAME))
         or (windows and _NOT_ON_WINDOWS.search(name))
         or segment_of(name) != name
     )

@@ -14,6 +14,7 @@ from aiohttp import web
 from peer.access.actions import Action
 from peer.access.gate import Permit, apart
 from peer.api.context import Call
+from peer.api.dav.dates import conditions_of
 from peer.api.dav.documents import DAV, document, element, malformed, propstat, read_document, response
 from peer.api.dav.guard import Guard
 from peer.api.dav.placeholders import is_recent
@@ -21,7 +22,7 @@ from peer.api.dav.places import Place, find, missing
 from peer.base.filetimes import MTIME, changed_us, is_mtime, with_entry
 from peer.base.times import SECOND_US
 from peer.errors import Denied
-from peer.http.conditions import parse_date, write_conditions
+from peer.http.conditions import parse_date
 from peer.objects.heads import NEVER, Head
 from peer.objects.metadata import split
 from peer.objects.versions.locks import Lock
@@ -46,7 +47,7 @@ async def proppatch(call: Call, place: Place) -> web.Response:
         raise missing(place)
     guard = await Guard.of(call, place)
     await guard.need(place, tokenless=OF_WINDOWS.issuperset(changes))  # Office sends no token
-    conditions = guard.conditions(place, write_conditions(call.request.headers))
+    conditions = guard.conditions(place, conditions_of(call))
     if entry.head and conditions and (refusal := conditions.refusal(entry.head)):
         raise refusal
     refused = {tag: status for tag, text in changes.items() if (status := _status(tag, text)) != 200}

@@ -16,6 +16,7 @@ from peer.api.context import Call
 from peer.api.data.authors import author_of
 from peer.api.dav.folders import store_empty
 from peer.api.dav.mediatypes import shown_type
+from peer.api.dav.removals import NOTHING, Kept
 from peer.base.times import SECOND_US
 from peer.errors import AtollError, Conflict
 from peer.objects import fields
@@ -37,14 +38,20 @@ def mark(call: Call, *, replaces: bool) -> More | None:
     return fields.PLACEHOLDER.into(None, EMPTIED_S if replaces else NEW_S)
 
 
-async def create(call: Call, permit: Permit) -> bool:
+async def create(call: Call, permit: Permit, kept: Kept = NOTHING) -> bool:
     """Store a placeholder at the key of a permit for PutObject. Return False if there is a file."""
+    key = permit.ask.key
+    if kept.tags:
+        permit = await call.need(Action.PutObject, permit.ask.bucket, key, does=Does(tags=kept.tags))
     try:
-        await store_empty(permit, Attributes(shown_type(permit.ask.key, ""), more=mark(call, replaces=False)))
+        await store_empty(
+            permit, Attributes(shown_type(key, ""), kept.metadata, kept.tags, mark(call, replaces=False))
+        )
     except Conflict as error:
         if error.retry:
             raise
         return False
+    await kept.revive_links(call)
     return True
 
 

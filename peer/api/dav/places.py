@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import re
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import Final, Literal, NamedTuple
 from unicodedata import normalize
 
@@ -95,7 +96,9 @@ async def resolve(call: Call, address: str) -> Place:
         await _note_spelling(call, bucket, parts, prefix)
     spelled = "/".join(part if part.isascii() else names.quoted(decode_segment(part)) for part in raw[1:])
     kind = _aliased_kind(parts[-1], prefix) if parts else None
-    return Place(bucket, prefix[:-1], prefix, root + spelled, slash or kind == "folder", kind)
+    return Place(
+        bucket, prefix[:-1], prefix, _for_client(call, root + spelled), slash or kind == "folder", kind
+    )
 
 
 async def resolve_in_header(call: Call, address: str) -> Place:
@@ -162,7 +165,7 @@ async def need_parent(call: Call, place: Place) -> None:
 async def children(call: Call, folder: Place) -> AsyncIterator[Entry]:
     """The entries of a folder in a drive. A file `a` and a folder `a/` both get aliases: if the file kept its name, a
     repeated DELETE of it would remove the folder."""
-    bucket, prefix, windows = folder.bucket, folder.prefix, quirks.RESERVES_NAMES.applies(call)
+    bucket, prefix, name_of = folder.bucket, folder.prefix, _naming(call)
     spellings = None if quirks.EQUATES_FORMS.applies(call) else Spellings(call)
 
     async def entry(key: bytes, head: Head | None, *, has_twin: bool = False) -> Entry:
@@ -170,8 +173,9 @@ async def children(call: Call, folder: Place) -> AsyncIterator[Entry]:
         if spellings and not segment.isascii():
             await spellings.note_forms(segment)
         is_ambiguous = has_twin or await _full_segment(call, bucket, prefix, key[len(prefix) :])
-        name = names.alias_of(segment) if is_ambiguous else names.name_of(segment, windows=windows)
-        return Entry(Place(bucket, key, key + b"/", f"{folder.path}/{names.quoted(name)}", not head), head)
+        name = names.alias_of(segment) if is_ambiguous else name_of(segment)
+        path = _for_client(call, f"{folder.path}/{names.quoted(name)}")
+        return Entry(Place(bucket, key, key + b"/", path, not head), head)
 
     # Files whose twin can still follow. Each key begins with the one before.
     waiting: list[visible.Child] = []
@@ -190,9 +194,19 @@ async def children(call: Call, folder: Place) -> AsyncIterator[Entry]:
 
 def href_of(call: Call, bucket: str, key: bytes) -> str:
     """The address of a key, or of a folder if it ends with a slash."""
-    segments, windows = re.findall(rb"[^/]*/|[^/]+", key), quirks.RESERVES_NAMES.applies(call)
-    parts = [names.quoted(names.name_of(segment, windows=windows)) for segment in segments]
-    return root_of(call) + "/".join([bucket, *parts]) + "/" * (not key or key.endswith(b"/"))
+    parts = map(names.quoted, map(_naming(call), re.findall(rb"[^/]*/|[^/]+", key)))
+    return _for_client(call, root_of(call) + "/".join([bucket, *parts])) + "/" * (
+        not key or key.endswith(b"/")
+    )
+
+
+def _naming(call: Call) -> Callable[[bytes], bytes]:
+    windows, in_bytes = quirks.RESERVES_NAMES.applies(call), quirks.COUNTS_BYTES.applies(call)
+    return partial(names.name_of, windows=windows, in_bytes=in_bytes)
+
+
+def _for_client(call: Call, path: str) -> str:
+    return path.replace("&", "%26") if "&" in path and quirks.MISREADS_AMPERSANDS.applies(call) else path
 
 
 def _is_probe(call: Call, name: bytes) -> bool:

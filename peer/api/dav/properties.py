@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable
 from typing import Final, NamedTuple, TypeAlias
 
 from aiohttp import web
@@ -34,6 +34,8 @@ from peer.objects.heads import Bucket
 
 Properties: TypeAlias = dict[str, str]
 """Tag -> content, as XML."""
+MAX_TREE_ENTRIES: Final = 5000
+MAX_TREE_FOLDERS: Final = 200
 _NAME: Final = DAV + "displayname"
 _LOCKS: Final = DAV + "lockdiscovery"
 _USED: Final = DAV + "quota-used-bytes"
@@ -59,16 +61,49 @@ async def propfind(call: Call, place: Place) -> web.StreamResponse:
     wanted = await _read_wanted(call)
     depth = call.request.headers.get("Depth", "infinity").lower()
     if depth not in ("0", "1", "infinity"):
-        raise invalid_argument(f"Depth must be 0 or 1, not {depth[:80]!r}")
-    if (entry := await places.find(call, place)) is None:
+        raise invalid_argument(f"Depth must be 0, 1 or infinity, not {depth[:80]!r}")
+    if (entry := await places.find(call, place) or await _file_without_slash(call, place)) is None:
         await _need_to_know(call, place)
         raise places.missing(place)
-    if entry.is_folder and depth == "infinity":
-        raise Denied("folders are listed one at a time; send Depth: 1", code="propfind-finite-depth")
     if entry.is_folder and depth != "0":
         need_known_root(call)
+        if depth == "infinity":
+            return await stream_multistatus(call, _tree(call, entry, wanted))
     describe = _in_drive if place.bucket else _drives
     return await stream_multistatus(call, describe(call, entry, wanted, entry.is_folder and depth == "1"))
+
+
+async def _file_without_slash(call: Call, place: Place) -> Entry | None:
+    if place.is_top or not place.slash:
+        return None
+    return await places.find(call, await places.resolve_in_header(call, place.path))
+
+
+async def _tree(call: Call, top: Entry, wanted: Wanted) -> AsyncIterator[str]:
+    """All of a small tree. It is read before anything is sent, so that a large one can be refused."""
+    tops = [top] if top.place.bucket else [_drive(top, bucket) async for bucket in visible.drives(call)]
+    below: dict[str, list[Entry]] = {entry.place.bucket: [] for entry in tops}
+    folders, count = list(tops), 0
+    for folder in folders:  # grows
+        _check_size(len(folders), count)
+        async for entry in places.children(call, folder.place):
+            _check_size(len(folders), count := count + 1)
+            below[entry.place.bucket].append(entry)
+            if entry.is_folder:
+                folders.append(entry)
+    parts = [] if top.place.bucket else [_drives(call, top, wanted, False)]
+    for part in parts + [_in_drive(call, entry, wanted, False, below[entry.place.bucket]) for entry in tops]:
+        async for xml in part:
+            yield xml
+
+
+def _check_size(folders: int, entries: int) -> None:
+    if folders > MAX_TREE_FOLDERS or entries > MAX_TREE_ENTRIES:
+        raise Denied("this tree is too large for one listing; send Depth: 1", code="propfind-finite-depth")
+
+
+def _drive(root: Entry, bucket: Bucket) -> Entry:
+    return Entry(Place(bucket.name, b"", b"", root.place.href + bucket.name, slash=True), None)
 
 
 async def _read_wanted(call: Call) -> Wanted:
@@ -93,13 +128,15 @@ async def _drives(call: Call, root: Entry, wanted: Wanted, lists: bool) -> Async
     yield wanted.render(root.place.href, properties | await _quota(call, "", wanted))
     if lists:
         async for bucket in visible.drives(call):
-            drive = Entry(Place(bucket.name, b"", b"", root.place.href + bucket.name, slash=True), None)
+            drive = _drive(root, bucket)
             yield wanted.render(
                 drive.place.href, _properties(drive, bucket.created_us) | await _title(call, bucket)
             )
 
 
-async def _in_drive(call: Call, first: Entry, wanted: Wanted, lists: bool) -> AsyncIterator[str]:
+async def _in_drive(
+    call: Call, first: Entry, wanted: Wanted, lists: bool, below: Iterable[Entry] = ()
+) -> AsyncIterator[str]:
     bucket = await visible.drive(call, first.place.bucket)
     locks = await Discovery.of(call, first.place) if wanted.all or _LOCKS in wanted.named else None
 
@@ -111,6 +148,8 @@ async def _in_drive(call: Call, first: Entry, wanted: Wanted, lists: bool) -> As
     if first.is_folder and bucket.tenant == call.principal.caller.tenant:  # PEOPLE-5
         more |= await _quota(call, bucket.name, wanted)
     yield render(first, more)
+    for entry in below:
+        yield render(entry, {})
     if lists:
         async for entry in places.children(call, first.place):
             yield render(entry, {})

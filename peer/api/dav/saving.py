@@ -1,7 +1,7 @@
 """Moves of single files, by which programs also save: PUT tmp, MOVE a a~, MOVE tmp a, DELETE a~.
 
 A move is a rename, so the temporary file counts once. But a rename would take the previous content from `a`. So a file
-that is **set aside** under a temporary name is copied and deleted. Links and shares are not told, and stay at the name.
+that is **set aside** under a temporary name is copied and deleted.
 
 DAVTREE-4  The copy of a file that was set aside is removed from history only while the original version exists.
 """
@@ -17,6 +17,8 @@ from peer.access.gate import Permit
 from peer.api.context import Call
 from peer.api.dav import placeholders
 from peer.api.dav.mediatypes import type_by_name
+from peer.api.dav.removals import NOTHING, Kept
+from peer.base.filetimes import MTIME
 from peer.errors import AtollError, Conflict
 from peer.moves.files import FileMove
 from peer.objects import fields
@@ -48,17 +50,29 @@ def new_type(key: bytes, to_key: bytes) -> str | None:
     return None if type_by_name(key) == type_by_name(to_key) else type_by_name(to_key)
 
 
-async def move(allowed: FileMove, found: Found, conditions: Conditions | None) -> None:
-    """`conditions` apply to the target."""
+async def move(
+    allowed: FileMove,
+    found: Found,
+    conditions: Conditions | None,
+    kept: Kept = NOTHING,
+    mark: fields.More | None = None,
+) -> None:
+    """`conditions` and `mark` apply to the target. A temporary file takes what is `kept` of the file that it replaces."""
     to, head = allowed.target.ask, found.head
     aside = to.bucket == found.bucket and sets_aside(found.key, to.key)
     aside = aside and (await allowed.source.objects.buckets.find(to.bucket, fresh=True)).versioning == ENABLED
+    inherits = (kept.tags or kept.metadata) and sets_aside(to.key, found.key) and not any(Kept.of(head))
+    metadata = metadata_with_time(head)
     changes = Changes(
         new_type(found.key, to.key),
-        metadata_with_time(head),
-        more=fields.ASIDE.into(None, (found.key, head.version) if aside else None),
+        kept.with_time(metadata.get(MTIME)) if inherits else metadata,
+        kept.tags if inherits else None,
+        more=fields.ASIDE.into(mark, (found.key, head.version) if aside else None),
     )
-    if not (await allowed.run(found, conditions, b"", rename=not aside, changes=changes)).removed:
+    rename = not (aside or inherits)
+    if not (
+        await allowed.run(found, conditions, b"", rename=rename, changes=changes, keeps_versions=True)
+    ).removed:
         raise Conflict(
             "the file was changed during the move, so both names exist now; compare them",
             code="ChangedMeanwhile",

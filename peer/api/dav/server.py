@@ -10,7 +10,7 @@ from aiohttp import web
 
 from peer.api.browsers import is_browser
 from peer.api.context import Call
-from peer.api.dav import locks, tree
+from peer.api.dav import locks, quirks, tree
 from peer.api.dav.documents import DAV, document, element, escaped
 from peer.api.dav.files import get, put
 from peer.api.dav.mount import ROOT
@@ -49,6 +49,17 @@ async def answer(call: Call, path: str) -> web.StreamResponse:
     call.operation = f"dav_{call.method.lower()}"
     bucket, _, key = path[len(ROOT) :].partition("/")
     call.subject = bucket, unquote_to_bytes(key.encode(errors="replace")), None  # for the log of a refusal
+    try:
+        return await _handle(call, path)
+    except Exception as error:
+        if isinstance(error, AtollError | ConnectionError) or not quirks.MISREADS_ERRORS.applies(call):
+            raise
+        raise call.context.replica.env.failed(
+            "a WebDAV request", error
+        ) from error  # so that `render` sees it
+
+
+async def _handle(call: Call, path: str) -> web.StreamResponse:
     call.act_for(await sender(call))
     if call.method == "OPTIONS":
         return options(call)
@@ -68,6 +79,9 @@ def render(call: Call, error: AtollError) -> web.Response:
     message = error_fields(error, member_names(call.context.replica))["message"]
     # Clients show 507 as a full disk, and S3's 403 for quotas as a lack of rights.
     status = 507 if error.code == "QuotaExceeded" else error.status
+    reads_as_missing = status in (409, 410) or (status >= 500 and status != 507)
+    if reads_as_missing and error.code != "NoSuchFolder" and quirks.MISREADS_ERRORS.applies(call):
+        status = 423
     headers = error_headers(error)
     if is_browser(call):
         return web.Response(status=status, text=message, headers=headers)

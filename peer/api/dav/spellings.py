@@ -11,7 +11,7 @@ from __future__ import annotations
 import hashlib
 from contextlib import suppress
 from itertools import accumulate
-from typing import Final
+from typing import Any, Final
 from unicodedata import is_normalized
 
 import msgspec
@@ -67,6 +67,15 @@ class Spellings:
     async def is_twin(self, bucket: str, removed: bytes, twin: bytes) -> bool:
         """Whether `twin` existed beside a key when the device removed that (DAVNAME-4)."""
         return await self._has("twin", bucket, removed, twin)
+
+    async def keep(self, content: dict[str, Any], kept_us: int, *fact: str | bytes) -> None:
+        """Store a note with content, for `recall`."""
+        note = Tries(1, self._now_us() + kept_us, more=content)
+        await self._table.change(self._row(fact), lambda _: note)
+
+    async def recall(self, *fact: str | bytes) -> dict[str, Any] | None:
+        note = await self._table.get(self._row(fact))
+        return note.more if note and note.until_us > self._now_us() else None
 
     async def _note(self, *fact: str | bytes, kept_us: int = KEPT_US) -> None:
         if not await self._has(*fact, for_us=kept_us * 9 // 10):

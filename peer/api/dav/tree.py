@@ -10,15 +10,16 @@ from aiohttp import web
 from peer.access.actions import Action
 from peer.access.facts import Does
 from peer.api.context import Call
-from peer.api.dav import folders, placeholders, saving, visible
+from peer.api.dav import failures, folders, placeholders, saving, visible
+from peer.api.dav.dates import Unmodified, conditions_of
 from peer.api.dav.files import FOLDER_METHODS
 from peer.api.dav.folders import VACANT, Folder
 from peer.api.dav.guard import Guard
 from peer.api.dav.moves import FolderMove, refuse_if_half_moved
 from peer.api.dav.places import Entry, Place, destination, find, missing, need_parent, spare_twins
+from peer.api.dav.removals import Kept, leaving
 from peer.api.dav.spellings import Spellings
 from peer.errors import AtollError, Conflict, Denied, Invalid, invalid_argument
-from peer.http.conditions import write_conditions
 from peer.http.errors import MethodNotAllowed
 from peer.moves.files import FileMove
 from peer.moves.records import shared_name
@@ -55,9 +56,10 @@ async def delete(call: Call, place: Place) -> web.Response:
         _choice(call, "Depth", "infinity")
     guard = await Guard.of(call, place)
     await _check_removal(call, guard, entry)
+    await failures.refuse_cleanup(call, place)
     await Spellings(call).refuse_if_seen_twice(place.bucket, place.prefix)
     await spare_twins(call, place, entry)
-    await _remove(call, guard, entry, write_conditions(call.request.headers))
+    await _remove(call, guard, entry, conditions_of(call))
     await folders.keep_parent(call, place)
     return web.Response(status=204)
 
@@ -91,7 +93,7 @@ async def copy_or_move(call: Call, place: Place) -> web.Response:
     if source.is_folder:
         await _carry_folder(call, guard, place, target, move, overwrite)
     else:
-        await _carry_file(call, guard, place, target, old.head if old else None, overwrite and not other_kind)
+        await _carry_file(call, guard, place, target, old, overwrite and not other_kind)
     if other_kind:
         await _remove(call, guard, other_kind, Conditions(judged=other_kind.head))
     if moves:
@@ -150,22 +152,32 @@ async def _carry_folder(
 
 
 async def _carry_file(
-    call: Call, guard: Guard, source: Place, target: Place, old: Head | None, overwrite: bool
+    call: Call, guard: Guard, source: Place, target: Place, replaced: Entry | None, overwrite: bool
 ) -> None:
     reading = await call.need(Action.GetObject, source.bucket, source.key)
     found = await reading.objects.find(source.bucket, source.key, customer=STORED)
-    wanted = guard.conditions(source, write_conditions(call.request.headers))
+    wanted = guard.conditions(source, conditions_of(call))
     if wanted and (refusal := wanted.refusal(found.head)):
         raise refusal
     writing = await folders.permit_copy(call, reading, found.head, target.bucket, target.key)
     conditions = await writing.guarded(guard.conditions(target, None if overwrite else VACANT))
+    if replaced and replaced.is_folder:
+        await Folder(call, guard, replaced.place).need_no_files()
+    old = replaced.head if replaced else None
+    conditions = guard.undisturbed(target, old, conditions)
+    kept = await Kept.at(call, target, old)
     await guard.again()
     if call.method == "MOVE":
         allowed = await FileMove.open(call, source.bucket, source.key, target.bucket, target.key)
-        await saving.move(allowed, found, conditions)
+        aside = source.bucket == target.bucket and saving.sets_aside(source.key, target.key)
+        if aside:
+            guard.undisturbed(source, found.head, wanted)
+        async with leaving(call, source, found.head, None if aside else target):
+            await saving.move(allowed, found, conditions, kept, guard.mark)
     else:
-        changes = Changes(saving.new_type(source.key, target.key))
+        changes = Changes(saving.new_type(source.key, target.key), more=guard.mark)
         await writing.objects.copies.copy(found, target.bucket, target.key, changes, conditions=conditions)
+    await kept.revive_links(call)
     if old and placeholders.is_own(call, old):
         await placeholders.drop(call, target.bucket, target.key, old)
     elif old:
@@ -183,11 +195,13 @@ async def _check_removal(call: Call, guard: Guard, entry: Entry) -> None:
 async def _remove(call: Call, guard: Guard, entry: Entry, conditions: Conditions | None) -> None:
     place, head = entry
     if head is None:
-        await Folder(call, guard, place).delete()
+        await Folder(call, guard, place).delete(files=call.method == "DELETE")
     else:
         permit = await call.need(Action.DeleteObject, place.bucket, place.key)
         conditions = await permit.guarded(guard.conditions(place, conditions))
-        await permit.objects.delete(place.bucket, place.key, conditions)
+        conditions = guard.undisturbed(place, head, conditions)
+        async with leaving(call, place, head):
+            await permit.objects.delete(place.bucket, place.key, conditions)
         await saving.drop_duplicate(call, permit, head)
     await guard.release(place)
 
@@ -209,10 +223,10 @@ async def _existing(call: Call, place: Place, action: Action) -> Entry:
 
 
 def _check_conditions(call: Call, folder: Entry | None) -> None:
-    """A folder has no ETag, so only `*` matches it."""
-    wanted, tags = write_conditions(call.request.headers), {"*"} if folder else set()
-    if wanted and (wanted.if_match - tags or wanted.if_none_match & tags):
-        raise Conflict("If-Match or If-None-Match does not hold for this folder, so nothing changed")
+    """A folder has no ETag, so only `*` matches it, and no date of its last change."""
+    wanted, tags = conditions_of(call), {"*"} if folder else set()
+    if wanted and (isinstance(wanted, Unmodified) or wanted.if_match - tags or wanted.if_none_match & tags):
+        raise Conflict("the request's condition does not hold for this folder, so nothing changed")
 
 
 def _choice(call: Call, header: str, *allowed: str) -> str:

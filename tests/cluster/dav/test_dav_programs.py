@@ -144,3 +144,18 @@ def test_a_program_that_finds_a_file_under_two_forms_does_not_delete_it(cluster,
     ):
         session.rename("cafe\u0301", "caf\u00e9")
     assert cluster.call("GET", path).body == b"only copy"
+
+
+def test_rclone_leaves_the_previous_file_after_a_failed_upload(cluster, bucket, tmp_path) -> None:
+    """Goal: the quirk is needed, for under another name rclone deletes that file."""
+    path, url = f"/v1/buckets/{bucket}/objects/d/a", f"{cluster.api_url(0)}/dav/{bucket}/"
+    assert cluster.call("PUT", path, b"previous").status == 200
+    (tmp_path / "a").write_bytes(b"new")
+    failing = "--retries=1", "--low-level-retries=1", "--header-upload=Content-Encoding: br"
+    for options, status in [((), 200), (("--user-agent=App/1",), 404)]:
+        with (
+            rclone(url, cluster.credentials, *failing, *options) as session,
+            pytest.raises(AssertionError, match="415"),
+        ):
+            session.upload(tmp_path / "a", "d")
+        assert cluster.call("GET", path).status == status

@@ -59,9 +59,8 @@ def test_the_properties_of_a_file(dav):
 
 def test_refusals(dav):
     store(dav, "ab/c")
-    for path in ("box/a", "box/a/", "box/ab/c/", "nobox", "nobox/a", ".DS_Store"):
+    for path in ("box/a", "box/a/", "box/ab/c/d", "nobox", "nobox/a", ".DS_Store"):
         assert dav.ask("PROPFIND", path, depth="1").status == 404, path
-    assert b"propfind-finite-depth" in dav.ask("PROPFIND", "box/ab").body
     assert dav.ask("PROPFIND", "box/ab/c").status == 207
     assert dav.ask("PROPFIND", "box", depth="2").status == 400
     assert dav.ask("PROPFIND", "box", b'<propfind xmlns="DAV:"/>', depth="0").status == 400

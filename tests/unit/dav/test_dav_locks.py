@@ -82,9 +82,9 @@ def test_a_lock_binds_every_change_by_webdav_and_nothing_else(drive) -> None:
         assert drive.status("DELETE", path) == drive.status("MOVE", path, destination="/dav/box/e") == 423
     for method in ("COPY", "MOVE"):
         assert drive.status(method, "box/d/ab", destination=f"/dav/{FILE}") == 423
-    assert drive.status("PUT", "/v1/buckets/box/objects/d/a", b"x") == drive.status("GET", FILE) == 200
     for header in (f"({token})", f"({token[1:-1]})", f"<https://proxy/dav/{FILE}> ({token})"):
         assert drive.put(if_=header) == 204
+    assert drive.status("PUT", "/v1/buckets/box/objects/d/a", b"x") == drive.status("GET", FILE) == 200
     assert drive.put("box/d/ab", if_=f"({token})") == 412
     assert [drive.status("UNLOCK", path, lock_token=token[1:-1]) for path in ("box/d/ab", FILE, FILE)] == [
         409,

@@ -14,8 +14,9 @@ from peer.access.rules import POLICY
 from peer.accounts.links import LinkTarget
 from peer.accounts.records import ACTIVE, DISABLED, UNNARROWED, Limits
 from peer.accounts.users import NewUser
-from peer.api.dav import folders, saving
+from peer.api.dav import failures, folders, saving
 from peer.api.dav.guard import Guard
+from peer.http.headers import http_time
 from peer.moves import runner
 from peer.objects import fields
 from peer.objects.callers import as_system
@@ -25,6 +26,7 @@ from tests.support.dav.inside import InsideDav
 from tests.support.objects.world import Body
 from tests.support.s3.inside import exchange
 
+WISH = b'<lockinfo xmlns="DAV:"><lockscope><exclusive/></lockscope><locktype><write/></locktype></lockinfo>'
 TREE = ["a/1", "a/2", "a/3", "a/deep/4"]
 MOVED = [f"b{key[1:]}" for key in TREE]
 
@@ -150,6 +152,12 @@ def test_folders_merge_and_other_kinds_are_replaced(drive):
     drive.fill("a/1", "b/1", "b/2", "f", "g")
     assert (drive.do("MOVE a b"), drive.do("MOVE b f")) == (204, 204)
     assert (drive.files(), drive.ask("GET", "box/f/1").body) == (["f/1", "f/2", "g"], b"a/1")
+    assert [drive.do(line) for line in ("MOVE g f/", "COPY g f", "DELETE f/1", "DELETE f/2")] == [
+        409,
+        409,
+        204,
+        204,
+    ]
     assert (drive.do("MOVE g f/"), drive.files()) == (204, ["f"])
 
 
@@ -327,18 +335,103 @@ def test_at_a_full_quota_renames_work_and_copies_do_not(drive):
         drive.accounts.tenants.change(drive.ann.tenant, lambda tenant: tenant._replace(limits=Limits(1)))
     )
     drive.run(asyncio.sleep(60))
-    lines = "MOVE f.part f", "MOVE a b", "COPY b f", "COPY f b", "MOVE f f~"
+    lines = "MOVE f.part f", "MOVE a b", "COPY b f", "COPY f b/1", "MOVE f f~"
     assert [drive.do(line) for line in lines] == [201, 201, 507, 507, 507]
     assert drive.files() == [*MOVED, "f"]
 
 
 def test_a_joined_move_ends_the_locks_of_its_source_and_keeps_the_parent(drive, monkeypatch):
     drive.fill("top/a/1")
-    wish = (
-        b'<lockinfo xmlns="DAV:"><lockscope><exclusive/></lockscope><locktype><write/></locktype></lockinfo>'
-    )
-    held = {"If": f"({drive.run(drive.send('LOCK top/a/', body=wish)).headers['lock-token']})"}
+    held = {"If": f"({drive.run(drive.send('LOCK top/a/', body=WISH)).headers['lock-token']})"}
     monkeypatch.setattr(folders, "DEADLINE_S", 10)
     once(monkeypatch, runner.Run, "_carry", lambda: asyncio.sleep(15))
     assert [drive.do("MOVE top/a b", **held) for _ in range(2)] == [503, 201]
     assert (drive.files(), drive.do("MKCOL top/a")) == (["b/1", "top/"], 201)
+
+
+def test_a_file_that_arrives_in_a_folder_while_that_is_replaced_stays(drive, monkeypatch):
+    drive.fill("f")
+    drive.do("MKCOL a")
+    once(monkeypatch, Guard, "again", as_root(lambda: drive.store("a/1", b"new")))
+    assert drive.do("COPY f a") == 409 and "a/1" in drive.files()
+
+
+@pytest.mark.parametrize("removal", ["DELETE a", "MOVE a a.bak", "MOVE a b", "COPY d a, DELETE a/"])
+@pytest.mark.parametrize("who", ["the same device later", "another device"])
+def test_a_share_does_not_open_the_next_file_of_its_name(drive, removal, who):
+    drive.fill("a", "d/1")
+    eve = drive.share("a", edit=False)
+    assert all(drive.do(line) < 300 for line in removal.split(", "))
+    drive.run(asyncio.sleep(61 * ("later" in who)))
+    assert drive.do("PUT a", key=drive.key if "later" in who else drive.key_of(drive.ann)) == 201
+    assert drive.do("GET a", key=eve) in (403, 404)
+    assert (drive.do("GET b", key=eve) == 200) == (removal == "MOVE a b")
+
+
+def test_a_share_outlasts_a_refused_deletion_and_a_save_that_locks_first(drive):
+    drive.fill("a")
+    eve = drive.share("a")
+    assert (drive.do("DELETE a", if_match='"x"'), drive.do("PUT a"), drive.do("GET a", key=eve)) == (
+        412,
+        204,
+        200,
+    )
+    assert (drive.do("DELETE a"), drive.do("LOCK a", body=WISH), drive.do("GET a", key=eve)) == (
+        204,
+        201,
+        200,
+    )
+
+
+@pytest.mark.parametrize("lines", ["PUT @", *SAVES.values()])
+def test_saving_keeps_tags_and_the_metadata_that_still_holds(drive, lines):
+    drive.run(drive.store("d/a.txt", b"x", tags={"secret": "yes"}, metadata={"by": "me", "md5chksum": "x"}))
+    for line in lines.replace("@", "d/a.txt").split(", "):
+        assert drive.do(line, body=b"new" * line.startswith("PUT")) in (201, 204), line
+    head = drive.run(drive.objects.find("box", b"d/a.txt")).head
+    assert (head.size, head.tags, head.metadata.keys() - {"mtime"}) == (3, {"secret": "yes"}, {"by"})
+
+
+@pytest.mark.parametrize("line", ["MOVE a /far/a", "MOVE a/1 /far/1"])
+def test_versions_stay_when_files_move_to_a_bucket_without(drive, line):
+    drive.bucket("far")
+    drive.fill("a/1")
+    assert drive.do(line) == 201 and ("a/1", 3) in drive.sizes() and "a/1" not in drive.files()
+    assert not any(one.head.has_moved for one in drive.versions()), "the page shows it as deleted"
+    assert "mtime" in drive.versions("far")[0].head.metadata
+
+
+@pytest.mark.parametrize("line", ["PUT a", "MOVE b a", "COPY b a", "MOVE a a~", "DELETE a"])
+def test_the_holder_of_a_lock_does_not_overwrite_a_change_from_elsewhere(drive, line):
+    drive.fill("a", "b", "c")
+    held = {"If": f"</dav/box/a> ({drive.run(drive.send('LOCK a', body=WISH)).headers['lock-token']})"}
+    for own in ("PUT a", "COPY c a", "MOVE c a", "PUT a"):
+        assert drive.do(own, body=b"x" * (own == "PUT a"), **held) == 204
+    drive.run(drive.store("a", b"theirs"))
+    assert (drive.do(line, **held), drive.ask("GET", "box/a").body) == (412, b"theirs")
+
+
+@pytest.mark.parametrize("by", ["date", "lock"])
+def test_a_date_and_a_lock_are_judged_at_the_commit(drive, monkeypatch, by):
+    sent = {"if_unmodified_since": http_time(drive.run(drive.store("a", b"old")).modified_us)}
+    if by == "lock":
+        sent = {"If": f"({drive.run(drive.send('LOCK a', body=WISH)).headers['lock-token']})"}
+    drive.run(asyncio.sleep(2))
+    once(monkeypatch, Guard, "again", as_root(lambda: drive.store("a", b"theirs")))
+    assert (drive.do("PUT a", body=b"x", **sent), drive.ask("GET", "box/a").body) == (412, b"theirs")
+
+
+@pytest.mark.parametrize("forgotten", ["in memory", "in the cluster"])
+def test_rclone_cannot_delete_a_file_just_after_a_failed_upload(drive, monkeypatch, forgotten):
+    drive.fill("a")
+    if forgotten == "in memory":
+        monkeypatch.setattr(failures, "remember", lambda *_: None)
+    else:
+        monkeypatch.setattr(failures.Spellings, "keep", lambda *_: asyncio.sleep(0))
+    agent = {"user_agent": "rclone/v1"}
+    assert (drive.do("PUT a", body=b"x", content_length="2", **agent), drive.do("DELETE a", **agent)) == (
+        400,
+        409,
+    )
+    drive.run(asyncio.sleep(61))
+    assert drive.do("DELETE a", **agent) == 204

@@ -42,6 +42,7 @@ DECIDED: dict[Field[Any], tuple[object, tuple[bool, bool], bool]] = {
     fields.FOREIGN: ((65536, "a1"), NOT_AS_IT_IS, False),
     fields.RESTORED: (8, NOT_AS_IT_IS, False),
     fields.AUTHOR: (b"bob", ANYWHERE, False),
+    fields.BY_HOLDER: (True, ANYWHERE, False),
     fields.PLACEHOLDER: (60, ANYWHERE, False),
     fields.ASIDE: ((b"k", "v"), ANYWHERE, False),
 }

@@ -32,10 +32,19 @@ def _may_remove(run: Run, who: Sender, bucket: Bucket, name: str) -> bool:
     return all(run.ref.allows(who, action, bucket, name) for action in ("list", "delete"))
 
 
-def _remove(run: Run, bucket: Bucket, name: str) -> None:
-    """The shares of a file stay at its name."""
-    for share in shares_within(run, bucket, name) if is_folder(name) else ():
+def _saved(run: Run, who: Sender, bucket: Bucket, key: str) -> bool:
+    """A device stores a file that it may just have deleted: its shares may work again. Return whether it had tags."""
+    shares, was_tagged = run.dav_saves.get((who.credentials, bucket.id, key), ([], False))
+    for share in shares:
+        share.files |= {(key, bucket.current(key).content)}
+    return was_tagged
+
+
+def _remove(run: Run, who: Sender, bucket: Bucket, name: str) -> None:
+    for share in (shares := shares_within(run, bucket, name)):
         share.ended = True
+    if not is_folder(name) and (shares or bucket.current(name).tagged):
+        run.dav_saves[who.credentials, bucket.id, name] = shares, bucket.current(name).tagged
     for key in bucket.objects(name):
         run.ref.delete(bucket, key)
 
@@ -61,7 +70,10 @@ def dav_put(run: Run, bucket: Bucket, to_key: str, who: Sender, size: Literal["i
         if not run.ref.owns(who, bucket) and not (fits and _parent(to_key)):
             fits = None  # she sees a shared folder even without files, and nothing beside it
     if judge(answer, run.may_store(run.ref.allows(who, "write", bucket, to_key) and fits, bucket)):
-        bucket.add(to_key, Version(content, run.ref.day))
+        old = bucket.current(to_key)
+        bucket.add(to_key, new := Version(content, run.ref.day, tagged=bool(old and old.tagged)))
+        if not old and _saved(run, who, bucket, to_key):
+            new.tagged = run.labels(bucket, to_key, run.listed(bucket)[to_key][-1])["tagged"]
 
 
 @step(webdav=4)
@@ -71,7 +83,7 @@ def dav_delete(run: Run, bucket: Bucket, name: str, who: Sender):
     answer = run.cluster.dav(who, "DELETE", f"{bucket.name}/{name}")
     run.dav_removals.add((bucket.name, name))
     if judge(answer, bool(name) and _may_remove(run, who, bucket, name)):
-        _remove(run, bucket, name)
+        _remove(run, who, bucket, name)
         _keep_parent(run, who, bucket, name)
 
 
@@ -101,8 +113,10 @@ def dav_transfer(
         or (_parent(to_name) and _has_parent(target, to_name))
     )
     replaces_twin = not exists and bool(target.objects(_twin(to_name)))
+    inside = target.objects(f"{to_name}/") if replaces_twin and not is_folder(to_name) else {}
     allowed = (
         may_write
+        and all(is_folder(key) and not one.content.body for key, one in inside.items())
         and ref.allows(who, "read", bucket, name)
         and not (bucket is target and _overlap(name, to_name))
         and _has_parent(target, to_name)
@@ -122,8 +136,9 @@ def dav_transfer(
     if not allowed or is_spared:
         is_done = judge(answer, False)
     elif method == "MOVE":
-        shares = shares_within(run, bucket, name) if is_folder(name) else []
-        judge_move(run, answer, who, (bucket, name), (target, to_name), "rename", shares)
+        keeps = bucket is not target and bucket.versioning != "off" and target.versioning != "enabled"
+        how, shares = "keeping" if keeps else "rename", shares_within(run, bucket, name)
+        judge_move(run, answer, who, (bucket, name), (target, to_name), how, shares)
         is_hindered = ref.has_quota(target) or any(map(ref.is_locked, files.values()))
         is_done = judge(answer, None if is_hindered or not ref.owns(who, bucket) else True)
     else:
@@ -143,6 +158,8 @@ def dav_transfer(
             for key, version in copies.items():
                 ref.copy(version, target, key)
     if is_done and replaces_twin:
-        _remove(run, target, _twin(to_name))
+        _remove(run, who, target, _twin(to_name))
+    if is_done and not exists:
+        _saved(run, who, target, to_name)
     if is_done:
         _keep_parent(run, who, bucket, name)

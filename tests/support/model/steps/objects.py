@@ -231,7 +231,8 @@ def move_folder(
 
 
 def judge_move(run: Run, ran, who: Sender, source, destination, how: str, shares: list[Share]) -> list[str]:
-    """Update the reference by what was moved from one (bucket, name) to another, and return the new keys."""
+    """Update the reference by what was moved from one (bucket, name) to another, and return the new keys. `how`:
+    "keeping" if the source keeps its versions, so that shares end."""
     (bucket, name), (target, to_name) = source, destination
     ref, files = run.ref, bucket.objects(name)
     is_own = bool(who.user) and who.user.tenant == bucket.tenant == target.tenant
@@ -267,7 +268,7 @@ def judge_move(run: Run, ran, who: Sender, source, destination, how: str, shares
             or "deny_read" in (bucket.policy, target.policy)
         ):
             share.undecided += [(share.bucket, share.name), *([place] if follows else [])]
-        elif follows:
+        elif follows and how != "keeping":
             share.bucket, share.name = place
         else:
             share.ended = True
