@@ -116,7 +116,7 @@ clients: .venv-clients/.installed
 	$(BIN)/uv venv --quiet --clear --python $(BIN)/python .venv-clients
 	$(BIN)/uv pip install --quiet --python .venv-clients --require-hashes --requirement requirements-clients.txt
 	if command -v micromamba >/dev/null; then $(CONDA) .venv-clients/programs duckdb-cli duckdb-extension-httpfs \
-	  opentofu terraform-provider-aws s3fs-fuse minio-client minio-server garage seaweedfs mailpit ntfy; fi
+	  opentofu terraform-provider-aws s3fs-fuse minio-client minio-server garage seaweedfs mailpit ntfy traefik; fi
 	set -e; if command -v mvn >/dev/null; then cd .venv-clients; \
 	  mvn -q -B dependency:copy -Dartifact=org.keycloak:keycloak-quarkus-dist:26.4.7:tar.gz -DoutputDirectory=keycloak; \
 	  tar -xzf keycloak/*.tar.gz -C keycloak --strip-components=1; rm keycloak/*.tar.gz; fi

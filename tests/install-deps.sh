@@ -45,6 +45,7 @@ if [ "${1:-}" = processors ]; then  # what it recommends would register it with 
   command -v qemu-aarch64 >/dev/null || bare+=(qemu-user)
 fi
 [ "${1:-}" != windows ] || command -v wine >/dev/null || bare+=(wine wine64)
+PATH=$PATH:/usr/sbin command -v apache2 >/dev/null || bare+=(apache2-bin)
 command -v pebble >/dev/null || bare+=(pebble)
 command -v lego >/dev/null || bare+=(lego)
 command -v litmus >/dev/null || bare+=(litmus)

@@ -1,4 +1,4 @@
-"""The files deploy/nginx and deploy/caddy, in real proxies in front of live peers."""
+"""The files in deploy/ for nginx, Caddy, Apache and Traefik, in those proxies in front of live peers."""
 
 from __future__ import annotations
 
@@ -16,17 +16,19 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
+from botocore.auth import S3SigV4Auth
+from botocore.awsrequest import AWSRequest
+from botocore.credentials import Credentials
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from cryptography.x509 import load_pem_x509_certificate
 
 from tests.support.cluster.tools import MIB
 from tests.support.console.browser import browsers, load_rest, page_of, until
 from tests.support.dav.client import basic
-from tests.support.deploy.proxy_world import CLIENT, DOMAIN, FILES, S3, Machines, Proxy, proxy_for
+from tests.support.deploy.proxy_world import CLIENT, DOMAIN, FILES, PROXIES, S3, Machines, Proxy, proxy_for
 from tests.support.s3.programs import aws, rclone, same
 from tests.support.waiting import wait_until
 
-PROXIES = ("nginx", "caddy")
 PASSWORD = "correct horse"
 
 
@@ -105,6 +107,33 @@ def test_webdav_passes(lone: Machines, name: str) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("name", PROXIES)
+def test_signed_headers_may_be_consumed(lone: Machines, name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("botocore.auth.SIGNED_HEADERS_BLACKLIST", [])
+    with proxy_for(lone, name) as proxy:
+        path = f"/{new_bucket(proxy)}/a"
+        for method, body, headers in (
+            ("PUT", b"abc", {"Expect": "100-continue"}),
+            ("GET", None, {"Content-Length": "0"}),
+            ("DELETE", None, {"Content-Length": "0"}),
+        ):
+            request = AWSRequest(method, proxy.url(S3) + path, headers, body)
+            S3SigV4Auth(Credentials(*lone.credentials), "s3", "us-east-1").add_auth(request)
+            assert proxy.call(S3, method, path, body, **request.headers).status in (200, 204), method
+
+
+@pytest.mark.outside
+def test_the_etag_of_an_answer_that_apache_compressed_is_good_for_one_save(lone: Machines) -> None:
+    with proxy_for(lone, "apache2", edits={"SetEnv no-gzip 1": ""}) as proxy:
+        ask = partial(proxy.call, FILES, Authorization=basic(":".join(lone.credentials)))
+        path = f"/dav/{new_bucket(proxy)}/a.txt"
+        ask("PUT", path, b"text" * 999, Content_Type="text/plain")
+        etag = ask("GET", path, Accept_Encoding="gzip").headers["etag"]
+        assert etag.endswith('-gzip"')
+        assert [ask("PUT", path, body, If_Match=etag).status for body in (b"1", b"2")] == [204, 412]
+
+
+@pytest.mark.slow
 def test_keys_headers_and_bytes_pass_unchanged(proxy: Proxy) -> None:
     s3, bucket = proxy.boto(signature_version="s3v4"), new_bucket(proxy)
     keys = ["a//b", "/a", "a/../b", "./c", "d/", "a b+ü%2F?#&=;", "[x]|{y}^`'\"*", "ü" * 512]
@@ -116,7 +145,9 @@ def test_keys_headers_and_bytes_pass_unchanged(proxy: Proxy) -> None:
     packed = gzip.compress(b"hello" * 100)
     s3.put_object(Bucket=bucket, Key="gz", Body=packed, ContentEncoding="gzip", Metadata=metadata)
     told = s3.head_object(Bucket=bucket, Key="gz")["Metadata"]
-    assert {name.lower() if proxy.name == "caddy" else name: one for name, one in told.items()} == metadata
+    assert {
+        name.lower() if proxy.name in ("caddy", "traefik") else name: one for name, one in told.items()
+    } == metadata
     etag = s3.put_object(Bucket=bucket, Key="page", Body=b"<p>" * 1000, ContentType="text/html")["ETag"]
 
     def signed(key: str) -> str:
@@ -196,7 +227,8 @@ def test_requests_spread_over_the_peers_and_none_fails_while_one_is_dead(proxy: 
     proxy.world.kill(0)
     try:
         logged = proxy.log.stat().st_size
-        answering(proxy, S3)  # requests without a body pass at once
+        if proxy.name != "traefik":  # which tries no second peer
+            answering(proxy, S3)  # requests without a body pass at once
         proxy.wait_until_missed(0, after=logged)
         with ThreadPoolExecutor(4) as pool:
             list(pool.map(work, range(12)))

@@ -1,4 +1,4 @@
-"""nginx and Caddy on loopback with the files of deploy/, in which only addresses, ports and paths are replaced."""
+"""Reverse proxies on loopback with the files of deploy/, in which only addresses, ports and paths are replaced."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import ssl
 import subprocess
 import sys
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -25,6 +25,7 @@ from tests import ROOT
 from tests.support.cluster.world import Answer, ClusterWorld
 from tests.support.network.certificates import new_authority, put_pair
 from tests.support.ports import free_port
+from tests.support.s3 import programs
 from tests.support.waiting import wait_until
 from tools.dev.cluster import LAUNCHER
 
@@ -45,6 +46,25 @@ http {{
     include {home}/atoll.conf;
 }}
 """
+APACHE = """
+ServerName localhost
+Listen 127.0.0.1:{port}
+PidFile {home}/apache.pid
+DefaultRuntimeDir {home}
+ErrorLog /dev/stderr
+{modules}
+# as in Debian's configuration
+User www-data
+Group www-data
+AddOutputFilterByType DEFLATE text/html text/plain text/xml application/xml
+CustomLog {home}/access.log "%r"
+Include {home}/atoll.conf
+"""
+PROXIES = (
+    "nginx",
+    "caddy",
+    *(pytest.param(name, marks=pytest.mark.outside) for name in ("apache2", "traefik")),
+)
 
 
 class Machines(ClusterWorld):
@@ -70,6 +90,7 @@ class Proxy:
     world: Machines
     home: Path
     port: int
+    edits: Mapping[str, str]
 
     @property
     def ca_file(self) -> Path:
@@ -80,15 +101,21 @@ class Proxy:
         return self.world.layout.data / f"{self.name}.log"
 
     def wait_until_missed(self, *dead: int, after: int = 0) -> None:
-        """Wait until requests with a body pass these dead peers. With nginx they do at once. Caddy 2.6 must have
-        checked both ports, which three failed checks show, in its log from the byte `after` on."""
+        """Wait until requests with a body pass these dead peers. With nginx and Apache they do at once. The others
+        must have checked both ports, which three failed checks show, in their log from the byte `after` on."""
 
         def missed(index: int) -> bool:
             lines = self.log.read_bytes()[after:].decode().splitlines()
+            if self.name == "traefik":
+                return (
+                    sum("check failed" in line and f"//127.0.0.{index + 1}:" in line for line in lines) >= 3
+                )
             checks = [line for line in lines if "health_checker.active" in line and "request failed" in line]
             return sum(f'"host":"127.0.0.{index + 1}:' in line for line in checks) >= 3
 
-        wait_until(lambda: self.name == "nginx" or all(map(missed, dead)), "Caddy finds the dead peers")
+        wait_until(
+            lambda: self.name in ("nginx", "apache2") or all(map(missed, dead)), "dead peers are found"
+        )
 
     def url(self, host: str) -> str:
         return f"https://{host}:{self.port}"
@@ -121,19 +148,22 @@ class Proxy:
 
 
 @contextmanager
-def proxy_for(world: Machines, name: str, more: str = "") -> Iterator[Proxy]:
-    """Run "nginx" or "caddy" in front of the peers. In a cluster of fewer than three, the others count as dead.
-    `more`: lines for the Caddyfile. With them, the page is at files.example.org, too."""
-    program = shutil.which(name) or shutil.which(name, path="/usr/sbin")
+def proxy_for(world: Machines, name: str, more: str = "", edits: Mapping[str, str] = {}) -> Iterator[Proxy]:
+    """Run one of PROXIES in front of the peers. In a cluster of fewer than three, the others count as dead.
+    `more`: lines for the Caddyfile. With them, the page is at files.example.org, too.
+    `edits`: patterns in the shipped files, and what replaces them."""
+    program = programs.found(name) or shutil.which(name, path="/usr/sbin")
     if program is None:
-        pytest.skip(f"{name} is missing; make test-deps installs it")
+        pytest.skip(f"{name} is missing; make test-deps or make clients installs it")
     with tempfile.TemporaryDirectory() as folder:  # a short path, as it holds a socket
-        proxy, authority = Proxy(name, world, Path(folder), free_port()), new_authority()
+        proxy, authority = Proxy(name, world, Path(folder), free_port(), edits), new_authority()
         proxy.ca_file.write_bytes(authority.pem)
         put_pair(proxy.home, authority.issue(S3, FILES, "*.example.org", "*.sites.example.net"))
-        arguments = _nginx(proxy) if name == "nginx" else _caddy(proxy, program, more)
+        others = {"nginx": _nginx, "apache2": _apache, "traefik": _traefik}
+        arguments = others[name](proxy) if name in others else _caddy(proxy, program, more)
         log = proxy.log
         with log.open("ab") as output:
+            earlier = output.tell()
             process = subprocess.Popen(
                 [sys.executable, "-I", "-S", LAUNCHER, str(os.getpid()), program, *arguments],
                 env={"HOME": folder}, cwd=folder, stdin=subprocess.DEVNULL, stdout=output, stderr=output,
@@ -148,7 +178,7 @@ def proxy_for(world: Machines, name: str, more: str = "") -> Iterator[Proxy]:
 
         try:
             wait_until(answers, f"{name} answers; see {log}")
-            proxy.wait_until_missed(*range(world.layout.peers, 3))
+            proxy.wait_until_missed(*range(world.layout.peers, 3), after=earlier)
             yield proxy
         finally:
             process.kill()
@@ -162,11 +192,12 @@ def _placed(proxy: Proxy, file: str, more: str = "") -> str:
         "10.0.0.": "127.0.0.", "7400": str(first.port), "7401": str(first.api_port),
         "listen 443": f"listen 127.0.0.1:{proxy.port}", "[::]:443": f"127.0.0.2:{proxy.port}", ":443": f":{proxy.port}",
         "0.0.0.0": "127.0.0.1", "*.s3.example.org": f"*.{DOMAIN}", "s3.example.org": S3, "files.example.org": FILES,
-        "/etc/ssl/atoll": str(proxy.home), "/var/lib/caddy": str(proxy.home),
+        "/etc/ssl/atoll": str(proxy.home), "/var/lib/caddy": str(proxy.home), "/etc/traefik": str(proxy.home),
     }  # fmt: skip
-    return re.sub(
-        "|".join(map(re.escape, here)), lambda found: here[found[0]], (DEPLOY / file).read_text() + more
-    )
+    text = (DEPLOY / file).read_text() + more
+    for pattern, replacement in proxy.edits.items():
+        text = re.sub(pattern, replacement, text)
+    return re.sub("|".join(map(re.escape, here)), lambda found: here[found[0]], text)
 
 
 def _nginx(proxy: Proxy) -> list[str]:
@@ -201,3 +232,28 @@ def _caddy(proxy: Proxy, program: str, more: str) -> list[str]:
     assert adapted["admin"] == {"listen": f"unix/{proxy.home}/admin.sock"}
     assert all(one.startswith("127.") for one in re.findall(r'"dial":"([^"]*)"', told))
     return ["run", "--config", str(file)]
+
+
+def _write_on_loopback(proxy: Proxy, file: str) -> str:
+    text = _placed(proxy, file)
+    assert all(host.startswith("127.") for host in re.findall(r'(?:http://|address: ")(\S+)', text))
+    (proxy.home / Path(file).name).write_text(text)
+    return text
+
+
+def _apache(proxy: Proxy) -> list[str]:
+    """Write the configuration with the modules that the recipe names, and return the arguments for a single process."""
+    named = re.findall("a2enmod (.*)", _write_on_loopback(proxy, "apache/atoll.conf"))[0]
+    names = f"mpm_event authz_core env filter deflate slotmem_shm {named}".split()
+    modules = "\n".join(f"LoadModule {name}_module /usr/lib/apache2/modules/mod_{name}.so" for name in names)
+    file = proxy.home / "apache.conf"
+    file.write_text(APACHE.format(home=proxy.home, port=proxy.port, modules=modules))
+    return ["-X", "-d", str(proxy.home), "-f", str(file)]
+
+
+def _traefik(proxy: Proxy) -> list[str]:
+    """Write the configuration, check that Traefik will not call its makers, and return its arguments."""
+    _write_on_loopback(proxy, "traefik/atoll.yaml")
+    text = _write_on_loopback(proxy, "traefik/traefik.yaml")
+    assert "checkNewVersion: false" in text and "sendAnonymousUsage: false" in text
+    return [f"--configFile={proxy.home}/traefik.yaml"]
