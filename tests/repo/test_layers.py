@@ -203,8 +203,9 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "peer.runtime.run",
     ),
     **dict.fromkeys(
-        ("tools.cli.cluster.doctor", "tools.cli.cluster.checkup"),
+        ("tools.cli.cluster.doctor", "tools.cli.cluster.checkup", "tools.cli.cluster.probes"),
         (
+            "peer.base.sigv4",
             *("tools", "tui", "peer.client", "peer.errors", "peer.base.remedies", "peer.runtime.settings"),
             "peer.runtime.examine",
             *FOR_CLIENTS,

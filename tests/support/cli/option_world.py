@@ -103,7 +103,7 @@ HANDED_TO: dict[str, dict[str, Any]] = {
     "peer": {"peer.runtime.run.run_peer": None, "need_key": None},
     "serve": {"peer.machine.supervisor.serve": 0, "wishes": None},
     "init": {"peer.runtime.bootstrap.found_once": ""},
-    "doctor": {"owner_of": 1, "need_key": None}
+    "doctor": {"owner_of": 1, "need_key": None, "tools.cli.cluster.probes.of_address": ([], True)}
     | {f"peer.runtime.examine.{name}": () for name in ("machine", "directory_and_ports", "other_peers")},
     "dev": {"tools.dev.run.run": None},
     "dev corrupt": {"load": SimpleNamespace(place=lambda name: PLACE), "flip_bits": 1},

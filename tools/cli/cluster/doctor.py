@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import sys
 from collections.abc import Iterator
 from contextlib import suppress
@@ -20,7 +21,7 @@ from peer.errors import AtollError, Invalid
 from peer.runtime import examine
 from peer.runtime.examine import OK, PROBLEM, WARNING, Finding
 from peer.runtime.settings import PeerConfig, is_wildcard
-from tools.cli.cluster import checkup
+from tools.cli.cluster import checkup, probes
 from tools.cli.machine.peer_command import Choice, need_key, peer_options
 from tools.cli.setup.state import State, Work
 from tools.clikit.common_options import Settings, connects, current, lists
@@ -46,6 +47,7 @@ def doctor(**given: Any) -> int:
       atoll doctor                   # this machine, and the cluster of the default profile
       atoll doctor --data DIR        # also the peer of this directory, if it runs, and its cluster
       atoll doctor --data DIR --join 10.0.0.1:7402    # before the first start
+      atoll doctor --endpoint URL    # also what a proxy changes; URL is that of the API, WebDAV or S3
 
     All options of `atoll peer` are accepted. Exit code 0: no problems; 10: warnings; 11: problems.
     """
@@ -151,11 +153,18 @@ def _with_key(root: Path) -> Path | None:
 
 
 def _cluster(settings: Settings) -> Iterator[Finding]:
-    """Run the checks of the cluster that the settings name. If no client can be made, yield one finding: OK if no
+    """Run the checks of the settings' address and cluster. If no client can be made, yield one finding: OK if no
     profile is named and none is the default, otherwise a problem."""
+    path = ""
+    if with_path := re.fullmatch(r"((?:https?://)?[^/]+)(/[^/?#][^?#]*)", settings.endpoint or ""):
+        settings, path = replace(settings, endpoint=with_path[1]), with_path[2]
     try:
         profile = resolve(settings)
         tls = profile.tls_context()
+        findings, is_api = probes.of_address(profile, path, named=current().endpoint is not None)
+        yield from findings
+        if not is_api:
+            return
         client = client_of(profile, settings)
     except AtollError as problem:
         if problem.code == "NoSuchProfile" and settings.profile is None:
