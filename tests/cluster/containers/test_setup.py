@@ -101,6 +101,7 @@ def test_a_reader_of_the_page_goes_from_empty_disks_to_a_fire_and_back(site):
     with browsers("--ignore-certificate-errors") as browser, page_of(browser, link) as page:
         page.get_by_label("Password", exact=True).fill(PASSWORD)
         page.keyboard.press("Enter")
+        page.get_by_text("Control room", exact=True).click()
         until(page, "All is well")
     first.sh(STORE)
 
