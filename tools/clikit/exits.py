@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import sys
 
 from peer.errors import (
@@ -87,6 +88,8 @@ def remedy(error: BaseException) -> str | None:
 
     if advice := misread_name(error):
         return advice
+    if error.code == "NoSuchProfile" and os.path.exists("/etc/atoll/setup.json") and os.geteuid():
+        return "on this server, run it with sudo; or see `atoll help profile add`"
     if error.code == "NoSuchProfile":
         return (
             "start a local cluster with `atoll dev`, or add a running one:\n"

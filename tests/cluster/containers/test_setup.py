@@ -293,3 +293,18 @@ def test_a_drill_from_a_store_sends_nothing_until_it_is_told_that_it_is_none(sit
         assert drill.sh(promote).count("ok: ") == 3
         wait_until(lambda: "practice" in str(site.messages), "webhooks are sent")
         drill.sh("atoll backup get photos/practice - --from atoll-kit-drill")
+
+
+def test_an_outdated_kit_is_refused_and_the_renewed_one_then_helps(site):
+    server = Server(site, 1, disks("o", 1))
+    server.sh(f"atoll setup /mnt/disk1 --yes; {STORE}; sed -i '1i {'ab' * 32}' /etc/atoll/master")
+    server.sh("atoll encryption rotate; sed -i 2d /etc/atoll/master")
+    assert "lacks the present master-key" in server.sh("atoll setup --from atoll-kit --yes")
+    old, renewed = server.sh("cat atoll-kit"), server.sh("cat atoll-kit-2")
+    server.destroy()
+    server = Server(site, 1, disks("o", 3))
+    assert "newer master key" in server.attempt("atoll setup /mnt/disk1 --from - --yes", old).stdout
+    server.sh(f"atoll setup /mnt/disk1 --from - --yes; {COMPARE}; test ! -e atoll-kit", renewed)
+    assert "with sudo" in server.attempt("atoll status", user="ann").stdout
+    assert "3 copies" in server.sh("atoll setup /mnt/disk{2,3} --yes")
+    assert "nas-1-disk3" in server.sh(f"{COMPARE}; atoll node list")

@@ -119,9 +119,7 @@ def newest_target(kit: Kit, target_at: datetime | None) -> str:
             note(f"warning: the backup {name} may be newer, but cannot be read: {error}")
     best = max(ranks, key=ranks.__getitem__)
     if len(ranks) > 1:
-        note(
-            f"of the kit's backups, only {best} is read; for another, give its place, and the kit as --identity"
-        )
+        note(f"of the kit's backups, only {best} is read, at {kit.backups[best].place}")
     return best
 
 

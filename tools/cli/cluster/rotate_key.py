@@ -13,7 +13,10 @@ from tools.clikit.exits import PARTLY, REFUSED
 from tools.clikit.output import count_text, emit_one
 from tools.clikit.session import confirm, connect, note
 
-_AUTHORITY = "clients of `--tls auto` need the ca.pem that the peers have now, with both authorities"
+_AUTHORITY = (
+    "clients of `--tls auto` need the ca.pem that the peers have now, with both authorities"
+    " (on each server, `sudo atoll setup` gives it to root's profile)"
+)
 _NO_NEW = (
     "the cluster key was NOT replaced, because no peer has a new one. Write it above the old one on every machine: in the"
     " file of --cluster-key-file, or without that option in cluster.key of every disk"

@@ -154,7 +154,12 @@ class Checked:
                 and self._plan.task != "revive"
                 and not self._plan.options.get("trial")
             ):
-                raise Invalid(f"{path} is on the system's disk; {_MOUNT_IT}")
+                why = (
+                    "is on the system's disk"
+                    if path.exists()
+                    else "does not exist, and would be on the system's disk"
+                )
+                raise Invalid(f"{path} {why}; {_MOUNT_IT}")
             keyed = ", beside the master key" * (MASTER in self._plan.kit.secrets)
             self._warn(f"{path} is on the system's disk{keyed}, and would not survive a reinstallation")
         elif place.listed_mount == str(place.mount):
@@ -188,7 +193,7 @@ class Checked:
                     preflight.try_ports(peer)
             except StartupError as error:
                 remedy = f"stop that program, such as `make run`, or set `port` in {plan.host.file}"
-                raise Conflict(f"{str(error).partition(';')[0]}; {remedy}") from None
+                raise Conflict(f"{str(error).partition(': ')[0]}; {remedy}") from None
         if "tls-cert" in plan.files:
             try:
                 _, leaf = context_of(Pair(plan.files["tls-cert"].encode(), plan.files["tls-key"].encode()))

@@ -112,7 +112,7 @@ def assignment(name: str, value: Any) -> str:
 
 def is_kit(text: str) -> bool:
     """Also true for an invitation, and for a damaged kit."""
-    return bool(re.search(r"(?m)^\s*(atoll|secrets\.cluster-key)\s=", text))
+    return bool(re.search(r"\b(atoll|secrets\.cluster-key)\s=", text))
 
 
 def parse(text: str, name: str) -> Kit:
@@ -129,7 +129,7 @@ def parse(text: str, name: str) -> Kit:
         check, kit = fields.pop("check", None), msgspec.convert(fields, Kit)
     except (tomllib.TOMLDecodeError, msgspec.ValidationError) as error:
         line = f" in {match[0]}" if (match := re.search(r"line \d+", str(error))) else ""
-        raise Invalid(f"{damaged}{line}; copy all of it again, without wrapping its lines") from None
+        raise Invalid(f"{damaged}{line}; copy all of it again, with its line breaks as they were") from None
     if check != kit.check:
         why = "a key has a wrong letter" if check else "its last line, `check = ...`, is missing"
         raise Invalid(f"{damaged}: {why}; copy all of it again")

@@ -19,6 +19,7 @@ from peer.base.rootkey import new_root_key
 from peer.base.textfile import read_text
 from peer.errors import Conflict, Invalid
 from peer.machine.whereabouts import source_towards
+from peer.objects.encryption.masters import fingerprint_of
 from peer.runtime.settings import DEFAULT_PORT, parse_address
 from tools.cli.setup import kit as kits
 from tools.cli.setup import options, system
@@ -85,7 +86,7 @@ class Plan:
         self.options: Options = dict(host.options)
         self.files: dict[str, str] = {}
         """The secrets to write."""
-        self.writes_kit = False
+        self.writes_kit = self._lacks_master = False
 
     @property
     def work(self) -> Work:
@@ -287,6 +288,9 @@ class Plan:
         """Make the kit's backups and machines those of the cluster. Returns the names of its backups."""
         with local_client(self.host.peer, patience_s) as client:
             backups, self.kit.machines = client.backups(), machines_of(client)
+            master = client.encryption()["master"]
+        held = [fingerprint_of(bytes.fromhex(key)).hex() for key in self.kit.keys(MASTER)]
+        self._lacks_master = master is not None and master not in held
         kit, known = self.kit, {target.place: target for target in self.kit.backups.values()}
         awaited = {self.work.backup, self.state.inherits}
         kit.backups = {name: target for name, target in kit.backups.items() if name in awaited}
@@ -337,6 +341,18 @@ class Plan:
         kit, state, base, path = self.kit, self.state, self.base, self.answers.kit
         former = (f"{name}={key}" for name in KEYS for key in base.keys(name) if key not in kit.keys(name))
         kit.earlier_keys = list(dict.fromkeys((*base.earlier_keys, *former))) if base.atoll == KIT else []
+        if self._lacks_master and self.task:
+            raise Invalid(
+                "the cluster has a newer master key; give its newest kit, or a new invitation, as --from"
+            )
+        if (
+            self.own
+            and base.atoll == KIT
+            and (names := [n for n in KEYS if kit.keys(n)[:1] != base.keys(n)[:1]])
+        ):
+            self.warnings.append(
+                f"the kit of {base.written} is outdated: it lacks the present {' and '.join(names)}"
+            )
         is_new_path = bool(path and str(path) not in state.kits)
         is_asked = is_new_path or bool(path and not (self.is_repeated or path.exists()))
         is_needed = is_new_path or self.founds or bool(self.work.backup)
@@ -348,6 +364,8 @@ class Plan:
             )
         if is_current and not is_asked:
             state.edition = kit.edition
+        elif self.own and self.task == "revive" and not is_asked:  # there may be a newer one
+            self.warnings.append("unless you have a newer kit, run this once more to renew it")
         elif state.edition and not (self.own or is_needed or is_asked or self.answers.identity):
             self.warnings.append(f"keys or backups have changed since the last setup here; {kits.RENEW}")
         elif (lacking := self.lacking()) and (is_needed or self.answers.identity):
@@ -372,7 +390,9 @@ class Plan:
         return has_all and (self.task == "revive" or (old.secrets, old.options) == (kit.secrets, kit.options))
 
     def lacking(self) -> str:
-        """Why the kit does not open all backups; "" if it does."""
+        """Why the kit does not open everything; "" if it does."""
+        if self._lacks_master:
+            return "needs the master key, which this machine lacks; run this on another one"
         for name, target in self.kit.backups.items():
             if target.encrypt_to and not self.kit.identity(target):
                 return f"needs the private key of the backup {name}; give --from OLD-KIT or --identity backup.key"

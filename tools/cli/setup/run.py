@@ -8,6 +8,7 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 
 from peer import __version__
+from peer.base.addresses import is_loopback
 from peer.errors import AtollError, Conflict, Invalid, NotFound, Unavailable
 from peer.runtime.tls_options import links_url
 from ring.levels import READS
@@ -97,13 +98,19 @@ class Run(ExitStack):
         work.backup = work.backup or newest_target(kit, self._state.target_at)
         if others := [target.place for name, target in kit.backups.items() if name != work.backup]:
             plan.warnings.append(
-                f"the backup at {', '.join(others)} is not continued; add a new one with --backup"
+                f"the backup at {', '.join(others)} is neither read nor continued; --backup chooses it"
             )
         kit.backups = {work.backup: kit.backups[work.backup]}
-        source, identities = self.enter_context(
-            opened_target(kit, kit.backups[work.backup], self._state.target_at)
-        )
-        self._restore = Command(source, identities, self._state.at, [], ["--from", "KIT"], advises=False)
+        try:
+            source, identities = self.enter_context(
+                opened_target(kit, kit.backups[work.backup], self._state.target_at)
+            )
+            self._restore = Command(source, identities, self._state.at, [], ["--from", "KIT"], advises=False)
+        except AtollError:
+            note(
+                "if the backup has moved, give --backup PLACE; if its credentials have changed, --backup-credentials-file"
+            )
+            raise
         self._restore.look(None, None)
         if (ring := self._checked.afterwards) and self._restore.size > checks.room(ring):
             plan.warnings.append(
@@ -251,6 +258,10 @@ class Run(ExitStack):
             yield "When all machines run this version: sudo atoll ring upgrade"
         if self._work.task == "join" and host.peer.tls_cert:
             yield f"Add {host.peer.advertised_host} to the DNS records of your certificate, and renew it here, too."
+        if is_loopback(host.peer.host) and not host.peer.public_url:
+            yield "Only this machine reaches Atoll. For others, with TLS: sudo atoll setup --name NAME-OR-ADDRESS"
+        if self._work.task == "revive" and not self._plan.own:
+            yield "Encryption is as it was. For more, run setup again with --operator, --backup or --alert."
         if self._state.drill:
             yield "This is a drill. If the old cluster is gone for good: sudo atoll setup --from KIT --no-drill"
         yield f"\nSign in as {self._work.operator}: {link}" if link else f"\nThe page: {links_url(host.peer)}"
@@ -259,4 +270,9 @@ class Run(ExitStack):
         if self._work.kit in self._state.kits_here:
             yield "\n" + _KEEP_THE_KIT.format(self._work.kit)
         if others := [path for path in self._state.kits_here if path != self._work.kit]:
-            yield f"A kit must not stay on a server. Once it is safe elsewhere, delete {', '.join(others)}."
+            why = (
+                "It replaces earlier kits, so"
+                if self._work.kit
+                else "A kit must not stay here. Once you have a copy,"
+            )
+            yield f"{why} delete {', '.join(others)}."
