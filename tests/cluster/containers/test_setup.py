@@ -304,7 +304,7 @@ def test_an_outdated_kit_is_refused_and_the_renewed_one_then_helps(site):
     server.destroy()
     server = Server(site, 1, disks("o", 3))
     assert "newer master key" in server.attempt("atoll setup /mnt/disk1 --from - --yes", old).stdout
-    server.sh(f"atoll setup /mnt/disk1 --from - --yes; {COMPARE}; test ! -e atoll-kit", renewed)
+    assert "kit" not in server.sh(f"atoll setup /mnt/disk1 --from - --yes; {COMPARE}; ls", renewed)
     assert "with sudo" in server.attempt("atoll status", user="ann").stdout
     assert "3 copies" in server.sh("atoll setup /mnt/disk{2,3} --yes")
     assert "nas-1-disk3" in server.sh(f"{COMPARE}; atoll node list")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import stat
 import sys
+import termios
 from contextlib import nullcontext
 from datetime import date
 from pathlib import Path
@@ -98,6 +99,8 @@ def setup(
         is_undecided = plan.task == "restore" and not plan.is_repeated
         if is_undecided or plan.work.resumes or (plan.state.drill and answers.drill is False):
             checks.refuse_living(plan, answers.drill)
+        if source == "-" and can_ask():
+            termios.tcflush(sys.stdin, termios.TCIFLUSH)  # an Enter after the paste is no answer
         if can_ask() and not (current().yes or plan.is_repeated):
             _ask(plan, answers)
         plan.decide(answers)

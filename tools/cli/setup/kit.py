@@ -82,7 +82,7 @@ class Kit(msgspec.Struct, rename="kebab", omit_defaults=True, forbid_unknown_fie
     def edition(self) -> str:
         """Changes with what outdates a kit. A server can compute it."""
         backups = sorted((target.place, target.encrypt_to or "") for target in self.backups.values())
-        return _digest([*map(self.keys, KEYS), backups])
+        return _digest([*(self.keys(name)[:1] for name in KEYS), backups])
 
     def identity(self, target: Target) -> str | None:
         """The private key of an encrypted backup, if this kit has it."""

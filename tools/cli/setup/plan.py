@@ -175,7 +175,10 @@ class Plan:
                 "the master key's file is unreadable or malformed, or its command fails; mend that first"
             )
         if self.task or MASTER in self.host.unreadable or own.atoll == INVITATION:
-            have = self.kit.keys(MASTER)
+            retired = (
+                own.earlier_keys if self.task == "revive" else []
+            )  # as from an outdated kit, just before
+            have = [key for key in self.kit.keys(MASTER) if f"{MASTER}={key}" not in retired]
             more = [key for key in own.keys(MASTER) if key not in have]
             keys[MASTER] = "\n".join(more + have if self.task else have + more)
         if (
@@ -366,6 +369,7 @@ class Plan:
             state.edition = kit.edition
         elif self.own and self.task == "revive" and not is_asked:  # there may be a newer one
             self.warnings.append("unless you have a newer kit, run this once more to renew it")
+            state.edition = base.edition
         elif state.edition and not (self.own or is_needed or is_asked or self.answers.identity):
             self.warnings.append(f"keys or backups have changed since the last setup here; {kits.RENEW}")
         elif (lacking := self.lacking()) and (is_needed or self.answers.identity):

@@ -22,7 +22,7 @@ from tools.cli.setup.plan import Plan
 from tools.cli.setup.state import Work
 from tools.clikit.exits import DONE, PARTLY
 from tools.clikit.local_peer import local_client
-from tools.clikit.output import clean_lines, size_text
+from tools.clikit.output import clean_lines, note, size_text
 from tools.restoring.command import Command
 
 JOBS = 8
