@@ -12,14 +12,19 @@ _TYPES: Final = MimeTypes().types_map[True] | {
     ".docx": f"{_OFFICE}.wordprocessingml.document",
     ".xlsx": f"{_OFFICE}.spreadsheetml.sheet",
     ".pptx": f"{_OFFICE}.presentationml.presentation",
+    ".3g2": "video/3gpp2",
+    ".3gp": "video/3gpp",
     ".flac": "audio/flac",
     ".gz": "application/gzip",
+    ".hif": "image/heif",
     ".m4a": "audio/mp4",
+    ".m4v": "video/mp4",
     ".md": "text/markdown",
+    ".mkv": "video/x-matroska",
     ".ogg": "audio/ogg",
     ".webp": "image/webp",
 }
-"""Python's own table, not the machine's, and what its earlier versions lack."""
+"""Python's own table, not the machine's, and what its earlier versions lack or take for audio."""
 
 
 def type_by_name(key: bytes) -> str | None:

@@ -48,7 +48,7 @@ def facts(data: bytes) -> bytes:
 
 
 def _can_replace(thumbnail: Item, primary: Item, edge: int) -> bool:
-    if thumbnail.type != b"hvc1":
+    if thumbnail.type != b"hvc1" or _overhangs(thumbnail):
         return False
     small, large = _shown_size(thumbnail), _shown_size(primary)
     return (
@@ -56,6 +56,18 @@ def _can_replace(thumbnail: Item, primary: Item, edge: int) -> bool:
         and math.isclose(small[0] * large[1], small[1] * large[0], rel_tol=0.02)
         and all(thumbnail.properties.get(name) == primary.properties.get(name) for name in (b"irot", b"imir"))
     )
+
+
+def _overhangs(item: Item) -> bool:
+    """Whether its crop reaches beyond it. Some programs give a thumbnail the crop of the large picture."""
+    width, height = _stored_size(item)
+    for name, value in item.properties.items():
+        if name == b"clap":
+            across, high, right, down = _aperture(value)
+            return across + 2 * abs(right) > width + 1 or high + 2 * abs(down) > height + 1
+        if name == b"irot" and value[0] & 1:
+            width, height = height, width
+    return False
 
 
 def _colour(item: Item, kind: bytes) -> bytes:
@@ -72,7 +84,7 @@ def _stored_size(item: Item) -> tuple[int, int]:
 def _shown_size(item: Item) -> tuple[int, int]:
     width, height = _stored_size(item)
     for name, value in item.properties.items():
-        if name == b"clap":
+        if name == b"clap" and not _overhangs(item):
             width, height = map(round, _aperture(value)[:2])
         elif name == b"irot" and value[0] & 1:
             width, height = height, width
@@ -86,6 +98,8 @@ def _aperture(value: bytes) -> list[float]:
 
 def _decoded(item: Item, edge: int) -> tuple[Image.Image, av.VideoFrame]:
     """The upright picture, and one of its frames, which describes the colours."""
+    if item.type not in (b"hvc1", b"grid"):
+        raise Unsupported
     width, height = _stored_size(item)
     if width * height > pictures.MOST_PIXELS:
         raise TooLarge
@@ -111,7 +125,10 @@ def _frame(tile: Item, colours: bytes) -> av.VideoFrame:
     data = tile.data()
     packet = av.Packet(len(data))  # FFmpeg's own buffer has the padding that it needs
     packet.update(data)
-    frame = (decoder.decode(packet) + decoder.decode(None))[0]
+    try:
+        frame = (decoder.decode(packet) + decoder.decode(None))[0]
+    except av.error.PatchWelcomeError:  # a part of HEVC that FFmpeg lacks
+        raise Unsupported from None
     if colours:
         frame.color_primaries, frame.color_trc, frame.colorspace, flags = struct.unpack_from("!3HB", colours)
         frame.color_range = 2 if flags & 0x80 else 1  # full, or limited
@@ -120,7 +137,7 @@ def _frame(tile: Item, colours: bytes) -> av.VideoFrame:
 
 def _transformed(picture: Image.Image, item: Item, scale: float) -> Image.Image:
     for name, value in item.properties.items():
-        if name == b"clap":
+        if name == b"clap" and not _overhangs(item):
             width, height, right, down = (length * scale for length in _aperture(value))
             left, top = int((picture.width - width) / 2 + right), int((picture.height - height) / 2 + down)
             picture = picture.crop((left, top, left + max(1, width), top + max(1, height)))

@@ -7,6 +7,8 @@ from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
+from peer.console.previews.kinds import Unsupported
+
 
 class Box(io.BytesIO):
     """The content of a box."""
@@ -33,7 +35,8 @@ class Box(io.BytesIO):
 @dataclass
 class Item:
     type: bytes = b""
-    extents: list[tuple[Box, int, int]] = field(default_factory=list)
+    extents: list[tuple[Box | None, int, int]] = field(default_factory=list)
+    """None stands for another item or file."""
     properties: dict[bytes, bytes] = field(default_factory=dict)
     """In the order in which they apply. Those of colour are named by their kind, such as `prof` or `nclx`."""
     related: defaultdict[bytes, list[Item]] = field(default_factory=lambda: defaultdict(list))
@@ -42,6 +45,8 @@ class Item:
     def data(self) -> bytes:
         pieces = []
         for box, start, length in self.extents:
+            if box is None:
+                raise Unsupported
             box.seek(start)
             pieces.append(box.take(length) if length else box.read())
         return b"".join(pieces)
@@ -49,19 +54,30 @@ class Item:
 
 def primary_item(data: bytes) -> Item:
     """Raises errors of many kinds if the file is damaged."""
-    meta = next(box for name, box in Box(data).children() if name == b"meta")
+    meta = _meta(data)
     meta.version()
     boxes = dict(meta.children())
+    if b"pitm" not in boxes:
+        raise Unsupported
     items: defaultdict[int, Item] = defaultdict(Item)
     boxes[b"iinf"].take(4 if boxes[b"iinf"].version() else 2)
     for _, entry in boxes[b"iinf"].children():
         item = items[entry.number(4 if entry.version() > 2 else 2)]
         item.type = entry.take(6)[2:]
     _read_locations(boxes[b"iloc"], items, (Box(data), boxes.get(b"idat", Box())))
-    _read_properties(dict(boxes[b"iprp"].children()), items)
+    _read_properties(list(boxes[b"iprp"].children()), items)
     if b"iref" in boxes:
         _read_references(boxes[b"iref"], items)
     return items[boxes[b"pitm"].number(4 if boxes[b"pitm"].version() else 2)]
+
+
+def _meta(data: bytes) -> Box:
+    has_other_form = False
+    for name, box in Box(data).children():
+        if name == b"meta":
+            return box
+        has_other_form |= name in (b"mini", b"moov")  # the compact form, or a sequence
+    raise Unsupported if has_other_form else EOFError
 
 
 def _read_locations(box: Box, items: dict[int, Item], sources: tuple[Box, Box]) -> None:
@@ -71,20 +87,25 @@ def _read_locations(box: Box, items: dict[int, Item], sources: tuple[Box, Box]) 
     id_bytes = 4 if version > 1 else 2
     for _ in range(box.number(id_bytes)):
         item = items[box.number(id_bytes)]
-        source = sources[box.number(2) if version else 0]
+        source = (*sources, None)[box.number(2) if version else 0]
         is_external, base = box.number(2), box.number(base_bytes)
         for _ in range(box.number(2)):
             box.take(index_bytes if version else 0)
             start, length = base + box.number(offset_bytes), box.number(length_bytes)
-            if not is_external:
-                item.extents.append((source, start, length))
+            item.extents.append((None if is_external else source, start, length))
 
 
-def _read_properties(boxes: dict[bytes, Box], items: dict[int, Item]) -> None:
+def _read_properties(boxes: list[tuple[bytes, Box]], items: dict[int, Item]) -> None:
     listed = [
-        (box.take(4) if name == b"colr" else name, box.read()) for name, box in boxes[b"ipco"].children()
+        (box.take(4) if name == b"colr" else name, box.read())
+        for name, box in dict(boxes)[b"ipco"].children()
     ]
-    box = boxes[b"ipma"]
+    for name, box in boxes:
+        if name == b"ipma":
+            _associate(box, listed, items)
+
+
+def _associate(box: Box, listed: list[tuple[bytes, bytes]], items: dict[int, Item]) -> None:
     version, is_wide = box.number(1), box.number(3) & 1
     for _ in range(box.number(4)):
         item = items[box.number(4 if version else 2)]

@@ -64,7 +64,8 @@ HEIF: Final = Kind(
 VIDEO: Final = Kind(
     "peer.console.previews.videos",
     frozenset(
-        f"video/{one}" for one in ("mp4", "quicktime", "x-m4v", "3gpp", "webm", "matroska", "x-matroska")
+        f"video/{one}"
+        for one in ("mp4", "quicktime", "x-m4v", "3gpp", "3gpp2", "webm", "matroska", "x-matroska")
     ),
     SIZES,
     1 << 63,  # only an excerpt is read
@@ -100,15 +101,17 @@ BY_ENDING: Final = {
     "jpg": "image/jpeg", "tif": "image/tiff", "svg": "image/svg+xml", "pdf": "application/pdf",
     "mp4": "video/mp4", "m4v": "video/mp4", "webm": "video/webm", "mov": "video/quicktime", "ogv": "video/ogg",
     "mp3": "audio/mpeg", "m4a": "audio/mp4", "oga": "audio/ogg", "opus": "audio/ogg", "mkv": "video/x-matroska",
+    "hif": "image/heif", "3gp": "video/3gpp", "3g2": "video/3gpp2",
 }  # fmt: skip
+_OFTEN_MISTYPED: Final = ("heic", "heif", "hif", "3gp", "3g2")
+"""Clients that do not know HEIF give it all kinds of types, and Python's table takes 3GP for audio."""
 
 
 def type_of(name: str, content_type: str) -> str:
     """The type as which a file is shown, without parameters: the stored one, or by the name if that says nothing."""
     stored = content_type.partition(";")[0].strip().lower()
     _, dot, ending = name.rpartition(".")
-    # Clients that do not know HEIC give it all kinds of types.
-    is_mistyped = ending.lower() in ("heic", "heif") and not any(stored in kind.types for kind in KINDS)
+    is_mistyped = ending.lower() in _OFTEN_MISTYPED and not any(stored in kind.types for kind in KINDS)
     return BY_ENDING.get(ending.lower(), stored) if dot and (stored in UNKNOWN or is_mistyped) else stored
 
 

@@ -35,9 +35,10 @@ def make(data: bytes, size: Size) -> bytes:
 
 
 def is_heif(data: bytes) -> bool:
-    """AVIF has the same container, but Pillow decodes it."""
+    """AVIF has the same container, but Pillow decodes it, except in the compact form `mif3`."""
     brands = data[8 : min(int.from_bytes(data[:4]), 256)]
-    return data[4:8] == b"ftyp" and b"avi" not in brands and (b"hei" in brands or b"mif1" in brands)
+    is_avif = b"avi" in brands and not brands.startswith(b"mif3")
+    return data[4:8] == b"ftyp" and not is_avif and any(stem in brands for stem in (b"hei", b"mif", b"msf"))
 
 
 def fitted(width: float, height: float, edge: float) -> tuple[int, int]:

@@ -17,7 +17,7 @@ from PIL import Image, ImageOps, ImageStat
 from peer.console.previews import frames, pictures
 from peer.console.previews.kinds import PART, Size, Unsupported
 
-CODECS: Final = ("h264", "hevc", "vp8", "vp9", "av1", "mpeg4")
+CODECS: Final = ("h263", "h264", "hevc", "vp8", "vp9", "av1", "mpeg4")
 MAX_FRAMES: Final = 4
 DARK: Final = 16
 _OPTIONS: Final = {
@@ -64,6 +64,8 @@ def make(data: bytes, size: Size) -> bytes:
     """A JPEG of the first key frame, or of a later one if the video fades in."""
     still = None
     with _open(_Excerpt(data), "r", container_options=_OPTIONS) as video:
+        if video.streams.audio and not video.streams.video:
+            raise Unsupported
         stream = video.streams.video[0]
         decoder = stream.codec_context
         if decoder is None or decoder.codec.canonical_name not in CODECS:

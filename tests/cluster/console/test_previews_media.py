@@ -86,6 +86,23 @@ def test_heic_keeps_colours_and_transparency_and_uses_its_own_thumbnail(make: Ma
     assert abs(opened(make("a.heic", clear.getvalue()).content).getpixel((9, 9))[3] - 100) < 4
 
 
+def test_a_crop_beyond_a_picture_adds_no_black(make: Maker) -> None:
+    for data, width, height in (
+        (heic(800, 602, tile_size=0, thumbnails=[40]), 800, 602),
+        (heic(201, 133, tile_size=0), 202, 134),
+    ):
+        at = data.rindex(b"clap") + 4
+        made = make("a.heic", data[:at] + struct.pack("!8I", 800, 1, 602, 1, 0, 1, 0, 1) + data[at + 32 :])
+        assert shows(made, width, height) and made.facts.startswith(f"{width}x{height}")
+
+
+def test_files_of_cameras_and_old_phones_need_no_type(make: Maker) -> None:
+    assert shows(make("a.HIF", heic(128, 64)), 128, 64)
+    for ending in ("3gp", "3g2"):
+        assert shows(make(f"a.{ending}", video(176, 144, codec="h263", container=ending)), 176, 144)
+        assert kinds.kind_for(f"a.{ending}", "audio/3gpp", "small") is kinds.VIDEO
+
+
 def test_videos_have_an_upright_still(make: Maker) -> None:
     for options in (
         *({"rotation": angle, "mirrored": flag} for angle in (0, 90, 180, -90) for flag in (False, True)),
@@ -129,6 +146,9 @@ def test_bad_files_are_refused_with_the_reason(make: Maker) -> None:
         *(("a.heic", picture[:length], "damaged") for length in (0, 30, 300, len(picture) // 2)),
         ("a.heic", picture[:at] + struct.pack("!II", 60_000, 60_000) + picture[at + 8 :], "too large"),
         ("a.heic", picture.replace(b"hvc1", b"vvc1"), "cannot decode"),
+        ("a.heic", picture.replace(b"meta", b"mini"), "cannot decode"),
+        ("a.heif", b"\0\0\0\x10ftypmif3avif\0\0\0\x08mini", "cannot decode"),
+        ("a.heif", film[:8] + b"msf1" + film[12:], "cannot decode"),
         *(("a.mov", film[:length], "damaged") for length in (0, 300, film.index(b"mdat") + 1500)),
         ("a.mov", video(container="mpegts"), "damaged"),
         ("a.mov", video(codec="mpeg2video"), "cannot decode"),

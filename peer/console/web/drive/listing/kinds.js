@@ -16,11 +16,12 @@ const BY_NAME = /** @type {const} */ ([
 export const UNKNOWN = /^((application|binary)\/octet-stream|application\/x-www-form-urlencoded|)$/;
 const SHOWN_IMAGES = /^image\/(png|jpe?g|gif|webp|avif|bmp|tiff|hei[cf]|svg\+xml)$/;
 
-/** The icon of a file, and how it can be shown. A known type counts more than the name, except for HEIC.
+/** The icon of a file, and how it can be shown. A known type counts more than the name, except for HEIF and 3GP.
  * @param {string} name @param {string} type @returns {Kind} */
 export function kindOf(name, type) {
   const plain = type.split(";")[0]?.trim().toLowerCase() ?? "";
-  const told = /\.hei[cf]$/i.test(name) ? "image/heic" : UNKNOWN.test(plain) ? "" : plain;
+  if (/\.3g[p2]$/i.test(name)) return { kind: "film", shown: "film" };
+  const told = /\.(hei[cf]|hif)$/i.test(name) ? "image/heic" : UNKNOWN.test(plain) ? "" : plain;
   const guess = told ? "" : (BY_NAME.find(([pattern]) => pattern.test(name))?.[1] ?? "");
   if (told.startsWith("image/") || guess === "image") {
     return { kind: "image", shown: guess || SHOWN_IMAGES.test(told) ? "picture" : "" };

@@ -35,7 +35,7 @@ const can = (entry) => Boolean(entry.shown && entry.size);
 
 /** Whether the viewer does without a picture's preview. @param {Entry} entry */
 function asItIs({ name, type, size }) {
-  if (/\.hei[cf]$/i.test(name) || /^image\/hei/i.test(type)) return false;
+  if (/\.(hei[cf]|hif)$/i.test(name) || /^image\/hei/i.test(type)) return false;
   const format = UNKNOWN.test(type) ? name : type;
   return !/tiff?$/i.test(format) && size <= (/gif$/i.test(format) ? GIF_BYTES : SMALL_BYTES);
 }
