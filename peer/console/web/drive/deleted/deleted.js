@@ -12,9 +12,10 @@ import { changed } from "../listing/changes.js";
 import { Deletions, holds, isFolder } from "./deletions.js";
 import { drives } from "../drives/drives.js";
 import { beforeStoring } from "../sharing/following.js";
-import { kindOf } from "../listing/kinds.js";
+import { isPictured, kindOf } from "../listing/kinds.js";
 import { matcher } from "../search/matcher.js";
-import { folderAround } from "../listing/names.js";
+import { entryOf, folderAround } from "../listing/names.js";
+import { thumbnail } from "../preview/grid.js";
 import { Pasts } from "../versions/pasts.js";
 import { empty, forever, frees, pastsOf, removing } from "../versions/purge.js";
 import { act, line, once, settled } from "./sized.js";
@@ -82,6 +83,21 @@ function acts(one, what, page) {
   ];
 }
 
+/** Gives a line the thumbnail of its first file, once it is on the screen. @param {Gone} one @param {HTMLElement} made */
+function pictured(one, made) {
+  const entry = one.last && { ...entryOf({ content_type: "", ...one.last }, ""), version: one.last.version };
+  if (!entry?.size || !isPictured(entry) || isFolder(one)) return made;
+  const [box, gone] = [/** @type {HTMLElement} */ (made.firstElementChild), new AbortController()];
+  const watch = new IntersectionObserver((changes) => {
+    if (!changes.some((change) => change.isIntersecting)) return;
+    watch.disconnect();
+    thumbnail(box, one.drive.name, entry, gone.signal);
+  });
+  watch.observe(box);
+  ended(() => gone.abort());
+  return made;
+}
+
 /** @param {Gone} one @param {Page} page @param {string} [within] The folder in whose entry it is listed. @returns {HTMLElement} */
 function row(one, page, within) {
   const [folder, name] = [isFolder(one), nameOf(one.key)];
@@ -94,7 +110,7 @@ function row(one, page, within) {
     where(one.drive, place),
   ];
   const drawn = folder ? "folder" : some ? "copy" : kindOf(one.key, "").kind;
-  if (!one.some.length) return h("li", {}, line(drawn, name, note, one.bytes, ...acts(one, what, page)));
+  if (!one.some.length) return h("li", {}, pictured(one, line(drawn, name, note, one.bytes, ...acts(one, what, page))));
   const open = signal(false);
   const opener = h(
     "button",
@@ -115,7 +131,7 @@ function row(one, page, within) {
   return h(
     "li",
     {},
-    line(drawn, opener, note, one.bytes, ...acts(one, what, page)),
+    pictured(one, line(drawn, opener, note, one.bytes, ...acts(one, what, page))),
     show(h("ul", { hidden: () => !open.value }), () => (open.value ? untracked(files) : [])),
   );
 }

@@ -8,6 +8,7 @@
  * @typedef {object} Deletion
  * @property {string} key Of the only file, or of the folder that holds them all.
  * @property {boolean} single Whether it stands for one key.
+ * @property {Past["last"]} [last] The last version of its first key.
  * @property {string} batch
  * @property {number} from When the first one was deleted.
  * @property {number} to
@@ -42,9 +43,9 @@ export const holds = (one, past) =>
   past.batch === one.batch && past.at >= one.from && past.at <= one.to;
 
 /** One deleted key. @param {Past} past @returns {Deletion} */
-function single({ key, batch, at, deleted: { bytes } }) {
+function single({ key, last, batch, at, deleted: { bytes } }) {
   const files = key.endsWith("/") && !bytes ? 0 : 1;
-  return { key, single: true, batch, from: at, to: at, files, bytes, some: [], near: { length: 0 } };
+  return { key, last, single: true, batch, from: at, to: at, files, bytes, some: [], near: { length: 0 } };
 }
 
 /** @param {Deletion} a @param {Deletion} b @returns {Deletion} */

@@ -5,7 +5,7 @@ import { kindOf } from "./kinds.js";
 
 /** `modified`: the file's own time, shown as "Changed". `stored`: when it came into the drive; a rename keeps both.
  * `by`: who added it, if somebody else did.
- * @typedef {{name: string, key: string, folder: boolean, kind: import("../../core/icons.js").IconName, shown: string, size: number, modified: number, stored?: number, by?: string, public?: boolean, needs_key?: boolean, type: string, etag: string}} Entry */
+ * @typedef {{name: string, key: string, folder: boolean, kind: import("../../core/icons.js").IconName, shown: string, size: number, modified: number, stored?: number, by?: string, public?: boolean, needs_key?: boolean, version?: string, type: string, etag: string}} Entry */
 /** @typedef {{by: "name" | "size" | "modified", down: boolean}} Order */
 
 const language = new Intl.Collator(undefined, { numeric: true, sensitivity: "base" });

@@ -16,9 +16,10 @@ let kept_bytes = 0;
 /** The header x-atoll-picture of each preview. @type {WeakMap<Blob, string>} */
 const facts = new WeakMap();
 
-/** The path of a file's preview. @param {string} bucket @param {string} key @param {Size} size */
-export function previewOf(bucket, key, size) {
-  const path = object(bucket, key);
+/** The path of a file's preview. @param {string} bucket @param {string} key @param {Size} size
+ * @param {string} [version] */
+export function previewOf(bucket, key, size, version) {
+  const path = object(bucket, key, version);
   return `${path}${path.includes("?") ? "&" : "?"}preview=${size}`;
 }
 
@@ -33,7 +34,7 @@ async function fetched(bucket, entry, size, signal) {
   const id = idOf(bucket, entry, size);
   let blob = kept.get(id);
   if (!blob) {
-    const answer = await request(previewOf(bucket, entry.key, size), { signal });
+    const answer = await request(previewOf(bucket, entry.key, size, entry.version), { signal });
     blob = await answer.blob();
     facts.set(blob, answer.headers.get("x-atoll-picture") ?? "");
   }
@@ -70,7 +71,7 @@ async function image(src, entry) {
  * @param {string} bucket @param {Entry} entry */
 export async function original(bucket, entry) {
   const { signed } = await import("../download/download.js"); // the first thumbnails do not wait for it
-  const [url = ""] = await signed(bucket, [{ key: entry.key }]);
+  const [url = ""] = await signed(bucket, [{ key: entry.key, version: entry.version }]);
   return image(url, entry);
 }
 

@@ -12,6 +12,7 @@
  * @property {string} key
  * @property {Version | null} current
  * @property {Kept} deleted The versions of the deleted file. What lies behind a move's marker belongs to the moved file.
+ * @property {Version} [last] The newest of them.
  * @property {Kept} old
  * @property {string[]} markers The delete markers of the deleted file, the newest first.
  * @property {number} hiding How many of `markers` must go to restore it.
@@ -57,6 +58,7 @@ export class Pasts {
     if (one.moved) this.#old = true;
     if (!one.marker) {
       const kept = this.#old ? past.old : past.deleted;
+      if (!this.#old) past.last ??= one;
       kept.count += 1;
       kept.bytes += one.size;
       if (kept.count <= KEPT_MOST) kept.some.push({ version: one.version, size: one.size, since });
