@@ -29,8 +29,8 @@ export function actsOf(here, entries, { open, details }) {
   const all = [
     alone && { name: "Open", icon: one.folder ? "folder" : "eye", key: "Enter", run: () => open(one) },
     { name: "Download", icon: "download", first: true, run: run(() => download(here.bucket, entries)) },
-    alone && !isForeign(here.bucket) &&
-    { name: "Share", icon: "link", first: true, run: run(() => share(here.bucket, one)) },
+    !isForeign(here.bucket) &&
+    { name: "Share", icon: "link", first: true, run: run(() => share(here.bucket, one, entries)) },
     alone && edits && { name: "Rename", icon: "edit", key: "F2", run: run(() => rename(here, one)) },
     edits && { name: "Move to…", icon: "move", run: run(() => bring(here, entries, "move")) },
     { name: "Copy to…", icon: "copy", run: run(() => bring(here, entries, "copy")) },

@@ -1,6 +1,7 @@
 /** Shares with people: the Share dialog, in which the owner adds, changes and removes them. */
 
 import { h, show } from "../../core/dom.js";
+import { counted, listed } from "../../core/format.js";
 import { icon } from "../../core/icons.js";
 import { to } from "../../core/route.js";
 import { signal } from "../../core/signal.js";
@@ -9,12 +10,15 @@ import { orOlder } from "../../link/older.js";
 import { dialog } from "../../ui/dialog.js";
 import { PLAIN } from "../../ui/fields.js";
 import { say } from "../../ui/say.js";
+import { fail } from "../../ui/toast.js";
 import { driveNamed } from "../drives/drives.js";
 import { opens, recipient, targetOf } from "./reach.js";
-import { linksInto, nameAt, noted, reload, revoke } from "./shared.js";
+import { linksInto, loadOwn, nameAt, noted, reload, revoke } from "./shared.js";
 
 /** @typedef {import("./reach.js").Link} Link */
 
+/** Peers allow so many shares with one recipient in a drive. */
+const MAX_SHARES = 100;
 const explained = orOlder("share with people");
 
 /** @param {Link} share */
@@ -85,8 +89,17 @@ function holders(bucket, key, failed) {
   );
 }
 
-/** `links`: shown below the people. @param {string} bucket @param {{key: string, name: string, folder: boolean}} entry @param {import("../../core/dom.js").Child} links */
-export async function shareWithPeople(bucket, entry, links) {
+/** Who has all of these files and folders. @param {string} bucket @param {{key: string}[]} entries */
+function commonHolders(bucket, entries) {
+  const byName = Map.groupBy(linksInto(bucket).filter((one) => one.to), whoOf);
+  const found = [...byName].filter(([, shares]) => entries.every(({ key }) => shares.some((one) => opens(one, key))));
+  return found.length ? `Shared with ${listed(found.map(([name]) => name))}. Change that under “Shared by me”.` : "";
+}
+
+/** `links`: shown below the people. `all`: the selection, of which each gets a share of its own.
+ * @param {string} bucket @param {{key: string, name: string, folder: boolean}} entry @param {import("../../core/dom.js").Child} links */
+export async function shareWithPeople(bucket, entry, links, all = [entry]) {
+  const several = all.length > 1;
   const [group, edit, wrong] = [signal(false), signal(false), signal("")];
   reload(bucket).catch((error) => (wrong.value = `Who has this already is not known. ${error.message}`));
   const label = () => (group.value ? "Name of the group" : "User name or e-mail");
@@ -104,20 +117,30 @@ export async function shareWithPeople(bucket, entry, links) {
   );
   const add = async () => {
     wrong.value = "";
-    const json = {
-      bucket,
-      [entry.folder ? "prefix" : "key"]: entry.key,
-      [group.value ? "group" : "user"]: input.value.trim(),
-      edit: edit.value,
-    };
-    const made = await ask("/v1/shares", { method: "POST", json }).catch(explained);
-    noted(made, made);
+    if (all.length > MAX_SHARES) throw new Error(`For more than ${MAX_SHARES} items, share a folder or make a link.`);
+    const terms = { bucket, [group.value ? "group" : "user"]: input.value.trim(), edit: edit.value };
+    let made;
+    try {
+      for (const [done, { key, folder }] of all.entries()) {
+        const json = { ...terms, [folder ? "prefix" : "key"]: key };
+        made = await ask("/v1/shares", { method: "POST", json }).catch(explained).catch((error) => {
+          if (done) error.message = `Only ${done} of ${all.length} are shared. ${error.message}`;
+          if (!input.isConnected) fail(error);
+          throw error;
+        });
+      }
+    } finally {
+      if (made) noted(made, made);
+      if (several) loadOwn().catch(() => {});
+    }
     input.value = "";
     input.focus();
     say(`Shared with ${whoOf(made)}`);
   };
   const hint = () => {
-    const [view, change] = entry.folder
+    const [view, change] = several
+      ? ["They can open and download only these.", "They can also change these. You keep the old versions."]
+      : entry.folder
       ? [
         "They can open and download what is in it.",
         "They can also add, rename and delete. You can restore what they delete.",
@@ -130,7 +153,7 @@ export async function shareWithPeople(bucket, entry, links) {
     onclick: () => settings.closest("dialog")?.close(),
   }, "Settings");
   await dialog(
-    `Share “${entry.name}”`,
+    several ? `Share ${counted(all.length, "item")}` : `Share “${entry.name}”`,
     [
       h(
         "div",
@@ -143,7 +166,9 @@ export async function shareWithPeople(bucket, entry, links) {
           h("small", { class: "soft" }, "To let others edit, keep old versions in this drive: ", settings),
       ),
       h("p", { class: "wrong", role: "alert", hidden: () => !wrong.value }, () => wrong.value),
-      holders(bucket, entry.key, (error) => (wrong.value = error.message)),
+      several
+        ? h("p", {}, () => commonHolders(bucket, all))
+        : holders(bucket, entry.key, (error) => (wrong.value = error.message)),
       links,
     ],
     add,

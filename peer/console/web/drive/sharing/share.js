@@ -13,6 +13,7 @@ import { copyable, dialog, field } from "../../ui/dialog.js";
 import { PLAIN } from "../../ui/fields.js";
 import { fail, toast } from "../../ui/toast.js";
 import { driveNamed } from "../drives/drives.js";
+import { album } from "./album.js";
 import { arrived, refused, room } from "./intake.js";
 import { kindOf } from "../listing/kinds.js";
 import { looking } from "./news.js";
@@ -152,18 +153,21 @@ const secret = (label, password, required) =>
     `${required ? "" : "Optional. "}At least 8 characters. Send it separately from the link.`,
   );
 
-/** The Share dialog: the people who have a file or folder, and its links. @param {string} bucket @param {Entry} entry */
-export function share(bucket, entry) {
+/** The Share dialog: the people who have a file or folder, and its links. @param {string} bucket @param {Entry} entry
+ * @param {Entry[]} all The selection that begins with `entry`. */
+export function share(bucket, entry, all = [entry]) {
+  const alone = all.length === 1;
   const there = show(
     h("ul", { class: "links-there" }),
     () =>
+      alone &&
       linksTo(bucket, entry).map((one) =>
         h("li", {}, h("span", {}, `${one.user ? `The link of ${one.user} works` : "Works"} ${limits(one)}`), acts(one))
       ),
   );
   const byLink = (/** @type {boolean} */ receives) => () => {
     there.closest("dialog")?.close();
-    shareByLink(bucket, entry, receives).catch(fail);
+    shareByLink(bucket, entry, receives, all).catch(fail);
   };
   const links = h(
     "section",
@@ -174,22 +178,26 @@ export function share(bucket, entry) {
       "div",
       {},
       h("button", { type: "button", onclick: byLink(false) }, icon("link"), "Share by link…"),
-      entry.folder ? h("button", { type: "button", onclick: byLink(true) }, icon("upload"), "Receive files…") : "",
+      alone && entry.folder
+        ? h("button", { type: "button", onclick: byLink(true) }, icon("upload"), "Receive files…")
+        : "",
     ),
   );
-  return shareWithPeople(bucket, entry, links);
+  return shareWithPeople(bucket, entry, links, all);
 }
 
 /** Asks for the limits of a new link, makes it, and shows it. @param {string} bucket @param {Entry} entry
- * @param {boolean} receives */
-async function shareByLink(bucket, entry, receives) {
+ * @param {boolean} receives @param {Entry[]} all */
+async function shareByLink(bucket, entry, receives, all) {
+  const copies = all.length > 1 ? album(bucket, all, `Shared ${dayOf(Date.now())}`) : null;
+  const named = copies ? counted(all.length, "item") : `“${entry.name}”`;
   const [password, most, intake] = [signal(""), signal(""), room()];
   const end = ending(7, Date.now() + 7 * DAY_MS);
-  const make = () => {
+  const make = async () => {
     const expires = end.expires();
     const json = {
       bucket,
-      [entry.folder ? "prefix" : "key"]: entry.key,
+      [copies || entry.folder ? "prefix" : "key"]: copies ? await copies.fill() : entry.key,
       ...(expires ? { expires } : { forever: true }),
       password: password.value || undefined,
       downloads: Number(most.value) || undefined,
@@ -197,14 +205,15 @@ async function shareByLink(bucket, entry, receives) {
     };
     return ask("/v1/shares", { method: "POST", json }).catch(receives ? refused : undefined);
   };
-  const what = entry.folder ? "what is in the folder" : "the file";
+  const what = copies ? `these ${named}` : entry.folder ? "what is in the folder" : "the file";
   const can = receives
     ? "can add files to the folder, without an account. They see your user name but no files, and replace none"
     : `can see ${what} and your user name, without an account`;
   const made = await dialog(
-    receives ? `Receive files in “${entry.name}”` : `Share “${entry.name}” by link`,
+    receives ? `Receive files in ${named}` : `Share ${named} by link`,
     [
       h("p", { class: "soft" }, `Whoever has the link ${can}.`),
+      copies?.input,
       ...end.fields,
       secret("Password", password, false),
       receives
