@@ -205,7 +205,7 @@ def test_an_upload_completes_after_its_peer_is_killed_and_another_one_freezes(
             # Both peers are marked dead within seconds. The chart joins such marks and shows the first one's name.
             assert re.search(r"peer-[12] dead", room.inner_text(".chart"))
             check_reading(room)
-        drive = next(name for name in buckets_of(world, "ann") if name.startswith("my-files"))
+        drive = next(name for name in buckets_of(world, "ann") if name == "ann-files")
         world.call("PATCH", f"/v1/buckets/{drive}", b'{"tenant": "operators"}', peer=1)
         assert world.call("GET", f"/v1/buckets/{drive}/objects/big.bin", peer=2).body == big.read_bytes()
 

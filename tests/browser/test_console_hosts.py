@@ -106,7 +106,7 @@ def test_the_key_for_a_device_is_of_no_use_to_pages(tmp_path: Path, host: str) -
             page.inner_text(f".copyable:has(span:text-is('{label}')) code")
             for label in ("Address", "Name", "Password")
         )
-        assert address == f"{own}/dav/"
+        assert address == f"{own}/dav/ann-files/"
         dav = Dav(world.api_url(), f"{name}:{password}")
         _, drive = dav.ask("PROPFIND", "", depth="1").entries
         for file in ("a.html", "a.svg"):

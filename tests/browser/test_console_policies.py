@@ -144,6 +144,23 @@ def test_an_operator_writes_a_policy_and_gives_it_through_a_group(browser: Brows
 
 
 @pytest.mark.slow
+def test_a_phone_and_a_new_drive_get_names_that_the_policy_allows(browser: Browser, team: Team) -> None:
+    policy = json.loads(home_policy(team.bucket))
+    policy["Statement"].append({"Effect": "Allow", "Action": "s3:*", "Resource": "arn:aws:s3:::scratch-*"})
+    team.admit("home", json.dumps(policy))
+    with team.page(browser, "kim") as page:
+        page.locator(f".rail a[href*='{team.bucket}']").click(button="right")
+        page.get_by_role("menuitem", name="Connect a phone or app").click()
+        press(page, "Continue")
+        until(page, f"{team.url}/dav/{team.bucket}/home/{team.kim}/")
+        press(page, "I have it")
+        press(page, "New drive")
+        page.locator("dialog").get_by_label("Name").fill("Scratch")
+        press(page, "Create")
+        page.wait_for_url("**/scratch-*/")
+
+
+@pytest.mark.slow
 def test_a_key_gets_a_policy_and_is_checked(browser: Browser, team: Team) -> None:
     with team.page(browser, "ann", "~you") as page:
         press(page, "New key")

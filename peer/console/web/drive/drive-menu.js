@@ -6,6 +6,7 @@ import { signal } from "../core/signal.js";
 import { dialog, field } from "../ui/dialog.js";
 import { progress } from "../ui/progress.js";
 import { fail, toast } from "../ui/toast.js";
+import { connect } from "../you/connect.js";
 import { renameDrive } from "../you/drives.js";
 import { removeDrive } from "./move-copy-delete/carry.js";
 import { loadDrives } from "./drives/load.js";
@@ -46,6 +47,7 @@ export const driveItems = (drive, back) => [
     icon: "link",
     run: () => void share(drive.name, { ...folderOf("", ""), name: drive.title }).catch(fail),
   },
+  { name: "Connect a phone or app", icon: "key", run: () => void connect(drive.name).catch(fail) },
   ...back,
   { name: "Settings", icon: "settings", run: () => go("~buckets", drive.name) },
   { name: "Rename the drive", icon: "edit", run: () => void renameDrive(drive).catch(fail) },

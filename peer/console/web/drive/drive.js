@@ -16,7 +16,7 @@ import { waiting } from "../ui/waiting.js";
 import { stored, uploadWorker } from "../upload/queue.js";
 import { backItems } from "./file-list/acts.js";
 import { dropTarget } from "./file-list/carried.js";
-import { drives, KEPT_DAYS, make } from "./drives/drives.js";
+import { drives, KEPT_DAYS } from "./drives/drives.js";
 import { loadDrives } from "./drives/load.js";
 import { outside } from "./shared-with-me/ended.js";
 import { narrow } from "./file-list/files.js";
@@ -25,6 +25,7 @@ import {
   account,
   allDrives,
   buckets,
+  connect,
   deleted,
   dot,
   driveItems,
@@ -44,6 +45,7 @@ import { learnUsage, usageBar } from "./drives/usage.js";
 
 /** Not in `later.js`, which the list of files imports. */
 const finding = part(() => import("./search/find.js"));
+const making = part(() => import("./drives/make.js"));
 
 /** Pages other than folders. Their names in the address begin with `~`, which no bucket name contains. */
 const PAGES = /** @type {const} */ ({
@@ -59,16 +61,21 @@ const PAGES = /** @type {const} */ ({
 });
 
 async function newDrive() {
-  const name = signal("");
+  const { make, namesFor } = await making.ready();
+  const [name, bucket] = [signal(""), signal("")];
+  const placeholder = () => namesFor(name.value.trim())[0];
   const made = await dialog(
     "New drive",
-    [field(
-      "Name",
-      name,
-      { autofocus: true, required: true },
-      `What is deleted or replaced in it stays for ${KEPT_DAYS} days.`,
-    )],
-    () => make(name.value.trim()),
+    [
+      field(
+        "Name",
+        name,
+        { autofocus: true, required: true },
+        `What is deleted or replaced in it stays for ${KEPT_DAYS} days.`,
+      ),
+      field("Bucket", bucket, { placeholder, autocapitalize: "none" }, "Optional. File managers and apps show this."),
+    ],
+    () => make(name.value.trim(), { chosen: bucket.value.trim() }),
     { does: "Create", ready: () => Boolean(name.value.trim()) },
   );
   if (!made) return;
@@ -168,6 +175,7 @@ function sheet() {
           : `A drive holds files and folders. What is deleted in it stays for ${KEPT_DAYS} days.`,
       ),
       h("button", { class: "main", onclick: newDrive }, "Create a drive"),
+      h("button", { onclick: () => connect() }, "Connect a phone or app"),
     );
   }
   return untracked(() => folderPage(first, prefix));

@@ -20,7 +20,7 @@ import { drives } from "./drives/drives.js";
 import { narrow } from "./file-list/files.js";
 import { searchField } from "./search/field.js";
 import { typeOf } from "./listing/kinds.js";
-import { aboutFolder, driveItems, marks, newFolder, place, seenBy, upload } from "./later.js";
+import { aboutFolder, connect, driveItems, marks, newFolder, place, seenBy, upload } from "./later.js";
 import { layoutButton } from "./file-list/layout.js";
 import { openFolder } from "./listing/listing.js";
 import { entryOf, folderAround, folderOf } from "./listing/names.js";
@@ -135,6 +135,7 @@ function nothing({ bucket, prefix }, pick) {
     h("p", { class: "soft" }, narrow.matches ? "" : "Folders, too. Or paste, or choose them."),
     seenBy(bucket, prefix),
     h("button", { class: "main", disabled: () => Boolean(why()), "aria-haspopup": "menu", onclick: pick }, "Upload"),
+    !prefix && !isForeign(bucket) && h("button", { onclick: () => connect(bucket) }, "Connect a phone or app"),
     h("p", { class: "wrong", hidden: () => !why() }, () => `${why()}. `, toStorage()),
   );
 }

@@ -41,6 +41,7 @@ const bin = part(() => import("./deleted/deleted.js"));
 const space = part(() => import("./storage/storage.js"));
 const settings = part(() => import("../buckets/own.js"));
 const you = part(() => import("../you/account.js"));
+const devices = part(() => import("../you/connect.js"));
 const start = part(() => import("../upload/start.js"));
 const uploads = part(() => import("../upload/tray.js"));
 const sharing = part(() => import("./sharing/share.js"));
@@ -73,6 +74,9 @@ export const upload = (...given) => start.run((its) => its.upload(...given));
 
 /** @type {typeof import("./preview/preview.js").viewer} */
 export const viewer = (...given) => void looks.run((its) => its.viewer(...given)).catch(fail);
+
+/** @param {string} [bucket] */
+export const connect = (bucket) => void devices.run((its) => its.connect(bucket)).catch(fail);
 
 /** @type {typeof import("./preview/grid.js").thumbnail} */
 export const thumbnail = (...given) => void grid.run((its) => its.thumbnail(...given)).catch(() => {});

@@ -13,6 +13,7 @@ import { copyable, dialog, field } from "../ui/dialog.js";
 import { fail, toast } from "../ui/toast.js";
 import { check } from "./check.js";
 import { choice } from "./choice.js";
+import { authority, forDevice } from "./connect.js";
 import { lines } from "./lines.js";
 import { saveButton } from "./save.js";
 
@@ -35,30 +36,9 @@ function after(life) {
   return new Date(end).toISOString();
 }
 
-/** The certificate of the cluster's own authority; "" if it has none. */
-const authority = () =>
-  home.value.startsWith("https:")
-    ? request("/ca.pem").then(
-      (answer) => answer.text(),
-      () => "",
-    )
-    : Promise.resolve("");
-
-/** What a file manager or app asks for. @param {any} made */
-const forDevice = (made) => [
-  h("h3", {}, "For a file manager or phone app (WebDAV)"),
-  copyable("Address", `${location.origin}/dav/`),
-  copyable("Name", made.access_key),
-  copyable("Password", made.secret_key),
-  isSecureContext ? "" : h(
-    "p",
-    { class: "soft" },
-    "Without https, others on the network can read this password, and some devices refuse to connect.",
-  ),
-];
-
-/** Shows a new key. Its secret cannot be shown again. @param {any} made @param {string} title */
-async function tell(made, title) {
+/** Shows a new key. Its secret cannot be shown again. @param {any} made @param {string} title
+ * @param {import("./connect.js").Drive[]} all The drives of its user. */
+async function tell(made, title, all) {
   const ca = await authority();
   const here = members.value.find((one) => one.url === home.value);
   const given = {
@@ -77,7 +57,8 @@ async function tell(made, title) {
       copyable("Secret", made.secret_key),
       h("p", {}, saveButton(`atoll-key-${made.access_key.slice(-6).toLowerCase()}.json`, `${file}\n`)),
       ca ? h("p", {}, "Save the cluster's certificate, too, as ca.pem: ", saveButton("ca.pem", ca)) : "",
-      ...forDevice(made),
+      h("h3", {}, "For a file manager or phone app (WebDAV)"),
+      ...forDevice(made, all),
       h("h3", {}, "To paste into a terminal"),
       ...lines(given).map(([name, line]) => copyable(name, line)),
       h(
@@ -114,9 +95,10 @@ async function newKey(changed, user, tenant) {
     ),
   ];
   const [label, days, may, where] = [signal(""), signal(""), signal("all"), signal("")];
+  const all = await drivesOf(tenant);
   const places = /** @type {[string, string][]} */ ([
     ["", "in all drives"],
-    ...(await drivesOf(tenant)).map((one) => [one.name, `in ${one.title || one.name}`]),
+    ...all.map((one) => [one.name, `in ${one.title || one.name}`]),
   ]);
   const make = () => {
     const grant = { bucket: where.value || null, prefix: "", read: true, write: may.value !== "read" };
@@ -146,7 +128,7 @@ async function newKey(changed, user, tenant) {
   );
   if (!made) return;
   changed();
-  await tell(made, user ? `The new key of ${user}` : "Your new key");
+  await tell(made, user ? `The new key of ${user}` : "Your new key", all);
 }
 
 /** What a key may do, in short. @param {any} one @param {string} [user] */

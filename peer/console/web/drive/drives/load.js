@@ -1,7 +1,7 @@
 /** Reads the user's drives, together with what others share. */
 
 import { ask, user } from "../../link/api.js";
-import { driveOf, drives, makeFirst } from "./drives.js";
+import { driveOf, drives } from "./drives.js";
 import { loadReceived } from "./received.js";
 
 /** Whether it still has the title that a restore gave it. It is listed last, because the page opens the first drive.
@@ -23,7 +23,8 @@ export async function loadDrives(looks = false) {
     after = page.next ?? "";
   } while (after);
   if (!looks && !found.length && user.value && !user.value.operator && !user.value.limited) {
-    found.push(await makeFirst(user.value.tenant));
+    const { makeFirst } = await import("./make.js");
+    found.push(await makeFirst());
   }
   await shares;
   for (const same of Map.groupBy(found, (one) => one.given).values()) {
