@@ -308,3 +308,29 @@ def test_an_outdated_kit_is_refused_and_the_renewed_one_then_helps(site):
     assert "with sudo" in server.attempt("atoll status", user="ann").stdout
     assert "3 copies" in server.sh("atoll setup /mnt/disk{2,3} --yes")
     assert "nas-1-disk3" in server.sh(f"{COMPARE}; atoll node list")
+
+
+def test_the_third_machine_offers_the_code_with_which_one_may_fail(site):
+    first = Server(site, 1, disks("wide", 5))
+    first.sh("mkdir /etc/atoll; cat > /etc/atoll/atoll.toml", "[serve]\npartition-power = 8\nport = 9000\n")
+    assert "code 3+2" in first.sh(f"atoll setup /mnt/disk* --no-encrypt --yes; {STORE}")
+    for number in (2, 3):
+        server = Server(site, number, disks(f"narrow{number}", 1))
+        said = server.sh("atoll setup /mnt/disk1 --from - --yes", first.sh("atoll setup --invite"))
+    assert "once the data is recoded" in said and ":9001" in said
+    server.await_health()
+    first.destroy()
+    server.sh(COMPARE)
+
+
+def test_a_kit_has_the_key_of_a_command_and_rows_on_an_ssd_change_their_owner(site):
+    server = Server(site, 1, {"disk1": "slow", "ssd": "fast"})
+    options = '[serve]\nrows = "/mnt/ssd/rows"\nencryption-key-command = "cat /srv/vault"\n'
+    server.sh(f"echo {'ab' * 32} > /srv/vault; mkdir /etc/atoll; cat > /etc/atoll/atoll.toml", options)
+    server.sh(f"atoll setup /mnt/disk1 --yes; {STORE}; test ! -e /etc/atoll/master; touch /mnt/disk1/letter")
+    assert "abab" not in server.sh("atoll setup --invite")
+    kit = server.sh("cat atoll-kit")
+    server.destroy()
+    server = Server(site, 1, server.disks)
+    server.sh(f"useradd --system other; atoll setup /mnt/disk1 --from - --yes; {COMPARE}", kit)
+    assert server.sh("find /mnt -type f ! -user atoll") == "/mnt/disk1/letter\n"

@@ -99,7 +99,9 @@ PLAN = SimpleNamespace(
 RING = SimpleNamespace(generation=1, number=1, members=[], code=None)
 OVERRIDE = SimpleNamespace(old=RING, new=RING, lost=[], total=1, in_doubt=0, gone=0)
 RESULT = SimpleNamespace(ok=True, lines=["a story"])
+IDENTITIES = {"peer.backup.target.ciphers.for_identities": "identities"}
 HANDED_TO: dict[str, dict[str, Any]] = {
+    "setup": {"os.geteuid": 0, "_set_up": 0, "_invite": 0, "for_identities": None},
     "peer": {"peer.runtime.run.run_peer": None, "need_key": None},
     "serve": {"peer.machine.supervisor.serve": 0, "wishes": None},
     "init": {"peer.runtime.bootstrap.found_once": ""},
@@ -119,21 +121,21 @@ HANDED_TO: dict[str, dict[str, Any]] = {
         "tools.importing.users.UserImport.run": [],
     },
     "backup restore": {
-        "_source": SimpleNamespace(close=int, open=print, address="/disk"), "_identities": "identities",
+        "_source": SimpleNamespace(close=int, open=print, address="/disk"), **IDENTITIES,
         "tools.restoring.mending.mend": 0,
         "tools.restoring.command.Command": SimpleNamespace(
             look=print, run=lambda client, *given: print(given, client.backups())
         ),
     },
     **{name: {
-        "tools.cli.backup.restore._source": SimpleNamespace(close=int), "tools.cli.backup.restore._identities": "identities",
+        "tools.cli.backup.restore._source": SimpleNamespace(close=int), **IDENTITIES,
         "tools.restoring.browsing.Browsing": SimpleNamespace(buckets=print, objects=lambda *given, **how: print(given, how)),
         "tools.restoring.fetching.Fetching": SimpleNamespace(
             choose=lambda *given: SimpleNamespace(folder=given), folder=print
         ),
     } for name in ("backup ls", "backup get")},
     "backup check": {
-        "tools.cli.backup.restore._source": SimpleNamespace(close=int), "tools.cli.backup.restore._identities": "identities",
+        "tools.cli.backup.restore._source": SimpleNamespace(close=int), **IDENTITIES,
         "tools.restoring.proof.Proof": SimpleNamespace(run=print),
     },
     "recover export": {"Export": nullcontext(SimpleNamespace(objects=list, problems=[], peers=1))},

@@ -26,7 +26,7 @@ from tools.clikit.rules import COMMAND, Rule, rules_of
 COMMANDS = dict(commands())
 LINES = {
     "peer": "--data new --found | --data new --found --print-config", "init": "--data new --secrets more",
-    "serve": "new | --data new",
+    "serve": "new | --data new", "setup": " | new | --invite",
     "doctor": " | --data new", "dev": " | !link", "status": " | --watch", "health": " | --endpoint http://one.invalid",
     "top": " | --replay keys.json", "events": " | --record new", "ls": " | box", "du": " | box", "stat": "box | box/a",
     "cat": "box/a | box/a box/b", "put": "secret box/a | -r tree box", "get": "box/a new | -r box new",
@@ -73,6 +73,8 @@ VALUES = {
     "doctor --tls": "auto", "bucket cors --set": "cors.json", "--secrets": "tree", "--prefix": "a",
     "--suffix": "z", "serve --code": "auto", "--secret-file": "more/a",
     "backup add --to": "/disk", "backup add --keep": "7d", "--to-credentials-file": "keys.json",
+    "setup --alert": "a@b.test", "--backup-credentials-file": "keys.json", "setup --tls-cert": "secret --tls-key more/a",
+    "setup --tls-key": "secret --tls-cert more/a",
     "--policy-file": "rules.json", "--rule": "group=a",
     "--at": "2020-03-03", "--target-at": "2020-03-03", "--share": "10%", "rewind --to": "2020-03-03",
 }  # fmt: skip
@@ -92,6 +94,7 @@ UNSEEN = (
     r"backup restore.* --undelete$",  # needs a backup: test_backup_undelete.py
     r"backup (ls|get).* --output",  # need a backup: test_backup_reading.py
     r"backup check --from.* --output",  # needs a backup: test_backup_inventory.py
+    r"setup.* --(yes|no-input)",  # need systemd: test_setup.py
     r"sim ring --space --seed",  # draws nothing, but was released as accepted
     r"sim registers .* joiners_vote --messages",  # only one peer runs, so there are none
     r"demo --quiet --fast",  # has no pauses

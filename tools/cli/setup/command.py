@@ -28,13 +28,29 @@ from tools.cli.setup.state import State
 from tools.clikit.common_options import Folder, confirms, current
 from tools.clikit.moments import PastTime
 from tools.clikit.output import clean_lines, note
-from tools.clikit.rules import needs
+from tools.clikit.rules import Case, excludes, needs
 from tools.clikit.session import can_ask, confirm, store_credentials
 
 _FILE = click.Path(path_type=Path, dir_okay=False)
 
 
 @click.command()
+@excludes(
+    "--invite", Case("DIR", lambda given: given["directories"]), "--from", "--dry-run", "--kit", "--identity"
+)
+@excludes(
+    "--invite",
+    "--name",
+    "--tls-cert",
+    "--tls-key",
+    "--encrypt",
+    "--operator",
+    "--drill",
+    "--at",
+    "--target-at",
+)
+@excludes("--invite", "--backup", "--backup-credentials-file", "--backup-ca-file")
+@excludes("--invite", "--alert", "--smtp", "--smtp-password-file")
 @needs("--tls-cert", "--tls-key")
 @needs("--tls-key", "--tls-cert")
 @click.argument("directories", nargs=-1, metavar="[DIR]...", type=Folder())
@@ -80,10 +96,10 @@ def setup(
     """
     if os.geteuid():
         raise Denied("setup needs root; run it with sudo")
-    if invite:
-        if directories or source or dry_run or any(value is not None for value in flags.values()):
-            raise click.UsageError("--invite takes no directories or other options")
-        return _invite()
+    return _invite() if invite else _set_up(directories, source, _answers(**flags), dry_run)
+
+
+def _set_up(directories: tuple[Path, ...], source: str | None, answers: Answers, dry_run: bool) -> int:
     if not dry_run:
         if not system.has_systemd():
             raise Invalid(
@@ -91,7 +107,7 @@ def setup(
             )
         system.refuse_hidden_program()
     os.umask(0o022)
-    given, answers = None if source is None else kits.read(source), _answers(**flags)
+    given = None if source is None else kits.read(source)
     with nullcontext() if dry_run else system.lock():
         plan = Plan(Host(directories), State.read(), given)
         if source and os.path.isfile(source):
