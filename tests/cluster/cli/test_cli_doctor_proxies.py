@@ -136,13 +136,18 @@ def test_nothing_changes_even_if_headers_are_dropped(
         )
         proxy.boto().put_bucket_versioning(Bucket="box", VersioningConfiguration={"Status": "Enabled"})
     before, lines = stored(), "".join(f'proxy_set_header {name} "";' for name in dropped.split())
-    with proxy_for(lone, "nginx", edits={"(?=proxy_http_version)": lines}) as proxy:
+    edits = {
+        "(?=proxy_http_version)": f"{lines} access_log sent.log sent;",
+        r"\A": 'log_format sent "$host $request_method $request_uri";',
+    }
+    with proxy_for(lone, "nginx", edits=edits) as proxy:
         for where in ((S3,), (S3, "/box"), (FILES,), (FILES, "/dav/box")):
             assert faults(doctor(proxy, *where)) == {fault}
-    with proxy_for(
-        lone, "nginx", edits={"(?=proxy_http_version)": f'{lines} proxy_set_header Content-Length "0";'}
-    ) as proxy:
-        doctor(proxy, S3, "/box")
+        logged = {tuple(line.split(" ", 2)) for line in (proxy.home / "sent.log").read_text().splitlines()}
+        writes = [request for request in logged if request[1] not in ("GET", "PROPFIND")]
+        assert bool(writes) == (fault == "conditions")
+        for host, method, target in writes:  # again, complete and without any of their headers
+            assert proxy.call(host, method, target, b"").status >= 400
     assert stored() == before
 
 
