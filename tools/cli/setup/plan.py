@@ -275,6 +275,10 @@ class Plan:
             is_in_place = not self.task or (name == MASTER and KEY_COMMAND in self.options)
             if name in FILES and not (is_as_it_was and is_in_place and name not in self.answers.secrets):
                 self.files[name] = text
+        if MASTER in self.files and KEY_COMMAND in self.options:
+            self.warnings.append(
+                f"--{KEY_COMMAND} does not give the master key here, so that goes into a file"
+            )
         if self.files.keys() & CERTIFICATE:
             self.files |= {name: texts[name] for name in CERTIFICATE}
         for name in self.files:
