@@ -7,6 +7,7 @@ from collections.abc import Container
 from typing import Final, NamedTuple
 
 from peer.errors import invalid_argument
+from peer.http.conditions import without_gzip
 
 MAX_RESOURCES: Final = 64
 MAX_TERMS: Final = 256
@@ -48,7 +49,7 @@ def parse_if(header: str) -> list[Clause]:
         end, resource, terms = opening.end(), opening[1] or resource, []
         while term := _TERM.match(header, end):
             negated, token, bare_token, weak, etag = term.groups("")
-            text = token or bare_token or weak + etag.strip('"').removesuffix("-gzip")
+            text = token or bare_token or weak + without_gzip(etag.strip('"'))
             terms.append(Term(text, bool(etag), bool(negated)))
             end = term.end()
         if not terms or not (closing := _CLOSE.match(header, end)):
