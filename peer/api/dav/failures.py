@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 from collections import OrderedDict
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
@@ -9,7 +10,6 @@ from typing import Final
 
 from peer.api.context import Call
 from peer.api.dav import quirks
-from peer.api.dav.places import Place
 from peer.api.dav.spellings import Spellings
 from peer.base.caches import remember
 from peer.base.times import SECOND_US
@@ -17,31 +17,37 @@ from peer.errors import AtollError, Conflict
 
 KEPT_S: Final = 60
 MAX_KEPT: Final = 1000
-_until_s: Final[OrderedDict[tuple[str, Place], float]] = OrderedDict()
-"""By access key and file. What has stopped the upload may also stop the note for the other peers."""
+_until_s: Final[OrderedDict[bytes, float]] = OrderedDict()
+"""By `_upload_id`. What has stopped the upload may also stop the note for the other peers."""
 
 
 @asynccontextmanager
-async def noted(call: Call, place: Place) -> AsyncIterator[None]:
-    """Upload a file in this block."""
+async def noted(call: Call) -> AsyncIterator[None]:
+    """Handle a request in this block. An upload can fail before its sender is known."""
     try:
         yield
     except Exception:
-        if quirks.DELETES_AFTER_FAILURE.applies(call):
-            until_s = call.context.replica.env.now() + KEPT_S
-            remember(_until_s, (call.principal.access_key, place), until_s, MAX_KEPT)
-            with suppress(AtollError):
-                await Spellings(call).keep(
-                    {"failed": True}, KEPT_S * SECOND_US, "upload", place.bucket, place.key
-                )
+        if call.method == "PUT" and quirks.DELETES_AFTER_FAILURE.applies(call):
+            remember(_until_s, _upload_id(call), call.context.replica.env.now() + KEPT_S, MAX_KEPT)
+            if call.principal.access_key:
+                with suppress(AtollError):
+                    await Spellings(call).keep(
+                        {"failed": True}, KEPT_S * SECOND_US, "upload", call.request.raw_path
+                    )
         raise
 
 
-async def refuse_cleanup(call: Call, place: Place) -> None:
+def _upload_id(call: Call) -> bytes:
+    return hashlib.sha256(
+        ascii((call.request.headers.get("Authorization"), call.request.raw_path)).encode()
+    ).digest()
+
+
+async def refuse_cleanup(call: Call) -> None:
     if not quirks.DELETES_AFTER_FAILURE.applies(call):
         return
-    failed_here = _until_s.get((call.principal.access_key, place), 0) > call.context.replica.env.now()
-    if failed_here or await Spellings(call).recall("upload", place.bucket, place.key):
+    failed_here = _until_s.get(_upload_id(call), 0) > call.context.replica.env.now()
+    if failed_here or await Spellings(call).recall("upload", call.request.raw_path):
         message = (
             "an upload to this name has just failed, and what is there is intact; to delete it, wait a minute"
         )

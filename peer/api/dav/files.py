@@ -10,7 +10,7 @@ from aiohttp import web
 from peer.access.actions import Action
 from peer.access.facts import Does
 from peer.api.context import Call
-from peer.api.dav import failures, placeholders, quirks
+from peer.api.dav import placeholders, quirks
 from peer.api.dav.dates import Unmodified, conditions_of, etag_as_date_s, translate_dates
 from peer.api.dav.guard import Guard
 from peer.api.dav.mediatypes import shown_type, type_by_name
@@ -80,11 +80,6 @@ async def _get_folder(call: Call, place: Place, otherwise: Denied | NotFound) ->
 
 async def put(call: Call, place: Place) -> web.Response:
     """Store a file. Nothing changes until all of it has arrived."""
-    async with failures.noted(call, place):
-        return await _store(call, place)
-
-
-async def _store(call: Call, place: Place) -> web.Response:
     if place.slash:
         raise MethodNotAllowed(call.method, FOLDER_METHODS)
     headers, bucket, key = call.request.headers, place.bucket, place.key
@@ -97,6 +92,9 @@ async def _store(call: Call, place: Place) -> web.Response:
     old = await _replaced(call, place)
     if conditions and (old or isinstance(conditions, Unmodified)) and (refusal := conditions.refusal(old)):
         raise refusal  # spares the upload; the commit judges them again
+    creates = not (call.request.body_exists or "If" in headers or EXPECTED_LENGTH in headers)
+    if creates and old and old.size and quirks.CREATES_BLINDLY.applies(call):
+        raise Conflict("a file of this name exists; open its folder again", code="FileExists", status=423)
     conditions = guard.undisturbed(place, old, conditions)
     kept = await Kept.at(call, place, old)
     metadata = kept.with_time(mtime)

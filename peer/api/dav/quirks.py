@@ -36,6 +36,8 @@ STALLS_ON_QUOTA: Final = Quirk(_FINDER, "github.com/cryptomator/webdav-nio-adapt
 """From macOS 15.4 on, mounting stalls if the server reports quotas. It gets none."""
 MISREADS_ERRORS: Final = Quirk(_FINDER, f"{_WEBDAVFS}/webdav_network.c, translate_status_to_error")
 """Takes 409, 410 and each 5xx but 507 for a missing file, and may then store an empty one. It gets 423."""
+CREATES_BLINDLY: Final = Quirk("^WebDAVFS", f"{_WEBDAVFS}/webdav_network.c, network_create and network_fsync")
+"""Creates a file by a PUT without body, length or lock, also after a proxy's 502. Such a PUT empties no file."""
 VALIDATES_BY_DATE: Final = Quirk("^WebDAVFS", f"{_WEBDAVFS}/webdav_network.c, network_open")
 """Reopens and resumes by the Last-Modified of its GET, which it uses for nothing else. That is made from the ETag."""
 MISREADS_AMPERSANDS: Final = Quirk(_FINDER, f"{_WEBDAVFS}/webdav_parse.c, parser_opendir_add")

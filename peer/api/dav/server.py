@@ -10,7 +10,7 @@ from aiohttp import web
 
 from peer.api.browsers import is_browser
 from peer.api.context import Call
-from peer.api.dav import locks, quirks, tree
+from peer.api.dav import failures, locks, quirks, tree
 from peer.api.dav.documents import DAV, document, element, escaped
 from peer.api.dav.files import get, put
 from peer.api.dav.mount import ROOT
@@ -50,7 +50,8 @@ async def answer(call: Call, path: str) -> web.StreamResponse:
     bucket, _, key = path[len(ROOT) :].partition("/")
     call.subject = bucket, unquote_to_bytes(key.encode(errors="replace")), None  # for the log of a refusal
     try:
-        return await _handle(call, path)
+        async with failures.noted(call):
+            return await _handle(call, path)
     except Exception as error:
         if isinstance(error, AtollError | ConnectionError) or not quirks.MISREADS_ERRORS.applies(call):
             raise

@@ -56,7 +56,7 @@ async def delete(call: Call, place: Place) -> web.Response:
         _choice(call, "Depth", "infinity")
     guard = await Guard.of(call, place)
     await _check_removal(call, guard, entry)
-    await failures.refuse_cleanup(call, place)
+    await failures.refuse_cleanup(call)
     await Spellings(call).refuse_if_seen_twice(place.bucket, place.prefix)
     await spare_twins(call, place, entry)
     await _remove(call, guard, entry, conditions_of(call))

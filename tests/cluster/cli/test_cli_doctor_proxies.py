@@ -151,6 +151,13 @@ def test_nothing_changes_even_if_headers_are_dropped(
     assert stored() == before
 
 
+def test_a_proxy_that_refuses_all_uploads_does_not_pass(lone: Machines, doctor: Doctor) -> None:
+    with proxy_for(
+        lone, "nginx", edits={"(?=proxy_http_version)": "limit_except GET { deny all; }"}
+    ) as proxy:
+        assert faults(doctor(proxy, S3)) == {"address"}
+
+
 def test_what_a_key_may_not_do_is_skipped_and_said(lone: Machines, doctor: Doctor) -> None:
     assert lone.call("POST", "/v1/users", b'{"name": "ann", "password": "correct horse"}').status == 201
     key = json.loads(lone.atoll("key", "create", "--user", "ann", "-o", "json").stdout)

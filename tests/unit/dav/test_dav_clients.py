@@ -27,6 +27,24 @@ def test_finder_never_takes_an_error_for_a_missing_file(dav, monkeypatch, error,
         ]
 
 
+def test_finder_empties_a_file_by_a_save_but_not_by_creating_it(dav):
+    dav.ask("PUT", "box/a", b"kept")
+    assert [dav.ask("PUT", f"box/{name}", user_agent=FINDER).status for name in "abb"] == [423, 201, 204]
+    assert dav.ask("GET", "box/a").body == b"kept"
+    assert dav.ask("PUT", "box/a", user_agent=FINDER, x_expected_entity_length="0").status == 204
+
+
+def test_rclone_deletes_nothing_after_an_upload_that_failed_at_its_sign_in(dav, monkeypatch):
+    async def fail(*_):
+        raise Unavailable("x")
+
+    store(dav, "intact")
+    with monkeypatch.context() as patch:
+        patch.setattr("peer.api.dav.server.sender", fail)
+        assert dav.ask("PUT", "box/intact", b"new", user_agent="rclone/v1").status == 503
+    assert dav.ask("DELETE", "box/intact", user_agent="rclone/v1").status == 409
+
+
 def test_finder_gets_names_that_it_can_parse(dav):
     keys = ["Mum & Dad/B&B/a&b", "日" * 85, "日" * 86, "本" * 86 + "/a"]
     store(dav, *keys)

@@ -13,7 +13,7 @@ import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing, suppress
-from http.client import HTTPConnection, HTTPException, HTTPMessage, HTTPSConnection
+from http.client import HTTPConnection, HTTPException, HTTPMessage, HTTPSConnection, parse_headers
 from typing import NamedTuple
 from urllib.parse import quote, unquote, urlsplit
 
@@ -108,8 +108,8 @@ class Address:
                 raise HTTPException(f"the proxy answers {answer.status}")
             return Answer(answer.status, answer.msg, answer.read(MAX_ANSWER_BYTES).decode(errors="replace"))
 
-    def offer(self, target: str, size: int, *, send: bool) -> int:
-        """The first status for a PUT without credentials. Without `send`, the body is only announced."""
+    def offer(self, target: str, size: int, *, send: bool) -> Answer:
+        """The first answer to a PUT without credentials. Without `send`, the body is only announced."""
         headers = {"content-length": str(size), "expect": "" if send else "100-continue"}
         with closing(self._open("PUT", target, headers)) as connection:
             with suppress(OSError):  # a refusal may come before the end
@@ -117,7 +117,7 @@ class Address:
                     connection.send(bytes(1 << 16))
             with connection.sock.makefile("rb") as answer:  # getresponse would skip a 100
                 if line := re.match(rb"HTTP/\S+ (\d{3})", answer.readline(200)):
-                    return int(line[1])
+                    return Answer(int(line[1]), parse_headers(answer), "")
         raise ConnectionError("the connection was closed without an answer")
 
 
@@ -149,7 +149,8 @@ class Tour(ABC):
             try:
                 faults = list(check())
             except Skipped as why:
-                faults = [Finding(name, OK, f"skipped, as {why}")]
+                is_risky = name == "listing" and not self.root.startswith("/dav/")  # a sync may delete files
+                faults = [Finding(name, WARNING if is_risky else OK, f"skipped, as {why}")]
             except Unusable as why:
                 way = "check the key, this machine's clock and `atoll status`"
                 yield Finding("address", self.if_unusable, f"skipped from {name} on, as {why}", way)
@@ -167,10 +168,13 @@ class Tour(ABC):
     def announced_body(self) -> Iterator[Finding]:
         # The address may lead into a bucket that takes uploads from anybody, but no upload has such a part.
         target = f"{self.root}{NOWHERE}/?partNumber=0&uploadId={NOWHERE}"
-        if (status := self.address.offer(target, ANNOUNCED_BYTES, send=False)) == 413:
+        answer = self.address.offer(target, ANNOUNCED_BYTES, send=False)
+        if (status := answer.status) == 413:
             yield _fault("large body", f"the proxy refuses an upload of {ANNOUNCED_BYTES >> 30} GiB")
         elif status >= 500:
             raise HTTPException(f"the answer is {status}")
+        elif status != 100 and not answer.is_of_peer:
+            yield _fault("address", f"the proxy answers an upload with {status}")
 
     def conditions(self) -> Iterator[Finding]:
         for target in self.files():
@@ -327,7 +331,7 @@ class DavTour(Tour):
 
     def large_body(self) -> Iterator[Finding]:
         """A peer reads the whole body before it asks for credentials."""
-        if (status := self.address.offer(f"{self.root}{NOWHERE}/", SENT_BYTES, send=True)) != 401:
+        if (status := self.address.offer(f"{self.root}{NOWHERE}/", SENT_BYTES, send=True).status) != 401:
             yield _fault("large body", f"the proxy answers an upload of {SENT_BYTES >> 20} MiB with {status}")
         else:
             yield from self.announced_body()
