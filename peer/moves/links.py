@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Mapping
 from typing import Literal, TypeAlias
 
@@ -14,6 +15,8 @@ from peer.accounts.records import ROOT_USER, Link
 from peer.errors import Denied
 from peer.objects.heads import Bucket
 
+_TRASH = re.compile(rb"(?i)(^|/)(\.Trash(-\d+|es)?|\$RECYCLE\.BIN)/")
+"""Where desktops put what people delete."""
 Stage: TypeAlias = Literal["plan", "begin", "end"]
 Steps: TypeAlias = Mapping[bytes, bytes | None]
 """The new name of each file or folder; None if it is deleted."""
@@ -64,7 +67,8 @@ async def announce(
         to_key = (to_name or b"") + link.key[len(named[one]) :]
         # PEOPLE-7
         within = is_own or any(link.key.startswith(top) and to_key.startswith(top) for top in folders)
-        plan = await one.plan(target if to_name is not None and within and not leaves else None, to_key)
+        is_deleted = to_name is None or (_TRASH.search(to_key) and not _TRASH.search(link.key))
+        plan = await one.plan(target if not is_deleted and within and not leaves else None, to_key)
         if plan is not None and stage == "begin":
             await scene.accounts.links.announce(link, plan[0])
             one.link = link.noting(plan[0])

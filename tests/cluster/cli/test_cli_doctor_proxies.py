@@ -44,6 +44,7 @@ def lone(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machines]:
         world.call(
             "PUT", "/v1/buckets/box/objects/d/a.html", b"<p>" * 999, headers={"Content-Type": "text/html"}
         )
+        world.call("PUT", "/v1/buckets/box/objects/too-small-to-compress", b"x")
         yield world
 
 
@@ -166,6 +167,8 @@ def test_what_a_key_may_not_do_is_skipped_and_said(lone: Machines, doctor: Docto
             rows = doctor(proxy, host, keys=(key["access_key"], key["secret_key"]))
             assert not faults(rows) and skipped(rows) == {"conditions"}
             assert skipped(doctor(proxy, host, keys=(key["access_key"], "wrong"))) == {"address"}
+        (row,) = doctor(proxy, FILES, "/dav/mistyped")
+        assert row["state"] == "warning" and "no drive or folder" in row["message"]
         assert faults(doctor(proxy, S3, keys=("AKNONE", "wrong"))) == {"address"}
 
 

@@ -368,6 +368,15 @@ def test_a_share_does_not_open_the_next_file_of_its_name(drive, removal, who):
     assert (drive.do("GET b", key=eve) == 200) == (removal == "MOVE a b")
 
 
+@pytest.mark.parametrize(("shared", "moved"), [("a/1", "a/1"), ("a/1", "a"), ("a/", "a")])
+def test_a_share_does_not_follow_into_a_desktops_trash(drive, shared, moved):
+    drive.fill("a/1", ".Trash-1000/a/old")
+    eve = drive.share(shared, edit=False)
+    assert drive.do("DELETE .Trash-1000/a" + "/old" * (moved != "a")) == 204
+    assert drive.do(f"MOVE {moved} .Trash-1000/{moved}") == 201
+    assert drive.do("GET .Trash-1000/a/1", key=eve) in (403, 404)
+
+
 def test_a_share_outlasts_a_refused_deletion_and_a_save_that_locks_first(drive):
     drive.fill("a")
     eve = drive.share("a")

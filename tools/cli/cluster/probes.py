@@ -26,6 +26,7 @@ from peer.runtime.examine import OK, PROBLEM, WARNING, Finding
 TIMEOUT_S = 20.0
 MAX_ANSWER_BYTES = 1 << 20
 MAX_LISTINGS = 8
+MIN_FILE_BYTES = 1024
 SENT_BYTES = 16 << 20
 ANNOUNCED_BYTES = 5 << 30
 NOWHERE = "_atoll-doctor"
@@ -141,7 +142,7 @@ class Tour(ABC):
 
     @abstractmethod
     def files(self) -> Iterator[str]:
-        """The targets of a few files that are not empty."""
+        """The targets of a few files that are large enough for a proxy to compress."""
 
     def findings(self, more: Checks) -> Iterator[Finding]:
         passed = []
@@ -152,7 +153,7 @@ class Tour(ABC):
                 is_risky = name == "listing" and not self.root.startswith("/dav/")  # a sync may delete files
                 faults = [Finding(name, WARNING if is_risky else OK, f"skipped, as {why}")]
             except Unusable as why:
-                way = "check the key, this machine's clock and `atoll status`"
+                way = "check the address, the key, this machine's clock and `atoll status`"
                 yield Finding("address", self.if_unusable, f"skipped from {name} on, as {why}", way)
                 break
             except (OSError, HTTPException) as error:
@@ -181,7 +182,7 @@ class Tour(ABC):
             if (whole := self.get(target, {"accept-encoding": "gzip"})).status == 200:
                 break
         else:
-            raise Skipped("no file was found that this key may list and read")
+            raise Skipped("no file of 1 KiB or more was found that this key may list and read")
         etag = whole.headers.get("etag", "")
         if not etag or self.get(target, {"if-match": etag}).status == 412:
             yield _fault(
@@ -267,7 +268,7 @@ class S3Tour(Tour):
             size, key = max(
                 zip(map(int, listing.all("Size")), listing.all("Key"), strict=False), default=(0, "")
             )
-            if size:  # proxies compress HTML, if anything
+            if size >= MIN_FILE_BYTES:  # proxies compress HTML, if anything
                 yield f"{self.root}{quote(f'{bucket}/{key}')}?response-content-type=text%2Fhtml"
 
 
@@ -295,6 +296,8 @@ class DavTour(Tour):
         answer = self.get(self.root, {"depth": "0"}, "PROPFIND")
         if answer.status == 403 and answer.is_of_peer:
             raise Skipped(f"this key may not list {self.root}")
+        if answer.status == 404 and "urn:atoll" in answer.text:
+            raise Unusable(f"this key finds no drive or folder at {self.root}")
         if not (hrefs := answer.all("D:href")):
             yield _fault("address", f"PROPFIND of {self.root} gets {answer.status}")
         elif unquote(hrefs[0]).rstrip("/") != unquote(self.root).rstrip("/"):
@@ -310,7 +313,7 @@ class DavTour(Tour):
 
     def prefix(self) -> Iterator[Finding]:
         answer = self.get(self.root, {"depth": "0", "x-forwarded-prefix": f"/{NOWHERE}"}, "PROPFIND")
-        if NOWHERE in answer.text:
+        if NOWHERE in answer.text and self.root.startswith("/dav/"):  # elsewhere `listing` has it set
             yield _fault(
                 "prefix", "the proxy passes on a client's X-Forwarded-Prefix, which peers believe", WARNING
             )
@@ -347,7 +350,7 @@ class DavTour(Tour):
             sizes = zip(
                 (href for href in hrefs if href[-1] != "/"), listing.all("D:getcontentlength"), strict=False
             )
-            if files := [href for href, size in sizes if size != "0"]:
+            if files := [href for href, size in sizes if size.isdecimal() and int(size) >= MIN_FILE_BYTES]:
                 yield max(files, key=lambda href: href.endswith(".html"))
 
 
