@@ -352,13 +352,10 @@ class Plan:
             raise Invalid(
                 "the cluster has a newer master key; give its newest kit, or a new invitation, as --from"
             )
-        if (
-            self.own
-            and base.atoll == KIT
-            and (names := [n for n in KEYS if kit.keys(n)[:1] != base.keys(n)[:1]])
-        ):
+        replaced = [name for name in KEYS if kit.keys(name)[:1] != base.keys(name)[:1]]
+        if self.own and base.atoll == KIT and replaced:
             self.warnings.append(
-                f"the kit of {base.written} is outdated: it lacks the present {' and '.join(names)}"
+                f"the kit of {base.written} is outdated: it lacks the present {' and '.join(replaced)}"
             )
         is_new_path = bool(path and str(path) not in state.kits)
         is_asked = is_new_path or bool(path and not (self.is_repeated or path.exists()))
