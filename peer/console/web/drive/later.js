@@ -44,6 +44,7 @@ const you = part(() => import("../you/account.js"));
 const devices = part(() => import("../you/connect.js"));
 const start = part(() => import("../upload/start.js"));
 const uploads = part(() => import("../upload/tray.js"));
+const albums = part(() => import("./move-copy-delete/album.js"));
 const sharing = part(() => import("./sharing/share.js"));
 const lent = part(() => import("./shared-with-me/with-me.js"));
 const marking = part(() => import("./sharing/marks.js"));
@@ -83,6 +84,8 @@ export const thumbnail = (...given) => void grid.run((its) => its.thumbnail(...g
 
 /** @type {typeof import("./sharing/share.js").share} */
 export const share = (...given) => sharing.run((its) => its.share(...given));
+/** @type {typeof import("./move-copy-delete/album.js").shareAll} */
+export const shareAll = (...given) => albums.run((its) => its.shareAll(...given));
 /** @type {typeof import("./shared-with-me/with-me.js").openShared} */
 export const openShared = (...given) => lent.run((its) => its.openShared(...given));
 /** @type {typeof import("./download/download.js").download} */

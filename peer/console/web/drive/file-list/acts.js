@@ -2,7 +2,7 @@
 
 import { fail } from "../../ui/toast.js";
 import { driveNamed } from "../drives/drives.js";
-import { bring, download, remove, rename, rewind, share } from "../later.js";
+import { bring, download, remove, rename, rewind, share, shareAll } from "../later.js";
 import { folderAround } from "../listing/names.js";
 import { isForeign, mayEdit } from "../drives/received.js";
 
@@ -30,7 +30,7 @@ export function actsOf(here, entries, { open, details }) {
     alone && { name: "Open", icon: one.folder ? "folder" : "eye", key: "Enter", run: () => open(one) },
     { name: "Download", icon: "download", first: true, run: run(() => download(here.bucket, entries)) },
     !isForeign(here.bucket) &&
-    { name: "Share", icon: "link", first: true, run: run(() => share(here.bucket, one, entries)) },
+    { name: "Share", icon: "link", first: true, run: run(() => (alone ? share : shareAll)(here.bucket, one, entries)) },
     alone && edits && { name: "Rename", icon: "edit", key: "F2", run: run(() => rename(here, one)) },
     edits && { name: "Move to…", icon: "move", run: run(() => bring(here, entries, "move")) },
     { name: "Copy to…", icon: "copy", run: run(() => bring(here, entries, "copy")) },

@@ -13,7 +13,6 @@ import { copyable, dialog, field } from "../../ui/dialog.js";
 import { PLAIN } from "../../ui/fields.js";
 import { fail, toast } from "../../ui/toast.js";
 import { driveNamed } from "../drives/drives.js";
-import { album } from "./album.js";
 import { arrived, refused, room } from "./intake.js";
 import { kindOf } from "../listing/kinds.js";
 import { looking } from "./news.js";
@@ -153,9 +152,11 @@ const secret = (label, password, required) =>
     `${required ? "" : "Optional. "}At least 8 characters. Send it separately from the link.`,
   );
 
+/** Gives a selection a folder for its link. @typedef {(name: string) => {input: HTMLElement, fill: () => Promise<string>}} Album */
+
 /** The Share dialog: the people who have a file or folder, and its links. @param {string} bucket @param {Entry} entry
- * @param {Entry[]} all The selection that begins with `entry`. */
-export function share(bucket, entry, all = [entry]) {
+ * @param {Entry[]} all The selection that begins with `entry`. @param {Album} [album] */
+export function share(bucket, entry, all = [entry], album) {
   const alone = all.length === 1;
   const there = show(
     h("ul", { class: "links-there" }),
@@ -167,7 +168,7 @@ export function share(bucket, entry, all = [entry]) {
   );
   const byLink = (/** @type {boolean} */ receives) => () => {
     there.closest("dialog")?.close();
-    shareByLink(bucket, entry, receives, all).catch(fail);
+    shareByLink(bucket, entry, receives, all, album).catch(fail);
   };
   const links = h(
     "section",
@@ -187,9 +188,9 @@ export function share(bucket, entry, all = [entry]) {
 }
 
 /** Asks for the limits of a new link, makes it, and shows it. @param {string} bucket @param {Entry} entry
- * @param {boolean} receives @param {Entry[]} all */
-async function shareByLink(bucket, entry, receives, all) {
-  const copies = all.length > 1 ? album(bucket, all, `Shared ${dayOf(Date.now())}`) : null;
+ * @param {boolean} receives @param {Entry[]} all @param {Album} [album] */
+async function shareByLink(bucket, entry, receives, all, album) {
+  const copies = album?.(`Shared ${dayOf(Date.now())}`);
   const named = copies ? counted(all.length, "item") : `“${entry.name}”`;
   const [password, most, intake] = [signal(""), signal(""), room()];
   const end = ending(7, Date.now() + 7 * DAY_MS);

@@ -7,10 +7,11 @@ import { progress } from "../../ui/progress.js";
 import { commonFolder } from "../download/selected.js";
 import { changed } from "../listing/changes.js";
 import { checked, folderOf } from "../listing/names.js";
-import { carry, takenAs } from "../move-copy-delete/carry.js";
-import { beforeStoring } from "./following.js";
-import { targetOf } from "./reach.js";
-import { reload, sleeping } from "./shared.js";
+import { carry, takenAs } from "./carry.js";
+import { beforeStoring } from "../sharing/following.js";
+import { targetOf } from "../sharing/reach.js";
+import { share } from "../sharing/share.js";
+import { reload, sleeping } from "../sharing/shared.js";
 
 /** @typedef {import("../listing/names.js").Entry} Entry */
 
@@ -30,7 +31,7 @@ async function freshFolder(bucket, prefix, name) {
 
 /** The field for the folder's name, and `fill`, which resolves to the folder's key. After an error, `fill` uses the same
  * folder again. @param {string} bucket @param {Entry[]} entries @param {string} suggested */
-export function album(bucket, entries, suggested) {
+function album(bucket, entries, suggested) {
   const [name, key] = [signal(suggested), signal("")];
   const hint = "Copies go into this folder. They take space, and stay shared if you delete the originals.";
   const input = field("New folder", name, { required: true, disabled: () => Boolean(key.value) }, hint);
@@ -47,3 +48,6 @@ export function album(bucket, entries, suggested) {
   };
   return { input, fill };
 }
+
+/** The Share dialog for several entries. @param {string} bucket @param {Entry} first @param {Entry[]} all */
+export const shareAll = (bucket, first, all) => share(bucket, first, all, (name) => album(bucket, all, name));
