@@ -32,6 +32,9 @@ HEADER_BYTES = 64
 PAGE_BYTES = 4096
 """Records start and end at multiples of this, because O_DIRECT requires it of memory address, offset and length."""
 
+TAGS_BYTES = 1024
+"""The tags of an encrypted chunk may make it this much longer than the chunk size. Its record still fits into a `Buffer`."""
+
 _malloc_trim = getattr(ctypes.CDLL(None), "malloc_trim", None) if sys.platform == "linux" else None
 _NO_BYTES = memoryview(b"")
 T = TypeVar("T")
@@ -69,7 +72,7 @@ class Buffer:
 
     @property
     def capacity(self) -> int:
-        """The most bytes of payload that a record in this buffer can have: the chunk size."""
+        """The chunk size. A payload may have up to TAGS_BYTES more."""
         return len(self.record) - PAGE_BYTES
 
     def payload(self, n: int | None = None) -> memoryview:

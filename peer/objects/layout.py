@@ -8,6 +8,8 @@ The form of a list depends on the `kind` of the head (`heads`):
     PACKED, PACKED_MANIFESTS   entries of name, length u32, stored length u32, salt 16; a chunk whose stored length is the
                                smaller one is compressed (`compression`)
 
+The top bit of a length marks a chunk that is encrypted with tags (`ciphers`). No length counts the tags.
+
 LAYOUT-1  Every manifest of an object is full except the last one. So the number of a chunk tells which manifest lists it.
 
 All code that needs an object's bytes or the names of its chunks uses this module. `runs_of` and `Run` read no chunk, so the
@@ -23,6 +25,7 @@ from typing import Any, NamedTuple, Protocol
 
 from peer.errors import Corrupt, Invalid
 from peer.objects import fields
+from peer.objects.encryption.ciphers import BucketCipher, tagged_bytes
 from peer.objects.heads import (
     CHUNKS,
     CHUNKS_IN_HEAD,
@@ -48,6 +51,7 @@ PACKED_PIECE = struct.Struct(">32sII16s")
 PACKED_COVERED = struct.Struct(">32sQQ")
 """As COVERED, and the stored length of those bytes."""
 NO_SALT = bytes(16)
+_TAGGED_BIT = 1 << 31
 RECENT_BYTES = 8 << 20
 PART_LISTS = fields.PART_LISTS.name  # released name
 
@@ -113,12 +117,26 @@ class Piece(NamedTuple):
     length: int
     salt: bytes = NO_SALT
     saved: int = 0
-    """How much shorter than `length` it is stored; 0 unless it is compressed."""
+    """How much shorter than `length` it is once compressed; 0 if it is not."""
+    tagged: bool = False
 
     @property
     def stored(self) -> int:
         """The length of the chunk that `name` names."""
-        return self.length - self.saved
+        return tagged_bytes(self.length - self.saved) if self.tagged else self.length - self.saved
+
+    def decrypt(self, cipher: BucketCipher | None, chunk: memoryview) -> int:
+        """Decrypt the chunk in place, if there is a cipher, and return its new length. Raises Corrupt (CRYPT-3)."""
+        if cipher is None:
+            if self.tagged:
+                raise Corrupt("an object's head lists an encrypted chunk, but names no key")
+            return len(chunk)
+        if not self.tagged:
+            cipher.open(chunk, self.salt)
+            return len(chunk)
+        length = self.length - self.saved
+        cipher.open_blocks(chunk, self.salt, length, range(length), self.saved > 0)
+        return length
 
     @property
     def stop(self) -> int:
@@ -170,12 +188,12 @@ class Run(NamedTuple):
         do not add up to the run's."""
         layout, offset = PACKED_PIECE if self.packed else PIECE, self.start
         for number, entry in enumerate(_entries(layout, listed), self.first):
-            length = entry[1]
+            length = entry[1] & ~_TAGGED_BIT
             if offset + length > start and number >= first:
-                stored = entry[-2]  # an entry without a stored length has its length there
+                stored = entry[2] if self.packed else length
                 if stored > length:
                     raise Corrupt("a chunk of an object is listed as longer than its content")
-                yield Piece(number, entry[0], offset, length, entry[-1], length - stored)
+                yield Piece(number, entry[0], offset, length, entry[-1], length - stored, entry[1] != length)
             offset += length
         if offset != self.stop:
             raise Corrupt("the chunks of an object do not add up to the size in its head")
@@ -225,9 +243,9 @@ def saved_in(kind: int, names: bytes) -> int:
     """Return by how many bytes compression has shortened an object or part. Reads no manifest. Raises Corrupt."""
     if not is_packed(kind):
         return 0
-    return sum(
-        entry[1] - entry[2] for entry in _entries(PACKED_PIECE if kind == PACKED else PACKED_COVERED, names)
-    )
+    if kind == PACKED:
+        return sum((entry[1] & ~_TAGGED_BIT) - entry[2] for entry in _entries(PACKED_PIECE, names))
+    return sum(entry[1] - entry[2] for entry in _entries(PACKED_COVERED, names))
 
 
 def in_manifest(kind: int, chunk_bytes: int) -> int:
@@ -296,12 +314,14 @@ class Lists:
         self._covered = self._saved = 0
         self._manifests = bytearray()
 
-    async def add(self, name: bytes, length: int, salt: bytes = NO_SALT, saved: int = 0) -> None:
+    async def add(
+        self, name: bytes, length: int, salt: bytes = NO_SALT, saved: int = 0, tagged: bool = False
+    ) -> None:
         """Add the next chunk, as `Piece` describes it. Without `sized` or `packed`, only the name is listed, so all chunks
         but the last must have the full size. A list that becomes full is stored as a manifest. Raises as `store`, and
         Invalid (EntityTooLarge)."""
         assert not saved or self._form is _PACKED
-        self._listed += self._entry(name, length, length - saved, salt)
+        self._listed += self._entry(name, length | _TAGGED_BIT * tagged, length - saved, salt)
         self._covered += length
         self._saved += saved
         if len(self._listed) + self._form.entry_bytes > self._chunk_bytes:

@@ -28,13 +28,12 @@ from peer.objects.copies import Copies
 from peer.objects.damage import Damage
 from peer.objects.encryption.backfill import Rewriting
 from peer.objects.encryption.bucketkeys import BucketKeys, KeyId
-from peer.objects.encryption.ciphers import BucketCipher
 from peer.objects.encryption.customer import Access, CustomerKey, Keystream, check
 from peer.objects.encryption.masters import Masters
 from peer.objects.encryption.rekeying import Rekeying
 from peer.objects.fields import More
 from peer.objects.heads import INLINE, NEVER, NULL, Attributes, Bucket, Found, Head
-from peer.objects.layout import Piece, Pieces, RecentManifests, too_large
+from peer.objects.layout import Pieces, RecentManifests, too_large
 from peer.objects.levels import need
 from peer.objects.multipart.uploads import Multipart
 from peer.objects.names import check_key
@@ -522,16 +521,8 @@ class Objects:
             if piece is None:
                 raise Corrupt("an object's head names fewer chunks than its size needs")
             wanted = range(start - piece.start, min(stop, piece.stop) - piece.start)
-            yield partial(self._fetch, piece, cipher, wanted)
+            yield partial(self.uploads.get_range, piece, cipher, wanted)
             start = piece.stop
-
-    async def _fetch(self, piece: Piece, cipher: BucketCipher | None, wanted: range) -> Lease:
-        """Return a lease on the `wanted` bytes of a chunk, decrypted and unpacked."""
-        if cipher is None and not piece.saved:
-            return await self.chunks.get(piece.name, piece.length, wanted)
-        with await self.uploads.get(piece, cipher) as lease:  # CRYPT-3 and zstd need all of it
-            lease.select(wanted.stop, start=wanted.start)
-            return lease.hand_on()
 
     async def _why_gone(self, found: Found, error: Corrupt) -> AtollError:
         """Look the version up again, and return the error for a chunk that could not be read. That is Unavailable

@@ -31,7 +31,7 @@ from peer.errors import Corrupt, Invalid, Unavailable
 from peer.objects import fields
 from peer.objects.callers import CALLER
 from peer.objects.compression import looks_compressible, pack, unpack
-from peer.objects.encryption.ciphers import BucketCipher
+from peer.objects.encryption.ciphers import BucketCipher, blocks_for, tagged_bytes
 from peer.objects.encryption.customer import CustomerKey
 from peer.objects.fields import More
 from peer.objects.heads import INLINE, Bucket
@@ -39,7 +39,7 @@ from peer.objects.layout import NO_SALT, Lists, Piece, largest
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.chunks.window import Window
 from peer.replication.env import Env, Ring, Work, here
-from ring.levels import CONTENT_LEVEL
+from ring.levels import CONTENT_LEVEL, TAGS_LEVEL
 
 GATHER_BYTES = 256 * 1024
 IN_FLIGHT = 3
@@ -142,6 +142,7 @@ class StoredChunk(NamedTuple):
     salt: bytes
     saved: int = 0
     """As in `Piece`."""
+    tagged: bool = False
 
 
 class Queues:
@@ -287,11 +288,15 @@ class Uploads:
         if packed is not None:
             lease.fill(packed[0])
             digest, packed = packed[1], None  # frees the frame
+        size, tagged = lease.length, cipher is not None and self._ring.epoch.format_level >= TAGS_LEVEL
         if cipher is not None:
-            hashed, salt = await self.work(lease.length, partial(cipher.seal, lease.data))
+            if tagged:
+                seal = partial(cipher.seal_blocks, lease.select(tagged_bytes(size)), size, size < length)
+            else:
+                seal = partial(cipher.seal, lease.data)
+            hashed, salt = await self.work(size, seal)
             digest = digest or hashed
-        saved = length - lease.length
-        end_turn = await self.queues.disks.take(CALLER.get(), lease.length)
+        end_turn = await self.queues.disks.take(CALLER.get(), size)
         try:
             name = await (self._writer.put(lease, attempt, back) if window is None else window.put(lease))
             self.queues.note_stored()
@@ -302,7 +307,7 @@ class Uploads:
             end_turn()
         if window is not None:
             await window.make_room()
-        return StoredChunk(name, digest or name, salt, saved)
+        return StoredChunk(name, digest or name, salt, length - size, tagged)
 
     async def get(self, piece: Piece, cipher: BucketCipher | None) -> Lease:
         """The reverse of `put`: return a lease on all plain bytes of a chunk. It takes one buffer, so readers never wait for
@@ -310,13 +315,34 @@ class Uploads:
         with await self.chunks.get(piece.name, piece.stored) as lease:
 
             def decode() -> None:
-                if cipher is not None:
-                    cipher.open(lease.data, piece.salt)
+                lease.select(piece.decrypt(cipher, lease.data))
                 if piece.saved:
                     lease.fill(unpack(lease.data, piece.length, lease.buffer.capacity))
 
-            if cipher is not None or piece.saved:
+            if cipher is not None or piece.saved or piece.tagged:
                 await self.work(piece.length, decode)
+            return lease.hand_on()
+
+    async def get_range(self, piece: Piece, cipher: BucketCipher | None, wanted: range) -> Lease:
+        """As `get`, for the `wanted` plain bytes. A chunk that is compressed, or encrypted without tags, is read whole."""
+        if cipher is None and not piece.saved:
+            return await self.chunks.get(piece.name, piece.length, wanted)
+        blocks = blocks_for(wanted, piece.length)
+        if cipher is not None and piece.tagged and not piece.saved and len(blocks) < piece.length:
+            stored = range(tagged_bytes(blocks.start), tagged_bytes(blocks.stop))
+            # If a tag fails although the sums fit, the chunk's name tells which copy or fragment is wrong.
+            with (
+                await self.chunks.get(piece.name, piece.stored, stored) as lease,
+                contextlib.suppress(Corrupt),
+            ):
+                await self.work(
+                    len(blocks), partial(cipher.open_blocks, lease.data, piece.salt, piece.length, blocks)
+                )
+                start = stored.start + wanted.start - blocks.start
+                lease.select(start + len(wanted), start=start)
+                return lease.hand_on()
+        with await self.get(piece, cipher) as lease:
+            lease.select(wanted.stop, start=wanted.start)
             return lease.hand_on()
 
     @property
@@ -485,10 +511,10 @@ class Upload:
     async def _collect(self) -> None:
         """Wait for the oldest put, and add its chunk to the ETag and the lists. So the chunks are listed in the order
         of the body."""
-        (name, digest, salt, saved), length = await self._tasks[0]
+        (name, digest, salt, saved, tagged), length = await self._tasks[0]
         self._tasks.pop(0)
         self._etag.add(digest)
-        await self._lists.add(name, length, salt, saved)
+        await self._lists.add(name, length, salt, saved, tagged)
 
     def names(self) -> list[tuple[bytes, int]]:
         """Return what was stored so far, as `Lists.names`, for garbage collection in case no head will name it. Chunks

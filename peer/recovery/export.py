@@ -148,8 +148,8 @@ class Export:
             return
         for run in runs_of(head, self._chunk_bytes):
             for piece in run.pieces(self._chunk(run.manifest) if run.manifest else run.listed):
-                data = self._chunk(piece.name)
-                data = data if cipher is None else cipher.opened(data, piece.salt)
+                chunk = memoryview(bytearray(self._chunk(piece.name)))
+                data = bytes(chunk[: piece.decrypt(cipher, chunk)])
                 yield unpack(data, piece.length, self._chunk_bytes) if piece.saved else data
 
     def streams(self, found: Found) -> Iterator[dict[str, int | str]]:

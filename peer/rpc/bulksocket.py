@@ -26,7 +26,7 @@ from typing import Any, Final
 
 import msgpack
 
-from peer.base.buffers import Buffer, BufferPool
+from peer.base.buffers import TAGS_BYTES, Buffer, BufferPool
 from peer.base.requestid import id_in_message
 from peer.errors import Invalid, ProtocolError
 from peer.rpc import frames
@@ -143,7 +143,7 @@ class BulkSocket:
             packed = msgpack.packb((size, body, request_id) if carries else (size, body))
         except (TypeError, ValueError, OverflowError) as e:
             raise Invalid(f"a bulk header cannot be packed: {e}") from None
-        if len(packed) + TAG_BYTES > MAX_HEADER_BYTES or size > seals.chunk_bytes:
+        if len(packed) + TAG_BYTES > MAX_HEADER_BYTES or size > seals.chunk_bytes + TAGS_BYTES:
             raise Invalid(f"a bulk transfer of {len(packed)} + {size} bytes is too large")
         head = frames.seal(self._session.send, packed)
         self.sent += len(head)
@@ -224,7 +224,7 @@ class BulkSocket:
         The library decrypts from one buffer into another. `opened` lends the second one only during decryption, so that
         a slow sender does not occupy it.
         """
-        if size > into.capacity:
+        if size > into.capacity + TAGS_BYTES:
             raise ProtocolError(f"a payload of {size} bytes; the buffer holds {into.capacity}")
         if self.is_private:
             with into.payload(size) as view:

@@ -13,6 +13,7 @@ from collections.abc import Awaitable, Callable
 
 import mmh3
 import msgpack
+import xxhash
 from blake3 import blake3
 from sortedcontainers import SortedDict
 
@@ -75,6 +76,13 @@ def _hashes_chunks() -> bool:
     return whole.digest() == parts.digest() and whole.digest(8).hex() == "0e6d16ed9983b334"
 
 
+def _sums_fragments() -> bool:
+    """Whether xxhash gives known hashes of an input that is long enough for its vector code."""
+    data = bytes(range(256)) * 9
+    sums = xxhash.xxh3_64_hexdigest(data, 1), xxhash.xxh3_128_hexdigest(data)
+    return sums == ("25ca1945f9844f23", "3238fa0fb2f9f8ed5703bd07d242ea32")
+
+
 def _hashes_keys() -> bool:
     """Whether mmh3 gives known hashes of 32 and 128 bits."""
     short, long = mmh3.hash(b"atoll", 1, signed=False), mmh3.mmh3_x64_128_uintdigest(b"atoll")
@@ -115,6 +123,7 @@ def _keeps_rows() -> bool:
 TRIALS: tuple[tuple[str, str, Callable[[], bool | Awaitable[bool]]], ...] = (
     ("cryptography", "seal and open messages", _seals),
     ("blake3", "hash chunks", _hashes_chunks),
+    ("xxhash", "sum fragments", _sums_fragments),
     ("mmh3", "hash keys", _hashes_keys),
     ("msgpack", "pack records", _packs),
     ("sortedcontainers", "keep keys in order", _sorts),

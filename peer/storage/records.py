@@ -8,11 +8,12 @@ the sums of the payload's blocks (`blocks`) stand among these zeros, GAP_BYTES b
          8      2  format: 1 a chunk, 2 a fragment
         10      2  1 if the record is summed, else 0
         12      4  length of the payload
-        16     32  BLAKE3 of the payload: the name of a chunk, the sum of a fragment
+        16     32  hash of the payload: the name of a chunk, the sum of a fragment
         48      8  format 1: zero. Format 2: where the record lies, as segment u32 and page u32
         56      8  BLAKE3 of the 56 bytes before, cut to 8
 
 The payload of format 2 is the fragment and a trailer: chunk name 32 | k u8 | index u8 | chunk length u32.
+A name is a BLAKE3. A sum is that, too, or 16 zeros and an XXH3-128; so each sum tells how it is checked.
 
 All integers are little-endian. The headers make a segment readable without rows.
 
@@ -28,6 +29,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from blake3 import blake3
+from xxhash import xxh3_128
 
 from peer.base.buffers import HEADER_BYTES, PAGE_BYTES, Buffer
 from peer.base.erasure import fragment_bytes
@@ -43,6 +45,7 @@ GAP_BYTES = 1024
 many zeros behind the payload, so the sums must not lie there."""
 
 _HEADER = struct.Struct("<8sHHI32s8s")
+_XXH3 = bytes(16)
 _SUMMED = b"\1\0"
 _SUMMED_BIT = 1 << 31  # of the length in an encoded extent
 _PLACE = struct.Struct("<II")
@@ -135,10 +138,12 @@ def any_header(data: bytes | memoryview) -> tuple[int, bytes, int] | None:
 def verified_name(record: memoryview, length: int) -> bytes | None:
     """The name of the record that begins `record`; None unless it is intact and its payload has `length` bytes."""
     header, payload = any_header(record[:HEADER_BYTES]), record[HEADER_BYTES : HEADER_BYTES + length]
-    if header is None or header[2] != length or len(payload) != length or payload_name(payload) != header[1]:
+    if header is None or header[2] != length or len(payload) != length:
         return None
     if header[0] == FORMAT:
-        return header[1]
+        return header[1] if payload_name(payload) == header[1] else None
+    if not has_sum(payload, header[1]):
+        return None
     name, k, index, _ = unpack_trailer(payload)
     return bytes((k, index)) + name
 
@@ -177,9 +182,18 @@ def unpack_trailer(payload: bytes | memoryview) -> Trailer:
     return Trailer(*_TRAILER.unpack(payload[-TRAILER_BYTES:]))
 
 
-def fragment_sum(fragment: bytes | memoryview, trailer: bytes) -> bytes:
-    """The sum of a fragment whose trailer lies elsewhere."""
-    return blake3(fragment).update(trailer).digest()
+def fragment_sum(fragment: bytes | memoryview, trailer: bytes, *, xxh3: bool = False) -> bytes:
+    """The sum of a fragment whose trailer lies elsewhere. `xxh3` needs XXH3_LEVEL."""
+    if not xxh3:
+        return blake3(fragment).update(trailer).digest()
+    hasher = xxh3_128(fragment)
+    hasher.update(trailer)
+    return _XXH3 + hasher.digest()
+
+
+def has_sum(payload: bytes | memoryview, total: bytes, trailer: bytes = b"") -> bool:
+    """Whether a fragment has this sum, of either kind. Its trailer is given, or ends `payload`."""
+    return fragment_sum(payload, trailer, xxh3=total.startswith(_XXH3)) == total
 
 
 def described(name: bytes) -> str:
@@ -194,9 +208,10 @@ def lay_out(record: memoryview, name: bytes, length: int, at: Extent | None = No
     to write to disk. `name` and `at` as in `pack_header`."""
     summed = at is not None and at.summed
     total, end = record_bytes(length, summed), HEADER_BYTES + length
-    tail = (
-        bytes(GAP_BYTES) + _sums(record, name[:FRAGMENT_NAME_BYTES], length, range(length)) if summed else b""
-    )
+    tail = b""
+    if summed:
+        xxh3 = name.startswith(_XXH3, FRAGMENT_NAME_BYTES)
+        tail = bytes(GAP_BYTES) + _sums(record, name[:FRAGMENT_NAME_BYTES], length, range(length), xxh3)
     record[:HEADER_BYTES] = pack_header(name, length, at)
     record[end:total] = tail.ljust(total - end, b"\0")
     return record[:total]
@@ -212,9 +227,10 @@ def parts_for(blocks: range, name: bytes, length: int) -> tuple[slice, slice]:
 
 def sums_fit(record: memoryview, name: bytes, length: int, blocks: range) -> bool:
     """Whether these whole blocks of a summed record, and a fragment's trailer, are what was written (RANGE-1)."""
-    sums = _sums(record, name, length, blocks)
     at = HEADER_BYTES + length + GAP_BYTES + blocks.start // BLOCK_BYTES * SUM_BYTES
-    return record[at : at + len(sums)] == sums
+    stored = record[at : at + sums_bytes(len(blocks))]
+    kinds = (False,) if len(name) == NAME_BYTES else (True, False)  # the header would tell, but cost a seek
+    return any(stored == _sums(record, name, length, blocks, xxh3) for xxh3 in kinds)
 
 
 def range_sum(name: bytes, length: int, data: memoryview, wanted: range) -> bytes:
@@ -222,10 +238,10 @@ def range_sum(name: bytes, length: int, data: memoryview, wanted: range) -> byte
     return sums_of(name + b"%d" % length, data, wanted.start, len(wanted))
 
 
-def _sums(record: memoryview, name: bytes, length: int, blocks: range) -> bytes:
+def _sums(record: memoryview, name: bytes, length: int, blocks: range, xxh3: bool) -> bytes:
     payload = record[HEADER_BYTES : HEADER_BYTES + length]
     trailer = bytes(payload[-TRAILER_BYTES:]) if len(name) > NAME_BYTES else b""
-    return sums_of(name + trailer, payload[blocks.start : blocks.stop], blocks.start)
+    return sums_of(name + trailer, payload[blocks.start : blocks.stop], blocks.start, xxh3=xxh3)
 
 
 def payload_name(payload: memoryview) -> bytes:

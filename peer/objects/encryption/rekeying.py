@@ -83,7 +83,7 @@ class Rekeying:
         while piece := await pieces.next():
             with await self._uploads.get(piece, opens) as lease:
                 chunk = await self._uploads.put(lease, seals, attempt, back, compress=compress, window=window)
-            await lists.add(chunk.name, piece.length, chunk.salt, chunk.saved)
+            await lists.add(chunk.name, piece.length, chunk.salt, chunk.saved, chunk.tagged)
             if moved is not None:
                 await moved(piece.length)
         if window is not None:

@@ -375,7 +375,7 @@ class Completion:
                 continue
             pieces = Pieces(self._writes.chunks.load, part, self._uploads.chunk_bytes)
             while piece := await pieces.next():
-                await lists.add(piece.name, piece.length, piece.salt, piece.saved)
+                await lists.add(piece.name, piece.length, piece.salt, piece.saved, piece.tagged)
                 names.append(piece.name)
                 if len(names) >= REFERRED_AT_ONCE:
                     await self._add(names, attempt, back)

@@ -97,7 +97,7 @@ class Excerpt:
     async def _add(self, chunk: StoredChunk, length: int, etag: EtagOfDigests) -> None:
         """Append a stored chunk to the part's lists and to `etag`."""
         etag.add(chunk.digest if self._seals is None else chunk.name)
-        await self._lists.add(chunk.name, length, chunk.salt, chunk.saved)
+        await self._lists.add(chunk.name, length, chunk.salt, chunk.saved, chunk.tagged)
 
     async def _part_of(self, piece: Piece, start: int, stop: int) -> StoredChunk:
         """Return a chunk with the object's bytes [start, stop), which lie in `piece`. That is the piece itself if the
@@ -108,7 +108,7 @@ class Excerpt:
             if len(self._names) >= REFERRED_AT_ONCE:
                 await self._refer()
             digest = await self._digest(piece) if piece.saved and self._seals is None else piece.name
-            return StoredChunk(piece.name, digest, piece.salt, piece.saved)
+            return StoredChunk(piece.name, digest, piece.salt, piece.saved, piece.tagged)
         with await self._uploads.get(piece, self._opens) as lease:
             data = bytes(lease.data[start - piece.start : stop - piece.start])
         return await self._store_text(data)

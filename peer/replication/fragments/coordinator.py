@@ -27,7 +27,7 @@ from peer.replication.fragments.put import Encoded, FragmentPut, send
 from peer.replication.fragments.refer import Confirm, Confirmed, Reference
 from peer.replication.fragments.search import Read, Survey
 from peer.replication.fragments.seating import Seating
-from peer.storage.records import TRAILER_BYTES, pack_trailer, payload_name
+from peer.storage.records import TRAILER_BYTES, has_sum, pack_trailer
 
 CODER_BUFFERS = 6
 LOCATED_KEPT = 4_096
@@ -256,7 +256,7 @@ class Fragments:
             size, length, total = result
             payload = lease.select(size + TRAILER_BYTES)
             payload[size:] = pack_trailer(name, source.k, source.seat, length)
-            if await shared.work(size, partial(payload_name, payload)) != total:
+            if not await shared.work(size, partial(has_sum, payload, total)):
                 return 0
             await keep(lease, total)
         return size

@@ -16,18 +16,18 @@ from typing import NamedTuple
 
 from blake3 import blake3
 
-from peer.base.buffers import PAGE_BYTES, Lease
+from peer.base.buffers import PAGE_BYTES, TAGS_BYTES, Lease
 from peer.base.erasure import combine, fragment_bytes
 from peer.errors import AtollError, Corrupt, NotFound
 from peer.replication.chunks.get import READ_S, TAKE_S
 from peer.replication.chunks.headers import GetFragment, LendFragment
 from peer.replication.chunks.shared import Shared, Transferred, error_of, silent_ones
 from peer.replication.env import Cancellable, Signal
-from peer.replication.fragments.memory import data_place, parity_place, sum_of
+from peer.replication.fragments.memory import data_place, parity_place
 from peer.replication.fragments.names import fragment_name
 from peer.replication.messages import PartOk
 from peer.replication.selection import SILENT_S, Watchdog
-from peer.storage.records import TRAILER_BYTES, sum_in, unpack_trailer
+from peer.storage.records import TRAILER_BYTES, has_sum, pack_trailer, sum_in, unpack_trailer
 
 
 class Source(NamedTuple):
@@ -96,7 +96,9 @@ class Gather:
         self._shared, self._name, self._k, self._sources = shared, name, k, sources
         self._hedge_s, self._length, self._lenders = hedge_s, length, lenders
         self._wanted, self._suspects = wanted, suspects
-        self._stride = fragment_bytes(length or max(shared.ring.epoch.chunk_bytes, PAGE_BYTES), k)
+        self._stride = fragment_bytes(
+            length or max(shared.ring.epoch.chunk_bytes, PAGE_BYTES) + TAGS_BYTES, k
+        )
         self._covering: set[int] | None = None  # the data fragments that suffice, if they are fewer than k
         if wanted:
             covering = range(wanted.start // self._stride, (wanted.stop - 1) // self._stride + 1)
@@ -115,7 +117,7 @@ class Gather:
 
     async def run(self, chunk: Lease) -> bool:
         """Return whether it succeeded. Then the lease's data is the verified chunk, or the wanted range of it."""
-        self._stride = min(self._stride, fragment_bytes(chunk.buffer.capacity, self._k))
+        self._stride = min(self._stride, fragment_bytes(chunk.buffer.capacity + TAGS_BYTES, self._k))
         with self._held:
             try:
                 complete = await self._collect(chunk)
@@ -335,7 +337,8 @@ class Gather:
         return [
             source
             for source, view, length, total in used
-            if total is not None and total != sum_of(view, self._name, self._k, source.seat, length)
+            if total is not None
+            and not has_sum(view, total, pack_trailer(self._name, self._k, source.seat, length))
         ]
 
     def _check_range(self, chunk: Lease, used: list[_Fetched]) -> list[Source]:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from peer.base.buffers import Lease
+from peer.base.buffers import TAGS_BYTES, Lease
 from peer.base.erasure import fragment_bytes
 from peer.errors import AtollError, Corrupt, ProtocolError
 from peer.replication import fields, messages
@@ -17,7 +17,7 @@ from peer.replication.chunks.store import ChunkStore, refusal_for
 from peer.replication.env import Reply
 from peer.replication.fragments.names import COPY, fragment_name
 from peer.replication.messages import BUSY, Items, NoRoom, PartOk
-from peer.storage.records import TRAILER_BYTES, pack_trailer, payload_name, sum_in, unpack_trailer
+from peer.storage.records import TRAILER_BYTES, has_sum, pack_trailer, sum_in, unpack_trailer
 from ring.epoch import Epoch
 from ring.levels import CODES_LEVEL
 
@@ -37,10 +37,10 @@ def complete(put: headers.PutFragment, payload: Lease, epoch: Epoch) -> bytes:
     size = payload.length
     if epoch.format_level < CODES_LEVEL:
         raise ProtocolError(f"put-fragment: a ring of format level {epoch.format_level} has no fragments")
-    if put.length > epoch.chunk_bytes or size != fragment_bytes(put.length, put.k):
+    if put.length > epoch.chunk_bytes + TAGS_BYTES or size != fragment_bytes(put.length, put.k):
         raise ProtocolError(f"put-fragment: {size} bytes are no fragment of {put.length} with k = {put.k}")
     payload.select(size + TRAILER_BYTES)[size:] = pack_trailer(put.name, put.k, put.seat, put.length)
-    if payload_name(payload.data) != put.sum:
+    if not has_sum(payload.data, put.sum):
         raise Corrupt("the received bytes do not match the fragment's sum")
     return fragment_name(put.k, put.seat, put.name)
 

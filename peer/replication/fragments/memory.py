@@ -32,6 +32,8 @@ def parity_place(parity: Buffer, size: int, number: int) -> memoryview:
     return parity.record[start : start + size]
 
 
-def sum_of(fragment: memoryview, name: bytes, k: int, index: int, length: int) -> bytes:
+def sum_of(
+    fragment: memoryview, name: bytes, k: int, index: int, length: int, *, xxh3: bool = False
+) -> bytes:
     """The sum of a fragment, which also covers its trailer. Releases the interpreter lock."""
-    return fragment_sum(fragment, pack_trailer(name, k, index, length))
+    return fragment_sum(fragment, pack_trailer(name, k, index, length), xxh3=xxh3)

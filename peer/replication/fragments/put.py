@@ -29,6 +29,7 @@ from peer.replication.messages import Answer, Items
 from peer.replication.quorum import call
 from peer.replication.selection import SILENT_S, Watchdog
 from peer.storage.records import TRAILER_BYTES, pack_trailer
+from ring.levels import XXH3_LEVEL
 
 
 class Encoded(ExitStack):
@@ -42,6 +43,7 @@ class Encoded(ExitStack):
         self._name, self._k, self._attempt, self._back, self._by_coder = name, k, attempt, back, by_coder
         self._leases: list[Lease] = []  # of the chunk, and of the parity
         self._length = 0
+        self._xxh3 = shared.ring.epoch.format_level >= XXH3_LEVEL
         self._fragments: dict[int, tuple[memoryview, bytes]] = {}
         self._running: list[Cancellable] = []
 
@@ -76,7 +78,10 @@ class Encoded(ExitStack):
             if own < k:
                 parity.payload(size)[:] = data[own]
             parity.payload(size + TRAILER_BYTES)[size:] = pack_trailer(name, k, own, length)
-        return {index: (views[index], sum_of(views[index], name, k, index, length)) for index in indexes}
+        return {
+            index: (views[index], sum_of(views[index], name, k, index, length, xxh3=self._xxh3))
+            for index in indexes
+        }
 
     def own(self, index: int) -> tuple[Lease, bytes]:
         """A new lease on the fragment that was computed for this peer's disk, with its trailer; and its sum."""

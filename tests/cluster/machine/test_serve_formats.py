@@ -15,6 +15,7 @@ was replaced by "second" with the secret GIVEN.
 tests/data/level-12.tar.xz is one disk with "kept/a" and "kept/tls". A policy denies the latter without s3:TlsVersion.
 
 `tests.support.released.move_fixture` makes level-13.tar.xz, and `tests.support.released.closed_fixture` level-14.tar.xz.
+`tests.support.released.tags_fixture` makes level-15.tar.xz.
 """
 
 from __future__ import annotations
@@ -46,6 +47,7 @@ from tests.support.released import (
     move_fixture,
     serial_fixture,
     share_fixture,
+    tags_fixture,
 )
 from tests.support.s3.customer_keys import SSE_C, seen
 from tests.support.waiting import wait_until
@@ -256,3 +258,19 @@ def test_a_disk_of_format_level_14_keeps_a_bucket_closed(tmp_path: Path) -> None
         with world.client() as client:
             client.restore_step("bucket-done", [closed_fixture.HOME])
             assert not list(client.list("home"))
+
+
+def test_disks_of_format_level_15_keep_their_tags_and_sums(tmp_path: Path) -> None:
+    with MachineWorld(tmp_path, disks=3, environment=tags_fixture.master_key(tmp_path), start=False) as world:
+        machine = world.machines[0]
+        shutil.unpack_archive(tags_fixture.FIXTURE, machine.place)
+        segments = machine.disks[0] / "segments"
+        ((name, extent),) = [one for one in OfflineSegments(segments).scan() if len(one[0]) == 34]
+        record = next(segments.glob(f"{extent.segment:08d}.*")).read_bytes()[extent.offset :]
+        assert record[16:32] == bytes(16), "its sum is by XXH3"
+        assert sums_fit(memoryview(record), name, extent.length, range(extent.length))
+        machine.start().wait_ready()
+        with world.client() as client:
+            for key, data in tags_fixture.OBJECTS.items():
+                assert client.get("kept", key).read() == data
+                assert client.get("kept", key, span=(65_600, 65_700)).read() == data[65_600:65_700]

@@ -14,12 +14,14 @@ import pytest
 from peer.base.buffers import PAGE_BYTES
 from peer.storage.offline import OfflineSegments
 from peer.storage.records import GAP_BYTES, Extent
+from ring.levels import READS
 from tests.support.cluster.machine_world import MachineWorld
 from tests.support.cluster.steps import command, fragments_stored, storage, told
 from tests.support.cluster.tools import MIB, content
 from tests.support.cluster.world import ClusterWorld
-from tests.support.faults.rot import flip
-from tests.support.released.earlier import BEFORE_SEEKS, earlier_code, replace_code
+from tests.support.faults.rot import flip, forge
+from tests.support.released.earlier import BEFORE_CLOSED, BEFORE_SEEKS, earlier_code, replace_code
+from tests.support.released.tags_fixture import master_key
 from tests.support.s3.world import boto
 from tests.support.waiting import wait_until
 
@@ -48,19 +50,21 @@ def cached_bytes(path: Path) -> int:
 
 def cost(disks: list[Path], read: Read, start: int, length: int, data: bytes = DATA) -> int:
     """The bytes that cold disks read for a range, beyond its length."""
-    for path in files(disks):
+    (probe := disks[0].parent / "probe").write_bytes(bytes(mmap.PAGESIZE))
+    for path in (probe, *files(disks)):
         with path.open("rb") as file:
+            os.fsync(file.fileno())
             os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
-    if sum(map(cached_bytes, files(disks))) > MIB:
+    if cached_bytes(probe):
         pytest.skip("this file system keeps its files in memory")
     assert read(start, length) == data[start : start + length]
     return sum(map(cached_bytes, files(disks))) - length
 
 
-def assert_cheap(disks: list[Path], read: Read) -> None:
+def assert_cheap(disks: list[Path], read: Read, most: int = 128 * KIB) -> None:
     for start, length in SPANS:
         # Again, if a holder was so late on a busy machine that others were asked, too.
-        wait_until(lambda: cost(disks, read, start, length) <= 128 * KIB, f"{length} at {start} are cheap")  # noqa: B023
+        wait_until(lambda: cost(disks, read, start, length) <= most, f"{length} at {start} are cheap")  # noqa: B023
 
 
 def by_api(world: ClusterWorld | MachineWorld, peer: int, key: str = "key") -> Read:
@@ -201,3 +205,94 @@ def test_sums_begin_with_the_upgrade_and_both_kinds_are_exported_and_adopted(tmp
         wait_until(lambda: storage(world, 0)["live_count"] == 2 and told(world) == ("healthy", []), "adopted")
         assert records(disks[0]) == kinds, "nothing was fetched again"
         assert 0 < cost(disks[:1], by_api(world, 0, "new"), 77, 9, new) <= 128 * KIB
+
+
+# --- encrypted objects
+
+STEP = 64 * KIB + 16
+FORGERIES = {
+    "changed": lambda old: old[:5] + bytes([old[5] ^ 1]) + old[6:],
+    "swapped": lambda old: old[STEP : 2 * STEP] + old[:STEP] + old[2 * STEP :],
+    "cut": lambda old: old[STEP : 3 * STEP] + bytes(STEP) + old[3 * STEP :],
+}
+
+
+def store_encrypted(world: ClusterWorld, key: str, data: bytes, peer: int = 0) -> None:
+    world.call("PUT", "/v1/buckets/bucket")
+    with world.client(peer, pin=True) as client:
+        client.encrypt_bucket("bucket")
+        client.put("bucket", key, data)
+
+
+def test_an_encrypted_range_costs_its_blocks_and_forged_ones_are_read_around(tmp_path: Path) -> None:
+    with ClusterWorld(tmp_path / "peers", 3, environment=master_key(tmp_path)) as world:
+        world.set_code("2+1")
+        store_encrypted(world, "key", DATA)
+        wait_until(lambda: fragments_stored(world) == 12, "all is coded")
+        disks = disks_of(world)
+        assert_cheap(disks, by_s3(world, 1), 256 * KIB)
+        firsts = [(disk, *one) for disk in disks for one in records(disk) if one[0][:2] == b"\2\0"]
+        for record, change in zip(
+            [one for one in firsts if one[2].length > MIB], FORGERIES.values(), strict=True
+        ):
+            forge(*record, change)
+        for chunk in range(3):
+            read, at = by_api(world, chunk), chunk * 4 * MIB
+            assert cost(disks, read, at, 9) > MIB
+            wait_until(lambda: cost(disks, read, at, 9) <= 128 * KIB, "it is rebuilt")  # noqa: B023
+
+
+def test_a_forged_block_of_the_only_copy_is_never_served(tmp_path: Path) -> None:
+    with ClusterWorld(tmp_path / "peers", 1, replicas=1, environment=master_key(tmp_path)) as world:
+        (disk,) = disks_of(world)
+        for number, (key, change) in enumerate(FORGERIES.items()):
+            store_encrypted(world, key, data := content(number, MIB))
+            forge(disk, *records(disk)[-1], change)
+            assert by_api(world, 0, key)(MIB - 9, 9) == data[-9:]
+            for headers in ({"Range": "bytes=0-8"}, {}):
+                assert world.call("GET", f"/v1/buckets/bucket/objects/{key}", headers=headers).status >= 500
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("code", ["", "2+1"], ids=["copies", "fragments"])
+def test_tags_begin_with_the_upgrade_and_both_kinds_are_exported_and_healed(
+    tmp_path: Path, code: str
+) -> None:
+    earlier, master = earlier_code(tmp_path / "earlier", BEFORE_CLOSED), master_key(tmp_path)
+    objects = {key: content(number, 4 * MIB) for number, key in enumerate(("mixed", "old", "new"))}
+    with ClusterWorld(tmp_path / "peers", 3, code=earlier, environment=master) as world:
+        disks = disks_of(world)
+        if code:
+            world.set_code(code)
+        replace_code(world, 0, None)
+        for peer, key in enumerate(("mixed", "old")):
+            store_encrypted(world, key, objects[key], peer)
+            assert {by_api(world, one, key)(77, 9) for one in range(3)} == {objects[key][77:86]}
+        for peer in (1, 2):
+            replace_code(world, peer, None)
+        wait_until(lambda: world.atoll("ring", "upgrade", "--yes").returncode == 0, "the ring is upgraded")
+        wait_until(
+            lambda: world.json_of("/v1/cluster/ring")["format_level"] == READS, "the first peer knows it"
+        )
+        store_encrypted(world, "new", objects["new"])
+        wait_until(lambda: told(world) == ("healthy", []), "healthy")
+        assert cost(disks, by_api(world, 0, "old"), 77, 9, objects["old"]) > 3 * MIB
+        wait_until(
+            lambda: cost(disks, by_api(world, 0, "new"), 77, 9, objects["new"]) <= 128 * KIB, "it is cheap"
+        )
+
+        wait_until(
+            lambda: [len(records(disk)) for disk in disks] == [4] * 3, "three chunks and the bucket's key"
+        )
+        for _, extent in records(disks[0]):
+            flip(disks[0], extent, 5)
+        command(world, "scrub/start")
+        wait_until(lambda: len(records(disks[0])) == 4, "all are healed", 120.0)
+        for peer in range(3):
+            world.stop(peer)
+        sources = [f"--data={disk}" for disk in disks[: 2 if code else 1]]
+        done = world.atoll(
+            "recover", "export", *sources, "--encryption-key-file", *master.values(), str(tmp_path / "out")
+        )
+        assert done.returncode == 0, done.stderr
+        assert {key: (tmp_path / "out" / "bucket" / key).read_bytes() for key in objects} == objects

@@ -5,12 +5,12 @@ from __future__ import annotations
 import os
 import re
 import sqlite3
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import closing
 from pathlib import Path
 
 from peer.replication.chunks.rows import decode_chunk_row
-from peer.storage.records import HEADER_BYTES, Extent
+from peer.storage.records import HEADER_BYTES, NAME_BYTES, Extent, fragment_sum, lay_out
 from tests.support.cluster.world import ClusterWorld
 from tests.support.waiting import wait_until
 
@@ -69,4 +69,17 @@ def flip(disk: Path, extent: Extent, at: int) -> None:
     with path.open("r+b", buffering=0) as file:
         (byte,) = os.pread(file.fileno(), 1, extent.offset + HEADER_BYTES + at)
         os.pwrite(file.fileno(), bytes([byte ^ 1]), extent.offset + HEADER_BYTES + at)
+        os.fsync(file.fileno())
+
+
+def forge(disk: Path, name: bytes, extent: Extent, change: Callable[[bytes], bytes]) -> None:
+    """Change a payload as a holder of the disk could: all sums that need no key fit afterwards."""
+    (path,) = (disk / "segments").glob(f"{extent.segment:08d}.*")
+    with path.open("r+b", buffering=0) as file:
+        payload = change(os.pread(file.fileno(), extent.length, extent.offset + HEADER_BYTES))
+        record = bytearray(HEADER_BYTES) + payload + bytes(extent.record_bytes)
+        total = fragment_sum(payload, b"", xxh3=True) if len(name) > NAME_BYTES else b""
+        os.pwrite(
+            file.fileno(), lay_out(memoryview(record), name + total, extent.length, extent), extent.offset
+        )
         os.fsync(file.fileno())

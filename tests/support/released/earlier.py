@@ -46,6 +46,8 @@ BEFORE_MOVES = "e0553e9abd1e8ab9e55dbfb6147aa8e8afb501fd"
 """Version 0.19.0, the last one of format level 12."""
 BEFORE_CLOSED = "7cf703f1a0268b73499d8e6ab8e0f72a205dceb9"
 """Version 0.20.2, the last one of format level 13."""
+BEFORE_TAGS = "8d5a44475b79fb55fe253507a65fca122b9d4e10"
+"""Version 0.22.0, of format level 14."""
 BEFORE_RELEASE = "ccb484d3d04211d1cbdab27499bd5e0459b2eca8"
 """A version before the first release. It heals data, but has no TLS, journals or views."""
 VERSION = re.compile(r'^__version__ = "([^"]+)"$', re.MULTILINE)

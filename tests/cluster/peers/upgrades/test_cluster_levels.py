@@ -30,6 +30,7 @@ from tests.support.released.earlier import (
     BEFORE_SERIALS,
     BEFORE_SERVE,
     BEFORE_SHARES,
+    BEFORE_TAGS,
     BEFORE_TLS_VERSION,
     RELEASED,
     earlier_code,
@@ -78,6 +79,7 @@ def refuses_new_content(world: ClusterWorld) -> None:
         pytest.param(BEFORE_TLS_VERSION, 11, marks=pytest.mark.slow),
         pytest.param(BEFORE_MOVES, 12, marks=pytest.mark.slow),
         pytest.param(BEFORE_CLOSED, 13, marks=pytest.mark.slow),
+        pytest.param(BEFORE_TAGS, 14, marks=pytest.mark.slow),
     ],
     ids=[
         "0.2.0",
@@ -93,6 +95,7 @@ def refuses_new_content(world: ClusterWorld) -> None:
         "0.18.0",
         "0.19.0",
         "0.20.2",
+        "0.22.0",
     ],
 )
 def test_an_earlier_version_can_join_only_until_the_ring_is_upgraded(

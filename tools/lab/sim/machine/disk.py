@@ -20,7 +20,7 @@ from peer.base.lanes import EVERY_KEY, Cold, Lane
 from peer.errors import AtollError, Full, ReadOnly, Unavailable
 from peer.replication import meta
 from peer.replication.fragments.names import fragment_name
-from peer.storage.records import Extent, payload_name, unpack_trailer
+from peer.storage.records import Extent, has_sum, payload_name, unpack_trailer
 from peer.storage.rows import LATER_TABLES, TABLES, Done, Key, Write
 from peer.storage.sqlite_connections import FORMATS
 from tools.lab.sim.machine.env import SimEnv
@@ -173,11 +173,10 @@ class SimDisk:
     def name_in(self, extent: Extent) -> bytes | None:
         """The name that the bytes of an extent have now; None for a damaged fragment."""
         data = self.extents[extent]
-        hashed = payload_name(memoryview(data))
         if extent not in self.sums:
-            return hashed
+            return payload_name(memoryview(data))
         name, k, index, _ = unpack_trailer(data)
-        return fragment_name(k, index, name) if hashed == self.sums[extent] else None
+        return fragment_name(k, index, name) if has_sum(data, self.sums[extent]) else None
 
     def kept(self, key: bytes) -> bytes | None:
         """The value under this key in the peer's meta table; None if there is none. Raises Corrupt."""

@@ -20,6 +20,7 @@ from peer.storage.records import (
     NAME_BYTES,
     TRAILER_BYTES,
     Extent,
+    has_sum,
     lay_out,
     unpack_trailer,
 )
@@ -68,9 +69,7 @@ class SimExtents:
             if self._disk.full or (self._disk.at_floor and not leeway):
                 return done(Full("the simulated disk is full"))
             data = bytes(buffer.payload(length))
-            assert blake3(data).digest() == name[-NAME_BYTES:], (
-                "the buffer was reused before its bytes were written"
-            )
+            assert has_sum(data, name[-NAME_BYTES:]), "the buffer was reused before its bytes were written"
             self._next += 1
             extent = Extent(self._segment, self._next << 16, length)
             self._unsynced[extent] = name, data
