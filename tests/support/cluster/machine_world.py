@@ -16,6 +16,7 @@ import json
 import os
 import shutil
 import signal
+import ssl
 import subprocess
 import sys
 import tarfile
@@ -73,6 +74,7 @@ class Machine:
         self.s3_url = f"http://{host}:{port}"
         self.address = f"{host}:{port + 2}"
         """Its entry in --join."""
+        self.tls: ssl.SSLContext | None = None
         self.process: subprocess.Popen[bytes] | None = None
 
     def new_disk(self, number: int) -> Path:
@@ -97,6 +99,13 @@ class Machine:
                 stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=self.environment, start_new_session=True,
             )  # fmt: skip
         return self
+
+    def use_tls(self) -> Path:
+        """Speak TLS to a machine that was started with `--tls auto`. Returns the file of its authority."""
+        wait_until((ca_file := self.disks[0] / "ca.pem").exists, f"{self.name} has an authority")
+        self.tls = ssl.create_default_context(cafile=ca_file)
+        self.url, self.s3_url = (url.replace("http:", "https:") for url in (self.url, self.s3_url))
+        return ca_file
 
     @property
     def running(self) -> bool:
@@ -144,7 +153,12 @@ class Machine:
 
     def call(self, method: str, path: str, body: bytes | None = None, timeout_s: float = 30.0) -> Answer:
         """One request with the root key, on a new connection. Raises OSError if the machine does not answer."""
-        connection = http.client.HTTPConnection(self.host, self.port + 1, timeout=timeout_s)
+        if self.tls:
+            connection = http.client.HTTPSConnection(
+                self.host, self.port + 1, timeout=timeout_s, context=self.tls
+            )
+        else:
+            connection = http.client.HTTPConnection(self.host, self.port + 1, timeout=timeout_s)
         try:
             connection.request(method, path, body, {"Authorization": f"Bearer {ACCESS}:{SECRET}"})
             response = connection.getresponse()

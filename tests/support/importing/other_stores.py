@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import base64
 import json
 import secrets
+import ssl
 import subprocess
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
@@ -12,6 +14,7 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
+from tests.support.network.certificates import new_authority
 from tests.support.ports import free_base
 from tests.support.s3.comparison import Account
 from tests.support.s3.programs import found
@@ -63,7 +66,7 @@ def _serving(home: Path, account: Account, *command: str | Path, **environment: 
 
 def _minio_server(root: Account, *drives: str | Path) -> tuple[list[str | Path], dict[str, str]]:
     """The command and the environment of a server at the URL of `root`."""
-    return [_program("minio"), "server", "--quiet", "--address", root.url.removeprefix("http://"), *drives], {
+    return [_program("minio"), "server", "--quiet", "--address", root.url.partition("//")[2], *drives], {
         "MINIO_UPDATE": "off", "MINIO_BROWSER": "off", "MINIO_CALLHOME_ENABLE": "off",
         "MINIO_ROOT_USER": root.access, "MINIO_ROOT_PASSWORD": root.secret,
     }  # fmt: skip
@@ -83,6 +86,23 @@ def minio_process(home: Path, *drives: Path, **more: str) -> Iterator[tuple[Acco
     command, environment = _minio_server(root, *(drives or [home / "drive"]))
     home.mkdir(parents=True, exist_ok=True)
     with _started(home, *command, **environment, **more) as server:
+        _wait(server, home, root)
+        yield root, server.pid
+
+
+@contextmanager
+def secure_minio(home: Path, *drives: Path) -> Iterator[tuple[Account, int]]:
+    """As `minio_process`, with TLS and a key for SSE-S3. The authority's certificate is `home`/ca.pem."""
+    authority = new_authority()
+    (certs := home / "certs").mkdir(parents=True)
+    (home / "ca.pem").write_bytes(authority.pem)
+    for name, content in zip(("public.crt", "private.key"), authority.issue("127.0.0.1"), strict=True):
+        (certs / name).write_bytes(content)
+    tls = ssl.create_default_context(cafile=home / "ca.pem")
+    root = Account(f"https://127.0.0.1:{free_base(1)}", "root", secrets.token_hex(16), tls=tls)
+    command, environment = _minio_server(root, "--certs-dir", certs, *drives)
+    key = f"master:{base64.b64encode(secrets.token_bytes(32)).decode()}"
+    with _started(home, *command, **environment, MINIO_KMS_SECRET_KEY=key, MINIO_CI_CD="on") as server:
         _wait(server, home, root)
         yield root, server.pid
 
