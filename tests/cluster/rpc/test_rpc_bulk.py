@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from peer.base.buffers import Buffer, BufferPool
+from peer.base.buffers import TAGS_BYTES, Buffer, BufferPool
 from peer.errors import AtollError, Full, Invalid, ProtocolError, Refused, Unavailable
 from peer.rpc import bulkclient as bulk_module
 from peer.rpc import bulkserver as bulkserver_module
@@ -127,7 +127,7 @@ def test_errors_of_the_handler_keep_the_connection(run: Run, caplog: pytest.LogC
             assert await a.transfer(b.id, "put", payload=b"y") == ([a.id, 1], 0)
             assert b.stats.accepted == 1
             with pytest.raises(Invalid, match="too large"):
-                await a.transfer(b.id, "put", payload=bytes(CHUNK + 1))
+                await a.transfer(b.id, "put", payload=bytes(CHUNK + TAGS_BYTES + 1))
             with pytest.raises(Invalid, match="cannot be packed"):
                 await a.transfer(b.id, object())
 
