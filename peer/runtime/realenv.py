@@ -99,6 +99,7 @@ class DiskThreads:
         self._small_running = False
         self.is_cold = False
         """Whether the last large read missed the page cache."""
+        self.after_loop_read: Callable[[], None] = lambda: None
         self.named = files.named
         self.abandon = files.abandon
         self.unnamed = files.unnamed
@@ -219,7 +220,12 @@ class DiskThreads:
                 self.is_cold = result is None
             self._run(waiting, done, self._reading) if result is None else done(result)
 
-        tried(_outcome(cached)) if size <= SMALL_BYTES else self._run(cached, tried)
+        tried(self._on_loop(cached)) if size <= SMALL_BYTES else self._run(cached, tried)
+
+    def _on_loop(self, cached: Callable[[], T]) -> T | AtollError:
+        result = _outcome(cached)
+        self.after_loop_read()
+        return result
 
     def verify(
         self, extent: Extent, name: bytes, buffer: Buffer, done: Callable[[int | AtollError], None]

@@ -83,6 +83,10 @@ class PageCache:
         self._missed_pages = 0  # by fetches, since the file was last read through
         self._reading_through = threading.Lock()
 
+    def discount(self) -> None:
+        """Report that the loop has read another file. A read that does not wait also counts for its thread if it misses."""
+        self._bytes = bytes_read()
+
     def took_long(self) -> bool:
         """Report that reading on the loop has taken WAITED_S. Return whether the disk was the reason."""
         before, self._bytes = self._bytes, bytes_read()
