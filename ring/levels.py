@@ -24,6 +24,8 @@ NEEDS: Final[dict[int, Needs]] = {}
 
 CONFIRM_WIRE: Final = 13
 """The wire level from which peers can write chunks now and confirm them later, at any format level."""
+RANGE_WIRE: Final = 17
+"""The wire level from which peers answer READ_RANGE."""
 
 
 def _level(level: int, *, since: str, database: int, wire: int) -> int:

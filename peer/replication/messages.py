@@ -24,7 +24,7 @@ EPOCH_PREPARE, EPOCH_ACCEPT, EPOCH_RELEASE, EPOCH_DECIDED, EPOCH_GET, JOIN = 10,
 MERGED, FOUNDING = 16, 17
 BOOTS, KEYS = 20, 21
 ADD_REF, STORE_CHUNK, ADD_REFS = 30, 31, 32
-ADD_FRAGMENT_REFS, LOCATE, CODED, CONFIRM = 33, 34, 35, 36
+ADD_FRAGMENT_REFS, LOCATE, CODED, CONFIRM, READ_RANGE = 33, 34, 35, 36, 37
 INFO, WORKERS, LOG, HOLDS, HISTORY, METRICS = 40, 41, 42, 43, 44, 45
 CLOCK = 49
 COPY_DIGESTS, COPY_LEAVES, COPY_LIST, COPY_FETCH = 50, 51, 52, 53
@@ -41,6 +41,7 @@ OK, CONFLICT, STALE, NOT_OWNER, GATE_REFUSED, IS_FULL = 0, 1, 2, 3, 4, 5
 ABSTAIN, FENCED, MISSING, FAILED, BUSY, READ_ONLY = 6, 7, 8, 9, 10, 11
 
 NO_GATE = -1
+MAX_RANGE_BYTES = 256 * 1024
 
 REGISTERS, CHUNKS, FRAGMENTS = 0, 1, 2
 """The datasets of COPY_DIGESTS to COPY_FETCH: rows of registers, references to chunks, and references to fragments."""
@@ -456,6 +457,19 @@ class PartOk(Record, code=OK):
     @property
     def is_well_formed(self) -> bool:
         return len(self) == 3 and isinstance(self.length, int) and isinstance(self.sum, bytes)
+
+
+class RangeOk(Record, code=OK):
+    length: int  # of the whole chunk
+    data: bytes
+
+
+class ReadRange(Request[RangeOk], code=READ_RANGE):
+    """The bulk transfer `GetRange` as a message, for a small range. Messages are sealed, so the bytes need no sum."""
+
+    name: Annotated[bytes, f.data(32, 34)]
+    start: Annotated[int, f.whole(0, 2**31 - 1)]
+    size: Annotated[int, f.whole(1, MAX_RANGE_BYTES)]
 
 
 # --- copying; `dataset`: REGISTERS, CHUNKS or FRAGMENTS

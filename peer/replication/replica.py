@@ -50,7 +50,7 @@ from ring.changes import ChangeRefused
 from ring.circle import Circle
 from ring.epoch import Epoch
 from ring.hashing import partition_of
-from ring.levels import CONFIRM_WIRE, SEEKS_LEVEL
+from ring.levels import CONFIRM_WIRE, RANGE_WIRE, SEEKS_LEVEL
 
 _MERGED = b"merged"
 _UNCLEAN, _ANSWERS = 1, 2
@@ -330,6 +330,10 @@ class Replica:
     def can_confirm(self, member: str) -> bool:
         """Whether a member is known to understand writes that are confirmed later (CONFIRM-1)."""
         return member == self.me or self._net.wire_level(member) >= CONFIRM_WIRE
+
+    def can_read_range(self, member: str) -> bool:
+        """Whether another member is known to answer READ_RANGE."""
+        return self._net.wire_level(member) >= RANGE_WIRE
 
     def was_late(self, member: str) -> None:
         """Count a hedge that was sent because this member had not answered. For a while other members are asked before

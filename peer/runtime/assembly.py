@@ -50,6 +50,7 @@ from peer.objects.store import Objects
 from peer.outgoing.webhook import Webhooks
 from peer.replication import messages, meta
 from peer.replication.chunks.coordinator import Chunks
+from peer.replication.chunks.ranges import on_read_range
 from peer.replication.chunks.store import ChunkStore
 from peer.replication.env import Reply, answer_later
 from peer.replication.healing.service import Healing, HealingOptions
@@ -249,6 +250,7 @@ class Assembly:
             work=self.disk.work,
             budget=self._budget,
         )
+        replica.serve(messages.ReadRange, partial(on_read_range, self.store, self.serve_pool))
         self.chunks.spread.is_cold = lambda: self.disk.is_cold
         self.census = Census(self.env, self.rows, self.files, self.store, self.replica.identity.boot)
         storage = Storage(

@@ -2,6 +2,9 @@
 
 The holder checks the blocks that it reads (`peer.storage.blocks`), or the whole record if that has no sums. It sends only
 the wanted bytes, with one sum of them, which the receiver checks. So the receiver need not know the kind of the record.
+
+A sibling is asked for a small range by a message, which needs no thread at either end. Other members are not: on a slow
+link the answer would delay votes, and would show no progress.
 """
 
 from __future__ import annotations
@@ -9,13 +12,25 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, cast
 
-from peer.base.buffers import Lease
+from peer.base.buffers import Buffer, BufferPool, Lease
 from peer.base.erasure import fragment_bytes
-from peer.errors import AtollError, Corrupt
+from peer.errors import AtollError, Corrupt, NotFound, Unavailable
 from peer.replication.chunks import headers
-from peer.replication.chunks.shared import Shared, Transferred, error_of
-from peer.replication.env import Cancellable
-from peer.replication.messages import PartOk
+from peer.replication.chunks.shared import Shared, Transferred, error_of, failure_of
+from peer.replication.chunks.store import ChunkStore
+from peer.replication.env import Cancellable, Reply
+from peer.replication.messages import (
+    BUSY,
+    MAX_RANGE_BYTES,
+    Answer,
+    Failed,
+    Missing,
+    NoRoom,
+    PartOk,
+    RangeOk,
+    ReadRange,
+)
+from peer.replication.quorum import call
 from peer.storage.records import NAME_BYTES, TRAILER_BYTES, range_sum, unpack_trailer
 from ring.levels import SEEKS_LEVEL
 
@@ -50,30 +65,107 @@ def answer_range(lease: Lease, name: bytes, size: int, wanted: range) -> PartOk:
     return PartOk(length, range_sum(name, length, lease.data, wanted))
 
 
+def on_read_range(store: ChunkStore, pool: BufferPool, message: ReadRange, reply: Reply[RangeOk]) -> None:
+    """Answer as `GetRange` is answered, or BUSY if `pool` has no free buffer."""
+    name, wanted = message.name, range(message.start, message.start + message.size)
+
+    def read(lease: Lease, result: int | AtollError) -> None:
+        if isinstance(result, AtollError):
+            return reply(Missing() if isinstance(result, NotFound) else Failed(result.code, str(result)))
+        return reply(RangeOk(cut(lease, name, result, wanted), bytes(lease.data)))
+
+    if (lease := pool.try_take()) is None:
+        return reply(NoRoom(BUSY))
+    with lease:
+        return store.of(name).read(name, lease, read, wanted=wanted)
+
+
+class _Fetch:
+    """One range on its way here. `done` is called once, when nothing writes to the memory any more (BULK-1)."""
+
+    def __init__(
+        self,
+        shared: Shared,
+        member: str,
+        header: headers.GetRange,
+        into: Buffer | memoryview,
+        silence_s: float,
+        done: Callable[[int | AtollError], None],
+    ) -> None:
+        self._shared, self._member, self._header = shared, member, header
+        self._into, self._silence_s, self._done = into, silence_s, done
+        self._transfer: Cancellable | None = None
+        self._awaits_message = False
+
+    def by_message(self) -> None:
+        get, self._awaits_message = self._header, True
+        message = ReadRange(get.tag, get.name, get.start, get.stop - get.start)
+        call(self._shared.ring.send, self._member, message, self._silence_s, self._answered)
+
+    def by_bulk(self) -> None:
+        bulk = self._shared.bulk
+        self._transfer = bulk.call(
+            self._member, self._header, None, self._into, self._silence_s, self._received
+        )
+
+    def cancel(self) -> None:
+        if self._transfer is not None:
+            self._transfer.cancel()
+        elif self._awaits_message:
+            self._awaits_message = False
+            self._done(Unavailable("the transfer was given up"))
+
+    def _answered(self, answer: Answer[RangeOk]) -> None:
+        if not self._awaits_message:
+            return
+        self._awaits_message = False
+        if isinstance(answer, RangeOk):
+            self._accept(answer.length, answer.data, in_place=False)
+        elif isinstance(answer, Missing | Failed):
+            self._done(failure_of(answer))
+        else:
+            self.by_bulk()  # which waits for a buffer, and does not depend on the epoch
+
+    def _received(self, result: Transferred) -> None:
+        if isinstance(result, AtollError):
+            return self._done(result)
+        reply, size = result
+        if error := error_of(reply):
+            return self._done(error)
+        get, into, part = self._header, self._into, PartOk.of(reply)
+        data = into.payload(size) if isinstance(into, Buffer) else into[:size]
+        if part.is_well_formed and part.sum == range_sum(
+            get.name, part.length, data, range(get.start, get.stop)
+        ):
+            return self._accept(part.length, data, in_place=isinstance(into, memoryview) or not get.start)
+        return self._reject()
+
+    def _accept(self, length: int, data: bytes | memoryview, *, in_place: bool) -> None:
+        get, into = self._header, self._into
+        held = length if len(get.name) == NAME_BYTES else fragment_bytes(length, get.name[0])
+        if len(data) != len(range(get.start, min(get.stop, held))):
+            return self._reject()
+        if not in_place:
+            place = into.payload()[get.start :] if isinstance(into, Buffer) else into
+            place[: len(data)] = data
+        return self._done(length)
+
+    def _reject(self) -> None:
+        self._shared.counts["corrupt"] += 1
+        self._done(Corrupt(f"{self._member} sent bytes that are not the range"))
+
+
 def fetch_range(
     shared: Shared, member: str, name: bytes, wanted: range, place: memoryview | None, lease: Lease, silence_s: float,
     done: Callable[[Lease, int | AtollError], None],
 ) -> Cancellable:  # fmt: skip
     """Take over `lease`, and receive the `wanted` bytes of a record into its buffer: a fragment's into `place`, a copy's
     where they lie in the chunk. `done` gets the chunk's length. Unless that is the expected one, bytes may be missing."""
-
-    def received(lease: Lease, result: Transferred) -> None:
-        if isinstance(result, AtollError):
-            return done(lease, result)
-        reply, size = result
-        if error := error_of(reply):
-            return done(lease, error)
-        data = lease.buffer.payload(size) if place is None else place[:size]
-        part = PartOk.of(reply)
-        if part.is_well_formed and part.sum == range_sum(name, part.length, data, wanted):
-            held = part.length if len(name) == NAME_BYTES else fragment_bytes(part.length, name[0])
-            if size == len(range(wanted.start, min(wanted.stop, held))):
-                if place is None and wanted.start:
-                    lease.select(wanted.start + size, start=wanted.start)[:] = data
-                return done(lease, part.length)
-        shared.counts["corrupt"] += 1
-        return done(lease, Corrupt(f"{member} sent bytes that are not the range"))
-
     header = headers.GetRange(shared.ring.tag, name, wanted.start, wanted.stop)
     into = lease.buffer if place is None else place
-    return shared.bulk.call(member, header, None, into, silence_s, lease.until(received))
+    fetch = _Fetch(shared, member, header, into, silence_s, lease.until(done))
+    if len(wanted) <= MAX_RANGE_BYTES and member in shared.siblings() and shared.ring.can_read_range(member):
+        fetch.by_message()
+    else:
+        fetch.by_bulk()
+    return fetch

@@ -47,6 +47,9 @@ class ChunkRing(Cluster, Protocol):
     def can_confirm(self, member: str) -> bool:
         """Whether a member may be asked to answer *written* (CONFIRM-1)."""
 
+    def can_read_range(self, member: str) -> bool:
+        """Whether a member may be sent READ_RANGE."""
+
     def serve(self, kind: messages.Kind[M, R], handler: Handler[M, R]) -> None:
         """Set the handler for messages of this kind."""
 

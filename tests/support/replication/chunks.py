@@ -20,13 +20,13 @@ from peer.errors import AtollError, Corrupt, Full, NotFound
 from peer.replication import fields
 from peer.replication.chunks import headers
 from peer.replication.chunks.coordinator import Chunks
-from peer.replication.chunks.ranges import answer_range
+from peer.replication.chunks.ranges import answer_range, on_read_range
 from peer.replication.chunks.rows import LIVE, chunk_key, decode_chunk_row, named_extents
 from peer.replication.chunks.store import ChunkStore, answer_to
 from peer.replication.env import Env, Write, answer_later
 from peer.replication.fragments import holder
 from peer.replication.hints import Hints
-from peer.replication.messages import ABSTAIN, DECODERS, FAILED, MISSING, OK
+from peer.replication.messages import ABSTAIN, DECODERS, FAILED, MISSING, OK, ReadRange
 from peer.rpc.bulksocket import LEND, LONGEST_S
 from peer.storage.records import TRAILER_BYTES, Extent, lay_out, unpack_trailer
 from tests.support.replication.pools import OverwritingPool
@@ -374,6 +374,7 @@ class Store:
             peer.env, peer.replica, store, self.bulk, self.pool, self.replica_pool, lambda: self.siblings
         )
         peer.replica.serve(Bulk, self.bulk.serve, votes=False)
+        peer.replica.serve(ReadRange, partial(on_read_range, store, self.replica_pool))
 
     async def put(self, data: bytes, attempt: bytes = b"attempt1", back: bytes = b"back") -> bytes:
         """Store the bytes as one chunk; return its name. The buffer is overwritten as soon as it is released."""

@@ -4,14 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+from contextlib import ExitStack, nullcontext
+from functools import partial
 
 import pytest
 
+from peer.base.buffers import BufferPool
 from peer.errors import Corrupt, Unavailable
 from peer.replication.chunks.get import HEDGE_READ_S
 from peer.replication.chunks.headers import GetRange
+from peer.replication.chunks.ranges import on_read_range
 from peer.replication.fragments.names import fragment_name
-from peer.replication.messages import LOCATE, Repair
+from peer.replication.messages import LOCATE, READ_RANGE, ReadRange, Repair
 from tests.support.replication.chunks import BULK, Store, name_of
 from tests.support.replication.fragments import (
     DATA,
@@ -81,6 +85,43 @@ def test_a_range_takes_only_the_fragments_that_cover_it() -> None:
             if through not in indexes:
                 assert sum(stop - start for *_, start, stop in stores[through].bulk.headers) == len(wanted)
             assert fetched(stores[through]) == [index for index in indexes if index != through]
+
+    simulate_coded(scenario)
+
+
+@pytest.mark.parametrize(
+    ("holder", "by_bulk"), [("sibling", []), ("remote", [1]), ("old", [1]), ("busy", [1])]
+)
+def test_a_small_range_of_a_sibling_needs_no_bulk_transfer(holder: str, by_bulk: list[int]) -> None:
+    async def scenario(world: World, *stores: Store) -> None:
+        await stored(stores)
+        reader, second = stores[6], stores[1]
+        reader.siblings = {store.peer.id for store in stores[: 1 if holder == "remote" else 2]}
+        if holder == "old":
+            world.network.earlier.add(second.peer.id)
+        pool = BufferPool(1)
+        second.peer.replica.serve(ReadRange, partial(on_read_range, second.chunks.store, pool))
+        with await pool.take(1) if holder == "busy" else nullcontext():
+            assert await read(reader, range(SIZE - 5, SIZE + 9)) == DATA[SIZE - 5 : SIZE + 9]
+        assert (fetched(reader), pool.stats.lent) == (by_bulk, 0)
+
+    simulate_coded(scenario)
+
+
+def test_a_siblings_late_answer_keeps_no_buffer_and_spoils_none() -> None:
+    async def scenario(world: World, *stores: Store) -> None:
+        await stored(stores)
+        reader = stores[6]
+        reader.siblings = {stores[1].peer.id}
+        with world.late(2, READ_RANGE, to=stores[1].peer):
+            assert await read(reader, range(SIZE, SIZE + 9)) == DATA[SIZE : SIZE + 9]
+            assert (reader.chunks.counts["hedges"], reader.lent) == (1, 0)
+            with ExitStack() as stack:
+                leases = [stack.enter_context(lease) for lease in iter(reader.pool.try_take, None)]
+                for lease in leases:
+                    lease.fill(bytes(len(DATA)))
+                await asyncio.sleep(5)
+                assert not any(any(lease.data) for lease in leases), "BULK-1"
 
     simulate_coded(scenario)
 
