@@ -251,6 +251,7 @@ class Assembly:
             budget=self._budget,
         )
         replica.serve(messages.ReadRange, partial(on_read_range, self.store, self.serve_pool))
+        self.chunks.peek = self.disk.peek
         self.chunks.spread.is_cold = lambda: self.disk.is_cold
         self.census = Census(self.env, self.rows, self.files, self.store, self.replica.identity.boot)
         storage = Storage(

@@ -186,6 +186,14 @@ class DiskThreads:
         files, record = self._files, (extent, name, buffer)
         self._read(extent.length, partial(files.read_cached, *record), partial(files.read, *record), done)
 
+    def peek(self, extent: Extent, name: bytes, buffer: Buffer, wanted: range | None) -> bool:
+        """Return whether `read` or `read_range` could be done on the loop, from the page cache. For up to SMALL_BYTES."""
+        if wanted is None:
+            return self._on_loop(partial(self._files.peek, extent, name, buffer)) is True
+        return (
+            self._on_loop(partial(self._files.read_blocks, extent, name, buffer, wanted, cached=True)) is True
+        )
+
     def read_range(
         self, extent: Extent, name: bytes, buffer: Buffer, done: Callable[[int | AtollError], None], wanted: range
     ) -> None:  # fmt: skip

@@ -440,6 +440,14 @@ class ChunkFiles:
         for the disk. Raises NotFound and Corrupt, as `read`."""
         return self._read(extent, name, buffer, direct=False, cached=True, verify=verify)
 
+    def peek(self, extent: Extent, name: bytes, buffer: Buffer) -> bool:
+        """As `read_cached`, but return whether it succeeded. Damage is left for `read` to report."""
+        with self._pinned(extent):
+            whole = self._read_record(extent, buffer, direct=False, cached=True)
+        if good := whole and verified_name(buffer.record, extent.length) == name:
+            self._count_read(extent.length)
+        return good
+
     def read_range(self, extent: Extent, name: bytes, buffer: Buffer, wanted: range) -> int:
         """As `read`, but afterwards only the `wanted` bytes of the payload, and a fragment's trailer, are sure to be at
         their places in `buffer`. Reads the whole record if it has no sums, or they do not fit (RANGE-2)."""

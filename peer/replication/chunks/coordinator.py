@@ -18,7 +18,7 @@ import contextlib
 from collections.abc import Callable, Collection, Iterable, Sequence
 from functools import partial
 
-from peer.base.buffers import BufferPool, Lease
+from peer.base.buffers import Buffer, BufferPool, Lease
 from peer.base.lanes import Lane
 from peer.base.memory import PLENTY, Budget
 from peer.errors import AtollError, Corrupt, Unavailable
@@ -31,7 +31,7 @@ from peer.replication.chunks.receipts import Receipt
 from peer.replication.chunks.refer import NAMES_MOST, Refer
 from peer.replication.chunks.rows import NAME_END
 from peer.replication.chunks.shared import Bulk, ChunkRing, Shared, has_none
-from peer.replication.chunks.store import ChunkStore
+from peer.replication.chunks.store import SMALL_BYTES, ChunkStore
 from peer.replication.chunks.timings import HASH_S
 from peer.replication.chunks.window import Window
 from peer.replication.env import Env, Reply, Work, here
@@ -41,6 +41,7 @@ from peer.replication.fragments.names import fragment_name
 from peer.replication.fragments.search import part_of
 from peer.replication.fragments.seating import Seating
 from peer.replication.messages import ACK, Ack
+from peer.storage.records import Extent
 from ring.code import LEAST_BYTES
 from ring.levels import ADD_REFS_LEVEL, CODES_LEVEL
 
@@ -75,6 +76,8 @@ class Chunks:
         """Called with (chunk name, member that has it) when this peer's own copy proves to be missing or damaged."""
         self.on_bad_fragment: Callable[[bytes, str], None] = lambda name, source: None
         """As `on_bad_copy`, for the fragment of this peer's seat. The member is a holder that has its own."""
+        self.peek: Callable[[Extent, bytes, Buffer, range | None], bool] = lambda *_: False
+        """Reads and verifies a small copy, or a small range of one, if that needs no disk. Returns whether it did."""
         self.fragments = Fragments(self._shared, pool.chunk_bytes, self._repair)
         self._repairing: set[tuple[str, bytes]] = set()
         ring.serve(messages.AddRef, store.on_add_ref)
@@ -196,10 +199,28 @@ class Chunks:
             await self.store.warm([name])
             return await self.fragments.read(name, self._pool, HEDGE_READ_S).run(length, wanted)
         part = partial_range(self._shared, length, wanted)
+        if cached := self._cached(name, length, part):
+            with cached:
+                return part_of(cached, length, wanted)
         with contextlib.ExitStack() as held:
             with self.spread.reading(self._places(name), length if part is None else len(part)) as places:
                 lease = held.enter_context(await self._copy(name, places, self._pool, HEDGE_READ_S, part))
             return part_of(lease, length, wanted)
+
+    def _cached(self, name: bytes, length: int, part: range | None) -> Lease | None:
+        """As `_copy`, if the bytes are few, and this peer has them intact in its page cache."""
+        size = length if part is None else len(part)
+        if not 0 < size <= SMALL_BYTES or self.store.cold or self._me in self._ring.degraded:
+            return None
+        try:
+            extent = self.store.find(name) if self._me in self.owners_of(name) else None
+        except (Corrupt, Unavailable):
+            return None
+        if extent is None or extent.length != length or (lease := self._pool.try_take()) is None:
+            return None
+        with lease:
+            lease.select(length)
+            return lease.hand_on() if self.peek(extent, name, lease.buffer, part) else None
 
     async def load(self, name: bytes, length: int = 0) -> bytes:
         """Return a copy of a chunk's verified bytes, for manifests."""

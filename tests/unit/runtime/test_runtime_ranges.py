@@ -111,6 +111,38 @@ def test_a_damaged_block_is_not_sent_and_its_record_is_quarantined(tmp_path: Pat
     asyncio.run(story())
 
 
+@pytest.mark.parametrize("wanted", [None, WANTED], ids=["whole", "range"])
+def test_a_peek_takes_no_damaged_bytes(tmp_path: Path, wanted: range | None) -> None:
+    async def story() -> None:
+        async with holding(tmp_path, NAME) as (owner, extent):
+            owner.files.read(extent, NAME, Buffer())
+            if owner.files.read_cached(extent, NAME, Buffer()) is None:
+                pytest.skip("this file system has no reads that do not wait")
+            assert owner.disk.peek(extent, NAME, buffer := Buffer(), wanted)
+            assert buffer.payload()[WANTED.start : WANTED.stop] == DATA[WANTED.start : WANTED.stop]
+            flip(tmp_path, extent, WANTED.start)
+            with owner.files.lent(extent) as (fd, _, _):
+                os.pread(fd, extent.record_bytes, extent.offset)
+            assert not owner.disk.peek(extent, NAME, buffer, wanted)
+
+    asyncio.run(story())
+
+
+def test_a_chunk_that_misses_the_cache_leaves_the_rows_warm(tmp_path: Path) -> None:
+    async def story() -> None:
+        async with holding(tmp_path, NAME) as (owner, extent):
+            for path in (tmp_path / "segments").iterdir():
+                with path.open("rb") as file:
+                    os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+            cache, read = owner.rows.cache, owner.env.future()
+            cache.discount()
+            owner.disk.after_loop_read = cache.discount
+            owner.disk.read_range(extent, NAME, Buffer(), read.set_result, WANTED)
+            assert (cache.took_long(), await read) == (False, len(DATA))
+
+    asyncio.run(story())
+
+
 def test_the_length_in_a_damaged_trailer_is_not_believed(tmp_path: Path) -> None:
     async def story() -> None:
         async with holding(tmp_path, b"\2\0" + NAME) as (owner, extent):
