@@ -26,6 +26,8 @@ from peer.storage.records import Extent, payload_name
 SMALL_BYTES = 256 * 1024
 """Up to this size, a hash (0.17 ms a MiB) or a read from the page cache takes less time on the event loop than in a
 thread. Appends up to this size are written together, by one thread."""
+COPIED_BYTES = 640 * 1024
+"""The same for a read that only copies, while large reads find their bytes in the page cache."""
 GROUP_MOST = 64
 """The most small appends that share one sync."""
 
@@ -215,20 +217,21 @@ class DiskThreads:
     ) -> None:
         """As `read`, by `ChunkFiles.read_unverified`."""
         cached = partial(self._files.read_cached, extent, name, buffer, verify=False)
-        self._read(extent.length, cached, partial(self._files.read_unverified, extent, name, buffer), done)
+        waiting = partial(self._files.read_unverified, extent, name, buffer)
+        self._read(extent.length, cached, waiting, done, SMALL_BYTES if self.is_cold else COPIED_BYTES)
 
     def _read(
         self, size: int, cached: Callable[[], int | None], waiting: Callable[[], int],
-        done: Callable[[int | AtollError], None],
+        done: Callable[[int | AtollError], None], loop_bytes: int = SMALL_BYTES,
     ) -> None:  # fmt: skip
-        """Read from the page cache, up to SMALL_BYTES on the loop. If that gives None, wait for the disk in a thread."""
+        """Read from the page cache, up to `loop_bytes` on the loop. If that gives None, wait for the disk in a thread."""
 
         def tried(result: int | AtollError | None) -> None:
             if size > SMALL_BYTES:
                 self.is_cold = result is None
             self._run(waiting, done, self._reading) if result is None else done(result)
 
-        tried(self._on_loop(cached)) if size <= SMALL_BYTES else self._run(cached, tried)
+        tried(self._on_loop(cached)) if size <= loop_bytes else self._run(cached, tried)
 
     def _on_loop(self, cached: Callable[[], T]) -> T | AtollError:
         result = _outcome(cached)

@@ -22,12 +22,15 @@ from peer.errors import AtollError, Corrupt, NotFound
 from peer.replication.chunks.get import READ_S, TAKE_S
 from peer.replication.chunks.headers import GetFragment, LendFragment
 from peer.replication.chunks.shared import Shared, Transferred, error_of, silent_ones
-from peer.replication.env import Cancellable, Signal
+from peer.replication.env import Cancellable, Signal, here
 from peer.replication.fragments.memory import data_place, parity_place
 from peer.replication.fragments.names import fragment_name
 from peer.replication.messages import PartOk
 from peer.replication.selection import SILENT_S, Watchdog
 from peer.storage.records import TRAILER_BYTES, has_sum, pack_trailer, sum_in, unpack_trailer
+
+LOOP_BYTES = 1280 * 1024
+"""Up to this size, decoding and hashing a chunk take about as long as handing it to a thread and back."""
 
 
 class Source(NamedTuple):
@@ -322,7 +325,8 @@ class Gather:
         else:
             used = [have[index] for index in sorted(have)[: self._k]]
             self._shared.counts["decoded"] += used[-1].source.seat >= self._k
-            good, damaged = await self._shared.work(used[0].length, partial(self._check_whole, chunk, used))
+            work = here if used[0].length <= LOOP_BYTES else self._shared.work
+            good, damaged = await work(used[0].length, partial(self._check_whole, chunk, used))
         for source in damaged:
             self._reject(source)
         if not damaged:
@@ -352,7 +356,7 @@ class Gather:
         return self._damaged(used)
 
     def _check_whole(self, chunk: Lease, used: list[_Fetched]) -> tuple[bool, list[Source]]:
-        """In a thread: make the chunk, and return whether it has its name. If not, also the damaged fragments."""
+        """Make the chunk, and return whether it has its name. If not, also the damaged fragments."""
         k, length, size, buffer = self._k, used[0].length, len(used[0].view), chunk.buffer
         if any(one.length != length for one in used):
             return False, self._damaged(used)
