@@ -28,7 +28,7 @@ from peer.replication.fragments import holder
 from peer.replication.hints import Hints
 from peer.replication.messages import ABSTAIN, DECODERS, FAILED, MISSING, OK, ReadRange
 from peer.rpc.bulksocket import LEND, LONGEST_S
-from peer.storage.records import TRAILER_BYTES, Extent, lay_out, unpack_trailer
+from peer.storage.records import TRAILER_BYTES, Extent, has_sum, lay_out, unpack_trailer
 from tests.support.replication.pools import OverwritingPool
 from tests.support.replication.world import POWER, Peer, Scenario, World, simulate
 from tests.support.waiting import until
@@ -102,7 +102,7 @@ class MemoryFiles:
             if self.full:
                 return done(Full("the simulated files are full"))
             data = bytes(buffer.payload(length))
-            assert name_of(data) == name[-32:], "the buffer was reused before its bytes were written"
+            assert has_sum(data, name[-32:]), "the buffer was reused before its bytes were written"
             self._next += 1
             extent = Extent(1, self._next << 20, length)
             self.records[extent] = Record(
@@ -129,7 +129,7 @@ class MemoryFiles:
             if record is None or record.state in ("abandoned", "unnamed"):
                 return done(NotFound("the extent is gone"))
             buffer.payload(len(record.data))[:] = record.data
-            if record.name != name or (verify and name_of(bytes(record.data)) != (record.sum or name)):
+            if record.name != name or (verify and not has_sum(bytes(record.data), record.sum or name)):
                 return done(Corrupt("the bytes do not match their name"))
             lay_out(buffer.record, name + record.sum, len(record.data))
             return done(len(record.data))
