@@ -35,6 +35,8 @@ from peer.storage.records import NAME_BYTES, TRAILER_BYTES, range_sum, unpack_tr
 from ring.levels import SEEKS_LEVEL
 
 GET_RANGE, GetRange = "get-range", headers.without_kind(headers.GetRange)  # released names
+MAX_ASKED_BYTES = 4 * MAX_RANGE_BYTES
+"""Of one sibling at a time. Answers that filled its link would make its own calls fail (LINK-5)."""
 
 
 def decode_range(header: list[Any]) -> tuple[bytes, range]:
@@ -100,6 +102,7 @@ class _Fetch:
     def by_message(self) -> None:
         get, self._awaits_message = self._header, True
         message = ReadRange(get.tag, get.name, get.start, get.stop - get.start)
+        self._shared.asked_bytes[self._member] += message.size
         call(self._shared.ring.send, self._member, message, self._silence_s, self._answered)
 
     def by_bulk(self) -> None:
@@ -116,6 +119,7 @@ class _Fetch:
             self._done(Unavailable("the transfer was given up"))
 
     def _answered(self, answer: Answer[RangeOk]) -> None:
+        self._shared.asked_bytes[self._member] -= self._header.stop - self._header.start
         if not self._awaits_message:
             return
         self._awaits_message = False
@@ -164,7 +168,8 @@ def fetch_range(
     header = headers.GetRange(shared.ring.tag, name, wanted.start, wanted.stop)
     into = lease.buffer if place is None else place
     fetch = _Fetch(shared, member, header, into, silence_s, lease.until(done))
-    if len(wanted) <= MAX_RANGE_BYTES and member in shared.siblings() and shared.ring.can_read_range(member):
+    room = min(MAX_RANGE_BYTES, MAX_ASKED_BYTES - shared.asked_bytes[member])
+    if len(wanted) <= room and member in shared.siblings() and shared.ring.can_read_range(member):
         fetch.by_message()
     else:
         fetch.by_bulk()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import Any, Protocol
 
@@ -114,6 +115,8 @@ class Shared:
         self.encoding_pool = BufferPool(bound + 1, name="encoding", chunk_bytes=size)  # TURN-2
         self.siblings: Callable[[], Collection[str]] = tuple
         """The ids of the peers that run under the same `atoll serve`."""
+        self.asked_bytes: Counter[str] = Counter()
+        """By sibling: the sizes of the READ_RANGE that it has not answered."""
         self.spread = Spread(lambda member: member in (self.me, *self.siblings()) and ring.is_prompt(member))
         self.counts = {
             "puts": 0, "gets": 0, "hedges": 0, "corrupt": 0, "missed": 0, "remote_gets": 0, "fallbacks": 0,

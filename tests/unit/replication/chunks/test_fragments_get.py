@@ -108,6 +108,19 @@ def test_a_small_range_of_a_sibling_needs_no_bulk_transfer(holder: str, by_bulk:
     simulate_coded(scenario)
 
 
+def test_ranges_do_not_fill_a_siblings_link(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("peer.replication.chunks.ranges.MAX_ASKED_BYTES", 2 * SIZE)
+
+    async def scenario(world: World, *stores: Store) -> None:
+        await stored(stores)
+        stores[6].siblings = {stores[0].peer.id}
+        for _ in range(2):
+            parts = await asyncio.gather(*(read(stores[6], range(SIZE)) for _ in range(3)))
+            assert (parts, fetched(stores[6])) == ([DATA[:SIZE]] * 3, [0])
+
+    simulate_coded(scenario)
+
+
 def test_a_siblings_late_answer_keeps_no_buffer_and_spoils_none() -> None:
     async def scenario(world: World, *stores: Store) -> None:
         await stored(stores)
