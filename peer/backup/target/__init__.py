@@ -15,5 +15,5 @@ batches              gathers its files, to sync them together
 s3_store, s3_requests, s3_faults    a target in an S3 store; its requests; what its refusals mean
 s3_past              an S3 target as it was at an earlier time
 escaping             other names for those that a target would not list
-ciphers              the age format
+ciphers, age_writer  the age format; a faster writer for its usual keys
 """

@@ -1,4 +1,4 @@
-"""The age format (age-encryption.org), by pyrage. A cluster has only the public key, which age calls a recipient.
+"""The age format (age-encryption.org), mostly by pyrage. A cluster has only the public key, which age calls a recipient.
 
 No message here quotes a key, since a private one may have been given by mistake.
 """
@@ -12,6 +12,7 @@ import queue
 import threading
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
+from functools import partial
 from typing import Any, Final, Protocol
 
 from peer.backup.target.store import TargetError, gather
@@ -89,7 +90,7 @@ def for_recipient(text: str) -> Cipher:
             f"that is not a key to which age encrypts; {_PUBLIC}, and not the name of its file"
         )
     try:
-        cipher = _Age([public], [])
+        cipher = _Age([public], []) if public.startswith("ssh-") else _X25519(public)
         cipher.seal(b"")
     except BaseException as error:
         if not _is_refusal(error):
@@ -207,6 +208,34 @@ class _Age:
                 self._age.decrypt_io(file, file, self._identities)
 
         return _through(work, self.open, blocks)
+
+
+class _X25519(_Age):
+    """Seals by `age_writer`."""
+
+    def __init__(self, public: str) -> None:
+        from peer.backup.target.age_writer import AgeWriter, key_of
+
+        super().__init__([public], [])
+        self._new_file = partial(AgeWriter, key_of(str(self._recipients[0])))
+
+    def seal(self, data: bytes) -> bytes:
+        file = self._new_file()
+        return file.write(data) + file.finish()
+
+    async def seal_stream(self, blocks: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+        try:
+            file = self._new_file()
+            async for block in blocks:
+                for at in range(0, len(block), SLICE_BYTES):
+                    if at:
+                        await asyncio.sleep(0)
+                    if sealed := file.write(memoryview(block)[at : at + SLICE_BYTES]):
+                        yield sealed
+            yield file.finish()
+        finally:
+            if close := getattr(blocks, "aclose", None):
+                await close()
 
 
 async def _through(

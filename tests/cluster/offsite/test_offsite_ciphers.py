@@ -15,7 +15,7 @@ import pytest
 from cryptography.hazmat.primitives import serialization as forms
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 
-from peer.backup.target.ciphers import SLICE_BYTES, for_identities, for_recipient
+from peer.backup.target.ciphers import SLICE_BYTES, Cipher, for_identities, for_recipient
 from peer.backup.target.store import TargetError
 from peer.errors import Invalid
 from tests.support.backup.scripted_store import blocks_of
@@ -44,7 +44,7 @@ def ssh_pair(
 
 
 @pytest.mark.parametrize("size", [0, 1, 65_535, 65_536, 65_537, SLICE_BYTES, len(DATA)])
-@pytest.mark.parametrize("block", [9_999, 1 << 20])
+@pytest.mark.parametrize("block", [9_999, 65_536, 1 << 20])
 def test_streams_and_whole_files_are_one_format(size: int, block: int) -> None:
     data = DATA[:size]
     assert OPENS.open(joined(SEALS.seal_stream(blocks_of(data, block)))) == data
@@ -73,6 +73,18 @@ def test_the_age_program_opens_what_is_sealed_and_the_reverse(kind: str, tmp_pat
     assert joined(opens.open_stream(blocks_of(run("age", "-r", public.strip(), data=DATA)))) == DATA
 
 
+def test_each_file_has_secrets_of_its_own() -> None:
+    """Goal: the same input repeats neither the ephemeral share nor the payload's nonce, and a header opens no other file."""
+    one, other = (SEALS.seal(b"x").split(b"\n", 4) for _ in range(2))
+    assert one[1] != other[1] and one[4][:16] != other[4][:16]
+    with pytest.raises(TargetError):
+        OPENS.open(b"\n".join([*one[:4], other[4]]))
+
+
+def test_a_file_of_more_chunks_than_a_byte_counts() -> None:
+    assert OPENS.open(joined(SEALS.seal_stream(blocks_of(DATA * 30, 1 << 20)))) == DATA * 30
+
+
 def test_any_key_of_a_file_opens() -> None:
     cipher = for_identities(f"# old\n{OTHER}\n\n  # new\n {PRIVATE} \n")
     assert SEALS.fingerprint in cipher.opens and cipher.open(SEALS.seal(b"x")) == b"x"
@@ -99,6 +111,7 @@ def test_the_fingerprint_stays_as_targets_have_it() -> None:
         ("key.pub", "name of its file"),
         ("ssh-ed25519", "whole line"),
         (PUBLIC[:-1], "typing error"),
+        (f"age1{'q' * 52}5cu47z", "cannot be used"),  # the point zero
         ("age1pq1" + "l2yq780h" * 244, "post-quantum.*without -pq"),
         (f"{PUBLIC}\n{PUBLIC}", "one key"),
         ("", "one key"),
@@ -146,11 +159,12 @@ def test_a_wrong_key_and_damage_are_told_apart() -> None:
         assert whole.value.cause == streamed.value.cause == cause
 
 
-def test_a_source_that_fails_gives_no_valid_file_and_leaves_no_thread() -> None:
+@pytest.mark.parametrize("cipher", [SEALS, OPENS], ids=["age_writer", "pyrage"])
+def test_a_source_that_fails_gives_no_valid_file_and_leaves_no_thread(cipher: Cipher) -> None:
     got = []
 
     async def main() -> None:
-        async for block in SEALS.seal_stream(blocks_of(DATA, then=KeyError())):
+        async for block in cipher.seal_stream(blocks_of(DATA, then=KeyError())):
             got.append(block)
 
     with pytest.raises(KeyError):
