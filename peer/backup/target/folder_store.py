@@ -19,10 +19,10 @@ import threading
 import time
 from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Generator, Iterator, Sequence
-from concurrent.futures import Future
 from contextlib import ExitStack, asynccontextmanager, closing, suppress
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import count
 from pathlib import Path
 from typing import Any, BinaryIO, Final, TypeVar
 
@@ -43,6 +43,11 @@ BLOCK_BYTES: Final = 1 << 20
 UNSYNCED_BYTES: Final = 32 << 20
 BATCH_THREADS: Final = 32
 """Concurrent fsyncs share a commit of the file system's journal, and the round trips to a server."""
+QUICK_S: Final = 0.001
+"""While a step takes less for each file, a batch stays in one thread: more would only compete for the GIL."""
+QUICK_SLACK_S: Final = 0.01
+SMALL_BYTES: Final = 16 << 10
+"""Up to this size a file waits for its batch in memory, which saves a turn of a thread."""
 BATCH_OPEN_FILES: Final = 4096
 """A process that may open fewer files makes no batches."""
 PAGE: Final = 1000
@@ -67,13 +72,12 @@ class _Errand:
         self.holds = True
         """False once it is known that there is nothing to close."""
         self.is_late = False
-        self._steps: queue.SimpleQueue[tuple[Callable[[], Any], Future[Any]] | None] = queue.SimpleQueue()
+        self._idle = idle
         try:
-            runner = idle.pop()
+            self._runner = idle.pop()
         except IndexError:
-            runner = _Runner(idle)
-        self.thread = runner.thread
-        runner.errands.put(self)
+            self._runner = _Runner(idle)
+        self.thread = self._runner.thread
 
     async def do(self, step: Callable[..., T], *arguments: Any) -> T:
         return await self._result(self._begin(lambda: step(*arguments)), DEADLINE_S)
@@ -92,58 +96,71 @@ class _Errand:
         return await self.do(alone)
 
     async def end(self) -> None:
-        if not self.holds:
-            self._steps.put(None)
-            return
-        closed = self._begin(self.held.close)
-        self._steps.put(None)
-        if not self.is_late:
-            with suppress(_DiskError):
-                await self._result(closed, ENDING_S)
+        is_free = not self.holds
+        try:
+            if not is_free:
+                closed = self._begin(self.held.close)
+                if self.is_late:
+                    closed.cancel()
+                    return
+                with suppress(_DiskError):
+                    await self._result(closed, ENDING_S)
+                is_free = True
+        finally:
+            if is_free and not self.is_late:
+                self._idle.append(self._runner)
+            else:
+                self._runner.steps.put(None)
 
-    def _begin(self, step: Callable[[], T]) -> Future[T]:
-        done: Future[T] = Future()
-        done.set_running_or_notify_cancel()
-        self._steps.put((step, done))
+    def _begin(self, step: Callable[[], T]) -> asyncio.Future[T]:
+        loop = asyncio.get_running_loop()
+        done: asyncio.Future[T] = loop.create_future()
+
+        def settle(setter: Callable[[Any], None], outcome: object) -> None:
+            if not done.done():
+                setter(outcome)
+
+        def run() -> None:
+            try:
+                report = partial(settle, done.set_result, step())
+            except Exception as error:  # noqa: BLE001 - the waiting task gets it
+                report = partial(settle, done.set_exception, error)
+            with suppress(RuntimeError):  # the loop is closed
+                loop.call_soon_threadsafe(report)
+
+        self._runner.steps.put(run)
         return done
 
-    async def _result(self, done: Future[T], deadline_s: float) -> T:
+    async def _result(self, done: asyncio.Future[T], deadline_s: float) -> T:
         try:
             async with asyncio.timeout(deadline_s):
-                return await asyncio.wrap_future(done)
+                return await done
         except OSError as error:  # TimeoutError is one
-            self.is_late = not done.done()
+            self.is_late = done.cancelled()
             raise _DiskError(error) from None
-
-    def run(self) -> None:
-        for step, done in iter(self._steps.get, None):
-            try:
-                done.set_result(step())
-            except Exception as error:  # noqa: BLE001 - the waiting task gets it
-                done.set_exception(error)
 
 
 class _Runner:
-    """A thread that does one errand after the other. Whoever takes it out of `idle` must give it one."""
+    """A thread that wakes only for steps. Whoever takes it out of `idle` must put it back, or end it with None."""
 
     def __init__(self, idle: deque[_Runner]) -> None:
-        self.errands: queue.SimpleQueue[_Errand] = queue.SimpleQueue()
+        self.steps: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
         self.thread = threading.Thread(target=self._run, args=(idle,), name="backup-folder", daemon=True)
         self.thread.start()
 
     def _run(self, idle: deque[_Runner]) -> None:
         while True:
             try:
-                errand = self.errands.get(timeout=IDLE_S)
+                step = self.steps.get(timeout=IDLE_S)
             except queue.Empty:
                 with suppress(ValueError, IndexError):  # it was taken, or the deque has changed meanwhile
                     idle.remove(self)
                     return
                 continue
-            errand.run()
-            if errand.is_late:
+            if step is None:
                 return
-            idle.append(self)
+            step()
+            del step  # it may hold a block
 
 
 class _DiskError(Exception):
@@ -152,18 +169,32 @@ class _DiskError(Exception):
 
 @dataclass(eq=False)
 class _Draft:
-    """A file in INCOMING. Closing `held` removes it, unless it was renamed."""
+    """A file on its way through INCOMING. Closing `held` removes it, unless it was renamed."""
 
     parts: list[bytes]
-    file: BinaryIO
-    incoming: int
-    temporary: bytes
     held: ExitStack
+    unwritten: bytes = b""
+    incoming: int = -1
+    temporary: bytes = b""
+    file: int = -1
     folder: int = -1
     """The one that it was renamed into."""
+    has_sibling: bool = False
+    """Whether another file of its batch has the folders above `folder` synced."""
     error: Exception | None = None
     is_abandoned: bool = False
     ended: asyncio.Event = field(default_factory=asyncio.Event)
+
+    def close(self) -> None:
+        file, self.file = self.file, -1
+        if file >= 0:
+            os.close(file)
+
+    def discard(self) -> None:
+        with suppress(OSError):
+            self.close()
+        if self.folder < 0:
+            _unlink(self.incoming, self.temporary)
 
 
 class FolderStore:
@@ -173,6 +204,7 @@ class FolderStore:
         self._stuck: builtins.list[threading.Thread] = []
         self._idle: deque[_Runner] = deque()
         self._sweep_at = 0.0
+        self._temporaries = count(secrets.randbits(127))
         self._batches = Batches(self._commit_batch)
 
     async def put(self, name: str, data: bytes) -> None:
@@ -184,6 +216,12 @@ class FolderStore:
     async def put_stream(self, name: str, blocks: AsyncIterator[bytes], size_about: int) -> None:
         writer = _writer_of(name)
         block, ended = await gather(blocks, BLOCK_BYTES)
+        if writer is not None and ended and len(block) <= SMALL_BYTES:
+            self._refuse_if_stuck("write", name)
+            await self._batches.wait_for_room()
+            self._batches.add(draft := _Draft(_parts(name), ExitStack(), block), len(block), writer)
+            await self._wait_for_batch(draft, name, writer)
+            return
         async with self._errand("write", name) as errand:
             if ended and writer is None:
                 await errand.do_all(lambda held: self._commit(self._begin(held, name, block)))
@@ -192,7 +230,7 @@ class FolderStore:
             while block := (await gather(blocks, BLOCK_BYTES))[0]:
                 await errand.do(_append, draft, block)
                 if (unsynced := unsynced + len(block)) >= UNSYNCED_BYTES:
-                    await errand.do(os.fsync, draft.file.fileno())
+                    await errand.do(os.fsync, draft.file)
                     unsynced = 0
             if writer is None:
                 await errand.do(self._commit, draft)
@@ -227,33 +265,23 @@ class FolderStore:
 
     async def _commit_batch(self, drafts: Sequence[_Draft]) -> None:
         """As `_commit`, but each step is done for all files before the next begins."""
-        shares: dict[_Errand, Sequence[_Draft]] = {}
-
-        async def in_all(step: Callable[[Sequence[_Draft]], None]) -> None:
-            steps = (errand.do(step, share) for errand, share in shares.items())
-            for error in await asyncio.gather(*steps, return_exceptions=True):
-                if error is not None:
-                    raise error
-
+        errand = None
         try:
-            for first in range(min(BATCH_THREADS, len(drafts))):
-                errand = _Errand(self._idle)
-                shares[errand] = drafts[first::BATCH_THREADS][::-1]  # the last write ends last
-                for draft in shares[errand]:
-                    errand.held.push(draft.held)
-            await errand.do(_start_writeback, drafts)
-            await in_all(partial(_try_each, _sync_and_close))
-            await in_all(partial(_try_each, self._rename))
-            await in_all(partial(_sync_folders, {}))
+            errand = _Errand(self._idle)
+            await errand.do(self._write_batch, errand.held, drafts)
+            # Backwards, since the last write ends last.
+            await errand.do(_for_all, partial(_try, _sync_and_close), drafts[::-1])
+            await errand.do(_for_all, partial(_try, partial(self._rename, {})), drafts)
+            await errand.do(_for_all, partial(_sync_folders, {}), drafts[::-1])
         except Exception as error:  # noqa: BLE001 - the waiting tasks get it
             for draft in drafts:
                 draft.error = error.args[0] if isinstance(error, _DiskError) else error
         finally:
-            await asyncio.gather(*map(self._end, shares))
-        for number, draft in enumerate(drafts):
-            if number % BATCH_THREADS >= len(shares):  # its thread could not be started
-                with suppress(OSError):
-                    draft.held.close()
+            if errand is None:  # its thread could not be started
+                _release(drafts)
+            else:
+                await self._end(errand)
+        for draft in drafts:
             draft.ended.set()
 
     async def get(self, name: str) -> AsyncGenerator[bytes, None]:
@@ -347,11 +375,14 @@ class FolderStore:
     async def close(self) -> None:
         await self._batches.finish(ENDING_S)
 
-    @asynccontextmanager
-    async def _errand(self, verb: str, name: str) -> AsyncIterator[_Errand]:
+    def _refuse_if_stuck(self, verb: str, name: str) -> None:
         self._stuck = [thread for thread in self._stuck if thread.is_alive()]
         if len(self._stuck) >= STUCK_MOST:
             raise self._explained(TimeoutError(), verb, name)
+
+    @asynccontextmanager
+    async def _errand(self, verb: str, name: str) -> AsyncIterator[_Errand]:
+        self._refuse_if_stuck(verb, name)
         errand = _Errand(self._idle)
         try:
             yield errand
@@ -418,7 +449,14 @@ class FolderStore:
         try:
             if sys.platform == "win32":
                 return stat.S_ISDIR(self._mode_by_path(parts))
-            self._descend(held, parts)
+            folder = self._descend(held, [])
+            try:  # One call settles it for a new key.
+                os.lstat(b"/".join([b".", *parts]), dir_fd=folder)
+            except OSError as error:
+                if error.errno == errno.ENOENT:
+                    return False
+            for part in parts:
+                _move(folder, part)
         except _ABSENT:
             return False
         return True
@@ -433,13 +471,24 @@ class FolderStore:
         return incoming
 
     def _begin(self, held: ExitStack, name: str, block: bytes) -> _Draft:
-        parts, incoming = _parts(name), self._incoming(held)
-        temporary = secrets.token_hex(16).encode()
-        file = os.fdopen(_create(incoming, temporary), "wb")
-        held.callback(_unlink, incoming, temporary)
-        draft = _Draft(parts, held.enter_context(file), incoming, temporary, held)
-        _append(draft, block)
+        draft = _Draft(_parts(name), held, block)
+        self._write(self._incoming(held), draft)
         return draft
+
+    def _write(self, incoming: int, draft: _Draft) -> None:
+        draft.incoming, draft.temporary = incoming, b"%032x" % next(self._temporaries)
+        draft.file = _create(incoming, draft.temporary)
+        draft.held.callback(draft.discard)
+        _append(draft, draft.unwritten)
+        draft.unwritten = b""
+
+    def _write_batch(self, held: ExitStack, drafts: Sequence[_Draft]) -> None:
+        try:
+            if small := [draft for draft in drafts if draft.file < 0]:
+                _for_all(partial(_try, partial(self._write, self._incoming(held))), small)
+        finally:
+            held.callback(_release, drafts)  # which needs INCOMING still open
+        _start_writeback(drafts)
 
     def _begin_link(self, held: ExitStack, source: str, name: str, size: int) -> _Draft:
         incoming, temporary = self._incoming(held), secrets.token_hex(16).encode()
@@ -453,23 +502,32 @@ class FolderStore:
             folder = self._descend(briefly, above)
             os.link(last, temporary, src_dir_fd=folder, dst_dir_fd=incoming, follow_symlinks=False)
             held.callback(_unlink, incoming, temporary)
-            file = held.enter_context(os.fdopen(os.dup(file.fileno()), "rb"))
-        return _Draft(_parts(name), file, incoming, temporary, held)
+            draft = _Draft(_parts(name), held, b"", incoming, temporary, os.dup(file.fileno()))
+            held.callback(draft.close)
+        return draft
 
     def _commit(self, draft: _Draft) -> None:
         _sync_and_close(draft)
-        self._rename(draft)
-        _sync_folders({}, [draft])
+        self._rename({}, draft)
+        _sync_folders({}, draft)
 
-    def _rename(self, draft: _Draft) -> None:
+    def _rename(self, siblings: dict[tuple[bytes, ...], int], draft: _Draft) -> None:
+        """`siblings` has folders that the batch has renamed into, by their parents. The way from there is shorter."""
         *above, last = draft.parts
+        parent = tuple(above[:-1])
         for left in reversed(range(20)):
             try:
-                folder = self._descend(draft.held, above, create=True)
+                if parent and (sibling := siblings.get(parent)) is not None:
+                    folder = _open_folder(sibling, b"../" + above[-1], create=True)
+                    draft.held.callback(os.close, folder)
+                else:
+                    folder, sibling = self._descend(draft.held, above, create=True), None
                 os.rename(draft.temporary, last, src_dir_fd=draft.incoming, dst_dir_fd=folder)
-                draft.folder = folder
+                draft.folder, draft.has_sibling = folder, sibling is not None
+                siblings[parent] = folder
                 return
             except FileNotFoundError:  # a deletion has removed an empty folder on the way
+                siblings.pop(parent, None)
                 if not left:
                     raise
 
@@ -617,12 +675,16 @@ def _writer_of(name: str) -> Writer | None:
     return WRITER.get() if may_wait else None
 
 
-def _move(folder: int, name: bytes, *, create: bool = False) -> None:
-    """Make the descriptor stand for a neighbour. One for each level would be hundreds for a deep key."""
+def _open_folder(folder: int, name: bytes, *, create: bool) -> int:
     if create:
         with suppress(FileExistsError):
             os.mkdir(name, 0o700, dir_fd=folder)
-    other = os.open(name, _FOLDER | os.O_NOFOLLOW, dir_fd=folder)
+    return os.open(name, _FOLDER | os.O_NOFOLLOW, dir_fd=folder)
+
+
+def _move(folder: int, name: bytes, *, create: bool = False) -> None:
+    """Make the descriptor stand for a neighbour. One for each level would be hundreds for a deep key."""
+    other = _open_folder(folder, name, create=create)
     try:
         os.dup2(other, folder, inheritable=False)
     finally:
@@ -651,37 +713,69 @@ def _rmdir(path: bytes) -> None:
 
 
 def _append(draft: _Draft, block: bytes) -> None:
-    draft.file.write(block)
-    draft.file.flush()
+    rest = memoryview(block)
+    while rest:
+        rest = rest[os.write(draft.file, rest) :]
 
 
 def _start_writeback(drafts: Sequence[_Draft]) -> None:
     """Only a hint. Linux then allocates and writes the files in this order, and one commit of its journal covers all."""
     for draft in drafts:
         with suppress(OSError):
-            os.posix_fadvise(draft.file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+            os.posix_fadvise(draft.file, 0, 0, os.POSIX_FADV_DONTNEED)
 
 
-def _try_each(step: Callable[[_Draft], None], drafts: Sequence[_Draft]) -> None:
-    for draft in drafts:
-        if draft.error is None and not draft.is_abandoned:
+def _for_all(step: Callable[[_Draft], None], drafts: Sequence[_Draft]) -> None:
+    """Further threads join in if the disk is slow. The first file is no measure: its fsync may do the work of all."""
+    step(drafts[0])
+    left, due_s = deque(drafts[1:]), time.monotonic() + QUICK_SLACK_S
+    while left and time.monotonic() < due_s:
+        step(left.popleft())
+        due_s += QUICK_S
+    errors: list[Exception] = []
+
+    def work() -> None:
+        while not errors and (draft := next(shared, None)):
             try:
                 step(draft)
-            except (OSError, TargetError) as error:
-                draft.error = error
+            except Exception as error:  # noqa: BLE001 - raised below
+                errors.append(error)
+
+    shared = iter(list(left))
+    with ExitStack() as running:
+        for _ in range(min(BATCH_THREADS, len(left)) - 1):
+            (thread := threading.Thread(target=work, name="backup-folder", daemon=True)).start()
+            running.callback(thread.join)
+        work()
+    if errors:
+        raise errors[0]
+
+
+def _try(step: Callable[[_Draft], None], draft: _Draft) -> None:
+    if draft.error is None and not draft.is_abandoned:
+        try:
+            step(draft)
+        except (OSError, TargetError) as error:
+            draft.error = error
+
+
+def _release(drafts: Sequence[_Draft]) -> None:
+    for draft in drafts:
+        with suppress(OSError):
+            draft.held.close()
 
 
 def _sync_and_close(draft: _Draft) -> None:
-    os.fsync(draft.file.fileno())
-    draft.file.close()
+    os.fsync(draft.file)
+    draft.close()
 
 
-def _sync_folders(taken: dict[tuple[int | bytes, ...], _Draft], drafts: Sequence[_Draft]) -> None:
-    """Sync all folders above the renamed files, as whoever has made one may not have synced it yet. The threads of a batch
+def _sync_folders(taken: dict[tuple[int | bytes, ...], _Draft], draft: _Draft) -> None:
+    """Sync all folders above a renamed file, as whoever has made one may not have synced it yet. The files of a batch
     share `taken`, and sync each folder once, so an error concerns the whole batch."""
-    for draft in drafts:
-        if draft.folder < 0:
-            continue
+    if draft.has_sibling:
+        os.fsync(draft.folder)
+    elif draft.folder >= 0:
         for depth in reversed(range(len(draft.parts))):
             if taken.setdefault((os.fstat(draft.folder).st_ino, *draft.parts[:depth]), draft) is not draft:
                 break

@@ -75,9 +75,11 @@ def is_folder(fd: int) -> bool:
     return stat.S_ISDIR(os.fstat(fd).st_mode)
 
 
-@pytest.fixture
-def disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Disk]:
-    """No batch ends by time. No descriptor may stay open."""
+@pytest.fixture(params=["small quick", "small slow", "large quick", "large slow"])
+def disk(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Disk]:
+    """For both sizes of files, and both speeds of disks. No batch ends by time. No descriptor may stay open."""
+    monkeypatch.setattr(folder_store, "SMALL_BYTES", 1000 if "small" in request.param else 0)
+    monkeypatch.setattr(folder_store, "QUICK_SLACK_S", 1e6 if "quick" in request.param else 0)
     (tmp_path / ".atoll").mkdir()
     disk = Disk(tmp_path)
     monkeypatch.setattr(os, "fsync", disk.fsync)
@@ -132,6 +134,38 @@ def test_a_file_that_cannot_be_written_back_or_named_fails_alone(disk: Disk) -> 
     (disk.root / "taken").touch()
     assert asyncio.run(disk.copy(["bad", "taken/file", *NAMES])) == {"bad": "full", "taken/file": "other"}
     assert disk.files() == {"taken", *NAMES} and not disk.harm
+
+
+def test_only_a_slow_disk_gets_its_syncs_from_many_threads(disk: Disk) -> None:
+    wanted = 1 if folder_store.QUICK_SLACK_S else folder_store.BATCH_THREADS
+    threads, together = set(), threading.Barrier(wanted)
+
+    def meet(fd: int) -> None:
+        if disk.calls and not is_folder(fd):
+            threads.add(threading.current_thread())
+            together.wait(DEADLINE_S)
+
+    disk.before_sync = meet
+    assert not asyncio.run(disk.copy(NAMES[: folder_store.BATCH_THREADS + 1])) and len(threads) == wanted
+
+
+def test_a_batch_follows_no_link_beside_its_folders(disk: Disk) -> None:
+    (link := (disk.root / NAMES[-1]).parent).parent.mkdir(parents=True)
+    link.symlink_to(disk.root / ".atoll")
+    assert asyncio.run(disk.copy(NAMES)) == {NAMES[-1]: "other"}
+    assert disk.files() == set(NAMES[:-1]) and not disk.harm
+
+
+def test_a_batch_writes_nothing_where_a_disk_is_not_mounted(disk: Disk) -> None:
+    (disk.root / ".atoll").rmdir()
+    assert asyncio.run(disk.copy(NAMES)) == dict.fromkeys(NAMES, "no-bucket")
+    assert not list(disk.root.iterdir())
+
+
+def test_short_writes_are_continued(disk: Disk, monkeypatch: pytest.MonkeyPatch) -> None:
+    write = os.write
+    monkeypatch.setattr(os, "write", lambda fd, data: write(fd, data[:3]))
+    assert not asyncio.run(disk.copy(NAMES[:1])) and (disk.root / NAMES[0]).read_text() == NAMES[0]
 
 
 def test_a_folder_that_cannot_be_synced_fails_all(disk: Disk) -> None:
