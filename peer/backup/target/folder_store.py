@@ -483,11 +483,14 @@ class FolderStore:
         draft.unwritten = b""
 
     def _write_batch(self, held: ExitStack, drafts: Sequence[_Draft]) -> None:
+        large = [draft for draft in drafts if draft.file >= 0]
         try:
             if small := [draft for draft in drafts if draft.file < 0]:
                 _for_all(partial(_try, partial(self._write, self._incoming(held))), small)
         finally:
             held.callback(_release, drafts)  # which needs INCOMING still open
+        if large:
+            _pack(large)
         _start_writeback(drafts)
 
     def _begin_link(self, held: ExitStack, source: str, name: str, size: int) -> _Draft:
@@ -716,6 +719,16 @@ def _append(draft: _Draft, block: bytes) -> None:
     rest = memoryview(block)
     while rest:
         rest = rest[os.write(draft.file, rest) :]
+
+
+def _pack(drafts: Sequence[_Draft]) -> None:
+    """Only a hint. ext4 would round each file's place up to a power of two, and each gap costs a hard disk a turn."""
+    with suppress(OSError):
+        device = os.fstat(drafts[0].file).st_dev
+        name = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}").readlink().name
+        for draft in drafts if Path("/sys/fs/ext4", name).exists() else ():
+            with suppress(OSError):  # as for a link, which is open only for reading
+                os.posix_fallocate(draft.file, 0, os.fstat(draft.file).st_size)
 
 
 def _start_writeback(drafts: Sequence[_Draft]) -> None:

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from itertools import groupby
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -221,6 +222,29 @@ def test_a_slow_target_gets_smaller_batches(disk: Disk, monkeypatch: pytest.Monk
     assert not asyncio.run(disk.copy(NAMES[:12]))
     sizes = [len(list(run)) for call, run in groupby(disk.calls) if call == "file"]
     assert sizes[0] == 5 and set(sizes[2:]) == {1}
+
+
+@pytest.mark.outside
+@pytest.mark.parametrize("file_system", ["ext4", "btrfs"])
+def test_only_ext4_is_told_the_sizes_of_files(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, file_system: str
+) -> None:
+    """btrfs would not compress such a file."""
+    root, data, allocate = tmp_path / "copy", os.urandom(100_000), Mock(wraps=os.posix_fallocate)
+
+    async def main() -> None:
+        await (store := FolderStore(str(root))).probe()
+        async with LaneTurns(1, bool, lambda: None).take():
+            await store.put("file", data)
+
+    monkeypatch.setattr(folder_store, "BATCH_OPEN_FILES", 0)
+    monkeypatch.setattr(os, "posix_fallocate", allocate)
+    with spindles(tmp_path / "usb", [root], file_system) as (usb,):
+        asyncio.run(main())
+        usb.cut_power()
+        usb.replug()
+        assert (root / "file").read_bytes() == data
+    assert allocate.called == (file_system == "ext4")
 
 
 @pytest.mark.outside
