@@ -1,11 +1,14 @@
-"""Intel's ISA-L by ctypes: multiplies a matrix over GF(2⁸) with buffers, in place and without the interpreter lock."""
+"""Intel's ISA-L by ctypes: matrix products over GF(2⁸) and CRC-32, in place and without the interpreter lock."""
 
 from __future__ import annotations
 
 import ctypes
 import importlib.util
-from collections.abc import Sequence
-from ctypes import c_char_p, c_int, c_ssize_t, c_void_p
+import zlib
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from ctypes import c_char_p, c_int, c_ssize_t, c_uint32, c_uint64, c_void_p
+from functools import cache, cached_property
 from pathlib import Path
 
 SYSTEM = "libisal.so.2"
@@ -20,6 +23,21 @@ def candidates() -> list[str]:
     spec = importlib.util.find_spec("pyeclib")
     beside = Path(spec.origin).parent.with_name("pyeclib.libs") if spec and spec.origin else None
     return [*sorted(map(str, beside.glob("libisal*") if beside else ())), SYSTEM]
+
+
+@cache
+def fast_crc32() -> Callable[[bytes | memoryview, int], int] | None:
+    """`Library.crc32` of the first build that agrees with zlib. None without x86's carry-less multiplication."""
+    noise = bytes(range(251)) * 17
+    samples = [memoryview(noise)[1:stop] for stop in (2, 16, 100, 257, len(noise))]
+    for path in candidates():
+        with suppress(OSError, AttributeError):
+            if b" pclmulqdq" not in Path("/proc/cpuinfo").read_bytes():
+                break
+            crc32 = Library(path).crc32
+            if all(crc32(sample, 0xF00DCAFE) == zlib.crc32(sample, 0xF00DCAFE) for sample in samples):
+                return crc32
+    return None
 
 
 class _PyBuffer(ctypes.Structure):
@@ -49,6 +67,19 @@ class Library:
         self._pin.argtypes = (ctypes.py_object, ctypes.POINTER(_PyBuffer), c_int)
         self._unpin.argtypes = (ctypes.POINTER(_PyBuffer),)
         self._init_tables.restype = self._encode.restype = self._unpin.restype = None
+        self._library = library
+
+    @cached_property
+    def _crc32(self) -> Callable[[int, int, int], int]:
+        return ctypes.CFUNCTYPE(c_uint32, c_uint32, c_void_p, c_uint64)(("crc32_gzip_refl", self._library))
+
+    def crc32(self, data: bytes | memoryview, value: int) -> int:
+        """As `zlib.crc32`."""
+        self._pin(data, buffer := _PyBuffer(), 0)
+        try:
+            return self._crc32(value, buffer.buf, buffer.len)
+        finally:
+            self._unpin(buffer)
 
     def multiply(self, matrix: bytes, sources: Sequence[memoryview], targets: Sequence[memoryview]) -> None:
         """An `erasure.Multiply`. The caller has checked lengths; no view can be released while this runs."""

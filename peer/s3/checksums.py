@@ -9,12 +9,14 @@ from __future__ import annotations
 import base64
 import hashlib
 import re
+import zlib
 from collections.abc import Callable, Iterable
 from functools import cache
 from importlib import import_module
 from types import ModuleType
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
+from peer.base.isal import fast_crc32
 from peer.http.digests import from_base64
 from peer.s3.errors import S3Error
 
@@ -27,6 +29,7 @@ NO_CHECKSUMS = frozenset(HEADER_PREFIX + name for name in ("algorithm", "mode", 
 FULL_OBJECT = "FULL_OBJECT"
 COMPOSITE = "COMPOSITE"
 _COPIED_BYTES = 256 * 1024
+_LONG_CRC_BYTES = 8192
 _WRITTEN = re.compile(r"[A-Za-z0-9+/]+={0,2}(-[0-9]+)?")
 
 
@@ -158,11 +161,17 @@ def encoded(hasher: Hasher) -> str:
     return base64.b64encode(hasher.digest()).decode()
 
 
+def _crc32(data: bytes | memoryview, value: int) -> int:
+    """The default checksum of AWS's clients. On x86, awscrt computes it by tables, six times slower than ISA-L."""
+    add = zlib.crc32 if len(data) < _LONG_CRC_BYTES else fast_crc32() or _library().crc32
+    return add(data, value)
+
+
 def _crc(name: str, size: int, *, composite: bool = True) -> Algorithm:
     return Algorithm(
         name,
         size,
-        lambda: Crc(getattr(_library(), name), size),
+        lambda: Crc(_crc32 if name == "crc32" else getattr(_library(), name), size),
         lambda *values: getattr(_library(), f"combine_{name}")(*values),
         composite,
     )

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import base64
+import random
 import zlib
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from peer.base import isal
 from peer.s3.checksums import ALGORITHMS, COMPOSITE, FULL_OBJECT, algorithm, encoded, named_by
 from peer.s3.errors import S3Error
 
@@ -87,3 +89,18 @@ def test_a_header_names_its_algorithm() -> None:
     assert [found.name for found in named_by(names)] == ["crc32c"]
     with pytest.raises(S3Error, match="CRC32, CRC32C, CRC64NVME"):
         named_by(["x-amz-checksum-crc99"])
+
+
+@pytest.mark.parametrize("library", ["sound", "missing", "wrong"])
+def test_crc32_of_long_and_short_pieces_is_that_of_zlib(
+    monkeypatch: pytest.MonkeyPatch, library: str
+) -> None:
+    monkeypatch.setattr("peer.s3.checksums.fast_crc32", isal.fast_crc32.__wrapped__)
+    if library == "missing":
+        monkeypatch.setattr(isal, "candidates", lambda: ["libmissing.so"])
+    elif library == "wrong":
+        monkeypatch.setattr(isal.Library, "crc32", lambda *_: 0)
+    data, hasher = random.Random(1).randbytes(1 << 20), algorithm("crc32").new()
+    for piece in (data[:70_001], data[70_001:70_004], b"", memoryview(data)[70_004:]):
+        hasher.update(piece)
+    assert hasher.digest() == zlib.crc32(data).to_bytes(4)
