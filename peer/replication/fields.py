@@ -18,6 +18,7 @@ from ring.code import MAX_DATA, MAX_PARITY
 from ring.epoch import Epoch
 from ring.members import Member
 
+MAX_RANGE_BYTES = 256 * 1024
 KEY_MOST = 4096
 """Most bytes of a row key. An object's name takes up to 1,024 of them; the rest is reserved for later versions."""
 ATTEMPT_MOST = 32

@@ -41,7 +41,6 @@ OK, CONFLICT, STALE, NOT_OWNER, GATE_REFUSED, IS_FULL = 0, 1, 2, 3, 4, 5
 ABSTAIN, FENCED, MISSING, FAILED, BUSY, READ_ONLY = 6, 7, 8, 9, 10, 11
 
 NO_GATE = -1
-MAX_RANGE_BYTES = 256 * 1024
 
 REGISTERS, CHUNKS, FRAGMENTS = 0, 1, 2
 """The datasets of COPY_DIGESTS to COPY_FETCH: rows of registers, references to chunks, and references to fragments."""
@@ -469,7 +468,7 @@ class ReadRange(Request[RangeOk], code=READ_RANGE):
 
     name: Annotated[bytes, f.data(32, 34)]
     start: Annotated[int, f.whole(0, 2**31 - 1)]
-    size: Annotated[int, f.whole(1, MAX_RANGE_BYTES)]
+    size: Annotated[int, f.whole(1, f.MAX_RANGE_BYTES)]
 
 
 # --- copying; `dataset`: REGISTERS, CHUNKS or FRAGMENTS

@@ -19,17 +19,8 @@ from peer.replication.chunks import headers
 from peer.replication.chunks.shared import Shared, Transferred, error_of, failure_of
 from peer.replication.chunks.store import ChunkStore
 from peer.replication.env import Cancellable, Reply
-from peer.replication.messages import (
-    BUSY,
-    MAX_RANGE_BYTES,
-    Answer,
-    Failed,
-    Missing,
-    NoRoom,
-    PartOk,
-    RangeOk,
-    ReadRange,
-)
+from peer.replication.fields import MAX_RANGE_BYTES
+from peer.replication.messages import BUSY, Answer, Failed, Missing, NoRoom, PartOk, RangeOk, ReadRange
 from peer.replication.quorum import call
 from peer.storage.records import NAME_BYTES, TRAILER_BYTES, range_sum, unpack_trailer
 from ring.levels import SEEKS_LEVEL
