@@ -85,9 +85,9 @@ preceded them, and removes no expired locks."""
 CLOSED_LEVEL = _level(14, since="0.21.0", database=16, wire=16)
 """Buckets that are closed while they are restored. Earlier software serves them half filled."""
 
-TAGS_LEVEL = XXH3_LEVEL = _level(15, since="0.24.0", database=17, wire=17)
+TAGS_LEVEL = XXH3_LEVEL = TOMBSTONES_LEVEL = _level(15, since="0.24.0", database=17, wire=17)
 """Chunks that are encrypted in blocks, each with a tag, and fragments whose sums are XXH3. Earlier software takes both for
-damaged."""
+damaged. It also refuses a listing that asks for packed tombstones."""
 
 READS: Final = max(NEEDS)
 """The highest level that this software reads. New clusters have it."""

@@ -480,7 +480,7 @@ class Replica:
         if self._answers_for(message.prefixes, reply) and shards_admit(
             rows, acceptor.gates, acceptor.waits_for, message.prefixes, message.gate, reply, again
         ):
-            answer_seek(self.env, rows, acceptor.index, message, walked)
+            answer_seek(self.env, rows, acceptor.index, message, walked, at_rest=acceptor.at_rest)
 
     def _answers_for(self, prefixes: Iterable[bytes], reply: Reply[messages.Refusal]) -> bool:
         """Whether this peer may list these shards. If not, it has refused with FENCED or NOT_OWNER."""

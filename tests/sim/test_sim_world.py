@@ -10,6 +10,7 @@ import pytest
 from click.testing import CliRunner
 from rich.console import Console
 
+from peer.replication.registers import seek
 from tests.support.effort import few, only, seeds
 from tests.support.replication.sim_repeats import digests_elsewhere
 from tools.lab.sim.batch import Totals, run_seeds
@@ -54,6 +55,16 @@ def test_promises_hold_in_clusters_of_other_sizes(peers: int) -> None:
     totals = Totals()
     for result in run_seeds(range(OTHER_SIZES[peers]), run_seed, Options(peers=peers, habits=Habits(keys=8))):
         totals.add(result)
+    assert not totals.bad, explain(totals)
+
+
+@pytest.mark.parametrize("count", only([2], [SEEDS]))
+def test_promises_hold_if_owners_cache_every_listing(count: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Goal (INDEX-6): otherwise the few keys of a run leave too few tombstones for that."""
+    monkeypatch.setattr(seek, "MIN_CACHED_BYTES", 0)
+    totals = Totals()
+    for seed in range(count):
+        totals.add(run_seed(seed, Options(peers=3 + seed % 2)))
     assert not totals.bad, explain(totals)
 
 

@@ -256,6 +256,11 @@ class Acceptor:
         self._rows.commit(writes, committed)
         return len(gone)
 
+    @property
+    def at_rest(self) -> bool:
+        """Whether no commit is queued for a row that this peer answers for."""
+        return not (self._pending or self._purging)
+
     def may_purge(self, key: bytes, ballot: bytes) -> bool:
         """Whether the tombstone with this ballot is there, and not being replaced or removed."""
         return key not in self._pending and self.ballot_of(key) == ballot
@@ -302,6 +307,7 @@ class Acceptor:
 
         def discarded(error: AtollError | None) -> None:
             """Drop the usage sums of the rows' partitions, also after an error, and call `done`."""
+            self.index.answers.clear()  # the peer may have become an owner again meanwhile
             if self.sums is not None:
                 for partition in {partition_in(key) for key in keys}:
                     self.sums.drop(partition)

@@ -14,6 +14,7 @@ INDEX-4  A pass writes no entry whose row another commit has written since the p
     If such an entry was wrong, the pass compares it again.
 INDEX-5  A flipped bit in a key leaves its entry out of order: there it ends ranges, leads searches and writes astray, and
     cannot be deleted. So each read also checks the entries that bound it, and a rotten entry has the whole table emptied.
+INDEX-6  A cached answer was read while no commit of a row was queued, and is dropped when one in its range is queued.
 """
 
 from __future__ import annotations
@@ -21,11 +22,12 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from typing import NamedTuple
 from zlib import crc32
 
 import msgpack
 
-from peer.replication import meta
+from peer.replication import messages, meta
 from peer.replication.ballot import BALLOT_BYTES
 from peer.replication.env import RowStore, Write
 from peer.replication.keys import OBJECT, PREFIX_BYTES, UPLOAD
@@ -46,6 +48,8 @@ NO_BALLOT = b"\xff" * BALLOT_BYTES
 """In an UNCLEAR entry whose ballot is not known. It is newer than all."""
 INTACT = 0x2144DF1C
 """The crc32 of any bytes that end with their own, lowest byte first."""
+MAX_ANSWERS, MAX_ANSWERS_BYTES = 16, 1 << 20
+"""The bounds of the cache of answers."""
 _STATE = b"index"
 
 
@@ -76,6 +80,16 @@ def read_entries(rows: RowStore, start: bytes, stop: bytes, limit: int) -> list[
     return found if {crc32(key + entry) for key, entry in found + ends} <= {INTACT} else None
 
 
+class CachedAnswer(NamedTuple):
+    """An answer to a listing, which depends on the keys from `start` to before `stop`."""
+
+    ask: messages.Seek
+    answer: messages.SeekOk
+    start: bytes
+    stop: bytes
+    size_bytes: int
+
+
 class Index:
     """The state of this peer's index, and the writes that keep it."""
 
@@ -91,6 +105,14 @@ class Index:
         """Whether the next pass must begin with an empty table (INDEX-5)."""
         self.on_due: Callable[[], None] = lambda: None
         self._touched: set[bytes] | None = None
+        self.answers: list[CachedAnswer] = []
+        """The oldest first (INDEX-6)."""
+
+    def cache(self, answer: CachedAnswer) -> None:
+        """Add an answer, in place of the oldest ones if need be."""
+        self.answers = [*self.answers, answer][-MAX_ANSWERS:]
+        while sum(cached.size_bytes for cached in self.answers) > MAX_ANSWERS_BYTES:
+            del self.answers[0]
 
     def keep(self) -> None:
         """Keep the index from now on (INDEX-2)."""
@@ -107,6 +129,8 @@ class Index:
         )
         if self._touched is not None:
             self._touched.add(key)
+        if self.answers:
+            self.answers = [cached for cached in self.answers if not cached.start <= key < cached.stop]
         return [(INDEX_TABLE, key, entry)]
 
     def check(self) -> None:
@@ -124,6 +148,7 @@ class Index:
     def _begin_pass(self) -> None:
         self.cursor = b""
         self.passes += 1
+        self.answers.clear()
         self.on_due()
 
     @contextmanager

@@ -13,17 +13,22 @@ SEEK-3  A folder is listed if a majority holds one of its witnesses under the ne
     then do not matter. Otherwise the page ends at its first witness, up to which no owner has skipped; if that leaves the
     page empty, it is listed from the rows.
 SEEK-4  An object is listed from a row that is intact and has the ballot of its entry. Otherwise it is read as a register.
+SEEK-5  From format level 15 on, an owner packs each shard's tombstones into one string. If all answers for a shard have the
+    same string, its keys are deleted. Otherwise they are unpacked, and compared like the other entries.
 """
 
 from __future__ import annotations
 
-from collections import Counter
+import sys
+from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import lru_cache
 from itertools import chain
 from typing import NamedTuple
+
+import msgpack
 
 from peer.base.lanes import Cold, Lane
 from peer.errors import AtollError, Corrupt
@@ -44,11 +49,13 @@ from peer.replication.registers.index import (
     SHARD_IN_ROW_KEY,
     SPACE_BYTES,
     UNCLEAR,
+    CachedAnswer,
     Index,
     index_key,
     read_entries,
 )
 from peer.replication.value import BALLOT_SLICE, payload_in
+from ring.levels import TOMBSTONES_LEVEL
 
 FOLDER = b""
 """In a page, the payload of a witness: its folder exists, and the page may lack the folder's other keys."""
@@ -68,6 +75,8 @@ AHEAD_MOST = 32
 """Rows of one shard that are read at once."""
 UNSURE_MOST = 1_000
 """Keys of one page that are read as registers."""
+MIN_CACHED_BYTES = 8 << 10
+"""An answer with so many bytes of tombstones is cached: until their purge, each listing of a folder above passes them."""
 
 
 class View(NamedTuple):
@@ -102,11 +111,17 @@ Answer = messages.SeekOk
 # --- an owner's side
 
 
-def answer_seek(env: Env, rows: RowStore, index: Index, ask: messages.Seek, reply: Reply[Answer]) -> None:
+def answer_seek(
+    env: Env, rows: RowStore, index: Index, ask: messages.Seek, reply: Reply[Answer], *, at_rest: bool = False
+) -> None:
     """Answer a request whose gates admit it, or abstain (SEEK-1). A walk that waits for the disk is made in a thread, and
-    not repeated on the loop, where it would go further. So `reply` may be called under another epoch."""
+    not repeated on the loop, where it would go further. So `reply` may be called under another epoch. `at_rest`: no
+    commit of a row is queued (INDEX-6)."""
     if not index.ready:
         return reply(NO_INDEX)
+    for cached in index.answers:
+        if cached.ask == ask:
+            return reply(cached.answer)
     until_s = env.now() + WALK_S
     walked: list[Answer | None] = []
 
@@ -121,19 +136,39 @@ def answer_seek(env: Env, rows: RowStore, index: Index, ask: messages.Seek, repl
     if not rows.cache.cold:
         with suppress(Cold, Corrupt):
             rows.cache.impatiently(read)
+    if at_rest and walked and walked[0]:
+        _cache(index, ask, walked[0])
     return answer() if walked else rows.cache.fetch(read, Lane.LISTING, answer)
+
+
+def _cache(index: Index, ask: messages.Seek, answer: Answer) -> None:
+    size = sum(map(len, (answer.tombstones or {}).values()))
+    if size >= MIN_CACHED_BYTES:
+        size += sum(map(sys.getsizeof, chain(*answer.entries.items(), answer.rows.values())))
+        index.cache(CachedAnswer(ask, answer, *_range_of(ask), size))
+
+
+def _range_of(ask: messages.Seek) -> tuple[bytes, bytes]:
+    space = index_key(ask.prefixes[0])
+    return space + ask.start, space + ask.end if ask.end else prefix_end(space)
 
 
 def walk(rows: RowStore, ask: messages.Seek, is_late: Callable[[], bool]) -> Answer | None:
     """Answer a request (SEEK-1); None if an entry is damaged. Once `is_late()`, the answer ends where it is, so that a
     slow disk gives short pages instead of none."""
-    view, space = View(ask.prefix_bytes, ask.delimiter, ask.markers), index_key(ask.prefixes[0])
+    view, packed = View(ask.prefix_bytes, ask.delimiter, ask.markers), ask.packed
     shards, shown = {prefix[SHARD_IN_ROW_KEY] for prefix in ask.prefixes}, view.shown
-    start, stop = space + ask.start, space + ask.end if ask.end else prefix_end(space)
+    start, stop = _range_of(ask)
     entries: dict[bytes, bytes] = {}
+    gone: dict[bytes, dict[bytes, bytes]] = defaultdict(dict)
     objects: list[bytes] = []
     left, passed, size, behind, bound = ask.limit, 0, 0, b"", None
     step = STEP_LEAST if ask.delimiter else min(ask.limit, STEP_MOST)
+
+    def answer(bound: bytes | None) -> Answer:
+        tombstones = {shard: msgpack.packb(its) for shard, its in gone.items()}
+        return _with_rows(rows, ask, Answer(entries, {}, bound, tombstones or None), objects, size, is_late)
+
     while start < stop:
         found, used = read_entries(rows, start, stop, step), 0
         if found is None:
@@ -142,25 +177,28 @@ def walk(rows: RowStore, ask: messages.Seek, is_late: Callable[[], bool]) -> Ans
             if key < behind:
                 continue
             used, bound = used + 1, key
-            if entry[SHARD_IN_ENTRY] not in shards:
+            if (shard := entry[SHARD_IN_ENTRY]) not in shards:
+                continue
+            size += len(key) + len(entry)
+            if (kind := entry[KIND_AT]) == GONE and packed:
+                gone[shard][key] = entry
                 continue
             entries[key] = entry
-            size += len(key) + len(entry)
-            if entry[KIND_AT] in shown:
+            if kind in shown:
                 if ask.delimiter and (end := view.folder_end(key)):
                     behind = end
                 else:
                     objects.append(key)
                 left -= 1
                 if not left or len(objects) >= ask.objects:
-                    return _with_rows(rows, ask, Answer(entries, {}, bound), objects, size, is_late)
+                    return answer(bound)
         if len(found) < step:
             break
         passed += used
         if passed >= PASSED_MOST or size >= ENTRY_BYTES_MOST or is_late():
-            return _with_rows(rows, ask, Answer(entries, {}, bound), objects, size, is_late)
+            return answer(bound)
         start, step = max(behind, found[-1][0] + b"\0"), min(max(4 * used, STEP_LEAST), STEP_MOST)
-    return _with_rows(rows, ask, Answer(entries, {}, None), objects, size, is_late)
+    return answer(None)
 
 
 def _with_rows(
@@ -222,6 +260,7 @@ class Seek:
         """Ask a majority of each shard's owners, the first of them for rows; in a joint epoch all. `asked`: tag, start,
         end, limit and gate."""
         self._env, self._send, self._space, self._view, self._asked = env, send, space, view, asked
+        self._packed = ring.epoch.format_level >= TOMBSTONES_LEVEL
         self.rounds: list[Round[Answer]] = []
         self._open: list[tuple[str, list[Group], Round[Answer]]] = []
         self._answers: list[Answer] = []
@@ -261,7 +300,9 @@ class Seek:
         prefixes = [prefix for group in with_rows + without for prefix in group.prefixes]
         objects = min(limit, limit * 3 * len(prefixes) // (2 * self._space.shards) + 8)
         rows = sum(len(group.prefixes) for group in with_rows)
-        message = messages.Seek(tag, prefixes, rows, start, end, limit, objects, gate, *self._view)
+        message = messages.Seek(
+            tag, prefixes, rows, start, end, limit, objects, gate, *self._view, self._packed
+        )
         one = Round(self._env, self._send, message, 1, READING_S)
         self.rounds.append(one)
         self._open.append((member, with_rows + without, one))
@@ -284,9 +325,12 @@ class Seek:
     def _take(self) -> None:
         for member, groups, one in self._open:
             if one.oks:
-                self._answers.append(one.reply)
+                answer = one.reply
+                if answer.tombstones:  # `_unpack` adds entries, and this peer's own answer may be cached
+                    answer = answer._replace(entries=dict(answer.entries))
+                self._answers.append(answer)
                 for group in groups:
-                    group.answers[member] = self._answers[-1]
+                    group.answers[member] = answer
         self._open = [asked for asked in self._open if not asked[2].oks]
 
     def judge(self) -> Proven | None:
@@ -302,9 +346,10 @@ def _prefixes(space: Space) -> tuple[bytes, ...]:
 def judge(
     answers: Sequence[Answer], groups: Mapping[bytes, tuple[bytes, Group]], view: View, limit: int
 ) -> Proven | None:
-    """Compare the answers (SEEK-2 to SEEK-4), until `limit` keys are listed. `groups` maps the two bytes of each shard's
+    """Compare the answers (SEEK-2 to SEEK-5), until `limit` keys are listed. `groups` maps the two bytes of each shard's
     number to its prefix and group, which has the answers of a majority. None if a doubtful folder leaves the page empty."""
     bound, shown = min((one.bound for one in answers if one.bound is not None), default=None), view.shown
+    _unpack(answers, groups)
     held, skips = _compare(answers, groups, shown)
     ends = (
         {key: view.folder_end(key) for key in skips if bound is None or key <= bound}
@@ -342,6 +387,17 @@ def judge(
     if doubted and not entries:
         return None
     return Proven(entries, unsure, None if bound is None else bound[SPACE_BYTES:])
+
+
+def _unpack(answers: Sequence[Answer], groups: Mapping[bytes, tuple[bytes, Group]]) -> None:
+    """Add the tombstones of the shards on which owners differ to the entries of their answers (SEEK-5)."""
+    for shard in {shard: None for answer in answers for shard in answer.tombstones or ()}:
+        given = groups[shard][1].answers.values()
+        packs = [(answer.tombstones or {}).get(shard) for answer in given]
+        if packs.count(packs[0]) < len(packs):
+            for answer, pack in zip(given, packs, strict=True):
+                if pack:
+                    answer.entries.update(msgpack.unpackb(pack))
 
 
 def _compare(

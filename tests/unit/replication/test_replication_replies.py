@@ -20,7 +20,7 @@ RELEASED: dict[type[Record], tuple[str, str, str]] = {
     m.BallotOk: ("00", "ballot", ""),
     m.ShardRows: ("", "truncated last rows", "digest"),
     m.ShardDigest: ("", "truncated last digest", ""),
-    m.SeekOk: ("00", "entries rows bound", ""),
+    m.SeekOk: ("00", "entries rows bound", "tombstones"),
     m.EpochPrepareOk: ("00", "ballot epoch holds_rows", ""),
     m.EpochOk: ("00", "epoch", ""),
     m.FoundingOk: ("00", "epoch", "offer"),

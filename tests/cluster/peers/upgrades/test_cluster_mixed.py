@@ -12,7 +12,7 @@ from tests.support.api.listening import listening
 from tests.support.api.openapi_check import check
 from tests.support.cluster.tools import MIB, content
 from tests.support.cluster.world import ClusterWorld
-from tests.support.released.earlier import BEFORE_RELEASE, earlier_code, replace_code
+from tests.support.released.earlier import BEFORE_CLOSED, BEFORE_RELEASE, earlier_code, replace_code
 from tests.support.waiting import wait_until
 
 
@@ -89,3 +89,19 @@ def test_the_client_gets_an_objects_headers_also_through_an_older_peer(tmp_path:
             with world.client(peer, pin=True) as client:
                 info = client.stat("photos", "packed")
             assert (info.content_encoding, info.metadata) == ("gzip", {"a": "1"})
+
+
+@pytest.mark.slow
+def test_old_and_new_peers_list_a_deleted_tree_alike(tmp_path: Path) -> None:
+    keys = [f"tree/{number:0200d}" for number in range(60)]
+    with ClusterWorld(tmp_path / "peers", code=earlier_code(tmp_path / "earlier", BEFORE_CLOSED)) as world:
+        replace_code(world, 0, None)
+        with world.client(0, pin=True) as new, world.client(1, pin=True) as old:
+            old.create_bucket("photos")
+            for key in keys:
+                old.put("photos", key, b"x")
+                new.delete("photos", key)
+            for count, writer in enumerate((old, new, old)):
+                for client in (new, old, new):
+                    assert [entry.key for entry in client.list_page("photos").objects] == keys[:count]
+                writer.put("photos", keys[count], b"x")

@@ -1,4 +1,4 @@
-"""Listings by the index of keys (INDEX-1 to INDEX-4, SEEK-1 to SEEK-4)."""
+"""Listings by the index of keys (INDEX-1 to INDEX-6, SEEK-1 to SEEK-5)."""
 
 from __future__ import annotations
 
@@ -22,11 +22,11 @@ from peer.replication.healing.indexing import Indexing
 from peer.replication.keys import OBJECT, Space
 from peer.replication.messages import ACCEPT, SCAN, SEEK
 from peer.replication.registers import seek
-from peer.replication.registers.index import INDEX_TABLE, index_key
+from peer.replication.registers.index import INDEX_TABLE, MAX_ANSWERS, index_key
 from peer.replication.registers.seek import FOLDER, View
 from peer.replication.value import encode_row, is_marker, wrap
 from ring.changes import upgraded
-from ring.levels import SEEKS_LEVEL
+from ring.levels import SEEKS_LEVEL, TOMBSTONES_LEVEL
 from tests.support.effort import examples
 from tests.support.objects.world import objects_of, put
 from tests.support.replication.chunks import Store, simulate_stores
@@ -150,6 +150,78 @@ def test_objects_versions_and_uploads_are_listed_whatever_an_owner_missed(
 
     with patch.object(seek, "PASSED_MOST", passed):
         simulate_stores(scenario, peers)
+
+
+@given(
+    steps=st.lists(
+        st.tuples(st.sampled_from([b"a", b"a/", b"a/1", b"a0", b"b/1"]), st.booleans(), st.integers(0, 6)),
+        max_size=12,
+    ),
+    peers=st.sampled_from([1, 3, 4]),
+    level=st.sampled_from([TOMBSTONES_LEVEL, TOMBSTONES_LEVEL, TOMBSTONES_LEVEL - 1]),
+)
+@settings(deadline=None, max_examples=examples(60))
+def test_a_listing_that_was_repeated_during_a_write_shows_it_afterwards(steps, peers, level):
+    """Goal (INDEX-6)."""
+
+    async def scenario(world: World, *stores: Store) -> None:
+        await world.found(level=level)
+        objects, current, env = await bucket(stores, [], 3), set(), stores[0].peer.env
+        through, views = objects_of(stores[-1]), [(b"", b"/"), (b"a/", b"")]
+        for key, is_put, missing in steps:
+            with world.lost(ACCEPT, to=stores[missing].peer) if 0 < missing < peers else ExitStack():
+                writing = env.spawn(
+                    put(objects, key, b"x") if is_put else objects.delete("bucket", key), "write"
+                )
+                while not writing.done():
+                    await listed(through, *views[missing % 2])
+                    await env.sleep(0.0005)
+                await writing
+            (current.add if is_put else current.discard)(key)
+            for view in views:
+                assert await listed(through, *view) == folded(list(current), *view)
+
+    with patch.object(seek, "MIN_CACHED_BYTES", 0):
+        simulate_stores(scenario, peers, founded=False)
+
+
+def test_a_deleted_tree_is_read_once_while_other_keys_change_and_the_cache_is_bounded() -> None:
+    async def scenario(world: World, *stores: Store) -> None:
+        objects = await bucket(stores, gone := [b"gone/%0200d" % number for number in range(40)])
+        for key in gone:
+            await objects.delete("bucket", key)
+        await stores[0].peer.env.sleep(1.0)
+        with reads() as counted:
+            for _ in range(10):
+                assert await listed(objects, b"gone/", b"") == []
+                await put(objects, b"other", b"x")
+                await stores[0].peer.env.sleep(1.0)
+        assert {count for (_, table), count in counted.items() if table == INDEX_TABLE} == {1}
+        for limit in range(1, 2 * MAX_ANSWERS):
+            assert await listed(objects, b"gone/", limit=limit) == []
+        own = stores[0].peer.replica.acceptor.index
+        assert len(own.answers) == MAX_ANSWERS
+        own.found_damaged()
+        assert not own.answers
+
+    simulate_stores(scenario)
+
+
+def test_a_tombstone_that_one_owner_has_is_settled_before_a_listing_omits_the_key() -> None:
+    """Goal (SEEK-5): the second owner lacks the key, and the third, which has its value, is silent at first."""
+
+    async def scenario(world: World, *stores: Store) -> None:
+        objects, (first, second, third) = await bucket(stores, []), (store.peer for store in stores)
+        with world.lost(ACCEPT, to=second):
+            await put(objects, b"a", b"x")
+            with world.lost(ACCEPT, to=third):
+                assert await error_of(objects.delete("bucket", b"a"))
+        with world.lost(to=third):
+            assert await listed(objects) == []
+        with world.lost(to=first):
+            assert await listed(objects_of(stores[2])) == []
+
+    simulate_stores(scenario)
 
 
 @pytest.mark.parametrize("peers", [3, 6])
