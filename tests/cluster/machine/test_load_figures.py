@@ -106,11 +106,12 @@ def scene(
         rate = sum(film.stat().st_size for film in films.iterdir()) / 1e6 / (time.monotonic() - began_s)
     assert not group.kills
     uploading.result()
-    get, put = (
-        f"{median(its):.2f} s, at most {max(its):.2f}" for its in zip(*browsing.result(), strict=True)
+    gets, puts = zip(*browsing.result(), strict=True)
+    return (
+        f"longest get {max(gets):.2f} s, longest put {max(puts):.2f} s, {used[0] / 1e6:.0f} MB at rest;"
+        " median get and put, uploads, peak memory:\n"
+        f"| {median(gets):.1f} s | {median(puts):.1f} s | {rate:.0f} MB/s | {max(used) / 1e6:.0f} MB |"
     )
-    memory = f"{used[0] / 1e6:.0f} MB at rest, at most {max(used) / 1e6:.0f}"
-    return f"a photo's get {get}; its put {put}; memory {memory}; uploads {rate:.0f} MB/s"
 
 
 def test_minio_under_load(tmp_path: Path, films: Path, record_property: Figure) -> None:

@@ -21,15 +21,15 @@ from tests.support.storage.spindles import BUCKET, Spindle, Work, nas, spindles,
 pytestmark = pytest.mark.figures
 Figure = Callable[[str, object], None]
 PHOTO = 3_000_000
-REQUESTS = (  # method, size, how many, how many at once
-    ("PUT", few(32, 256) * MIB, 1, 1),
-    ("PUT", 8 * MIB, few(10, 30), 10),
-    ("PUT", PHOTO, few(8, 40), 4),
-    ("PUT", 128 << 10, few(8, 100), 4),
-    ("PUT", 4096, few(8, 100), 1),
-    ("PUT", 4096, few(64, 640), 32),
-    ("GET", PHOTO, few(8, 40), 4),
-)
+REQUESTS = {  # method, size, how many, how many at once
+    f"put {few(32, 256)} MiB": ("PUT", few(32, 256) * MIB, 1, 1),
+    "put 8 MiB, ten at once": ("PUT", 8 * MIB, few(10, 30), 10),
+    "put 3 MB, four at once": ("PUT", PHOTO, few(8, 40), 4),
+    "put 128 KiB, four at once": ("PUT", 128 << 10, few(8, 100), 4),
+    "put 4 KiB": ("PUT", 4096, few(8, 100), 1),
+    "put 4 KiB, 32 at once": ("PUT", 4096, few(64, 640), 32),
+    "get 3 MB, four at once, not cached": ("GET", PHOTO, few(8, 40), 4),
+}
 
 
 def send(account: Account, method: str, size: int, number: int, clients: int) -> None:
@@ -45,11 +45,11 @@ def send(account: Account, method: str, size: int, number: int, clients: int) ->
 
 
 def costs(account: Account, disks: Sequence[Spindle]) -> Iterator[str]:
-    for method, size, number, clients in REQUESTS:
+    for method, size, number, clients in REQUESTS.values():
         for disk in disks if method == "GET" else ():
             disk.drop_cache()
         work = work_of(disks, partial(send, account, method, size, number, clients))
-        yield f"{1000 * work.busy_s / number:,.0f} ms, {work.flushes / number:,.1f} flushes"
+        yield f"{1000 * work.busy_s / number:,.0f} | {work.flushes / number:,.1f}"
 
 
 def test_requests_beside_minio(tmp_path: Path, record_property: Figure) -> None:
@@ -59,17 +59,16 @@ def test_requests_beside_minio(tmp_path: Path, record_property: Figure) -> None:
         theirs = list(costs(root, disks))
     with nas(tmp_path, "--code", "2+2") as box:
         ours = list(costs(box.account, box.disks))
-    for (method, size, _, clients), one, other in zip(REQUESTS, ours, theirs, strict=True):
-        record_property(f"{method} of {size:,} bytes, {clients} at once", f"Atoll {one}; MinIO {other}")
+    rows = (f"\n| {' | '.join(cells)} |" for cells in zip(REQUESTS, ours, theirs, strict=True))
+    record_property("Atoll's ms and flushes, MinIO's ms and flushes", "".join(rows))
 
 
 @pytest.mark.parametrize("code", ["2+2", "off"])
 def test_background_work(tmp_path: Path, code: str, record_property: Figure) -> None:
     def record(what: str, size: float, work: Work) -> None:
         counts = f"{work.busy_s:.1f} s, {work.flushes:,.0f} flushes, {work.seeks:,.0f} seeks"
-        record_property(
-            f"{what}, code {code}", f"{size / 1e6 / work.busy_s:.0f} MB per second of a disk's time; {counts}"
-        )
+        record_property(what, counts)
+        table.append(f"| {what} | {size / 1e6 / work.busy_s:.0f} |")
 
     def passes() -> list[int]:
         workers = machine.json_of("/v1/cluster/workers")["workers"]
@@ -98,6 +97,7 @@ def test_background_work(tmp_path: Path, code: str, record_property: Figure) -> 
         box.world.wait_healthy()
         record(what, share, disk.work)
 
+    table = [""]
     target, photos, files = Target.folder(tmp_path / "target"), few(15, 300), few(50, 1000)
     photo_bytes, file_bytes = photos * PHOTO, files * 100_000
     raw_bytes = (
@@ -123,3 +123,4 @@ def test_background_work(tmp_path: Path, code: str, record_property: Figure) -> 
         recode = partial(change, "ring", "set-code", "3+1")
         record("photos are recoded to 3+1", photo_bytes, work_of(box.disks, recode))
         record("the first backup", photo_bytes + file_bytes, work_of(usb, back_up))
+    record_property("MB per second of a disk's time", "\n".join(table))

@@ -22,7 +22,7 @@ from tests.support.effort import few
 
 pytestmark = pytest.mark.figures
 
-TURNS = few(3, 15)
+TURNS = few(3, 7)
 TURN_BYTES = 40_000_000
 BUCKETS = ("plain", "packed")
 
@@ -37,11 +37,12 @@ def json_files() -> list[bytes]:
     return [text for file in files if len(text := gzip.decompress(file.read_bytes())) > 24 * 1024]
 
 
-def photos() -> list[bytes]:
-    return [file.read_bytes() for file in sorted(Path("/usr/share/backgrounds/mate/nature").glob("*.jpg"))]
+def random_bytes() -> list[bytes]:
+    """As large as photos, which do not shrink either."""
+    return [os.urandom(1_000_000) for _ in range(10)]
 
 
-@pytest.mark.parametrize(("files", "most"), [(logs, 0.25), (json_files, 0.25), (photos, 1.001)])
+@pytest.mark.parametrize(("files", "most"), [(logs, 0.25), (json_files, 0.25), (random_bytes, 1.001)])
 def test_space_and_cpu_beside_a_plain_bucket(
     large_path: Path,
     record_property: Callable[[str, object], None],
@@ -74,7 +75,7 @@ def test_space_and_cpu_beside_a_plain_bucket(
         for bucket in BUCKETS:
             client.create_bucket(bucket)
         client.set_bucket_setting("packed", "compression", {"compressed": True})
-        stored = dict.fromkeys(BUCKETS, 0)
+        stored, shares = dict.fromkeys(BUCKETS, 0), []
         for work in (put, get):
             used_s: dict[str, list[float]] = {bucket: [] for bucket in BUCKETS}
             for turn in range(TURNS + 1):
@@ -85,11 +86,13 @@ def test_space_and_cpu_beside_a_plain_bucket(
             plain_s, packed_s = (used_s[bucket][1:] for bucket in BUCKETS)  # the first turn warms up
             rates = [round(sum(map(len, bodies)) / 1e6 / median(one)) for one in (plain_s, packed_s)]
             ratios = sorted(packed / plain for plain, packed in zip(plain_s, packed_s, strict=True))
+            shares.append(median(ratios))
             record_property(f"{work.__name__}, MB per CPU-second: plain, compressed", rates)
             record_property(
                 f"{work.__name__}, CPU of compressed by plain: least, median, most",
                 [round(one, 3) for one in (ratios[0], median(ratios), ratios[-1])],
             )
-    record_property("space of compressed by plain", round(stored["packed"] / stored["plain"], 3))
+    cells = (f"{100 * share:.0f} %" for share in (stored["packed"] / stored["plain"], *shares))
+    record_property("space, CPU of a put, CPU of a get", f"| {' | '.join(cells)} |")
     record_property("load of the machine", os.getloadavg())
     assert stored["packed"] <= most * stored["plain"]

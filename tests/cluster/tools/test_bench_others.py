@@ -132,13 +132,13 @@ def three_stores(directory: Path) -> Iterator[dict[str, Servers]]:
         yield {"Atoll": Servers.of(world), "MinIO": Servers(*minio), "SeaweedFS": Servers(*weed)}
 
 
-def test_three_servers_beside_minio_and_seaweedfs(large_path: Path, record_property: Figure) -> None:
+def add(table: list[str], label: str, values: Iterable[float | None]) -> None:
+    table.append(f"| {label} | {' | '.join(map(number, values))} |")
+
+
+def test_listings_and_ranges_beside_minio_and_seaweedfs(large_path: Path, record_property: Figure) -> None:
     """Goal: all three give the right answers to the same requests. Prints what each request costs them."""
-    rates, costs = [""], [""]
-
-    def add(table: list[str], label: str, values: Iterable[float | None]) -> None:
-        table.append(f"| {label} | {' | '.join(map(number, values))} |")
-
+    costs = [""]
     with own_network(*HOSTS), three_stores(large_path) as stores:
         plan = Plan(seconds=0.6, deadline_s=300, verify=True)
         runners = {store: servers.runner(plan) for store, servers in stores.items()}
@@ -150,6 +150,16 @@ def test_three_servers_beside_minio_and_seaweedfs(large_path: Path, record_prope
                 for servers in stores.values():  # warms it again
                     servers.accounts[0].do("GET", f"{BUCKET}/{RANGED}")
         check_what_was_written(stores)
+    record_property("Atoll, MinIO, SeaweedFS: CPU ms for one request", "\n".join(costs))
+    record_property("load of the machine", os.getloadavg())
+
+
+def test_three_servers_beside_minio_and_seaweedfs(large_path: Path, record_property: Figure) -> None:
+    """Goal: all three return the objects that they were given. Prints their rates."""
+    rates, by_cpu = [""], [""]
+    with own_network(*HOSTS), three_stores(large_path) as stores:
+        plan = Plan(seconds=0.6, deadline_s=300, verify=True)
+        runners = {store: servers.runner(plan) for store, servers in stores.items()}
         for name, label in OBJECTS.items():
             for runner in runners.values():
                 runner.plan = plan
@@ -157,10 +167,10 @@ def test_three_servers_beside_minio_and_seaweedfs(large_path: Path, record_prope
                 # A client that compares is slow, which changes the servers' work.
                 runner.plan = Plan(seconds=1.0, deadline_s=300)
             results, large = measure(stores, runners, name), BY_NAME[name].large
-            figures = [one.mb_s if large else one.ops_s for one in results]
-            add(rates, label, figures + [one.mb_per_cpu_s if large else one.ops_per_cpu_s for one in results])
-    record_property("Atoll, MinIO, SeaweedFS: per second, then per CPU-second", "\n".join(rates))
-    record_property("Atoll, MinIO, SeaweedFS: CPU ms for one request", "\n".join(costs))
+            add(rates, label, [one.mb_s if large else one.ops_s for one in results])
+            add(by_cpu, label, [one.mb_per_cpu_s if large else one.ops_per_cpu_s for one in results])
+    record_property("Atoll, MinIO, SeaweedFS: per second", "\n".join(rates))
+    record_property("Atoll, MinIO, SeaweedFS: per CPU-second", "\n".join(by_cpu))
     record_property("load of the machine", os.getloadavg())
 
 

@@ -17,7 +17,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
-from functools import cached_property
+from functools import cached_property, partial
 from itertools import chain, count
 from pathlib import Path
 from statistics import median
@@ -31,7 +31,7 @@ from boto3.s3.transfer import TransferConfig
 from peer.client import Client
 from tests.support.backup.drills import Target
 from tests.support.cluster.machine_world import ACCESS, SECRET, MachineWorld
-from tests.support.cluster.throughput import BUCKET, LINGER_S, exact_cpu_s, wait_for
+from tests.support.cluster.throughput import BUCKET, LINGER_S, exact_cpu_s, store_through, wait_for
 from tests.support.effort import few
 from tests.support.importing.other_stores import secure_minio
 from tests.support.s3.comparison import Account
@@ -104,12 +104,11 @@ class Store:
         assert is_right, (key, wanted)
         assert answer.get("ServerSideEncryption") == ("AES256" if self.ca_file else None)
 
-    def prepare(self, keys: Sequence[str], size: int) -> bool:
-        """Store the objects, unless that was done before. Returns whether they are new."""
-        if is_new := keys[0] not in self.prepared:
+    def prepare(self, keys: Sequence[str], size: int) -> None:
+        """Store the objects, unless that was done before."""
+        if keys[0] not in self.prepared:
             self.prepared.add(keys[0])
             at_once(lambda key: self.put(key, size), keys)
-        return is_new
 
     def cpu_s(self) -> float:
         """A clock that stands still while the store is at rest."""
@@ -267,14 +266,27 @@ def ranges(store: Store, size: int, requests: int) -> Iterator[None]:
     yield
 
 
-def lists_of_deleted(store: Store, size: int, requests: int) -> Iterator[None]:
-    if store.prepare(keys := list(chain(*tree("deleted/").values())), size):
+def lists(store: Store, size: int, requests: int) -> Iterator[None]:
+    store.prepare(keys := [f"folder/{name}" for name in "abc"], size)
+    yield
+    for _ in range(requests):
+        page = store.s3.list_objects_v2(Bucket=BUCKET, Prefix="folder/", Delimiter="/")
+        assert [entry["Key"] for entry in page["Contents"]] == keys
+    yield
+
+
+def lists_of_deleted(store: Store, size: int, requests: int, *, alike: bool = True) -> Iterator[None]:
+    """Unless the requests are `alike`, no store can use an earlier answer."""
+    if "deleted/" not in store.prepared:
+        store.prepared.add("deleted/")
+        store_through([store.account], BUCKET, keys := list(chain(*tree("deleted/").values())), size)
         for at in range(0, len(keys), BATCH):
             batch = {"Objects": [{"Key": key} for key in keys[at : at + BATCH]]}
             assert len(store.s3.delete_objects(Bucket=BUCKET, Delete=batch)["Deleted"]) == BATCH
     yield
     for _ in range(requests):
-        page = store.s3.list_objects_v2(Bucket=BUCKET, Prefix="deleted/")
+        start = {} if alike else {"StartAfter": f"deleted/!{next(store.serial)}"}
+        page = store.s3.list_objects_v2(Bucket=BUCKET, Prefix="deleted/", **start)
         assert not page["KeyCount"] and not page["IsTruncated"], page
     yield
 
@@ -304,7 +316,11 @@ ROWS = {
     "put-1m": Row("put 1 MiB", puts, MIB, 50),
     "put-4k": Row("put 4 KiB", puts, 4 * KIB, 300),
     "put-1k": Row("put 1 KiB", puts, KIB, 200),
-    "list-deleted": Row("list a tree whose 3,000 keys were just deleted", lists_of_deleted, TINY, 60),
+    "list": Row("list a folder of three keys", lists, TINY, 60),
+    "list-deleted-first": Row(
+        "list a tree whose 3,000 keys were just deleted", partial(lists_of_deleted, alike=False), TINY, 30
+    ),
+    "list-deleted": Row("list that tree again", lists_of_deleted, TINY, 60),
 }
 
 

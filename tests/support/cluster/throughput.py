@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
-from itertools import count, cycle
+from itertools import count, cycle, islice
 from pathlib import Path
 from statistics import median
 
@@ -62,9 +62,18 @@ class _Local(Target):
 
 
 def store_small(world: ClusterWorld, bucket: str, keys: Iterable[str], size: int = 4096) -> Round:
+    accounts = [Account(world.place(peer).s3_url, *world.credentials) for peer in range(world.layout.peers)]
+    return store_through(accounts, bucket, keys, size)
+
+
+def store_through(accounts: Sequence[Account], bucket: str, keys: Iterable[str], size: int) -> Round:
     """Store the keys through S3, by 32 clients."""
-    heads, bodies, shared = S3Heads(bucket, *world.credentials), Bodies(bucket), iter(keys)
-    ends = [[Endpoint.of(world.place(one % world.layout.peers).s3_url)] for one in range(32)]
+    heads, bodies, shared = (
+        S3Heads(bucket, accounts[0].access, accounts[0].secret),
+        Bodies(bucket),
+        iter(keys),
+    )
+    ends = [[Endpoint.of(account.url, account.tls)] for account in islice(cycle(accounts), 32)]
     done = uvloop.run(Load(120.0).run([Put(heads, bodies, shared, size) for _ in ends], ends, None))
     assert not done.errors, done.errors
     return done
