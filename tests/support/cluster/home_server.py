@@ -18,9 +18,9 @@ from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from functools import cached_property, partial
-from itertools import chain, count
+from itertools import chain, count, pairwise
 from pathlib import Path
-from statistics import median
+from statistics import mean, median
 from typing import Any, NamedTuple
 
 import boto3
@@ -185,8 +185,8 @@ def minio(home: Path) -> Iterator[Store]:
         yield store
 
 
-def measure_rest(stores: Sequence[Store], seconds: int = few(3, 7)) -> None:
-    """Set `idle_cores` of each store, by the median second."""
+def measure_rest(stores: Sequence[Store], seconds: int = few(4, 12)) -> None:
+    """Set `idle_cores` of each store, by its quietest two seconds, because the work after a start must not count."""
 
     def second() -> list[float]:
         began_s, before = time.monotonic(), [exact_cpu_s(store.pids) for store in stores]
@@ -197,7 +197,7 @@ def measure_rest(stores: Sequence[Store], seconds: int = few(3, 7)) -> None:
         ]
 
     for store, *cores in zip(stores, *(second() for _ in range(seconds)), strict=True):
-        store.idle_cores = median(cores)
+        store.idle_cores = min(map(mean, pairwise(cores)))
 
 
 # --- the requests. Each function prepares, yields, sends what is measured, yields, and checks what is left to check.
