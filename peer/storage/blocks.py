@@ -27,10 +27,10 @@ def sums_bytes(length: int) -> int:
     return -(-length // BLOCK_BYTES) * SUM_BYTES
 
 
-def blocks_of(wanted: range, length: int, step: int = BLOCK_BYTES) -> range:
+def blocks_of(wanted: range, length: int) -> range:
     """The bytes of the blocks that hold the `wanted` ones, in a payload of `length` bytes."""
-    start = wanted.start - wanted.start % step
-    return range(start, min(length, wanted.stop + -wanted.stop % step))
+    start = wanted.start - wanted.start % BLOCK_BYTES
+    return range(start, min(length, wanted.stop + -wanted.stop % BLOCK_BYTES))
 
 
 def sums_of(

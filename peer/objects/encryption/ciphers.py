@@ -41,7 +41,6 @@ from cryptography.hazmat.primitives.ciphers.modes import CTR
 from peer.errors import Corrupt
 from peer.replication.env import Work as Work
 from peer.replication.env import here as here
-from peer.storage.blocks import blocks_of
 
 KEY_BYTES: Final = 32
 SALT_BYTES: Final = 16
@@ -139,7 +138,8 @@ def tagged_bytes(length: int) -> int:
 
 def blocks_for(wanted: range, length: int) -> range:
     """The plain bytes of the blocks that hold the `wanted` ones, in a text of `length` bytes."""
-    return blocks_of(wanted, length, BLOCK_BYTES)
+    first, end = wanted.start // BLOCK_BYTES, -(-wanted.stop // BLOCK_BYTES)
+    return range(first * BLOCK_BYTES, min(length, end * BLOCK_BYTES))
 
 
 def _nonce(offset: int, length: int) -> bytes:
