@@ -17,6 +17,7 @@ from peer.errors import AtollError, Full, Invalid
 from peer.objects.heads import CHUNKS, INLINE, MANIFEST
 from peer.objects.upload import Upload, Uploads
 from peer.runtime.realenv import LoopEnv
+from ring.levels import TAGS_LEVEL
 from tests.support.effort import examples
 from tests.support.replication.pools import OverwritingPool
 
@@ -82,7 +83,7 @@ def upload(
 
     async def run() -> Any:
         env = LoopEnv(asyncio.get_running_loop())
-        ring: Any = SimpleNamespace(epoch=SimpleNamespace(chunk_bytes=CHUNK))
+        ring: Any = SimpleNamespace(epoch=SimpleNamespace(chunk_bytes=CHUNK, format_level=TAGS_LEVEL))
         uploads = Uploads(env, ring, cast("Any", chunks), pool, inline_max=1024)
         try:
             return await Upload(uploads, Body(content, pieces, error), b"attempt", b"back", **options).run()
@@ -124,7 +125,7 @@ def test_every_buffer_is_released_whether_the_upload_succeeds_or_fails(
 class Overwriting:
     """A cipher that overwrites the bytes in their buffer."""
 
-    def seal(self, view: memoryview) -> tuple[bytes, bytes]:
+    def seal_blocks(self, view: memoryview, length: int, packed: bool) -> tuple[bytes, bytes]:
         view[:] = bytes(len(view))
         return bytes(32), bytes(16)
 

@@ -26,6 +26,7 @@ RELEASED: dict[type[Record], tuple[str, str, str]] = {
     m.FoundingOk: ("00", "epoch", "offer"),
     m.MergedOk: ("00", "left", "misplaced"),
     m.PartOk: ("00", "length sum", ""),
+    m.RangeOk: ("00", "length data", ""),
     m.ConfirmOk: ("00", "durable disk_full", ""),
     m.CopyLeavesOk: ("00", "leaves", ""),
     m.CopyListOk: ("00", "versions next_key", ""),

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
@@ -115,15 +115,22 @@ def test_a_damaged_block_is_not_sent_and_its_record_is_quarantined(tmp_path: Pat
 def test_a_peek_takes_no_damaged_bytes(tmp_path: Path, wanted: range | None) -> None:
     async def story() -> None:
         async with holding(tmp_path, NAME) as (owner, extent):
-            owner.files.read(extent, NAME, Buffer())
-            if owner.files.read_cached(extent, NAME, Buffer()) is None:
+            buffer = Buffer()
+
+            def once_cached(read: Callable[[], object]) -> bool:
+                for _ in range(10):  # the kernel may drop a page at any time
+                    with owner.files.lent(extent) as (fd, _, _):
+                        os.pread(fd, extent.record_bytes, extent.offset)
+                    if read():
+                        return True
+                return False
+
+            if not once_cached(lambda: owner.files.read_cached(extent, NAME, Buffer())):
                 pytest.skip("this file system has no reads that do not wait")
-            assert owner.disk.peek(extent, NAME, buffer := Buffer(), wanted)
+            assert once_cached(lambda: owner.disk.peek(extent, NAME, buffer, wanted))
             assert buffer.payload()[WANTED.start : WANTED.stop] == DATA[WANTED.start : WANTED.stop]
             flip(tmp_path, extent, WANTED.start)
-            with owner.files.lent(extent) as (fd, _, _):
-                os.pread(fd, extent.record_bytes, extent.offset)
-            assert not owner.disk.peek(extent, NAME, buffer, wanted)
+            assert not once_cached(lambda: owner.disk.peek(extent, NAME, buffer, wanted))
 
     asyncio.run(story())
 
