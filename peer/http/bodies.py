@@ -8,9 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import math
-import socket
 import time
-from contextlib import suppress
 from typing import Self
 
 from aiohttp import ClientError, HttpVersion11, web
@@ -33,10 +31,6 @@ BODY_ERRORS = (
 )
 """What reading a request's body may raise because of the client: it disconnected, or sent a malformed body."""
 FEW_BYTES = 4096
-BATCH_BYTES, BATCH_S = 192 * 1024, 0.02
-"""In the middle of a large body, the kernel collects this much before it wakes the peer, but for no longer than this."""
-FULL_READ_BYTES = 224 * 1024
-"""A read of this size shows that the client is ahead of the peer. It exceeds a batch by more than a record of TLS."""
 SLOWEST_BYTES_S = 64 * 1024
 """An upload below this rate, in bytes a second, may be cut off while it keeps a buffer that other requests wait for."""
 
@@ -151,16 +145,13 @@ class Body(Transfer):
     """The body of a request. Checks its length and the hashes that the client sent; answers `Expect: 100-continue` before
     the first read."""
 
-    __slots__ = ("_digests", "_due", "_expected", "_held_bytes", "_held_s", "_is_ahead", "_left", "size")
+    __slots__ = ("_digests", "_expected", "_held_bytes", "_held_s", "_left", "size")
 
-    def __init__(self, request: web.BaseRequest, transfers: Transfers, least_bytes: int = 0) -> None:
-        """Register the body with `transfers`; nothing is read yet. `size` is its Content-Length, or None without one.
-        `least_bytes`: how long it is at least, if other headers tell; that is not checked."""
+    def __init__(self, request: web.BaseRequest, transfers: Transfers) -> None:
+        """Register the body with `transfers`; nothing is read yet. `size` is its Content-Length, or None without one."""
         super().__init__(request, transfers)
         self.size = request.content_length
         self._left = self.size
-        self._due = self.size or least_bytes
-        self._is_ahead = False
         self._held_bytes = 0  # received since the upload began to fill a buffer
         self._held_s = 0.0  # how long the peer has waited for the client since then
         self._expected = request.headers.get("Expect", "").lower() == "100-continue"
@@ -216,16 +207,10 @@ class Body(Transfer):
         self.waits()
         try:
             content = self._request.content
-            if few:
-                piece = await content.read(FEW_BYTES)
-            else:
-                at_once = self._is_ahead or self._due < FULL_READ_BYTES
-                piece = await (content.readany() if at_once else self._read_batch())
-                self._is_ahead = len(piece) >= FULL_READ_BYTES
+            piece = await (content.read(FEW_BYTES) if few else content.readany())
         except BODY_ERRORS as error:
             raise self.ended(error) from error
         self.moved(len(piece))
-        self._due -= len(piece)
         if self._left is not None:
             self._left -= len(piece)
             if not piece and self._left > 0:
@@ -239,22 +224,6 @@ class Body(Transfer):
             if not piece or self._left == 0:
                 self._check()
         return piece
-
-    async def _read_batch(self) -> bytes:
-        """A peer that is faster than the network would otherwise pay for a wake-up and a read for every few packets."""
-        self._wake_at(BATCH_BYTES)
-        timer = asyncio.get_running_loop().call_later(BATCH_S, self._wake_at, 1)
-        try:
-            return await self._request.content.readany()
-        finally:
-            timer.cancel()
-            self._wake_at(1)
-
-    def _wake_at(self, count: int) -> None:
-        transport = self._request.transport
-        if transport is not None and (sock := transport.get_extra_info("socket")) is not None:
-            with suppress(OSError, ValueError):  # it is closed
-                sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, count)
 
     def ended(self, error: BaseException) -> Invalid:
         """Return the Invalid (IncompleteBody) to raise for `error`, one of BODY_ERRORS: the body stopped coming, or is

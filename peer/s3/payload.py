@@ -339,7 +339,7 @@ class S3Body:
         self._ended = False
         self._most = most
         self._got = 0
-        self._raw: Source = source or Body(call.request, call.context.transfers, self.size or 0)
+        self._raw: Source = source or Body(call.request, call.context.transfers)
 
     def hash_in_buffers(self, chunk_bytes: int) -> HashChunk | None:
         """Have the payload hashed in the upload's buffers of `chunk_bytes`, not as it is read. That keeps no second
