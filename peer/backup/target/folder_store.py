@@ -280,7 +280,7 @@ class FolderStore:
             if errand is None:  # its thread could not be started
                 _release(drafts)
             else:
-                await self._end(errand)
+                await self._end(errand, min(BATCH_THREADS, len(drafts)))
         for draft in drafts:
             draft.ended.set()
 
@@ -391,10 +391,11 @@ class FolderStore:
         finally:
             await self._end(errand)
 
-    async def _end(self, errand: _Errand) -> None:
+    async def _end(self, errand: _Errand, threads: int = 1) -> None:
+        """`threads`: how many the errand may have used. Its own ends last."""
         await errand.end()
         if errand.is_late:
-            self._stuck.append(errand.thread)
+            self._stuck += [errand.thread] * threads
 
     def _explained(self, error: OSError, verb: str, name: str) -> TargetError:
         what = f"cannot {verb} {self._shown}/{name}".removesuffix("/")
@@ -494,7 +495,7 @@ class FolderStore:
         _start_writeback(drafts)
 
     def _begin_link(self, held: ExitStack, source: str, name: str, size: int) -> _Draft:
-        incoming, temporary = self._incoming(held), secrets.token_hex(16).encode()
+        incoming, temporary = self._incoming(held), b"%032x" % next(self._temporaries)
         *above, last = _parts(source)
         with ExitStack() as briefly:
             file, source_size = self._open(briefly, source)

@@ -17,7 +17,7 @@ from typing import NamedTuple
 from blake3 import blake3
 
 from peer.base.buffers import PAGE_BYTES, TAGS_BYTES, Lease
-from peer.base.erasure import combine, fragment_bytes
+from peer.base.erasure import PLAIN, combine, fragment_bytes, loaded
 from peer.errors import AtollError, Corrupt, NotFound
 from peer.replication.chunks.get import READ_S, TAKE_S
 from peer.replication.chunks.headers import GetFragment, LendFragment
@@ -30,7 +30,7 @@ from peer.replication.selection import SILENT_S, Watchdog
 from peer.storage.records import TRAILER_BYTES, has_sum, pack_trailer, sum_in, unpack_trailer
 
 LOOP_BYTES = 1280 * 1024
-"""Up to this size, decoding and hashing a chunk take about as long as handing it to a thread and back."""
+"""Up to this size, decoding by ISA-L and hashing a chunk take about as long as handing it to a thread and back."""
 
 
 class Source(NamedTuple):
@@ -324,8 +324,10 @@ class Gather:
             good = not damaged
         else:
             used = [have[index] for index in sorted(have)[: self._k]]
-            self._shared.counts["decoded"] += used[-1].source.seat >= self._k
-            work = here if used[0].length <= LOOP_BYTES else self._shared.work
+            decodes = used[-1].source.seat >= self._k
+            self._shared.counts["decoded"] += decodes
+            is_quick = used[0].length <= LOOP_BYTES and not (decodes and loaded() in ("", PLAIN))
+            work = here if is_quick else self._shared.work
             good, damaged = await work(used[0].length, partial(self._check_whole, chunk, used))
         for source in damaged:
             self._reject(source)

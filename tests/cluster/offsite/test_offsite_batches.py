@@ -60,9 +60,9 @@ class Disk:
             if ((self.root / path.parent).stat().st_ino, path.name) not in self._names:
                 self.harm.add("lost")
 
-    async def copy(self, names: Sequence[str]) -> dict[str, str]:
+    async def copy(self, names: Sequence[str], store: Store | None = None) -> dict[str, str]:
         """As one peer does. Return the causes of the puts that have failed."""
-        store, turns = FolderStore(str(self.root)), LaneTurns(4, bool, lambda: None)
+        store, turns = store or FolderStore(str(self.root)), LaneTurns(4, bool, lambda: None)
         puts = asyncio.gather(*(self.put(store, turns, name) for name in names), return_exceptions=True)
         errors = await asyncio.wait_for(puts, DEADLINE_S)
         assert all(isinstance(error, TargetError | None) for error in errors), errors
@@ -186,7 +186,11 @@ def test_a_batch_that_hangs_fails_and_names_nothing_later(
     monkeypatch.setattr(
         folder_store, "_start_writeback", lambda _: monkeypatch.setattr(folder_store, "DEADLINE_S", 0.01)
     )
-    assert asyncio.run(disk.copy(NAMES)) == dict.fromkeys(NAMES, "slow")
+    store = FolderStore(str(disk.root))
+    assert asyncio.run(disk.copy(NAMES, store)) == dict.fromkeys(NAMES, "slow")
+    monkeypatch.setattr(folder_store, "DEADLINE_S", DEADLINE_S)
+    with pytest.raises(TargetError, match="no answer"):  # it starts no further thread
+        asyncio.run(store.delete("other"))
     awake.set()
     wait_until(lambda: not disk.files(), "the files are removed")
 
