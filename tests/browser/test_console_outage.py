@@ -22,7 +22,7 @@ def test_an_outage_has_another_colour_than_one_dead_peer_and_no_removal_is_offer
             def colours() -> tuple[str, str]:
                 return (
                     page.locator(".said h1").evaluate("one => getComputedStyle(one).color"),
-                    page.locator(".todo").evaluate("one => getComputedStyle(one).backgroundColor"),
+                    page.locator(".todo").first.evaluate("one => getComputedStyle(one).backgroundColor"),
                 )
 
             enter(page, "olga")

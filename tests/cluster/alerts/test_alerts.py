@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import shutil
+import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -128,6 +129,7 @@ def test_a_machine_tells_that_its_only_disk_is_full_has_died_or_is_not_mounted(t
         message = told(hook, "filling", "nearly_full")
         assert message["title"].endswith("nearly full") and "To do: Free space" in message["message"]
         (disk / "foreign").unlink()
+        subprocess.run(["sync", "--file-system", disk], check=True)  # or the cut brings the file back
         told(hook)
 
         cut_off(disk)
