@@ -10,6 +10,7 @@ QUOTA-2  What was stored stays reserved for SETTLE_S, and an answer that took lo
     what a peer has just stored is in the sums, or still reserved, and never missing in both.
 QUOTA-3  A coordinator that does not answer, and is not known to be dead, counts as if it had reserved the largest block.
 QUOTA-4  A rewind may fill an account to twice its limits. Its blocks have their own ledger, so no other write uses them.
+QUOTA-5  Rewinds and restores can take the room of blocks that were granted before. So they have those released.
 
 Asking all peers for each object would cost too many messages. So a coordinator reserves blocks, from which it serves
 several requests. A block is smaller near the limit. A coordinator releases the rest of a block when another coordinator
@@ -20,7 +21,8 @@ from __future__ import annotations
 
 import asyncio
 from collections import OrderedDict, deque
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from types import TracebackType
 from typing import Final, NamedTuple, TypeVar
@@ -31,7 +33,7 @@ from peer.accounts.records import UNLIMITED, Limits, Tenant, User, limits_of
 from peer.accounts.tenants import Tenants
 from peer.accounts.users import Users
 from peer.base.caches import remember
-from peer.errors import AtollError, Denied, Unavailable, UnknownOutcome
+from peer.errors import AtollError, Denied, NotFound, Unavailable, UnknownOutcome
 from peer.objects.allowance import MAKE_ROOM
 from peer.objects.buckets import Buckets
 from peer.objects.callers import CALLER, PAYER, SYSTEM, as_system, payer
@@ -231,6 +233,15 @@ class Quotas:
             if not _within(wanted, _less(one.most, held), one.limits):
                 return exceeded(one, held, wanted)
         return None
+
+    async def release_blocks(self, written: Iterable[tuple[str, bytes]]) -> None:
+        """Have the peers that answer release their blocks for these buckets, their tenants, and users (QUOTA-5)."""
+        for name, user in sorted(set(written)):
+            with suppress(NotFound, Unavailable):
+                with as_system():
+                    bucket = await self._buckets.find(name)
+                if allowance := await self.of(bucket, user):
+                    await self._usage.ask((), [one.account for one in allowance.limited], tight=True)
 
     async def _of_bucket(self, bucket: Bucket) -> Limits:
         """Read a bucket's present limits, bypassing the cache. Raises NotFound if the bucket is gone; Unavailable."""

@@ -18,6 +18,7 @@ from peer.api.errors import KeyProblem, error_fields, member_names
 from peer.base.shapes import Count, Time, about
 from peer.base.times import SECOND_US, iso_time
 from peer.errors import Conflict, Corrupt, Denied, invalid_argument
+from peer.objects.callers import payer
 from peer.objects.heads import ENABLED
 from peer.objects.names import check_key
 from peer.objects.versions.past import Name, Timeline
@@ -108,6 +109,8 @@ async def rewind_objects(call: Call, bucket: str, body: Rewind) -> Rewound:
     purpose = f"{'rewind' if acts else 'preview'} {bucket}/".encode() + start
     progress = _progress_in(call, body.after, purpose)
     answer = await _advance(call, past, Name(bucket, start), body.key is None, as_of_us, progress)
+    if acts:
+        await call.context.accounts.quotas.release_blocks((one.bucket, payer()) for one in answer.changes)
     if progress.measuring or progress.kinds:
         # After a failure, an earlier peer must find nothing more to do.
         key = _LAST_KEY if acts and progress.failed and not progress.measuring else text_of(progress.start)

@@ -23,6 +23,7 @@ from peer.errors import Invalid, NotFound, invalid_argument
 from peer.http.bodies import Body
 from peer.objects.conditions import Conditions
 from peer.objects.encryption.customer import STORED
+from peer.objects.fields import USER
 from peer.objects.heads import version_at
 from peer.objects.names import check_bucket_name, check_key
 from peer.objects.versions.from_backup import Content, Saved
@@ -50,13 +51,15 @@ async def restore(call: Call) -> Outcomes:
         step = await rest.step()
         await check_again_if_slow(call, began_s)
         _audit(call, step)
+        written: set[tuple[str, bytes]] = set()
         with call.permit.everywhere():
             if step.step in ("version", "mend"):
-                outcomes = await _versions(call, step, rest)
+                outcomes = await _versions(call, step, rest, written)
             elif step.step == "delete":
                 outcomes = await in_batches(partial(_delete, call, step.dry), step.entries)
             else:
                 outcomes = await _catalog(call, step)
+        await call.context.accounts.quotas.release_blocks(written)
         while await rest.read():  # a client reads no answer before it has sent all
             pass
         return Outcomes(outcomes)
@@ -85,8 +88,9 @@ async def _catalog(call: Call, step: Step) -> list[Outcome]:
     ).run(step)
 
 
-async def _versions(call: Call, step: Step, rest: _Rest) -> list[Outcome]:
-    """Restore the versions of a key one after the other, and several keys at once. Bad input changes nothing."""
+async def _versions(call: Call, step: Step, rest: _Rest, written: set[tuple[str, bytes]]) -> list[Outcome]:
+    """Restore the versions of a key one after the other, and several keys at once. Bad input changes nothing.
+    `written` gets their buckets and users."""
     keys: dict[tuple[str, str], list[tuple[int, Entry, Saved]]] = {}
     read = sum(entry.size or 0 for entry in step.entries) <= READ_BYTES
     for at, entry in enumerate(step.entries):
@@ -113,6 +117,8 @@ async def _versions(call: Call, step: Step, rest: _Rest) -> list[Outcome]:
         for versions in waiting:
             for at, entry, saved in versions:
                 outcomes[at] = await _version(call, entry, saved, content, step, read)
+                if outcomes[at].outcome == "restored":
+                    written.add((entry.area, USER.of(saved.head.more) or b""))
 
     tasks = [asyncio.ensure_future(work()) for _ in range(min(KEYS_AT_ONCE, len(keys)))]
     try:
