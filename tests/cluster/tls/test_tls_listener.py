@@ -181,9 +181,11 @@ def test_failed_handshakes_do_not_stop_the_next_client(tmp_path: Path, certifica
         old = trust(str(tmp_path / "ca.pem"))
         with pytest.warns(DeprecationWarning):
             old.minimum_version = old.maximum_version = ssl.TLSVersion.TLSv1_1
-        for tls in (old, trust(str(tmp_path / "other.pem"))):
-            with pytest.raises(ssl.SSLError):
-                await echo(port, tls)
+        old.set_ciphers("DEFAULT:@SECLEVEL=0")  # or some builds of Python give up before they connect
+        with pytest.raises((ssl.SSLError, ConnectionResetError)):
+            await echo(port, old)
+        with pytest.raises(ssl.SSLCertVerificationError):
+            await echo(port, trust(str(tmp_path / "other.pem")))
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
         writer.write(b"\x16" + b"\xff" * 100)
         await reader.read()
