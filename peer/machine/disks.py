@@ -16,6 +16,7 @@ import os
 import tempfile
 from collections import Counter
 from collections.abc import Collection, Mapping
+from functools import partial
 from pathlib import Path
 from typing import Literal, NamedTuple
 
@@ -25,7 +26,7 @@ from peer.base.system import exists
 from peer.errors import invalid_argument
 from peer.machine import roster
 from peer.machine.looking import Seen, look
-from peer.machine.mounts import place_of
+from peer.machine.mounts import Stamp, place_of
 from peer.machine.peer_options import Naming
 from peer.machine.rollcall import RollCall
 from peer.machine.roster import Claim, Record, Roster
@@ -33,7 +34,7 @@ from peer.machine.settings import MachineConfig
 from peer.machine.triage import Idle, IdleState, Triage, about
 from peer.machine.whereabouts import Whereabouts
 from peer.runtime.settings import PeerConfig
-from peer.storage.datadir import FAILED_FILE, MACHINE_FILE, USE_FILE, unusable
+from peer.storage.datadir import FAILED_FILE, MACHINE_FILE, PEER_FILE, USE_FILE, unusable
 from peer.storage.durable import sync_directory
 
 __all__ = ["Disk", "Plan", "Seen", "look", "plan", "prepare"]
@@ -56,6 +57,8 @@ class Disk(NamedTuple):
     """What DIR/machine.json is to hold."""
     absent: bool = False
     """Whether `member` is at none of the paths, and no process uses this one."""
+    stamp: Stamp | None = None
+    """Of the mount at which it was seen without a peer."""
 
     @property
     def message(self) -> str:
@@ -133,7 +136,9 @@ def _idle(path: Path, idle: Idle, roll: RollCall) -> Disk:
     entry = roll.present.get(path) or roll.missing_at(path)
     remedy = f"{idle.remedy[:1].upper()}{idle.remedy[1:]}."
     absent = entry is not None and path not in roll.present and not roll.seen[path].in_use
-    return Disk(path, idle.state, None, entry.member if entry else "", idle.problem, remedy, absent=absent)
+    member, place = entry.member if entry else "", roll.seen[path].place
+    stamp = place.stamp if place else None
+    return Disk(path, idle.state, None, member, idle.problem, remedy, absent=absent, stamp=stamp)
 
 
 def prepare(disk: Disk, plan: Plan) -> None:
@@ -141,8 +146,7 @@ def prepare(disk: Disk, plan: Plan) -> None:
     path = disk.path
     try:
         if disk.state == "failed":
-            # Without a sync, which would fail: the mark is needed only as long as the page cache lasts.
-            (path / FAILED_FILE).write_bytes(msgspec.json.encode(place_of(path).stamp))
+            _mark(path, disk.stamp or place_of(path).stamp)
         if disk.record is None:
             return
         if disk.state == "new":
@@ -158,6 +162,18 @@ def prepare(disk: Disk, plan: Plan) -> None:
         raise unusable(path, error) from error
     if disk.state == "member" and plan.machine.state is not None:
         _keep_note(plan.machine.state, disk.record.roster)
+
+
+def _mark(path: Path, stamp: Stamp) -> None:
+    """Only a member's directory is marked: the operator may have changed the disk since the look."""
+    folder = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        if PEER_FILE in os.listdir(folder):
+            # Without a sync, which would fail: the mark is needed only as long as the page cache lasts.
+            with open(FAILED_FILE, "wb", opener=partial(os.open, mode=0o666, dir_fd=folder)) as file:
+                file.write(msgspec.json.encode(stamp))
+    finally:
+        os.close(folder)
 
 
 def _create(path: Path) -> None:

@@ -205,6 +205,19 @@ def test_a_failure_outlives_the_supervisor_until_the_operator_ends_it(tmp_path: 
     assert not {"failed", "use-this-disk"} & set(os.listdir(path))
 
 
+def test_a_disk_that_was_mounted_since_the_look_is_not_marked_as_failed(tmp_path: Path) -> None:
+    path = tmp_path / "a"
+    seen = disks.look(path, machine := served(path).machine)
+    before = replace(seen, place=seen.at._replace(stamp=seen.at.stamp._replace(mount=-1)))
+    plan = disks.plan(machine, NOWHERE, {path: before}, {path: before})
+    disks.prepare(plan.outdated[0], plan)
+    assert states(planned(path)) == ["member"]
+    shutil.rmtree(path)
+    path.mkdir()
+    disks.prepare(plan.outdated[0], plan)
+    assert not os.listdir(path)
+
+
 def test_only_a_mount_by_the_operator_counts_as_new() -> None:
     before = Stamp("boot", "8:1", 30, 31)
     assert before._replace(mount=32).follows(before) and before._replace(device="8:17").follows(before)
