@@ -60,6 +60,9 @@ class Run:
         self.api, self.s3, self.cli = cluster.api, cluster.s3, cluster.cli
         self.contents: dict[int, Content] = {}
         self.keys_used: set[str] = set()
+        self.dav_removed: dict[tuple[object, ...], Content] = {}
+        self.saved_over: dict[Content, set[Content]] = {}
+        """The earlier contents whose labels a save by WebDAV may have kept (DAVTREE-5)."""
         self.dav_saves: dict[tuple[object, ...], tuple[list, bool]] = {}
         """By device, bucket and key: the shares that its deletion has ended, and whether the file had tags."""
         self.dav_removals: set[tuple[str, str]] = set()

@@ -157,7 +157,11 @@ def check(run: Run, ways) -> None:
             for bucket in run.ref.buckets.values():
                 for attempt in way(run, who, bucket) if bucket.keys else ():
                     _search(
-                        f"{name} by {way.__name__} in {bucket.name}", attempt, names[bucket.name], contents
+                        run,
+                        f"{name} by {way.__name__} in {bucket.name}",
+                        attempt,
+                        names[bucket.name],
+                        contents,
                     )
     for link in run.ref.shares:
         if link.path:
@@ -194,10 +198,10 @@ def _check_link(run: Run, link: Share) -> None:
             allowed = None if link.receives else key in readable and _is_plain(bucket, key)
             attempts.append(Attempt(key, run.api(GUEST, "GET", link.path + below), allowed))
     for attempt in attempts:
-        _search(f"a guest by {link}", attempt, names, set(readable.values()))
+        _search(run, f"a guest by {link}", attempt, names, set(readable.values()))
 
 
-def _search(what: str, attempt: Attempt, names: set, contents: set) -> None:
+def _search(run: Run, what: str, attempt: Attempt, names: set, contents: set) -> None:
     asked, answer, allowed = attempt
     what = f"sight: {what}, asking for {asked!r}, got {answer.status} {answer.body[:600]}"
     assert allowed is None or allowed == (answer.status < 300), what
@@ -206,4 +210,6 @@ def _search(what: str, attempt: Attempt, names: set, contents: set) -> None:
         assert any(name.decode() in known for known in (asked, *names)), f"{what}, with the name {name}"
     for kind, size in set(CONTENT.findall(text)):
         seen = {one.size for one in contents if kind == b"label" or not one.needs_key}
+        if kind == b"label":
+            seen |= {earlier.size for one in contents for earlier in run.saved_over.get(one, ())}
         assert int(size) in seen, f"{what}, with the {kind} of content {size}"

@@ -45,6 +45,8 @@ def _remove(run: Run, who: Sender, bucket: Bucket, name: str) -> None:
         share.ended = True
     if not is_folder(name) and (shares or bucket.current(name).tagged):
         run.dav_saves[who.credentials, bucket.id, name] = shares, bucket.current(name).tagged
+    if not is_folder(name):
+        run.dav_removed[who.credentials, bucket.id, name] = bucket.current(name).content
     for key in bucket.objects(name):
         run.ref.delete(bucket, key)
 
@@ -71,6 +73,8 @@ def dav_put(run: Run, bucket: Bucket, to_key: str, who: Sender, size: Literal["i
             fits = None  # she sees a shared folder even without files, and nothing beside it
     if judge(answer, run.may_store(run.ref.allows(who, "write", bucket, to_key) and fits, bucket)):
         old = bucket.current(to_key)
+        if before := old.content if old else run.dav_removed.get((who.credentials, bucket.id, to_key)):
+            run.saved_over[content] = {before, *run.saved_over.get(before, ())}
         bucket.add(to_key, new := Version(content, run.ref.day, tagged=bool(old and old.tagged)))
         if not old and _saved(run, who, bucket, to_key):
             new.tagged = run.labels(bucket, to_key, run.listed(bucket)[to_key][-1])["tagged"]
