@@ -14,7 +14,7 @@ from playwright.sync_api import Browser, Page
 
 from tests.support.cluster.tools import MIB
 from tests.support.cluster.world import ClusterWorld
-from tests.support.console.browser import page_of, until, violations
+from tests.support.console.browser import PATIENCE_S, page_of, until, violations
 from tests.support.console.steps import PASSWORD, choose, register, submit_sign_in, upload
 
 
@@ -195,9 +195,10 @@ def test_an_upload_completes_after_its_peer_is_killed_and_another_one_freezes(
             until(page, " MB of 101 MB")
             world.signal(1, signal.SIGSTOP)
             world.kill(0)
-            until(page, "Waiting for the server", ".tray")
+            # Three parts are read and hashed for each of three peers. On a busy machine, each takes over ten seconds.
+            until(page, "Waiting for the server", ".tray", 3 * PATIENCE_S)
             world.signal(1, signal.SIGCONT)
-            until(page, "1 file stored")
+            until(page, "1 file stored", patience_s=3 * PATIENCE_S)
             until(page, "address does not answer", ".elsewhere")
             until(room, "with one peer down")
             until(room, "peer-1 is down")
