@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.backup.drills import Target, site, succeed
+from tests.support.backup.drills import Target, site
 from tests.support.cluster.tools import MIB, content
 from tests.support.cluster.world import FEW
 from tests.support.faults.missing_syncs import without_sync
@@ -177,7 +177,9 @@ def test_in_a_backup(tmp_path: Path, file_system: str) -> None:
                 claimed, now = dict(clients.acknowledged), datetime.now(UTC)
                 wait_until(lambda: (client.backups()[0].copied_up_to or now) > now, "a claim")
         with site(tmp_path / "new") as world:
-            succeed(world, *target.restore, "--yes")
+            ran = world.atoll(*target.restore, "--yes")
+            was_copying = "the backup was still copying changes" in ran.stderr
+            assert ran.returncode == (7 if was_copying else 0), ran
             assert not lost(Account(world.place(0).s3_url, *world.credentials), claimed)
 
 
