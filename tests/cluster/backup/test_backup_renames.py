@@ -95,8 +95,8 @@ def test_each_way_to_rename_costs_under_one_percent(tmp_path: Path, files: int, 
 def test_a_lagging_backup_with_a_limit_follows_several_renames(tmp_path: Path, kind: str) -> None:
     def there_and_back(world: ClusterWorld) -> None:
         succeed(world, "repair", "pause", "backup")
-        by_page(world, "plain/a/", "kept/b/")
-        by_webdav(world, "kept/b/", "plain/a/")
+        by_webdav(world, "plain/a/", "kept/b/")
+        by_page(world, "kept/b/", "plain/a/")
         with world.client() as client:
             for key in OBJECTS:
                 client.move("plain", key, "kept", key, rename=True)
