@@ -212,7 +212,7 @@ def test_an_older_peer_in_the_place_of_the_leader_does_no_harm(tmp_path: Path) -
         backed.change()
         backed.verify()
         world.kill((old + 2) % 3)
-        claimed = backed.wait_for("it lacks peers", lambda state: "partitions" in state["problem"])[
+        claimed = backed.wait_for("it lacks peers", lambda state: "waits for" in state["problem"])[
             "copied_up_to"
         ]
         backed.change()
