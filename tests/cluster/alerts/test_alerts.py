@@ -131,6 +131,8 @@ def test_a_machine_tells_that_its_only_disk_is_full_has_died_or_is_not_mounted(t
         (disk / "foreign").unlink()
         subprocess.run(["sync", "--file-system", disk], check=True)  # or the cut brings the file back
         told(hook)
+        wait_until(lambda: machine.log.count(" was told: ") == len(hook.got), "it has the answer")
+        write(machine)  # commits after the alert's record; without that, the alert is repeated (ALERT-3)
 
         cut_off(disk)
         wait_until(lambda: write(machine) or not machine.running, "it ends", TOLD_S)
