@@ -39,6 +39,7 @@ def processes_in(folder: Path) -> list[str]:
 
 
 @pytest.mark.slow
+@pytest.mark.alone
 def test_the_whole_tour_succeeds_and_leaves_no_files_or_processes(tmp_path: Path) -> None:
     """Goal: the whole tour succeeds and cleans up after itself."""
     with start(tmp_path, "--fast") as tour:
