@@ -65,10 +65,11 @@ def test_a_move_is_previewed_started_repeated_listed_and_forgotten(
 
 @pytest.mark.slow
 def test_a_record_has_room_for_the_longest_names(cluster: ClusterWorld, bucket: str) -> None:
-    asked, long = order(bucket, "a/", "b" * 100 + "/"), "x" * 1000
+    asked, long = order(bucket), "x" * 1000
     asked["steps"] += [{"key": f"c{number}{long}", "to_key": f"d{number}{long}"} for number in range(15)]
     for number in range(100):
         put(cluster, bucket, f"a/{number}{long}", b"")
+        put(cluster, bucket, f"b/{number}{long}", b"taken")
     assert Api(cluster).call("POST", "/v1/moves", asked).status == 200
     assert ended(cluster, asked["id"])["left"] == 100
 
