@@ -132,6 +132,8 @@ class Restore:
         """In bytes, with VERSION_BYTES for each version."""
         self.is_repeated = False
         """Whether an earlier run has begun this restore of everything, so that people may have worked since."""
+        self.may_take_over = True
+        """False if this cluster will be refused the target, although the restore is finished."""
         self._returned = 0
         self._backup_id = ""
         self._unread = list(plan.lost_accounts)
