@@ -21,7 +21,7 @@ from peer.backup.target.listings import Lister
 from peer.backup.target.names import Record
 from peer.backup.target.opening import open_to_read
 from peer.backup.target.records import Described
-from peer.backup.target.store import Address, Credentials, TargetError
+from peer.backup.target.store import Address, Credentials, Store, TargetError
 from peer.errors import AtollError, Corrupt, Denied, Invalid, NotFound, Unavailable
 from tools.restoring.history import History
 
@@ -92,6 +92,10 @@ class Source:
         ):  # whoever can write there could have put it in place of the encrypted one
             raise Invalid("this backup is not encrypted; if that is as you expect, leave out --identity")
         return found
+
+    def read(self, work: Callable[[Store], Awaitable[T]]) -> T:
+        """Run a coroutine function that reads the target."""
+        return self._wait(work(self._store))
 
     def claims(self, at_us: int | None) -> marks.Claims | None:
         with self._hinting():
