@@ -25,6 +25,7 @@ from peer.backup.lineage import CONFIRMED, BackupIsNewer, Lineage
 from peer.backup.reaching import guarded_store, need_allowed
 from peer.backup.records import Backup, Secrets, seal, unseal
 from peer.backup.service import Backups
+from peer.backup.takeover import Owner, Takeover, decide_takeover, owner_of
 from peer.backup.target import marks as target
 from peer.backup.target.ciphers import PLAIN, for_recipient
 from peer.backup.target.marks import Marks
@@ -282,11 +283,13 @@ class Setup:
         for other in await self._table.all():
             if other.id == marks.marker.id and other.name != draft.name:
                 raise _taken(other)
-        is_own = marks.writer is not None and marks.writer.cluster == epoch.cluster_id
-        if is_own or draft.id not in ("", marks.marker.id):
-            marks.require(draft.id or marks.marker.id, epoch.cluster_id, epoch.generation)
-        elif marks.writer is not None or await self._table.get(_SALT_ROW + marks.marker.id) is None:
+        writer = marks.writer.cluster if marks.writer else None
+        has_salt = await self._table.get(_SALT_ROW + marks.marker.id) is not None
+        owner = owner_of(writer, epoch.cluster_id, marks.marker.id, draft.id, has_salt=has_salt)
+        if owner is Owner.OTHER_CLUSTER:
             await self._need_restore(marks, draft, confirm)
+        elif owner is not Owner.NOBODY:
+            marks.require(draft.id or marks.marker.id, epoch.cluster_id, epoch.generation)
         marks.require_cipher(cipher_of(draft))
         if confirm or not draft.id:
             await self._need_open(draft)
@@ -294,18 +297,13 @@ class Setup:
 
     async def _need_restore(self, marks: Marks, draft: Backup, confirm: bool) -> None:
         """BACKUP-3"""
-        restored = await self._table.restored()
-        if (
-            restored is None
-            or restored.backup_id != marks.marker.id
-            or not restored.complete
-            or restored.used
-        ):
+        verdict = decide_takeover(await self._table.restored(), marks.marker.id, confirm=confirm)
+        if verdict is Takeover.NOT_RESTORED:
             why = (
                 "choose an empty place. To take it over, first restore all of it into this cluster, to the end:"
                 " `atoll backup restore --from ADDRESS`"
             )
-        elif not confirm:
+        elif verdict is Takeover.UNCONFIRMED:
             why = (
                 "this cluster was restored from it, and takes it over with --confirm. The other cluster then writes there"
                 " no more, and what this one lacks counts as deleted"

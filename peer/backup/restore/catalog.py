@@ -28,6 +28,7 @@ from peer.backup.restore.buckets import BucketsRestore
 from peer.backup.restore.readers import Readers
 from peer.backup.restore.shares import ended_shares
 from peer.backup.restore.steps import Entry, Outcome, Step
+from peer.backup.takeover import Begin, decide_begin
 from peer.base.times import iso_time
 from peer.errors import Conflict, NotFound, invalid_argument
 from peer.objects.callers import OPERATORS
@@ -166,17 +167,15 @@ class CatalogRestore:
     async def _begin(
         self, backup_id: str, at_us: int, salt: bytes, encrypted: Sequence[str], dry: bool
     ) -> Outcome:
-        before = await self._table.restored()
-        is_same = before is not None and (before.backup_id, before.at_us) == (backup_id, at_us)
-        goes_on = is_same and before is not None and not before.complete
-        found = "" if goes_on else await self._content()
-        if found and not is_same:  # first, as nothing else would help
+        before, found = await self._table.restored(), await self._content()
+        begin = decide_begin(before, backup_id, at_us, is_empty=not found)
+        if begin is Begin.REFUSE:  # first, as nothing else would help
             raise _not_empty(found, before)
         need(self._replica.epoch, GIVEN_LEVEL)
         await self._buckets.need_masters(encrypted)
-        if goes_on:
+        if begin is Begin.RESUME:
             return Outcome("there")
-        if found:
+        if begin is Begin.REPEAT:
             return Outcome("there", "this restore has ended before; accounts stay as they are now")
         if dry:
             return Outcome("missing")
