@@ -13,11 +13,12 @@ from hypothesis import strategies as st
 
 from peer.errors import AtollError
 from tests import ROOT
-from tools.cli.setup import options, system
-from tools.cli.setup.host import Host
+from tools.cli.setup import options, steps, system
+from tools.cli.setup.facts import Cluster, observe
+from tools.cli.setup.host import observe_host
 from tools.cli.setup.kit import CLUSTER, INVITATION, KEYS, KIT, MASTER, Kit, Target, parse
 from tools.cli.setup.plan import Answers, Plan
-from tools.cli.setup.state import State
+from tools.cli.setup.state import State, Task
 
 TEXT = (ROOT / "tests/data/kit-1.txt").read_text()
 NEWER = "ee" * 32
@@ -69,9 +70,12 @@ class Machine:
         self.etc.mkdir()
 
     def plan(self, kit=None, existing=(), **answers):
-        plan = Plan(Host([self.disk]), State.read(), kit)
+        state = State.read()
+        plan = Plan(observe(observe_host([self.disk]), state, kit, answers.get("kit")), state)
         plan.decide(Answers({}, **answers))
-        plan.take_place(existing)
+        if existing:
+            plan.take_cluster(Cluster({name: plan.kit.backups[name] for name in existing}, {}, None))
+        plan.take_place()
         plan.decide_kit()
         return plan
 
@@ -80,7 +84,7 @@ class Machine:
         if plan.writes_kit:
             Path(plan.work.kit).write_text(plan.kit.text())
             plan.state.kits.append(plan.work.kit)
-        for path, text in plan.texts().items():
+        for path, text in steps.changed_files(plan).items():
             (self.etc / path.name).write_text(text)
         self.hold(plan.kit)
         plan.work.has_root_key = True
@@ -100,7 +104,7 @@ def machine(tmp_path, monkeypatch):
     monkeypatch.setattr(system, "ETC", tmp_path / "etc")
     monkeypatch.setattr(system, "STATE", tmp_path / "state")
     monkeypatch.setattr(system, "has_systemd", bool)
-    monkeypatch.setattr("tools.cli.setup.plan.source_towards", lambda _: "")
+    monkeypatch.setattr("tools.cli.setup.facts.source_towards", lambda _: "")
     monkeypatch.setenv("HOME", str(tmp_path))
     monkeypatch.delenv("SUDO_USER", raising=False)
     return Machine(tmp_path)
@@ -123,7 +127,7 @@ def test_a_restore_has_new_keys_and_is_a_drill_unless_told(machine):
     assert real.changes.keys() - drill.changes.keys() == {"alert", "smtp", "code-hook"}
     assert real.changes.keys().isdisjoint({"apply", "join", "public-url"})
     assert all(real.kit.secrets[name] not in TEXT and kit.secrets[name] in real.kit.text() for name in KEYS)
-    assert kit.backup_keys[0] not in str(real.texts())
+    assert kit.backup_keys[0] not in str(steps.changed_files(real))
 
 
 @pytest.mark.parametrize(
@@ -131,7 +135,7 @@ def test_a_restore_has_new_keys_and_is_a_drill_unless_told(machine):
 )
 def test_an_answer_that_comes_too_late_is_refused(machine, answer):
     machine.begin(machine.plan(old(), drill=False))
-    assert machine.plan(old()).task == "restore"
+    assert machine.plan(old()).task is Task.RESTORE
     with pytest.raises(AtollError):
         machine.plan(old(), **answer)
 
@@ -143,7 +147,11 @@ def test_a_reinstalled_system_goes_by_its_disks_and_never_loses_a_master_key(mac
     with pytest.raises(AtollError, match="master key is missing"):
         machine.plan()
     plan = machine.plan(kit)
-    assert (plan.task, plan.changes["drain"], plan.files[MASTER]) == ("revive", "2.0s", kit.secrets[MASTER])
+    assert (plan.task, plan.changes["drain"], plan.files[MASTER]) == (
+        Task.REVIVE,
+        "2.0s",
+        kit.secrets[MASTER],
+    )
     (machine.etc / "master").write_text(both := f"{NEWER}\n{kit.secrets[MASTER]}")
     assert machine.plan(kit).files[MASTER] == both
     (machine.etc / "master").write_text(f"{NEWER}\nmistyped")

@@ -1,13 +1,23 @@
 """`atoll setup`: from mounted disks to a running service.
 
 command    options and questions; start reading here
-run        one run, from its plan to its last words
-kit        the recovery kit and the invitation, as text
-state      what setup remembers between its runs
-options    the options of `atoll serve`, as atoll.toml spells them
+run        runs setup: plan, confirm, apply, verify
+
+Observe:
 host       what this machine has: options, keys, disks
-plan       what it is to have
-checks     what speaks against a plan, and what it leads to
+facts      the host, kits, files, date and fresh keys, and what the cluster says
+state      what setup remembers between its runs
+kit        the recovery kit and the invitation, as text
+options    the options of `atoll serve`, as atoll.toml spells them
+
+Decide, without I/O:
+rules      the task, the drill, the keys, and what --backup does
+kit_rules  whether and where a kit is written, and which kits the owner keeps
+plan       applies the rules, and computes the options and the kit
+
+Report and execute:
+words      the sentences for the rules' decisions
+checks     preflight checks, and the ring that a plan leads to
 steps      carries a plan out
 proof      tries the result
 system     the user, the unit and systemd

@@ -39,7 +39,9 @@ from tools.cli.setup import options, system
 from tools.cli.setup.host import ring_of
 from tools.cli.setup.kit import CLUSTER, MASTER, Target
 from tools.cli.setup.options import SMTP_PASSWORD
-from tools.cli.setup.plan import INVITE, Plan
+from tools.cli.setup.plan import Plan
+from tools.cli.setup.state import Task
+from tools.cli.setup.words import INVITE
 
 EARLIEST_S = 1_767_225_600
 """2026-01-01: a clock before that is not set."""
@@ -61,7 +63,7 @@ class Checked:
         self._plan, self._warn, self.ring = plan, plan.warnings.append, ring
         self.is_running = system.is_running()
         self._check_machine()
-        if plan.task == "join" and ring is None:
+        if plan.task is Task.JOIN and ring is None:
             self.ring = self._ring_to_join()
         if self.ring and self.ring.format_level > READS:
             raise Conflict(
@@ -137,7 +139,9 @@ class Checked:
         except (Invalid, StartupError) as error:
             raise Invalid(str(error).replace("--trial", f"`trial = true` in {host.file}")) from None
         for disk in survey.disks:
-            if looks[disk.path].in_use or (disk.problem and disk.path in added and plan.task != "revive"):
+            if looks[disk.path].in_use or (
+                disk.problem and disk.path in added and plan.task is not Task.REVIVE
+            ):
                 raise Invalid(disk.message)
             if disk.problem:
                 self._warn(disk.message)
@@ -151,7 +155,7 @@ class Checked:
             is_mount_point = place.listed_mount.strip("/") or re.match("/(mnt|media)/", str(path))
             if (
                 (must or is_mount_point)
-                and self._plan.task != "revive"
+                and self._plan.task is not Task.REVIVE
                 and not self._plan.options.get("trial")
             ):
                 why = (
@@ -229,7 +233,6 @@ class Checked:
             )
         if not folder.parent.is_dir():
             raise Invalid(f"{folder.parent} does not exist; mount the backup's disk, or create that folder")
-        self._plan.state.folders = sorted({*self._plan.state.folders, str(folder)})
 
     def check_kit(self) -> None:
         path = Path(self._plan.work.kit)

@@ -19,12 +19,14 @@ from peer.base.addresses import is_loopback
 from peer.errors import AtollError, Conflict, Denied, Invalid
 from tools.cli.setup import checks, system
 from tools.cli.setup import kit as kits
-from tools.cli.setup.host import Host, machines_of
+from tools.cli.setup.facts import observe
+from tools.cli.setup.host import machines_of, observe_host
 from tools.cli.setup.kit import INVITATION, MASTER, ROOT, Kit, read_input
 from tools.cli.setup.options import KEY_COMMAND, SHARED, SMTP_PASSWORD
-from tools.cli.setup.plan import INVITE, Answers, Plan, default_operator
+from tools.cli.setup.plan import Answers, Plan
 from tools.cli.setup.run import Run
-from tools.cli.setup.state import State
+from tools.cli.setup.state import State, Task
+from tools.cli.setup.words import INVITE
 from tools.clikit.common_options import Folder, confirms, current
 from tools.clikit.moments import PastTime
 from tools.clikit.output import clean_lines, note
@@ -109,10 +111,11 @@ def _set_up(directories: tuple[Path, ...], source: str | None, answers: Answers,
     os.umask(0o022)
     given = None if source is None else kits.read(source)
     with nullcontext() if dry_run else system.lock():
-        plan = Plan(Host(directories), State.read(), given)
+        state = State.read()
+        plan = Plan(observe(observe_host(directories), state, given, answers.kit), state)
         if source and os.path.isfile(source):
             _note_kit(plan, Path(source).resolve())
-        is_undecided = plan.task == "restore" and not plan.is_repeated
+        is_undecided = plan.task is Task.RESTORE and not plan.is_repeated
         if is_undecided or plan.work.resumes or (plan.state.drill and answers.drill is False):
             checks.refuse_living(plan, answers.drill)
         if source == "-" and can_ask():
@@ -173,10 +176,10 @@ def _receivers(text: str) -> str:
 def _ask(plan: Plan, answers: Answers) -> None:
     """Ask for what no flag has said."""
     secrets = answers.secrets
-    if plan.task == "restore" and answers.drill is None:
+    if plan.task is Task.RESTORE and answers.drill is None:
         question = "Is the old cluster gone for good? Then this one takes over its backup and alerts"
         answers.drill = not click.confirm(question, err=True)
-    if plan.task != "found":
+    if plan.task is not Task.FOUND:
         return
     if not answers.name:
         answers.name = _prompt("Name under which people reach it, such as files.example.org", "its address")
@@ -197,7 +200,7 @@ def _ask(plan: Plan, answers: Answers) -> None:
         answers.smtp = answers.smtp or _prompt("  Mail server, as smtp://USER@HOST")
         if "@" in (answers.smtp or "") and SMTP_PASSWORD not in secrets:
             secrets[SMTP_PASSWORD] = _secret("  Its password")
-    answers.operator = answers.operator or _prompt("Your user name", default_operator())
+    answers.operator = answers.operator or _prompt("Your user name", plan.facts.user)
 
 
 def _prompt(question: str, default: str = "none") -> str | None:
@@ -210,7 +213,7 @@ def _secret(question: str) -> str:
 
 
 def _invite() -> int:
-    host = Host()
+    host = observe_host()
     if not host.ring():
         raise Conflict(
             "the service atoll does not run here; start it with `atoll setup`, or ask another machine"

@@ -7,8 +7,9 @@ import shlex
 import socket
 import threading
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from peer.alerts.receivers import addresses_in
@@ -26,83 +27,37 @@ from peer.storage.datadir import KEY_FILE, PEER_FILE, ROOT_FILE, read_cluster_ke
 from ring.epoch import Epoch
 from tools.cli.machine import braces
 from tools.cli.setup import options, system
-from tools.cli.setup.kit import CLUSTER, MASTER, ROOT, Kit
-from tools.cli.setup.options import FILES, KEY_COMMAND, SMTP_PASSWORD
+from tools.cli.setup.kit import CLUSTER, MASTER, ROOT
+from tools.cli.setup.options import FILES, KEY_COMMAND, SMTP_PASSWORD, Options
 from tools.clikit.local_peer import local_client
 from tools.clikit.session import keys_in
 
 PATIENCE_S = 60.0
 
 
+@dataclass(frozen=True)
 class Host:
-    """`directories` are added to those of atoll.toml, or replace them while none of these was ever used."""
+    name: str
+    seen: Mapping[Path, Seen]
+    listed: Sequence[Path] = ()
+    """The directories in atoll.toml."""
+    disk: Path | None = None
+    """The member that knows most."""
+    cluster: str = ""
+    has_served: bool = False
+    is_installed: bool = False
+    variables: Options = field(default_factory=dict)
+    written: Options = field(default_factory=dict)
+    """The options in atoll.toml and in `variables`."""
+    options: Options = field(default_factory=dict)
+    """These, and what the member remembers."""
+    secrets: Mapping[str, str] = field(default_factory=dict)
+    unreadable: frozenset[str] = frozenset()
+    """The secrets that its options name in vain."""
 
-    def __init__(self, directories: Sequence[Path] = ()) -> None:
-        self.file = system.ETC / "atoll.toml"
-        self.variables = options.in_environment(system.text_in(system.ETC / "environment") or "")
-        self.written = options.in_file(self.file) | self.variables
-        self.listed = _expanded(map(Path, self.written.get("data", ())))
-        self.has_served = (system.STATE / "disks.json").exists()
-        self.seen = _looks([*self.listed, *_expanded(directories)])
-        self.is_installed = self.has_served or any(self.seen[path].member for path in self.listed)
-        if directories and not self.is_installed:
-            self.seen = {path: self.seen[path] for path in _expanded(directories)}
-        members = [path for path, seen in self.seen.items() if seen.member]
-        self.disk = max(members, key=self._rank, default=None)
-        """The member that knows most."""
-        member = self.seen[self.disk] if self.disk else Seen()
-        self.cluster = member.known.cluster_id
-        self.options = options.over(options.on_disk(member.options), self.written)
-        self.name: str = member.zone or self.options.get("zone") or socket.gethostname()
-        self.secrets: dict[str, str] = {}
-        self.unreadable: set[str] = set()
-        """The secrets that its options name in vain."""
-        for name in FILES:
-            try:
-                self.secrets |= {name: text} if (text := self._secret(name)) else {}
-            except (AtollError, OSError):
-                self.unreadable.add(name)
-        with suppress(AtollError):
-            if self.disk and ROOT_OFF not in (keys := keys_in(self.disk / ROOT_FILE)):
-                self.secrets[ROOT] = ":".join(keys)
-
-    def _rank(self, path: Path) -> tuple[object, ...]:
-        seen = self.seen[path]
-        return bool(seen.in_use), path in self.listed, not seen.damage, seen.known.order
-
-    def _secret(self, name: str) -> str:
-        option, usual = FILES[name]
-        value = options.as_text(self.options.get(option, ""))
-        if name == CLUSTER:
-            file = self.disk / KEY_FILE if self.disk else Path(value or system.ETC / usual)
-            return "\n".join(key.hex() for key in read_cluster_keys(file))
-        if name == MASTER:
-            if KEY_COMMAND in self.options:
-                text = self._output(*shlex.split(self.options[KEY_COMMAND]))
-            elif value:
-                text = self._content(value)
-            elif not (
-                text := self.variables.get("encryption-key") or system.text_in(system.ETC / usual) or ""
-            ):
-                return ""
-            return "\n".join(key.hex() for key in masters_in(text.removeprefix("\ufeff"), option))
-        if name == "alert":
-            return ",".join(addresses_in(self._content(value) if value[:1] == "/" else value, mails=True))
-        return str(self.variables.get(name, "")) * (name == SMTP_PASSWORD) or (value and self._content(value))
-
-    def _content(self, file: str) -> str:
-        text = Path(file).read_text() if Path(file).parent == system.ETC else self._output("cat", "--", file)
-        return text.removeprefix("\ufeff").strip()
-
-    def _output(self, *command: str) -> str:
-        if self.disk is None:
-            return system.run(*command)
-        return system.run_as(self.disk.stat().st_uid or (self.disk / PEER_FILE).lstat().st_uid, *command)
-
-    def belongs_to(self, kit: Kit) -> bool:
-        if self.cluster and kit.cluster:
-            return self.cluster == kit.cluster
-        return not set(kit.keys(CLUSTER)).isdisjoint(self.secrets.get(CLUSTER, "").split())
+    @property
+    def file(self) -> Path:
+        return system.ETC / "atoll.toml"
 
     @property
     def peer(self) -> settings.PeerConfig:
@@ -120,6 +75,74 @@ class Host:
             return None
         host = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(self.peer.host, self.peer.host)
         return ring_of([address_text(host, self.peer.peer_port)], self.secrets[CLUSTER].split())
+
+
+def observe_host(directories: Sequence[Path] = ()) -> Host:
+    """`directories` are added to those of atoll.toml, or replace them while none of these was ever used."""
+    variables = options.in_environment(system.text_in(system.ETC / "environment") or "")
+    written = options.in_file(system.ETC / "atoll.toml") | variables
+    listed = _expanded(map(Path, written.get("data", ())))
+    has_served = (system.STATE / "disks.json").exists()
+    seen = _looks([*listed, *_expanded(directories)])
+    is_installed = has_served or any(seen[path].member for path in listed)
+    if directories and not is_installed:
+        seen = {path: seen[path] for path in _expanded(directories)}
+
+    def rank(path: Path) -> tuple[object, ...]:
+        return bool(seen[path].in_use), path in listed, not seen[path].damage, seen[path].known.order
+
+    disk = max((path for path in seen if seen[path].member), key=rank, default=None)
+    member = seen[disk] if disk else Seen()
+    merged = options.over(options.on_disk(member.options), written)
+    name, cluster = member.zone or merged.get("zone") or socket.gethostname(), member.known.cluster_id
+    return _with_secrets(
+        Host(name, seen, listed, disk, cluster, has_served, is_installed, variables, written, merged)
+    )
+
+
+def _with_secrets(host: Host) -> Host:
+    secrets, unreadable = {}, set()
+    for name in FILES:
+        try:
+            if text := _secret(host, name):
+                secrets[name] = text
+        except (AtollError, OSError):
+            unreadable.add(name)
+    with suppress(AtollError):
+        if host.disk and ROOT_OFF not in (keys := keys_in(host.disk / ROOT_FILE)):
+            secrets[ROOT] = ":".join(keys)
+    return replace(host, secrets=secrets, unreadable=frozenset(unreadable))
+
+
+def _secret(host: Host, name: str) -> str:
+    option, usual = FILES[name]
+    value = options.as_text(host.options.get(option, ""))
+    if name == CLUSTER:
+        file = host.disk / KEY_FILE if host.disk else Path(value or system.ETC / usual)
+        return "\n".join(key.hex() for key in read_cluster_keys(file))
+    if name == MASTER:
+        if KEY_COMMAND in host.options:
+            text = _output(host, *shlex.split(host.options[KEY_COMMAND]))
+        elif value:
+            text = _content(host, value)
+        elif not (text := host.variables.get("encryption-key") or system.text_in(system.ETC / usual) or ""):
+            return ""
+        return "\n".join(key.hex() for key in masters_in(text.removeprefix("\ufeff"), option))
+    if name == "alert":
+        return ",".join(addresses_in(_content(host, value) if value[:1] == "/" else value, mails=True))
+    return str(host.variables.get(name, "")) * (name == SMTP_PASSWORD) or (value and _content(host, value))
+
+
+def _content(host: Host, file: str) -> str:
+    text = Path(file).read_text() if Path(file).parent == system.ETC else _output(host, "cat", "--", file)
+    return text.removeprefix("\ufeff").strip()
+
+
+def _output(host: Host, *command: str) -> str:
+    """SETUP-5"""
+    if host.disk is None:
+        return system.run(*command)
+    return system.run_as(host.disk.stat().st_uid or (host.disk / PEER_FILE).lstat().st_uid, *command)
 
 
 def machines_of(client: Client) -> dict[str, str]:

@@ -1,39 +1,30 @@
-"""What the machine is to have, from what it has, a kit or an invitation, and the answers. Changes nothing."""
+"""Applies the rules to the facts and the answers, which gives the options, keys and kit that the machine is to have.
+No I/O."""
 
 from __future__ import annotations
 
-import itertools
-import os
-import secrets
-from collections.abc import Collection
 from copy import deepcopy
 from dataclasses import dataclass
-from datetime import date, datetime
+from datetime import datetime
 from pathlib import Path
-
-import pyrage
+from typing import TypeVar
 
 from peer.backup.target.store import Address
 from peer.base.addresses import address_text, is_loopback
-from peer.base.rootkey import new_root_key
-from peer.base.textfile import read_text
 from peer.errors import Conflict, Invalid
-from peer.machine.whereabouts import source_towards
-from peer.objects.encryption.masters import fingerprint_of
 from peer.runtime.settings import DEFAULT_PORT, parse_address
-from tools.cli.setup import kit as kits
-from tools.cli.setup import options, system
-from tools.cli.setup.host import Host, machines_of
-from tools.cli.setup.kit import CERTIFICATE, CLUSTER, INVITATION, KEYS, KIT, MASTER, ROOT, Kit, Target
+from tools.cli.setup import kit_rules, options, rules, system, words
+from tools.cli.setup.facts import Cluster, Facts
+from tools.cli.setup.host import Host
+from tools.cli.setup.kit import CERTIFICATE, CLUSTER, INVITATION, KEYS, KIT, MASTER, RENEW, Kit, Target
+from tools.cli.setup.kit_rules import Action, Gap, Missing
 from tools.cli.setup.options import FILES, KEY_COMMAND, OF_ONE_MACHINE, SHARED, Options
-from tools.cli.setup.state import State, Task, Work
-from tools.clikit.local_peer import local_client
+from tools.cli.setup.rules import Change, Refusal
+from tools.cli.setup.state import Drill, State, Task, Work
 from tools.restoring.command import is_local
 
+T = TypeVar("T")
 NOT_IN_A_DRILL = ("alert", "smtp", "smtp-password-file", "code-hook", "registration")
-INVITE = "ssh root@{} atoll setup --invite | sudo atoll setup DISK... --from -"
-_PUT_ASIDE = "systemctl stop atoll; mv /etc/atoll /etc/atoll.old; mv /var/lib/atoll /var/lib/atoll.old"
-_START_ANEW = f"If all its disks are lost for good, put its files aside first: {_PUT_ASIDE}"
 
 
 @dataclass(slots=True)
@@ -55,38 +46,32 @@ class Answers:
 
 
 class Plan:
-    """The constructor decides the task. `decide` adds the answers."""
+    """The constructor decides the task, and `decide` adds the answers. Backups and the kit follow once the cluster
+    has answered. Each raises if a rule refuses."""
 
-    def __init__(self, host: Host, state: State, given: Kit | None) -> None:
-        self.host, self.state, self.warnings = host, state, list[str]()
-        begun = kits.read(state.work.kit) if os.path.isfile(state.work.kit) else None
-        uses_keys = host.disk or CLUSTER in host.secrets
-        goes_on = begun and (given is None or given.check in (state.source, begun.check))
-        if not (uses_keys or goes_on):
-            begun, self.state = None, State(kits=state.kits)
-        is_own_kit = given is not None and host.belongs_to(given)
-        self.own = begun or (given if is_own_kit or (given and given.atoll == INVITATION) else None)
+    def __init__(self, facts: Facts, state: State) -> None:
+        host, given, begun = facts.host, facts.given, facts.begun
+        if not rules.state_applies(facts, state):
+            begun, state = None, State(kits=state.kits)
+        self.facts, self.host, self.state, self.warnings = facts, host, state, list[str]()
+        is_own = given is not None and (given.atoll == INVITATION or rules.belongs_to(host, given))
+        self.own = begun or (given if is_own else None)
         """What has this cluster's keys."""
         self.base = begun or given or Kit(KIT)
         self.is_repeated = self.work != Work()
-        if given and not is_own_kit and given.check != self.state.source:
-            self._refuse_other_cluster(given)
-        self.work.task = self.work.task or self._task(given)
-        if self.work.kit in self.state.kits and not self.own:
-            raise Invalid(
-                f"the last setup is unfinished, and needs its kit, {self.work.kit}; give it as --from."
-                f" If it is lost, remove {system.ETC}/setup.json, and a backup that was added with it"
-            )
-        if self.task == "restore" and not self.is_repeated:
-            self.state.source, self.state.drill = self.base.check, True
-            self.state.former = list(self.base.machines.values())
+        self.work.task = self._unless_refused(rules.choose_task(host, state, given))
+        if self.work.kit in state.kits and not self.own:
+            self._unless_refused(Refusal.UNFINISHED_KIT_MISSING)
+        if self.task is Task.RESTORE and not self.is_repeated:
+            state.source, state.drill, state.former = self.base.check, True, list(self.base.machines.values())
         self.kit = deepcopy(self.base)
-        self.kit.atoll, self.kit.written, self.kit.cluster = KIT, str(date.today()), host.cluster
-        self.kit.secrets = dict(host.secrets)
+        self.kit.atoll, self.kit.written, self.kit.cluster = KIT, facts.today, host.cluster
         self.options: Options = dict(host.options)
         self.files: dict[str, str] = {}
         """The secrets to write."""
-        self.writes_kit = self._lacks_master = False
+        self.cluster: Cluster | None = None
+        """None until it has answered."""
+        self.writes_kit = False
 
     @property
     def work(self) -> Work:
@@ -96,43 +81,25 @@ class Plan:
     def task(self) -> Task:
         return self.work.task
 
-    @property
-    def founds(self) -> bool:
-        return self.task in ("found", "restore")
-
-    def _refuse_other_cluster(self, given: Kit) -> None:
-        if self.host.disk:
-            raise Conflict(
-                f"{self.host.disk} belongs to another cluster than this {given.atoll};"
-                " give that cluster's, or use empty disks"
-            )
-        if self.host.secrets.keys() & KEYS:
-            raise Conflict(f"{system.ETC} has the keys of another cluster. {_START_ANEW}")
-
-    def _task(self, given: Kit | None) -> Task:
-        host = self.host
-        if not host.seen:
-            raise Invalid("give a directory on each disk, as in: sudo atoll setup /mnt/disk1 /mnt/disk2")
-        if host.disk:
-            return "" if host.is_installed else "revive"
-        if given and given.atoll == INVITATION:
-            return "join"
-        if host.has_served or "join" in host.written or (given and CLUSTER in host.secrets):
-            raise Conflict(
-                "this machine belongs to a cluster, but none of its disks is there. Mount them, or join with new"
-                f" ones: {INVITE.format('OTHER-MACHINE')}\n{_START_ANEW}"
-            )
-        return "restore" if given else "found"
+    def _unless_refused(self, decision: T | Refusal) -> T:
+        if isinstance(decision, Refusal):
+            raise words.error(decision, self.facts, self.state)
+        return decision
 
     def decide(self, answers: Answers) -> None:
         state, work, self.answers = self.state, self.work, answers
-        self._take_restore()
+        self._take_times()
+        drill = self._unless_refused(rules.next_drill(state.phase, answers.drill, self.base))
+        state.drill, work.resumes = drill is Drill.RUNNING, drill is Drill.ENDING
         work.operator = (
-            answers.operator or work.operator or (default_operator() if self.task == "found" else "")
+            answers.operator or work.operator or (self.facts.user if self.task is Task.FOUND else "")
         )
-        self._take_keys()
+        self.kit.secrets = self._unless_refused(
+            rules.choose_keys(self.facts, work, self.own or Kit(KIT), self.base, answers.encrypt)
+        )
         self._take_options()
         self._take_answers()
+        self._replace_unreadable()
         self._place_secrets()
         kept = sorted(self.options.keys() & {*SHARED, *OF_ONE_MACHINE})
         self.kit.options = {name: self.options[name] for name in kept}
@@ -143,98 +110,57 @@ class Plan:
             "alert" in self.files or bool(answers.smtp) or options.SMTP_PASSWORD in self.files
         )
 
-    def _take_restore(self) -> None:
+    def _take_times(self) -> None:
         state, answers = self.state, self.answers
         if (answers.at or answers.target_at or answers.drill is not None) and not state.source:
-            raise Invalid(
-                "--at, --target-at and --drill need a kit and empty disks; see `atoll backup restore`"
-            )
+            self._unless_refused(Refusal.NOT_RESTORED)
         times = answers.at or state.at, answers.target_at or state.target_at
-        if times != (state.at, state.target_at) and (self.task != "restore" or self.work.has_root_key):
-            raise Conflict(
-                f"the state of {state.at or state.target_at or 'the newest time'} is restored here; leave the time out."
-                f" For another one, begin again with empty disks, after: {_PUT_ASIDE}"
-            )
+        if times != (state.at, state.target_at) and (self.task is not Task.RESTORE or self.work.has_root_key):
+            self._unless_refused(Refusal.OTHER_TIME_RESTORED)
         state.at, state.target_at = times
-        if answers.drill and not state.drill:
-            raise Conflict(
-                f"this was begun with --no-drill. For a drill, use empty disks, after: {_PUT_ASIDE}"
-            )
-        if state.drill and answers.drill is False:
-            if not self.base.secrets:
-                raise Invalid("to end the drill, also give its kit as --from")
-            state.drill, self.work.resumes = False, True
 
-    def _take_keys(self) -> None:
-        """SETUP-2"""
-        keys, own, encrypt = self.kit.secrets, self.own or Kit(KIT), self.answers.encrypt
-        is_named = KEY_COMMAND in self.options or os.path.lexists(self.options.get(FILES[MASTER][0], ""))
-        is_there = (is_named and not self.task) or (system.ETC / FILES[MASTER][1]).exists()
-        if MASTER in self.host.unreadable and is_there:
-            raise Invalid(
-                "the master key's file is unreadable or malformed, or its command fails; mend that first"
-            )
-        if self.task or MASTER in self.host.unreadable or own.atoll == INVITATION:
-            retired = (
-                own.earlier_keys if self.task == "revive" else []
-            )  # as from an outdated kit, just before
-            have = [key for key in self.kit.keys(MASTER) if f"{MASTER}={key}" not in retired]
-            more = [key for key in own.keys(MASTER) if key not in have]
-            keys[MASTER] = "\n".join(more + have if self.task else have + more)
-        if (
-            CLUSTER not in keys or f"{CLUSTER}={keys[CLUSTER]}" in own.earlier_keys
-        ):  # replaced while it was away
-            keys[CLUSTER] = "\n".join(own.keys(CLUSTER) + self.kit.keys(CLUSTER)) or secrets.token_hex(32)
-        if self.founds and not self.work.has_root_key:
-            keys[ROOT] = own.secrets.get(ROOT) or ":".join(new_root_key())
-        may_choose = self.task == "restore" or (self.founds and not self.host.disk)
-        if may_choose and not keys[MASTER] and (self.encrypts_by_default if encrypt is None else encrypt):
-            keys[MASTER] = secrets.token_hex(32)
-        self.kit.secrets = keys = {name: text for name, text in keys.items() if text}
-        if MASTER in self.host.unreadable and MASTER not in keys:
-            raise Invalid("the master key is missing; give the recovery kit or an invitation as --from")
-        if encrypt not in (None, MASTER in keys):
-            raise Invalid('setup chooses encryption only once; see "Encryption at rest" in docs/security.md')
-
-    @property
-    def encrypts_by_default(self) -> bool:
-        return MASTER in self.base.secrets or not self.base.secrets
+    # --- options
 
     def _take_options(self) -> None:
-        """Those of the kit or the invitation. What the disks remember is newer than a kit."""
-        host, base, offered = self.host, self.base, dict(self.base.options)
+        """Those of the kit or the invitation, and their secrets."""
+        host, base = self.host, self.base
         self.options["data"] = list(map(str, host.seen))
-        is_new = self.task in ("found", "join", "restore") or self.work.resumes or self.state.drill
-        if self.task == "revive":
-            offered = {name: value for name, value in offered.items() if name not in options.REMEMBERED}
+        is_new = self.task not in (Task.UPDATE, Task.REVIVE) or self.state.phase is not Drill.NONE
+        offered = self._offered_options(is_new)
+        offered = self._first_options(offered) | offered
+        leads = base.atoll == INVITATION and self.task is Task.UPDATE
+        self.options = options.over(self.options, offered) if leads else options.over(offered, self.options)
+        for name in base.secrets.keys() - KEYS:
+            is_lost = name in host.unreadable or (self.task is Task.REVIVE and name == options.SMTP_PASSWORD)
+            if leads or ((is_new or is_lost) and name not in host.secrets):
+                self.kit.secrets[name] = base.secrets[name]
+        if leads and "tls" in offered:
+            self._drop_certificate()
+
+    def _offered_options(self, is_new: bool) -> Options:
+        base, offered = self.base, Options()
+        if self.task is Task.REVIVE:  # what the disks remember is newer than a kit
+            offered = {name: value for name, value in base.options.items() if name not in options.REMEMBERED}
             for name in ("apply", "rows"):
-                if name in offered and not os.path.exists(str(offered[name])):
+                if name in offered and offered[name] not in self.facts.files:
                     self.warnings.append(f"--{name} is left out, because {offered.pop(name)} is not here")
         elif is_new or base.atoll == INVITATION:
-            offered = {name: value for name, value in offered.items() if name in SHARED}
-        else:
-            offered = {}
+            offered = {name: value for name, value in base.options.items() if name in SHARED}
         if self.state.source and base is not self.own:
             offered.pop(KEY_COMMAND, None)
             if (url := offered.pop("public-url", None)) and not (self.state.drill or self.answers.name):
                 self.warnings.append(
                     f"the old cluster was at {url}; give that as --name if it leads here now"
                 )
-        if self.founds:
-            offered = {"host": "0.0.0.0", "code": "auto"} | offered
-            offered |= {} if offered.get("insecure") else {"tls": "auto"}
-        elif self.task:
-            places = (place for name, place in base.machines.items() if name != host.name)
-            if others := [place for place in places if not _is_here(place)]:
-                offered["join"] = others
-        leads = base.atoll == INVITATION and not self.task
-        self.options = options.over(self.options, offered) if leads else options.over(offered, self.options)
-        for name in base.secrets.keys() - KEYS:
-            lacks = is_new or name in host.unreadable or (self.task and name == options.SMTP_PASSWORD)
-            if leads or (lacks and name not in host.secrets):
-                self.kit.secrets[name] = base.secrets[name]
-        if leads and "tls" in offered:
-            self._drop_certificate()
+        return offered
+
+    def _first_options(self, offered: Options) -> Options:
+        """What a machine needs to create or find its cluster."""
+        if self.task.founds:
+            return {"host": "0.0.0.0", "code": "auto"} | ({} if offered.get("insecure") else {"tls": "auto"})
+        places = (place for name, place in self.base.machines.items() if name != self.host.name)
+        others = [place for place in places if place not in self.facts.own_addresses]
+        return {"join": others} if others and self.task is not Task.UPDATE else {}
 
     def _take_answers(self) -> None:
         answers, kit = self.answers, self.kit
@@ -259,20 +185,21 @@ class Plan:
     def _drop_certificate(self) -> None:
         self.kit.secrets = {name: text for name, text in self.kit.secrets.items() if name not in CERTIFICATE}
 
-    def _place_secrets(self) -> None:
-        host, texts = self.host, self.kit.secrets
-        for name in sorted(host.unreadable - texts.keys() - {CLUSTER}):
+    def _replace_unreadable(self) -> None:
+        for name in sorted(self.host.unreadable - self.kit.secrets.keys() - {CLUSTER}):
             flag = FILES[name][0]
-            if self.task != "revive" or name not in CERTIFICATE:
+            if self.task is not Task.REVIVE or name not in CERTIFICATE:
                 raise Invalid(f"the service cannot read the file of its --{flag}; give --{flag} anew")
             if self.options.get("tls") != "auto":
                 self.options = options.over(self.options, {"tls": "auto"})
                 self.warnings.append("your certificate is gone, so Atoll uses its own; see --tls-cert")
                 self._drop_certificate()
-        named = {}
+
+    def _place_secrets(self) -> None:
+        host, texts, named = self.host, self.kit.secrets, {}
         for name, text in self.kit.secrets.items():
             is_as_it_was = text == host.secrets.get(name)
-            is_in_place = not self.task or (name == MASTER and KEY_COMMAND in self.options)
+            is_in_place = self.task is Task.UPDATE or (name == MASTER and KEY_COMMAND in self.options)
             if name in FILES and not (is_as_it_was and is_in_place and name not in self.answers.secrets):
                 self.files[name] = text
         if MASTER in self.files and KEY_COMMAND in self.options:
@@ -289,121 +216,122 @@ class Plan:
         self.options = options.over(self.options, named)
         self._drop_certificate()  # it would soon expire in a kit
 
-    # --- backups and the kit
+    # --- backups
 
-    def take_backups(self, patience_s: float) -> set[str]:
-        """Make the kit's backups and machines those of the cluster. Returns the names of its backups."""
-        with local_client(self.host.peer, patience_s) as client:
-            backups, self.kit.machines = client.backups(), machines_of(client)
-            master = client.encryption()["master"]
-        held = [fingerprint_of(bytes.fromhex(key)).hex() for key in self.kit.keys(MASTER)]
-        self._lacks_master = master is not None and master not in held
+    @property
+    def existing(self) -> set[str]:
+        """The names of the backups that the cluster writes."""
+        return set(self.cluster.backups) if self.cluster else set()
+
+    @property
+    def knows_backups(self) -> bool:
+        return self.cluster is not None or self.task.founds
+
+    def take_cluster(self, cluster: Cluster) -> None:
+        """Make the kit's backups and machines those of the cluster."""
         kit, known = self.kit, {target.place: target for target in self.kit.backups.values()}
+        self.cluster, kit.machines = cluster, dict(cluster.machines)
         awaited = {self.work.backup, self.state.inherits}
         kit.backups = {name: target for name, target in kit.backups.items() if name in awaited}
-        for backup in backups:
-            raw, to = backup.raw, ":".join(filter(None, (backup.raw["machine"], backup.to)))
-            target = Target(to, raw["recipient"], None, raw["buckets"], raw["bytes_per_s"], raw["local"])
+        for name, target in deepcopy(dict(cluster.backups)).items():
             if not target.machine and target.place in known:
                 target.credentials = known[target.place].credentials
-            kit.backups[backup.name] = target
-        return {backup.name for backup in backups}
+            kit.backups[name] = target
+        own = (target.place for target in cluster.backups.values() if target.machine == self.host.name)
+        self.state.folders = sorted({*self.state.folders, *own})
 
-    def take_place(self, existing: Collection[str]) -> None:
-        """Apply --backup and its credentials: to a backup that is there, else to the unfinished or a new one."""
+    def take_host(self, host: Host) -> None:
+        """Continue with the machine as it is once its service runs."""
+        self.host, self.options = host, host.options | {"data": self.options["data"]}
+        self.kit.secrets |= {name: host.secrets[name] for name in KEYS if name in host.secrets}
+
+    def take_place(self) -> None:
+        """Apply --backup and its credentials."""
         kit, work, answers = self.kit, self.work, self.answers
-        place = answers.backup and str(Address.parse(answers.backup))
-        fitting = [
-            name for name, old in kit.backups.items() if old.place == place or not (place or old.machine)
-        ]
-        if not place and not answers.credentials:
+        if work.backup not in kit.backups:  # a run was killed before it wrote its kit
+            work.backup = ""
+        if not (answers.backup or answers.credentials):
             return
-        if not place and len(fitting) != 1:
-            raise Invalid("say with --backup which store the credentials are for")
-        name = next(iter(fitting), "" if work.backup in existing else work.backup)
-        if not name and self.task == "restore" and kit.backups:
-            name = max(kit.backups, key=lambda name: kit.backups[name].place[0] == str(place)[0])
-        if not name:
-            if self.task not in ("", "found"):
-                raise Invalid("--backup is not in this kit; finish this setup without it, and then add it")
-            identity = pyrage.x25519.Identity.generate()
-            kit.backup_keys.append(str(identity))
-            work.backup = name = next(name for name in _numbered("main") if name not in kit.backups)
-            kit.backups[name] = Target("", str(identity.to_public()))
+        if not self.knows_backups:
+            self._unless_refused(Refusal.CLUSTER_SILENT)
+        place = str(Address.parse(answers.backup)) if answers.backup else None
+        change, name = self._unless_refused(rules.choose_backup(place, work, kit.backups, self.existing))
+        if change is Change.ADD:
+            private, public = self.facts.fresh_backup_key
+            kit.backup_keys.append(private)
+            kit.backups[name] = Target("", public)
+        if change is Change.ADD or self.task is Task.RESTORE:
+            work.backup = name
         target = kit.backups[name]
-        if place and not fitting:
+        if place and change in (Change.ADD, Change.MOVE):
             target.to = f"{self.host.name}:{place}" if place.startswith("/") else place
             target.local, target.credentials = is_local(place), None
-        if answers.credentials and name in existing:
-            self.warnings.append(
-                f"only the kit gets these credentials; for the cluster, see `atoll backup add {name}`"
-            )
         if answers.credentials:
             target.credentials = (target.credentials or {}) | answers.credentials
-        if self.task == "restore":
-            work.backup = name
+            if name in self.existing:
+                self.warnings.append(
+                    f"only the kit gets these credentials; for the cluster, see `atoll backup add {name}`"
+                )
+
+    def restore_only(self, name: str) -> None:
+        kit, self.work.backup = self.kit, name
+        if others := [target.place for other, target in kit.backups.items() if other != name]:
+            self.warnings.append(
+                f"the backup at {', '.join(others)} is neither read nor continued; --backup chooses it"
+            )
+        kit.backups = {name: kit.backups[name]}
+
+    def take_folder(self) -> Path | None:
+        """The folder that this machine begins to write. A drill must not get at the backup that it reads."""
+        work, state = self.work, self.state
+        target = self.kit.backups.get(work.backup or state.inherits)
+        is_only_read = state.drill and (self.task is Task.RESTORE or not work.backup)
+        if target is None or is_only_read or not target.place.startswith("/"):
+            return None
+        target.to = f"{self.host.name}:{target.place}"
+        state.folders = sorted({*state.folders, target.place})
+        return Path(target.place)
+
+    # --- the kit
+
+    @property
+    def gap(self) -> Gap | None:
+        return kit_rules.find_gap(self.kit, self.cluster.master if self.cluster else None)
 
     def decide_kit(self) -> None:
-        """Decide whether a kit is written, and where. Raises if one is needed, and would lack a key."""
-        kit, state, base, path = self.kit, self.state, self.base, self.answers.kit
-        former = (f"{name}={key}" for name in KEYS for key in base.keys(name) if key not in kit.keys(name))
-        kit.earlier_keys = list(dict.fromkeys((*base.earlier_keys, *former))) if base.atoll == KIT else []
-        if self._lacks_master and self.task:
-            raise Invalid(
-                "the cluster has a newer master key; give its newest kit, or a new invitation, as --from"
-            )
+        """Decide whether a kit is written, and where."""
+        kit, state, base, gap = self.kit, self.state, self.base, self.gap
+        kit.earlier_keys = kit_rules.earlier_keys(kit, base)
+        if gap == Gap(Missing.MASTER_KEY) and self.task is not Task.UPDATE:
+            self._unless_refused(Refusal.MASTER_KEY_OUTDATED)
         replaced = [name for name in KEYS if kit.keys(name)[:1] != base.keys(name)[:1]]
         if self.own and base.atoll == KIT and replaced:
             self.warnings.append(
                 f"the kit of {base.written} is outdated: it lacks the present {' and '.join(replaced)}"
             )
-        is_new_path = bool(path and str(path) not in state.kits)
-        is_asked = is_new_path or bool(path and not (self.is_repeated or path.exists()))
-        is_needed = is_new_path or self.founds or bool(self.work.backup)
-        if base.atoll == INVITATION:
-            is_current = not is_needed
-        else:
-            is_current = (
-                self._is_current(self.own) if self.own else state.edition == kit.edition and not is_needed
-            )
-        if is_current and not is_asked:
-            state.edition = kit.edition
-        elif self.own and self.task == "revive" and not is_asked:  # there may be a newer one
-            self.warnings.append("unless you have a newer kit, run this once more to renew it")
-            state.edition = base.edition
-        elif state.edition and not (self.own or is_needed or is_asked or self.answers.identity):
-            self.warnings.append(f"keys or backups have changed since the last setup here; {kits.RENEW}")
-        elif (lacking := self.lacking()) and (is_needed or self.answers.identity):
-            raise Invalid(f"the recovery kit {lacking}")
-        elif lacking:
-            self.warnings.append(f"no recovery kit is written, as it {lacking}")
-        elif is_asked and os.path.lexists(str(path)):
+        path = str(self.answers.kit) if self.answers.kit else None
+        request = kit_rules.request_of(path, bool(self.answers.identity), self.is_repeated, self.facts, state)
+        match kit_rules.choose_action(kit, self.own, state, request, gap):
+            case Action.NONE:
+                state.edition = kit.edition
+            case Action.POSTPONE:
+                self.warnings.append("unless you have a newer kit, run this once more to renew it")
+                state.edition = base.edition
+            case Action.ASK_FOR_OLD_KIT:
+                self.warnings.append(f"keys or backups have changed since the last setup here; {RENEW}")
+            case Action.REFUSE_INCOMPLETE if gap:
+                raise Invalid(f"the recovery kit {words.gap_text(gap, kit)}")
+            case Action.SKIP_INCOMPLETE if gap:
+                self.warnings.append(f"no recovery kit is written, as it {words.gap_text(gap, kit)}")
+            case Action.WRITE:
+                self._name_kit(path, request.is_asked)
+
+    def _name_kit(self, path: str | None, is_asked: bool) -> None:
+        if is_asked and path in self.facts.files:
             raise Conflict(f"{path} exists, and no kit is overwritten; give another --kit")
-        else:
-            home = os.path.expanduser(f"~{os.environ.get('SUDO_USER', '')}")
-            names = _numbered(str(path or f"{home}/atoll-kit{'-drill' * state.drill}"))
-            state.kits = [name for name in state.kits if not (is_asked and name == str(path))]
-            self.work.kit = next(name for name in names if not (os.path.lexists(name) or name in state.kits))
-            self.writes_kit = True
-
-    def _is_current(self, old: Kit) -> bool:
-        kit = self.kit
-        credentials = [
-            {name: target.credentials for name, target in one.backups.items()} for one in (old, kit)
-        ]
-        has_all = (old.edition, old.check, credentials[0]) == (kit.edition, kit.check, credentials[1])
-        return has_all and (self.task == "revive" or (old.secrets, old.options) == (kit.secrets, kit.options))
-
-    def lacking(self) -> str:
-        """Why the kit does not open everything; "" if it does."""
-        if self._lacks_master:
-            return "needs the master key, which this machine lacks; run this on another one"
-        for name, target in self.kit.backups.items():
-            if target.encrypt_to and not self.kit.identity(target):
-                return f"needs the private key of the backup {name}; give --from OLD-KIT or --identity backup.key"
-            if not target.place.startswith("/") and "access_key" not in (target.credentials or ()):
-                return f"needs the credentials for {target.to}; give it as --backup, with --backup-credentials-file"
-        return ""
+        self.state.kits = [name for name in self.state.kits if not (is_asked and name == path)]
+        self.work.kit = kit_rules.choose_path(path, self.facts, self.state.drill, self.state.kits)
+        self.writes_kit = True
 
     # --- the files
 
@@ -412,7 +340,7 @@ class Plan:
         """Of atoll.toml. What only the disks remember stays with them."""
         host = self.host
         had = host.options | {"data": list(map(str, host.listed))}
-        if self.task:  # an empty disk in the place of the last one remembers nothing
+        if self.task is not Task.UPDATE:  # an empty disk in the place of the last one remembers nothing
             named = {*SHARED, *(option for option, _ in FILES.values())}
             had = {name: value for name, value in had.items() if name in host.written or name not in named}
         changes = {
@@ -422,32 +350,3 @@ class Plan:
         if fixed := sorted(changes.keys() & host.variables.keys()):
             raise Invalid(f"{system.ETC}/environment sets --{fixed[0]}; remove that line, and run this again")
         return changes
-
-    def texts(self) -> dict[Path, str]:
-        """The files that differ from what is there, in the order in which they are written."""
-        texts = {
-            system.ETC / file: f"{self.files[name]}\n"
-            for name, (_, file) in FILES.items()
-            if name in self.files
-        }
-        if changes := self.changes:
-            before = read_text(self.host.file) if self.host.file.exists() else options.NEW_FILE
-            texts[self.host.file] = options.edited(before, changes)
-        rows = [seen.rows.real for seen in self.host.seen.values() if seen.rows]
-        more = map(Path, filter(None, (self.options.get("rows"), *self.state.folders)))
-        texts |= system.units([*self.host.seen, *rows, *more])
-        return {path: text for path, text in texts.items() if system.text_in(path) != text}
-
-
-def default_operator() -> str:
-    name = os.environ.get("SUDO_USER", "root")
-    return "admin" if name == "root" else name
-
-
-def _is_here(place: str) -> bool:
-    host, _ = parse_address(place)
-    return source_towards(host) == host
-
-
-def _numbered(name: str) -> itertools.chain[str]:
-    return itertools.chain([name], (f"{name}-{number}" for number in itertools.count(2)))

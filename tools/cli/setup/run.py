@@ -5,21 +5,22 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterator
 from contextlib import ExitStack, suppress
-from pathlib import Path
 
 from peer import __version__
 from peer.base.addresses import is_loopback
-from peer.errors import AtollError, Conflict, Invalid, NotFound, Unavailable
+from peer.errors import AtollError, Conflict, NotFound, Unavailable
 from peer.runtime.tls_options import links_url
 from ring.levels import READS
 from ring.space import survives
 from tools.cli.backup.restore import newest_target, opened_target
-from tools.cli.setup import checks, proof, steps, system
+from tools.cli.setup import checks, kit_rules, proof, steps, system, words
+from tools.cli.setup.facts import observe_cluster
 from tools.cli.setup.host import PATIENCE_S, Host
-from tools.cli.setup.kit import KEYS, MASTER, ROOT, assignment
+from tools.cli.setup.kit import MASTER, ROOT, assignment
 from tools.cli.setup.options import KEY_COMMAND
 from tools.cli.setup.plan import Plan
-from tools.cli.setup.state import Work
+from tools.cli.setup.rules import Refusal
+from tools.cli.setup.state import Task, Work
 from tools.clikit.exits import DONE, PARTLY
 from tools.clikit.local_peer import local_client
 from tools.clikit.output import clean_lines, note, size_text
@@ -28,17 +29,13 @@ from tools.restoring.command import Command
 JOBS = 8
 ASK_S = 10.0
 _TITLES = {
-    "": "Run Atoll {version} on {name}",
-    "found": "Create a new cluster on {name}",
-    "join": "Add {name} to the cluster",
-    "revive": "Start {name} as it was",
-    "restore": "Restore the backup into a new cluster on {name}",
+    Task.UPDATE: "Run Atoll {version} on {name}",
+    Task.FOUND: "Create a new cluster on {name}",
+    Task.JOIN: "Add {name} to the cluster",
+    Task.REVIVE: "Start {name} as it was",
+    Task.RESTORE: "Restore the backup into a new cluster on {name}",
 }
 _NEW_BACKUP = "add one at a new place: sudo atoll setup --from KIT --backup PLACE"
-_KEEP_THE_KIT = (
-    "The recovery kit is {}. Without it, a lost system disk or a fire can cost you all data."
-    "\nPut it into a password manager, and then delete it from this machine."
-)
 
 
 class Run(ExitStack):
@@ -46,43 +43,23 @@ class Run(ExitStack):
         super().__init__()
         self._plan, self._state, self._work = plan, plan.state, plan.work
         self._restore: Command | None = None
-        self._existing: set[str] | None = None
-        """The names of the cluster's backups; None if it does not answer yet."""
 
     # --- before any change
 
     def check(self) -> None:
-        plan, work, state = self._plan, self._work, self._state
+        plan = self._plan
         self._ring = plan.host.ring()
         self._checked = checks.Checked(plan, self._ring)
         if self._ring:
             with suppress(AtollError):
-                self._existing = plan.take_backups(ASK_S)
-        if self._existing is None and plan.founds:
-            self._existing = set()
-        if self._existing is None and (plan.answers.backup or plan.answers.credentials):
-            raise Unavailable("the cluster does not answer here yet; run setup without --backup first")
-        if work.backup not in plan.kit.backups:  # a run was killed before it wrote its kit
-            work.backup = ""
-        plan.take_place(self._existing or ())
-        if plan.task == "restore":
+                plan.take_cluster(observe_cluster(plan.host, ASK_S))
+        plan.take_place()
+        if plan.task is Task.RESTORE:
             self._open_backup()
-        target = plan.kit.backups.get(work.backup or state.inherits)
-        is_only_read = (plan.task == "restore" or not work.backup) and state.drill
-        if target and target.place.startswith("/") and not is_only_read:
-            target.to = f"{plan.host.name}:{target.place}"
-            self._checked.check_folder(Path(target.place))
-        self._note_folders()
-        if self._existing is not None:
+        if folder := plan.take_folder():
+            self._checked.check_folder(folder)
+        if plan.knows_backups:
             self._decide_kit()
-
-    def _note_folders(self) -> None:
-        """Those that the cluster writes here. A drill must not get at the backup that it reads."""
-        backups, state = self._plan.kit.backups, self._state
-        own = (
-            backups[name] for name in self._existing or () if backups[name].machine == self._plan.host.name
-        )
-        state.folders = sorted({*state.folders, *(target.place for target in own)})
 
     def _decide_kit(self) -> None:
         self._plan.decide_kit()
@@ -92,15 +69,8 @@ class Run(ExitStack):
     def _open_backup(self) -> None:
         plan, work, kit = self._plan, self._work, self._plan.kit
         if not kit.backups:
-            raise Invalid(
-                "the disks are empty, and this kit names no backup; mount the old disks, or give a newer kit"
-            )
-        work.backup = work.backup or newest_target(kit, self._state.target_at)
-        if others := [target.place for name, target in kit.backups.items() if name != work.backup]:
-            plan.warnings.append(
-                f"the backup at {', '.join(others)} is neither read nor continued; --backup chooses it"
-            )
-        kit.backups = {work.backup: kit.backups[work.backup]}
+            raise words.error(Refusal.NO_BACKUP_IN_KIT, plan.facts, self._state)
+        plan.restore_only(work.backup or newest_target(kit, self._state.target_at))
         try:
             source, identities = self.enter_context(
                 opened_target(kit, kit.backups[work.backup], self._state.target_at)
@@ -129,18 +99,18 @@ class Run(ExitStack):
             )
             is_mirror = len(ring.members) == ring.table.width == 2 and len(plan.host.seen) == 2
             rows["may fail"] = "1 disk" if is_mirror else str(survives(ring))
-        if plan.founds:
+        if plan.task.founds:
             rows["encryption"] = "on" if MASTER in kit.secrets else "off"
-        if self._existing is not None:
+        if plan.knows_backups:
             rows["backup"] = ", ".join(target.to for target in kit.backups.values()) or "none"
         rows["alerts"] = "on" if "alert" in kit.secrets and not self._state.drill else "none"
         rows["drill"] = "only reads the backup; no alerts, mails or webhooks" * self._state.drill
         rows["takes over"] = "the backup; if the old cluster still runs, it loses it" * self._work.resumes
         rows["operator"] = self._work.operator
         rows["recovery kit"] = self._work.kit * plan.writes_kit
-        rows["writes"] = ", ".join(map(str, plan.texts()))
+        rows["writes"] = ", ".join(map(str, steps.changed_files(plan)))
         rows["owner"] = f"the user {system.USER} gets the directories above" * bool(
-            plan.task or self._checked.new
+            plan.task is not Task.UPDATE or self._checked.new
         )
         if self._restarts:
             rows["restart"] = (
@@ -151,7 +121,7 @@ class Run(ExitStack):
 
     def files(self) -> Iterator[str]:
         """What would be written, without secrets."""
-        for path, text in self._plan.texts().items():
+        for path, text in steps.changed_files(self._plan).items():
             yield f"\n--- {path}"
             if path == self._plan.host.file:
                 for name, value in self._plan.changes.items():
@@ -162,7 +132,7 @@ class Run(ExitStack):
 
     @property
     def _restarts(self) -> bool:
-        return self._checked.is_running and bool(self._work.restart or self._plan.texts())
+        return self._checked.is_running and bool(self._work.restart or steps.changed_files(self._plan))
 
     @property
     def _waits(self) -> bool:
@@ -172,7 +142,7 @@ class Run(ExitStack):
         """The checks that send something or wait."""
         plan, name = self._plan, self._work.backup
         was_tried = plan.is_repeated and not plan.writes_kit
-        if name and plan.task != "restore" and name not in (self._existing or ()) and not was_tried:
+        if name and plan.task is not Task.RESTORE and name not in plan.existing and not was_tried:
             asyncio.run(checks.try_target(plan.kit.backups[name]))
         if self._work.tries_alerts and (
             plan.answers.smtp or plan.answers.secrets.keys() - {"tls-cert", "tls-key"}
@@ -188,9 +158,9 @@ class Run(ExitStack):
         if plan.writes_kit:
             steps.write_kit(plan)
         host = steps.start(plan, self._checked.directories)
-        if plan.founds and not work.has_root_key:
-            steps.finish_founding(plan, host)
-        if self._existing is None:
+        if plan.task.founds and not work.has_root_key:
+            host = steps.finish_founding(plan, host)
+        if not plan.knows_backups:
             host = self._catch_up(host)
         if state.drill or work.resumes:
             steps.switch_webhooks(host, "pause" if state.drill else "resume")
@@ -199,14 +169,14 @@ class Run(ExitStack):
         codes = [self._fill(host)]
         has_kit = work.kit or plan.base.backups
         link = work.operator and steps.make_operator(host, work.operator)
-        codes.append(proof.prove_storage(host, plan.kit if has_kit and not plan.lacking() else None))
+        codes.append(proof.prove_storage(host, plan.kit if has_kit and not plan.gap else None))
         if work.tries_alerts and "alert" in host.secrets:
             try:
                 proof.prove_alerts(host)
             except Unavailable as error:
                 plan.warnings.append(f"{error}; correct that with --alert")
                 codes.append(PARTLY)
-        if plan.task == "join":
+        if plan.task is Task.JOIN:
             proof.offer_code(host)
         codes.append(proof.report_health(host))
         print(clean_lines("\n".join(self._last_words(host, link))), flush=True)
@@ -217,14 +187,11 @@ class Run(ExitStack):
     def _catch_up(self, host: Host) -> Host:
         """Do what needed an answer of the cluster."""
         plan = self._plan
-        plan.host = host
-        plan.kit.secrets |= {name: host.secrets[name] for name in KEYS if name in host.secrets}
-        self._existing = steps.persist(plan.take_backups)(PATIENCE_S)
+        plan.take_host(host)
+        plan.take_cluster(steps.persist(observe_cluster)(host, PATIENCE_S))
         self._decide_kit()
         if plan.writes_kit:
             steps.write_kit(plan)
-        self._note_folders()
-        plan.options = dict(host.options) | {"data": plan.options["data"]}
         return steps.start(plan, [])
 
     def _fill(self, host: Host) -> int:
@@ -237,7 +204,11 @@ class Run(ExitStack):
                 code = self._restore.run(client, JOBS, dry_run=False)
             if not self._restore.is_finished:
                 raise Unavailable("the restore is not finished")
-            state.inherits, work.task, work.backup = "" if self._state.target_at else work.backup, "", ""
+            state.inherits, work.task, work.backup = (
+                "" if self._state.target_at else work.backup,
+                Task.UPDATE,
+                "",
+            )
             if self._state.target_at:
                 plan.warnings.append(f"this cluster has no backup; {_NEW_BACKUP}")
             state.save()
@@ -256,23 +227,15 @@ class Run(ExitStack):
         yield from (f"warning: {warning}" for warning in self._plan.warnings)
         if self._ring and self._ring.format_level < READS:
             yield "When all machines run this version: sudo atoll ring upgrade"
-        if self._work.task == "join" and host.peer.tls_cert:
+        if self._work.task is Task.JOIN and host.peer.tls_cert:
             yield f"Add {host.peer.advertised_host} to the DNS records of your certificate, and renew it here, too."
         if is_loopback(host.peer.host) and not host.peer.public_url:
             yield "Only this machine reaches Atoll. For others, with TLS: sudo atoll setup --name NAME-OR-ADDRESS"
-        if self._work.task == "revive" and not self._plan.own:
+        if self._work.task is Task.REVIVE and not self._plan.own:
             yield "Encryption is as it was. For more, run setup again with --operator, --backup or --alert."
         if self._state.drill:
             yield "This is a drill. If the old cluster is gone for good: sudo atoll setup --from KIT --no-drill"
         yield f"\nSign in as {self._work.operator}: {link}" if link else f"\nThe page: {links_url(host.peer)}"
         if link and host.peer.tls:
             yield "Your browser warns once, because the certificate is Atoll's own."
-        if self._work.kit in self._state.kits_here:
-            yield "\n" + _KEEP_THE_KIT.format(self._work.kit)
-        if others := [path for path in self._state.kits_here if path != self._work.kit]:
-            why = (
-                "It replaces earlier kits, so"
-                if self._work.kit
-                else "A kit must not stay here. Once you have a copy,"
-            )
-            yield f"{why} delete {', '.join(others)}."
+        yield from words.fate_lines(kit_rules.choose_fates(self._state.kits_here, self._work.kit))

@@ -4,21 +4,39 @@ from __future__ import annotations
 
 import os
 from datetime import datetime
-from typing import Literal
+from enum import Enum, auto
 
 import msgspec
 
 from peer.errors import Invalid
 from tools.cli.setup import system
 
-Task = Literal["", "found", "join", "revive", "restore"]
+
+class Task(Enum):
+    UPDATE = ""
+    """The machine has the service already."""
+    FOUND = "found"
+    JOIN = "join"
+    REVIVE = "revive"
+    """The disks are members, but the system is new."""
+    RESTORE = "restore"
+
+    @property
+    def founds(self) -> bool:
+        return self in (Task.FOUND, Task.RESTORE)
+
+
+class Drill(Enum):
+    NONE = auto()
+    RUNNING = auto()
+    ENDING = auto()
+    """The cluster is to take over the backup and the alerts."""
 
 
 class Work(msgspec.Struct, omit_defaults=True):
     """What a run has begun and not finished."""
 
-    task: Task = ""
-    """Empty on a machine that has the service already."""
+    task: Task = Task.UPDATE
     kit: str = ""
     """The path of the kit that it writes."""
     backup: str = ""
@@ -49,6 +67,10 @@ class State(msgspec.Struct, omit_defaults=True):
     """The restored backup, until it is taken over."""
     folders: list[str] = []
     """Of this machine's backups."""
+
+    @property
+    def phase(self) -> Drill:
+        return Drill.RUNNING if self.drill else Drill.ENDING if self.work.resumes else Drill.NONE
 
     @property
     def kits_here(self) -> list[str]:

@@ -6,6 +6,7 @@ import os
 import time
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import replace
 from functools import wraps
 from pathlib import Path
 from typing import ParamSpec, TypeVar
@@ -13,15 +14,16 @@ from typing import ParamSpec, TypeVar
 import msgspec
 
 from peer.backup.target.marks import MARKER
+from peer.base.textfile import read_text
 from peer.client.profile import Profile, read_profiles
 from peer.errors import AtollError, Conflict, NotFound, StartupError, Unavailable
 from peer.runtime.tls_options import links_url
 from peer.storage.datadir import CA_FILE, OWN_FILES, PEER_FILE
 from tools.cli.setup import kit as kits
 from tools.cli.setup import system
-from tools.cli.setup.host import Host, machines_of
+from tools.cli.setup.host import Host, machines_of, observe_host
 from tools.cli.setup.kit import ROOT
-from tools.cli.setup.options import FILES
+from tools.cli.setup.options import FILES, NEW_FILE, edited
 from tools.cli.setup.plan import Plan
 from tools.clikit import profiles
 from tools.clikit.local_peer import local_url, may_stop
@@ -80,9 +82,23 @@ def write_kit(plan: Plan) -> None:
     plan.state.save()
 
 
+def changed_files(plan: Plan) -> dict[Path, str]:
+    """The files that differ from what is there, in the order in which they are written."""
+    host = plan.host
+    texts = {
+        system.ETC / file: f"{plan.files[name]}\n" for name, (_, file) in FILES.items() if name in plan.files
+    }
+    if changes := plan.changes:
+        texts[host.file] = edited(read_text(host.file) if host.file.exists() else NEW_FILE, changes)
+    rows = [seen.rows.real for seen in host.seen.values() if seen.rows]
+    more = map(Path, filter(None, (plan.options.get("rows"), *plan.state.folders)))
+    texts |= system.units([*host.seen, *rows, *more])
+    return {path: text for path, text in texts.items() if system.text_in(path) != text}
+
+
 def start(plan: Plan, directories: list[Path]) -> Host:
     """Write the files, and have the service run with them. Returns the machine as it is then."""
-    texts, (uid, gid) = plan.texts(), system.make_user()
+    texts, (uid, gid) = changed_files(plan), system.make_user()
     plan.work.restart |= bool(texts)
     plan.state.save()
     for path, text in texts.items():
@@ -112,7 +128,7 @@ def start(plan: Plan, directories: list[Path]) -> Host:
         plan.state.save()
     if why := wait(_starting):
         raise Unavailable(f"the service is not ready yet, and keeps trying: {why}")
-    return Host()
+    return observe_host()
 
 
 def own_folders(plan: Plan) -> None:
@@ -132,11 +148,10 @@ def _starting() -> str:
 
 
 @persist
-def finish_founding(plan: Plan, host: Host) -> None:
+def finish_founding(plan: Plan, host: Host) -> Host:
     """Give the new cluster the root key of its kit, and the kit the cluster's id and address."""
     with host.client() as client:
         client.set_root_key(*plan.kit.secrets[ROOT].split(":", 1))
-        host.secrets[ROOT] = plan.kit.secrets[ROOT]
         if (path := Path(plan.work.kit)).is_file():
             kit = msgspec.structs.replace(
                 kits.read(str(path)), cluster=host.cluster, machines=machines_of(client)
@@ -144,6 +159,7 @@ def finish_founding(plan: Plan, host: Host) -> None:
             system.put(path, kit.text(), 0o600, (path.stat().st_uid, -1))
     plan.work.has_root_key = True
     plan.state.save()
+    return replace(host, secrets={**host.secrets, ROOT: plan.kit.secrets[ROOT]})
 
 
 def switch_webhooks(host: Host, verb: str) -> None:

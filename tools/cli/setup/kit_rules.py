@@ -1,0 +1,123 @@
+"""Whether and where a recovery kit is written, and which kits the owner keeps. Pure functions."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from enum import Enum, auto
+from typing import NamedTuple
+
+from peer.objects.encryption.masters import fingerprint_of
+from tools.cli.setup.facts import Facts
+from tools.cli.setup.kit import INVITATION, KEYS, KIT, MASTER, Kit
+from tools.cli.setup.rules import numbered
+from tools.cli.setup.state import State, Task
+
+
+class Missing(Enum):
+    MASTER_KEY = auto()
+    PRIVATE_KEY = auto()
+    CREDENTIALS = auto()
+
+
+class Gap(NamedTuple):
+    """Why a kit would not open everything."""
+
+    missing: Missing
+    backup: str = ""
+
+
+def find_gap(kit: Kit, master: str | None) -> Gap | None:
+    """`master`: the fingerprint of the key that the cluster uses."""
+    if master and master not in (fingerprint_of(bytes.fromhex(key)).hex() for key in kit.keys(MASTER)):
+        return Gap(Missing.MASTER_KEY)
+    for name, target in kit.backups.items():
+        if target.encrypt_to and not kit.identity(target):
+            return Gap(Missing.PRIVATE_KEY, name)
+        if not target.place.startswith("/") and "access_key" not in (target.credentials or ()):
+            return Gap(Missing.CREDENTIALS, name)
+    return None
+
+
+def earlier_keys(new: Kit, base: Kit) -> list[str]:
+    """A new kit keeps the keys of the one that it comes from."""
+    dropped = (f"{name}={key}" for name in KEYS for key in base.keys(name) if key not in new.keys(name))
+    return list(dict.fromkeys((*base.earlier_keys, *dropped))) if base.atoll == KIT else []
+
+
+class Request(NamedTuple):
+    """Why a run may write a kit."""
+
+    is_needed: bool
+    """The run must not go on without a complete kit."""
+    is_asked: bool
+    """--kit wants a file, even if an equal kit exists."""
+    adds_identity: bool
+
+
+def request_of(
+    path: str | None, adds_identity: bool, is_repeated: bool, facts: Facts, state: State
+) -> Request:
+    is_new_path = path is not None and path not in state.kits
+    was_deleted = path is not None and not is_repeated and path not in facts.files
+    makes_keys = state.work.task.founds or bool(state.work.backup)
+    return Request(is_new_path or makes_keys, is_new_path or was_deleted, adds_identity)
+
+
+class Action(Enum):
+    WRITE = auto()
+    NONE = auto()
+    """The owner's kit is up to date."""
+    POSTPONE = auto()
+    """The kit is outdated, but the owner of a reinstalled machine may have a newer one."""
+    ASK_FOR_OLD_KIT = auto()
+    """Something has changed, and only the old kit has the private keys of the backups."""
+    SKIP_INCOMPLETE = auto()
+    REFUSE_INCOMPLETE = auto()
+
+
+def choose_action(new: Kit, own: Kit | None, state: State, request: Request, gap: Gap | None) -> Action:
+    """`own`: the kit or invitation of this cluster that the run has read."""
+    if not request.is_asked:
+        if _is_up_to_date(new, own, state, request):
+            return Action.NONE
+        if own and state.work.task is Task.REVIVE:
+            return Action.POSTPONE
+        if state.edition and not (own or request.is_needed or request.adds_identity):
+            return Action.ASK_FOR_OLD_KIT
+    if gap:
+        return (
+            Action.REFUSE_INCOMPLETE if request.is_needed or request.adds_identity else Action.SKIP_INCOMPLETE
+        )
+    return Action.WRITE
+
+
+def _is_up_to_date(new: Kit, own: Kit | None, state: State, request: Request) -> bool:
+    if own is None:
+        return state.edition == new.edition and not request.is_needed
+    if own.atoll == INVITATION:
+        return not request.is_needed
+    if state.work.task is not Task.REVIVE and (own.secrets, own.options) != (new.secrets, new.options):
+        return False
+    credentials = [{name: target.credentials for name, target in kit.backups.items()} for kit in (own, new)]
+    return (own.edition, own.check, credentials[0]) == (new.edition, new.check, credentials[1])
+
+
+def choose_path(wanted: str | None, facts: Facts, drill: bool, used: Collection[str]) -> str:
+    """SETUP-2. A path in `used` gets no other kit, as the owner may keep copies by name."""
+    names = numbered(wanted or f"{facts.home}/atoll-kit{'-drill' if drill else ''}")
+    return next(name for name in names if name not in facts.files and name not in used)
+
+
+class Fate(Enum):
+    """What the owner is told to do with a kit."""
+
+    NEW = auto()
+    """Store it elsewhere."""
+    KEEP = auto()
+    REPLACED = auto()
+
+
+def choose_fates(kits_here: Collection[str], written: str) -> dict[str, Fate]:
+    """`written`: the path of the kit that this run has written, if any."""
+    others = Fate.REPLACED if written else Fate.KEEP
+    return {path: Fate.NEW if path == written else others for path in kits_here}

@@ -1,0 +1,176 @@
+"""What a run does: its task, the drill, the keys, and --backup. Pure functions; `words` has the sentences."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Collection, Iterator, Mapping
+from enum import Enum, auto
+from typing import NamedTuple
+
+from tools.cli.setup import system
+from tools.cli.setup.facts import Facts
+from tools.cli.setup.host import Host
+from tools.cli.setup.kit import CLUSTER, INVITATION, KEYS, MASTER, ROOT, Kit, Target
+from tools.cli.setup.options import FILES, KEY_COMMAND
+from tools.cli.setup.state import Drill, State, Task, Work
+
+
+class Refusal(Enum):
+    DISK_OF_OTHER_CLUSTER = auto()
+    KEYS_OF_OTHER_CLUSTER = auto()
+    NO_DISKS_GIVEN = auto()
+    DISKS_MISSING = auto()
+    UNFINISHED_KIT_MISSING = auto()
+    NOT_RESTORED = auto()
+    OTHER_TIME_RESTORED = auto()
+    TOO_LATE_FOR_DRILL = auto()
+    DRILL_END_NEEDS_KIT = auto()
+    MASTER_KEY_UNREADABLE = auto()
+    MASTER_KEY_MISSING = auto()
+    MASTER_KEY_OUTDATED = auto()
+    ENCRYPTION_IS_FIXED = auto()
+    CLUSTER_SILENT = auto()
+    STORE_UNCLEAR = auto()
+    BACKUP_NOT_IN_KIT = auto()
+    NO_BACKUP_IN_KIT = auto()
+
+
+# --- the task
+
+
+def belongs_to(host: Host, kit: Kit) -> bool:
+    if host.cluster and kit.cluster:
+        return host.cluster == kit.cluster
+    return not set(kit.keys(CLUSTER)).isdisjoint(host.secrets.get(CLUSTER, "").split())
+
+
+def state_applies(facts: Facts, state: State) -> bool:
+    """False if earlier runs have put no key to use, and this one does not continue them: they are then forgotten."""
+    if facts.host.disk or CLUSTER in facts.host.secrets:
+        return True
+    if facts.begun is None:
+        return False
+    return facts.given is None or facts.given.check in (state.source, facts.begun.check)
+
+
+def choose_task(host: Host, state: State, given: Kit | None) -> Task | Refusal:
+    if given and not belongs_to(host, given) and given.check != state.source:
+        if host.disk:
+            return Refusal.DISK_OF_OTHER_CLUSTER
+        if host.secrets.keys() & KEYS:
+            return Refusal.KEYS_OF_OTHER_CLUSTER
+    if state.work.task is not Task.UPDATE:
+        return state.work.task  # SETUP-3
+    if not host.seen:
+        return Refusal.NO_DISKS_GIVEN
+    if host.disk:
+        return Task.UPDATE if host.is_installed else Task.REVIVE
+    if given and given.atoll == INVITATION:
+        return Task.JOIN
+    if host.has_served or "join" in host.written or (given and CLUSTER in host.secrets):
+        return Refusal.DISKS_MISSING
+    return Task.RESTORE if given else Task.FOUND
+
+
+# --- the drill
+
+
+def next_drill(now: Drill, wish: bool | None, base: Kit) -> Drill | Refusal:
+    """`wish` is --drill or --no-drill. Every restore begins as a drill, and no drill begins again once it ends."""
+    if wish is True and now is not Drill.RUNNING:
+        return Refusal.TOO_LATE_FOR_DRILL
+    if wish is False and now is Drill.RUNNING:
+        return Drill.ENDING if base.secrets else Refusal.DRILL_END_NEEDS_KIT
+    return now
+
+
+# --- the keys (SETUP-2)
+
+
+def choose_keys(
+    facts: Facts, work: Work, own: Kit, base: Kit, encrypt: bool | None
+) -> dict[str, str] | Refusal:
+    """The machine's secrets, with the keys that it is to have. `own` has this cluster's keys, or is empty. `base` may
+    be the kit of the cluster that is restored, whose keys are never used again."""
+    host = facts.host
+    if _has_broken_master_key(facts, work.task):
+        return Refusal.MASTER_KEY_UNREADABLE
+    keys = {**host.secrets, MASTER: "\n".join(_master_keys(host, work.task, own))}
+    keys[CLUSTER] = "\n".join(_cluster_keys(host, own)) or facts.fresh[CLUSTER]
+    if work.task.founds and not work.has_root_key:
+        keys[ROOT] = own.secrets.get(ROOT) or facts.fresh[ROOT]
+    may_choose = work.task is Task.RESTORE or (work.task is Task.FOUND and not host.disk)
+    by_default = MASTER in base.secrets or not base.secrets
+    if may_choose and not keys[MASTER] and (by_default if encrypt is None else encrypt):
+        keys[MASTER] = facts.fresh[MASTER]
+    if MASTER in host.unreadable and not keys[MASTER]:
+        return Refusal.MASTER_KEY_MISSING
+    if encrypt not in (None, bool(keys[MASTER])):
+        return Refusal.ENCRYPTION_IS_FIXED
+    return {name: text for name, text in keys.items() if text}
+
+
+def _has_broken_master_key(facts: Facts, task: Task) -> bool:
+    """A file that is there but unreadable may hold a key that no kit has, so it must not be replaced."""
+    host, (option, usual) = facts.host, FILES[MASTER]
+    is_named = KEY_COMMAND in host.options or host.options.get(option) in facts.files
+    is_there = (is_named and task is Task.UPDATE) or str(system.ETC / usual) in facts.files
+    return MASTER in host.unreadable and is_there
+
+
+def _master_keys(host: Host, task: Task, own: Kit) -> list[str]:
+    """The newest first. A running machine takes none from a kit, which may be outdated."""
+    held = host.secrets.get(MASTER, "").splitlines()
+    if task is Task.REVIVE:  # an outdated kit may have been tried just before
+        held = [key for key in held if f"{MASTER}={key}" not in own.earlier_keys]
+    more = [key for key in own.keys(MASTER) if key not in held]
+    if task is not Task.UPDATE:
+        return more + held
+    return held + more if MASTER in host.unreadable or own.atoll == INVITATION else held
+
+
+def _cluster_keys(host: Host, own: Kit) -> list[str]:
+    held = host.secrets.get(CLUSTER, "")
+    was_replaced_meanwhile = f"{CLUSTER}={held}" in own.earlier_keys
+    return own.keys(CLUSTER) + held.splitlines() if was_replaced_meanwhile or not held else held.splitlines()
+
+
+# --- --backup
+
+
+class Change(Enum):
+    KEEP = auto()
+    """The kit has this place already."""
+    MOVE = auto()
+    """A backup that the cluster does not write yet gets this place, and keeps its key."""
+    ADD = auto()
+    """A new backup, with a new key."""
+
+
+class BackupChoice(NamedTuple):
+    change: Change
+    name: str
+
+
+def choose_backup(
+    place: str | None, work: Work, backups: Mapping[str, Target], existing: Collection[str]
+) -> BackupChoice | Refusal:
+    """Which of the kit's `backups` --backup means; without a `place`, which one the credentials are for. The cluster
+    writes those in `existing`."""
+    if place is None:
+        stores = [name for name, target in backups.items() if not target.machine]
+        return BackupChoice(Change.KEEP, stores[0]) if len(stores) == 1 else Refusal.STORE_UNCLEAR
+    for name, target in backups.items():
+        if target.place == place:
+            return BackupChoice(Change.KEEP, name)
+    if work.backup and work.backup not in existing:
+        return BackupChoice(Change.MOVE, work.backup)
+    if work.task is Task.RESTORE and backups:  # prefer a folder for a folder, and a store for a store
+        return BackupChoice(Change.MOVE, max(backups, key=lambda name: backups[name].place[0] == place[0]))
+    if work.task not in (Task.UPDATE, Task.FOUND):
+        return Refusal.BACKUP_NOT_IN_KIT
+    return BackupChoice(Change.ADD, next(name for name in numbered("main") if name not in backups))
+
+
+def numbered(name: str) -> Iterator[str]:
+    return itertools.chain([name], (f"{name}-{number}" for number in itertools.count(2)))

@@ -1,0 +1,112 @@
+"""The sentences for what `rules` and `kit_rules` decide."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from peer.errors import AtollError, Conflict, Invalid, Unavailable
+from tools.cli.setup import system
+from tools.cli.setup.facts import Facts
+from tools.cli.setup.kit import Kit
+from tools.cli.setup.kit_rules import Fate, Gap, Missing
+from tools.cli.setup.rules import Refusal
+from tools.cli.setup.state import State
+
+INVITE = "ssh root@{} atoll setup --invite | sudo atoll setup DISK... --from -"
+PUT_ASIDE = "systemctl stop atoll; mv /etc/atoll /etc/atoll.old; mv /var/lib/atoll /var/lib/atoll.old"
+_START_ANEW = f"If all its disks are lost for good, put its files aside first: {PUT_ASIDE}"
+_REFUSALS: Mapping[Refusal, tuple[type[AtollError], str]] = {
+    Refusal.DISK_OF_OTHER_CLUSTER: (
+        Conflict,
+        "{disk} belongs to another cluster than this {given}; give that cluster's, or use empty disks",
+    ),
+    Refusal.KEYS_OF_OTHER_CLUSTER: (Conflict, "{etc} has the keys of another cluster. " + _START_ANEW),
+    Refusal.NO_DISKS_GIVEN: (
+        Invalid,
+        "give a directory on each disk, as in: sudo atoll setup /mnt/disk1 /mnt/disk2",
+    ),
+    Refusal.DISKS_MISSING: (
+        Conflict,
+        "this machine belongs to a cluster, but none of its disks is there. Mount them, or join with new"
+        f" ones: {INVITE.format('OTHER-MACHINE')}\n{_START_ANEW}",
+    ),
+    Refusal.UNFINISHED_KIT_MISSING: (
+        Invalid,
+        "the last setup is unfinished, and needs its kit, {kit}; give it as --from."
+        " If it is lost, remove {etc}/setup.json, and a backup that was added with it",
+    ),
+    Refusal.NOT_RESTORED: (
+        Invalid,
+        "--at, --target-at and --drill need a kit and empty disks; see `atoll backup restore`",
+    ),
+    Refusal.OTHER_TIME_RESTORED: (
+        Conflict,
+        "the state of {time} is restored here; leave the time out."
+        f" For another one, begin again with empty disks, after: {PUT_ASIDE}",
+    ),
+    Refusal.TOO_LATE_FOR_DRILL: (
+        Conflict,
+        f"this was begun with --no-drill. For a drill, use empty disks, after: {PUT_ASIDE}",
+    ),
+    Refusal.DRILL_END_NEEDS_KIT: (Invalid, "to end the drill, also give its kit as --from"),
+    Refusal.MASTER_KEY_UNREADABLE: (
+        Invalid,
+        "the master key's file is unreadable or malformed, or its command fails; mend that first",
+    ),
+    Refusal.MASTER_KEY_MISSING: (
+        Invalid,
+        "the master key is missing; give the recovery kit or an invitation as --from",
+    ),
+    Refusal.MASTER_KEY_OUTDATED: (
+        Invalid,
+        "the cluster has a newer master key; give its newest kit, or a new invitation, as --from",
+    ),
+    Refusal.ENCRYPTION_IS_FIXED: (
+        Invalid,
+        'setup chooses encryption only once; see "Encryption at rest" in docs/security.md',
+    ),
+    Refusal.CLUSTER_SILENT: (
+        Unavailable,
+        "the cluster does not answer here yet; run setup without --backup first",
+    ),
+    Refusal.STORE_UNCLEAR: (Invalid, "say with --backup which store the credentials are for"),
+    Refusal.BACKUP_NOT_IN_KIT: (
+        Invalid,
+        "--backup is not in this kit; finish this setup without it, and then add it",
+    ),
+    Refusal.NO_BACKUP_IN_KIT: (
+        Invalid,
+        "the disks are empty, and this kit names no backup; mount the old disks, or give a newer kit",
+    ),
+}
+
+
+def error(refusal: Refusal, facts: Facts, state: State) -> AtollError:
+    kind, text = _REFUSALS[refusal]
+    time, given = state.at or state.target_at or "the newest time", facts.given and facts.given.atoll
+    return kind(text.format(disk=facts.host.disk, given=given, etc=system.ETC, kit=state.work.kit, time=time))
+
+
+def gap_text(gap: Gap, kit: Kit) -> str:
+    match gap.missing:
+        case Missing.MASTER_KEY:
+            return "needs the master key, which this machine lacks; run this on another one"
+        case Missing.PRIVATE_KEY:
+            return f"needs the private key of the backup {gap.backup}; give --from OLD-KIT or --identity backup.key"
+        case Missing.CREDENTIALS:
+            to = kit.backups[gap.backup].to
+            return f"needs the credentials for {to}; give it as --backup, with --backup-credentials-file"
+
+
+_FATES: Mapping[Fate, str] = {
+    Fate.NEW: "\nThe recovery kit is {}. Without it, a lost system disk or a fire can cost you all data."
+    "\nPut it into a password manager, and then delete it from this machine.",
+    Fate.REPLACED: "It replaces earlier kits, so delete {}.",
+    Fate.KEEP: "A kit must not stay here. Once you have a copy, delete {}.",
+}
+
+
+def fate_lines(fates: Mapping[str, Fate]) -> Iterator[str]:
+    for fate, text in _FATES.items():
+        if paths := [path for path in fates if fates[path] is fate]:
+            yield text.format(", ".join(paths))
