@@ -211,6 +211,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
             *FOR_CLIENTS,
         ),
     ),
+    "tools.clikit.folders": ("peer.client", "peer.machine.mounts"),
     "tools.clikit.local_peer": (
         *(
             "peer.client",
@@ -243,6 +244,8 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         (
             "tools",
             "peer.client",
+            "peer.backup.takeover",
+            "peer.backup.takeover_text",
             "peer.backup.target",
             "peer.errors",
             "peer.base.filetimes",

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from typing import TypeVar
 
 from peer.client.model import ObjectInfo
+from tools.clikit.folders import folded
 from tools.clikit.localtree import LocalFile, Unmappable
 
 K = TypeVar("K", str, bytes)
@@ -50,6 +51,23 @@ class Protected:
         while self._names and self._names[0] and self._names[0] + b"0" <= place:  # `0` follows `/`
             self._names.popleft()
         return any(not name or place == name or place.startswith(name + b"/") for name in self._names)
+
+
+def look_alikes(paths: Iterable[str]) -> dict[str, set[str]]:
+    """Find the files and folders whose names a disk may confuse with others in their folder. Maps the path of each to all
+    those names. `paths` must be sorted; only the names in the folders above the current one are kept in memory."""
+    found: dict[str, set[str]] = {}
+    above: list[tuple[str, dict[str, str]]] = []
+    for path in paths:
+        folder = ""
+        for depth, name in enumerate(path.removesuffix("/").split("/")):
+            if depth == len(above) or above[depth][0] != folder:
+                above[depth:] = [(folder, {})]
+            if (first := above[depth][1].setdefault(folded(name), name)) != name:
+                found[folder + name] = found.setdefault(folder + first, {first})
+                found[folder + name].add(name)
+            folder += f"{name}/"
+    return found
 
 
 def readable(entries: Iterable[Entry | Unmappable], refused: Callable[[Unmappable], None]) -> Iterator[Entry]:

@@ -2,24 +2,36 @@
 
 SPELLING-1  A key reaches only a file or folder that its parent lists under exactly that name. Disks ignore case, Unicode
     forms or final dots, or have 8.3 aliases, each by its own tables. So the disk is asked, on every system.
+
+Disks also refuse names, and a lookup does not tell which. `refusal` finds out by creating them.
 """
 
 from __future__ import annotations
 
 import errno
 import os
+import secrets
 import stat
 import sys
 import threading
 from collections.abc import Callable
+from contextlib import ExitStack, closing
 from dataclasses import dataclass
 from functools import lru_cache
-from unicodedata import is_normalized
+from pathlib import Path
+from unicodedata import is_normalized, normalize
+
+from peer.client.content.filenames import RESERVED
 
 MAX_LISTINGS = 256
 LOCKS = 64
 _NAME_SURROGATE = 0x20000000
 """Set in the reparse tags of links and junctions, and not in those of a cloud drive's files."""
+_BAD_NAME = (errno.ENOENT, errno.EINVAL, errno.EILSEQ, errno.ENAMETOOLONG)
+"""How drivers refuse a name. exfat-fuse answers ENOENT."""
+_SHORT_NAME = 100
+"""Every disk takes a name of this length. eCryptfs stops at 143 bytes."""
+_POSIX_KINDS = {"ext2", "ext3", "ext4", "xfs", "btrfs", "zfs", "f2fs", "tmpfs", "overlay", "nfs", "nfs4"}
 
 
 def is_link(status: os.stat_result) -> bool:
@@ -42,8 +54,10 @@ class Folder:
         """None if nothing answers to the name. Follows no link."""
         try:
             return os.lstat(self.at(name), dir_fd=self.fd)
-        except FileNotFoundError:
-            return None
+        except OSError as problem:
+            if problem.errno in _BAD_NAME:
+                return None
+            raise
 
     def names(self) -> list[str]:
         return os.listdir(self.path if self.fd is None else self.fd)
@@ -52,7 +66,8 @@ class Folder:
         """Open a folder in this one. Raises OSError: ENOTDIR or ELOOP for a file or a link."""
         path = os.path.join(self.path, name)
         if sys.platform != "win32":
-            return Folder(path, os.open(name, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW, dir_fd=self.fd))
+            flags = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
+            return Folder(path, os.open(self.at(name), flags, dir_fd=self.fd))
         if is_link(status := os.lstat(path)) or not stat.S_ISDIR(status.st_mode):
             raise OSError(errno.ENOTDIR, os.strerror(errno.ENOTDIR), path)
         return Folder(path)
@@ -60,6 +75,57 @@ class Folder:
     def close(self) -> None:
         if self.fd is not None:
             os.close(self.fd)
+
+
+def folded(path: str) -> str:
+    """The same for all spellings that some disk confuses, except for 8.3 aliases."""
+    return normalize("NFD", path).upper().casefold().rstrip(". ")
+
+
+def temporary_name() -> str:
+    return f".atoll-{secrets.token_hex(8)}.part"
+
+
+def file_system(path: str) -> str:
+    """The type of the file system, as `mount` shows it; "" if that is unknown."""
+    if sys.platform != "linux" or not (table := Path("/proc/self/mountinfo")).exists():
+        return ""
+    from peer.machine.mounts import mount_of, parse_mounts  # needs Linux
+
+    mount = mount_of(Path(os.path.realpath(path)), parse_mounts(table.read_bytes()))
+    return mount.kind if mount else ""
+
+
+def refusal(folder: Folder, name: str, *others: str) -> str | None:
+    """Why the disk cannot list exactly these names side by side; None if it can. If the folder cannot be written, all
+    but POSIX file systems are assumed to have the limits of Windows, or on macOS those of HFS+."""
+    if not others and name.isascii() and len(name) <= _SHORT_NAME and not RESERVED.search(name):
+        return None
+    what = " beside ".join(map(repr, (name, *others)))
+    try:
+        return None if _takes(folder, {name, *others}) else f"this disk does not allow the name {what}"
+    except OSError as problem:
+        altered = sys.platform == "darwin" and not is_normalized("NFD", name)
+        if (others or altered or RESERVED.search(name)) and file_system(folder.path) not in _POSIX_KINDS:
+            return f"cannot test whether this disk allows the name {what} ({problem.strerror})"
+        return None
+
+
+def _takes(folder: Folder, names: set[str]) -> bool:
+    """Try the names in a temporary folder. They are created as folders, which nothing uploads if a crash leaves them."""
+    with ExitStack() as cleanup:
+        os.mkdir(folder.at(scratch := temporary_name()), dir_fd=folder.fd)
+        cleanup.callback(os.rmdir, folder.at(scratch), dir_fd=folder.fd)
+        inner = cleanup.enter_context(closing(folder.enter(scratch)))
+        for name in names:
+            try:
+                os.mkdir(inner.at(name), dir_fd=inner.fd)
+            except OSError as problem:
+                if problem.errno in (*_BAD_NAME, errno.EEXIST, errno.EPERM):
+                    return False
+                raise
+            cleanup.callback(os.rmdir, inner.at(name), dir_fd=inner.fd)
+        return set(inner.names()) == names
 
 
 class _Known(set[str]):

@@ -13,7 +13,6 @@ from __future__ import annotations
 import errno
 import os
 import re
-import secrets
 import stat
 import sys
 import threading
@@ -23,10 +22,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import BinaryIO, Self
 
-from peer.client.content.filenames import is_reserved
+from peer.client.content.filenames import RESERVED, is_reserved
 from peer.errors import Invalid
 from tools.clikit.filetimes import set_modified
-from tools.clikit.folders import Folder, Spellings, is_link
+from tools.clikit.folders import Folder, Spellings, is_link, refusal, temporary_name
 
 NAME_MAX = 255
 _RESERVED = "Windows allows no file called {!r}"
@@ -179,14 +178,20 @@ def clash(root: Path, relative: str, spellings: Spellings) -> str | None:
 def _creating(
     folder: Folder, name: str, spellings: Spellings | None, *, is_folder: bool = False
 ) -> Iterator[None]:
-    """Around the call that creates or replaces `name`: raise Unmappable, and leave nothing, if it breaks SPELLING-1."""
+    """Around the call that creates or replaces `name`: raise Unmappable, and leave nothing, if it breaks SPELLING-1
+    or the disk refuses the name."""
     if spellings is None:
         yield
         return
     with spellings.lock(folder):
         if spellings.is_alias(folder, name):
             raise Unmappable(_ALIAS.format(name))
-        yield
+        try:
+            yield
+        except OSError:
+            if why := refusal(folder, name):
+                raise Unmappable(why) from None
+            raise
         if spellings.was_altered(folder, name):
             (os.rmdir if is_folder else os.unlink)(folder.at(name), dir_fd=folder.fd)
             raise Unmappable(f"this disk would change the spelling of {name!r}")
@@ -349,12 +354,14 @@ class PartFile:
         folder = Folder("", folder) if isinstance(folder, int) else folder
         self._name = name
         self._spellings = spellings
-        self._part = folder.at(f".atoll-{secrets.token_hex(8)}.part")
+        self._part = folder.at(temporary_name())
         before = _file_before(folder, name)
         if before is not None and spellings is not None:
             with spellings.lock(folder):  # saves the download; `commit` checks again
                 if spellings.is_alias(folder, name):
                     raise Unmappable(_ALIAS.format(name))
+        if before is None and RESERVED.search(name) and (why := refusal(folder, name)):
+            raise Unmappable(why)  # saves the download, too
         flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL  # which follows no link
         handle = os.open(self._part, flags, 0o666 if before is None else 0o600, dir_fd=folder.fd)
         if sys.platform != "win32" and before is not None:

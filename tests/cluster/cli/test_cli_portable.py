@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import shutil
 import subprocess
@@ -15,11 +16,12 @@ import pytest
 
 from tests import ROOT
 from tests.support.api.fake_api import FakeCluster, with_box
-from tests.support.cli.foreign.disks import folding
+from tests.support.cli.foreign.disks import folding, refusing
 from tests.support.cli.foreign.tour import files
 from tests.support.cli.runner import Atoll
 from tests.support.cluster.world import ClusterWorld
-from tools.cli.data import sync
+from tools.cli.data import sync, sync_ways
+from tools.clikit import folders
 from tools.clikit.folders import Folder
 from tools.clikit.localtree import LocalTree, Unmappable
 
@@ -128,7 +130,93 @@ def test_a_name_that_the_disk_would_change_is_not_written(
     folding(monkeypatch, atoll.home / "out", store, store)
     put(atoll, "\u00df", name, f"d{name}/x")
     ran = atoll("sync", "--delete", "box", "./out")
-    assert ran.code == 7 and ran.err.count("would change") == 2 and os.listdir("out") == ["\u00df"]
+    assert ran.code == 7 and ran.err.count("not written: this disk") == 2 and os.listdir("out") == ["\u00df"]
+    ran = atoll("sync", "--delete", "./out", "box")
+    assert ran.code == 7 and ran.err.count("not deleted") == 2 and os.listdir("out") == ["\u00df"]
+
+
+@pytest.mark.parametrize(
+    ("name", "code"),
+    [
+        ("a:b", errno.ENOENT),  # exfat-fuse
+        ("aux.txt", errno.EINVAL),  # ntfs-3g with windows_names
+        ("a?", errno.EPERM),  # fusefat
+        ("\U0001fae0", errno.EILSEQ),  # APFS, for a character that it does not know yet
+        ("n" * 144, errno.ENAMETOOLONG),  # eCryptfs
+    ],
+    ids=lambda value: errno.errorcode.get(value, ""),
+)
+def test_a_name_that_the_disk_refuses_is_not_fetched_and_not_deleted(
+    atoll: Atoll, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, name: str, code: int
+) -> None:
+    refusing(monkeypatch, atoll.home / "out", name.__eq__, code)
+    put(atoll, "stays", "gone|", name, f"d/{name}/x")
+    for line in ("get -r box out", "sync --delete box ./out"):
+        shutil.rmtree("out", ignore_errors=True)
+        ran = atoll(*line.split())
+        assert ran.code == 7 and ran.err.count("does not allow") == 2 and "fetched 2 objects" in ran.err
+    Path("out/gone|").unlink()
+    Path("out/d").rmdir()
+    ran = atoll("sync", "--delete", "./out", "box")
+    assert ran.code == 7 and ran.err.count("not deleted") == 2 and os.listdir("out") == ["stays"]
+    assert set(cluster.buckets["box"]) == {"stays", name, f"d/{name}/x"}
+
+
+@pytest.mark.parametrize(("kind", "kept"), [("exfat", {"a:b", "A", "a"}), ("btrfs", set())])
+def test_a_read_only_source_is_judged_by_the_type_of_its_file_system(
+    atoll: Atoll, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, kind: str, kept: set[str]
+) -> None:
+    put(atoll, "a:b", "A", "a", "gone", "\u00e9")
+    Path("in").mkdir()
+    Path("in/stays").touch()
+    refusing(monkeypatch, atoll.home / "in", bool, errno.EROFS)
+    monkeypatch.setattr(folders, "file_system", lambda _: kind)
+    ran = atoll("sync", "--delete", "./in", "box")
+    assert ran.code == (7 if kept else 0) and ran.err.count("Read-only") == len(kept)
+    assert set(cluster.buckets["box"]) == {"stays", *kept}
+
+
+def test_an_object_that_is_too_large_for_fat_is_not_deleted(
+    atoll: Atoll, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    assert folders.file_system("/proc/self") == "proc"
+    put(atoll, "small", "larger")
+    Path("in").mkdir()
+    monkeypatch.setattr(sync_ways, "file_system", lambda _: "vfat")
+    monkeypatch.setattr(sync_ways, "FAT_MAX_BYTES", len("small"))
+    assert atoll("sync", "--delete", "--yes", "./in", "box").code == 7
+    assert set(cluster.buckets["box"]) == {"larger"}
+
+
+@pytest.mark.parametrize("fold", [str.lower, str])
+def test_removing_a_file_does_not_delete_the_key_that_the_disk_confused_with_it(
+    atoll: Atoll, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, fold: Callable[[str], str]
+) -> None:
+    folding(monkeypatch, atoll.home / "in", fold)
+    confused = {"A", "a", "D/x", "d/y", "top/B", "top/b"}
+    put(atoll, *confused, "b", "top/a", "\u00e9", "e\u0301")
+    Path("in").mkdir()
+    ran = atoll("sync", "--delete", "--yes", "./in", "box")
+    assert (ran.code, set(cluster.buckets["box"])) == ((0, set()) if fold is str else (7, confused))
+    assert not os.listdir("in")
+
+
+def test_a_file_that_fails_after_its_download_is_not_counted(
+    atoll: Atoll, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    refusing(monkeypatch, atoll.home / "out", "a".__eq__, errno.ENOSPC)
+    put(atoll, "a")
+    assert "fetched nothing, 0 B" in atoll("sync", "box", "./out").err
+
+
+def test_sync_replaces_empty_folders_in_another_spelling(
+    atoll: Atoll, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    folding(monkeypatch, atoll.home / "out", str.lower)
+    put(atoll, "a", "d/x")
+    for name in ("A", "D/empty"):
+        Path("out", name).mkdir(parents=True)
+    assert atoll("sync", "--delete", "box", "./out").code == 0 and set(files("out")) == {"a", "d/x"}
 
 
 def test_of_two_downloads_at_once_the_later_fails(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -203,6 +203,19 @@ def test_files_and_folders_of_one_name_replace_each_other_only_with_delete(
     assert atoll("sync", "--delete", "box/p", "back").code == 0 and tree(back) == tree(source)
 
 
+@pytest.mark.parametrize("held", [{}, {"a/old": "x"}])
+def test_a_folder_that_holds_empty_folders_becomes_a_file(atoll: Atoll, held: dict[str, str]) -> None:
+    """Goal: --delete removes the empty folders that are in the way, unless they are excluded, and no others."""
+    atoll("sync", "src", "box/p")
+    write(back := atoll.home / "back", held)
+    for name in ("a/empty/inner", "b/other"):
+        (back / name).mkdir(parents=True)
+    for options in ([], ["--delete", "--exclude", "inner/"]):
+        assert atoll("sync", *options, "box/p", "./back").code == 7 and (back / "a/empty/inner").is_dir()
+    assert atoll("sync", "--delete", "box/p", "./back").code == 0 and tree(back) == tree(atoll.home / "src")
+    assert (back / "b/other").is_dir()
+
+
 @pytest.mark.parametrize("local", ["d", "d/e"])
 def test_what_could_not_be_fetched_is_not_deleted(atoll: Atoll, cluster: FakeCluster, local: str) -> None:
     """Goal: a round trip through a folder loses no key, though the folder cannot hold them all."""

@@ -10,7 +10,6 @@ from dataclasses import dataclass
 from datetime import datetime
 from functools import partial
 from pathlib import Path
-from typing import BinaryIO
 
 import click
 
@@ -113,8 +112,8 @@ def _single(source: str, target: str | None, version: str | None, at: datetime |
             fetch(client, bucket, Fetch(key, [path.name], None, version=wanted, now=name), tree, transfers)
         else:
             download = client.get(*name, prefer_owner=True, version=wanted)
-            with explain_broken_pipe(source), stream, download:
-                _receive(download, stream, key, transfers)
+            with explain_broken_pipe(source), stream, download, _progress(download, key, transfers):
+                download.write_to(stream)
     if stream is not None:  # which may be stdout, so no record is printed
         transfers.summary()
         return 0
@@ -249,19 +248,22 @@ def fetch(client: Client, bucket: str, job: Fetch, tree: LocalTree, transfers: T
     with known as download:
         part = tree.create(job.parts)
         try:
-            _receive(download, part.file, job.key, transfers, expected=not single)
-            info = download.info
-            part.commit(modified_ns(info.metadata, int(info.modified.timestamp()) * 10**9))
+            with _progress(download, job.key, transfers, expected=not single):
+                download.write_to(part.file)
+                info = download.info
+                part.commit(modified_ns(info.metadata, int(info.modified.timestamp()) * 10**9))
         finally:
             part.discard()
 
 
-def _receive(
-    download: Download, file: BinaryIO, key: str, transfers: Transfers, *, expected: bool = False
-) -> None:
-    """Write a download to a file and show its progress. `expected`: the totals include it already."""
+@contextmanager
+def _progress(
+    download: Download, key: str, transfers: Transfers, *, expected: bool = False
+) -> Iterator[None]:
+    """Show a download's progress, and count it as fetched unless the block raises. `expected`: the totals include it
+    already."""
     if not expected:
         transfers.expect(1, download.length)
     with transfers.begin(key, download.length) as item:
         download.on_progress(item.moved)
-        download.write_to(file)
+        yield

@@ -221,6 +221,8 @@ class _Sync:
         elif self._surplus:
             self._delete()
         if blocked and not self._tally.gave_up:  # what was in the way may be deleted by now
+            if self._manner.delete and not self._tally.failed:
+                self._way.make_room([step.name for step, _ in blocked], self._manner.leaves_out)
             blocked = self._move(step for step, _ in blocked)
         for step, why in blocked:
             self._refuse(Unmappable(f"{step.name}: not written: {why}"))

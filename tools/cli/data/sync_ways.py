@@ -5,8 +5,9 @@ from __future__ import annotations
 
 import os
 from abc import ABC, abstractmethod
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
+from functools import cached_property, lru_cache
 from itertools import accumulate
 from pathlib import Path
 from typing import Generic, Self, TypeVar
@@ -20,8 +21,8 @@ from peer.errors import AtollError, Invalid, NotFound
 from tools.cli.data.get import Fetch, fetch
 from tools.cli.data.places import Below
 from tools.cli.data.put import Manner, Upload, store
-from tools.clikit.differences import Entry
-from tools.clikit.folders import Spellings
+from tools.clikit.differences import Entry, look_alikes
+from tools.clikit.folders import Folder, Spellings, file_system, folded, refusal
 from tools.clikit.localtree import LocalFile, LocalTree, Shadows, Unmappable, clash, parts_of, walk
 from tools.clikit.progress import Transfers
 
@@ -29,6 +30,9 @@ From = TypeVar("From", Path, Below)
 To = TypeVar("To", Path, Below)
 
 _PLAIN = Manner(content_type=None, metadata={}, headers={}, tags={}, if_match=None, if_none_match=None)
+_ALIKE = ("e", "E", "e.", "e ", "\u00e9", "e\u0301")
+"""A disk that keeps these names apart confuses no others."""
+FAT_MAX_BYTES = 2**32 - 1
 
 
 class Way(ABC, Generic[From, To]):
@@ -98,6 +102,9 @@ class Way(ABC, Generic[From, To]):
         """Give the target's entry `old` the modification time of the source's entry `new`, as both have the same
         content. Failures are ignored. Does nothing between buckets."""
 
+    def make_room(self, names: Sequence[str], leaves_out: Callable[[str], bool]) -> None:
+        """Remove the empty local folders that are in the way of these entries, unless they are excluded."""
+
     @abstractmethod
     def move(self, entry: Entry, transfers: Transfers) -> None:
         """Copy the entry to the target; the source keeps it. Raises Unmappable if something in a target folder is in
@@ -151,6 +158,8 @@ class Up(_IntoBucket[Path]):
     def __init__(self, client: Client, origin: Path, destination: Below, links: str) -> None:
         super().__init__(client, origin, destination, links)
         self._stored: dict[str, bool] = {}
+        self._refusal = lru_cache(1024)(refusal)
+        self._folds: dict[int, bool] = {}
 
     def __enter__(self) -> Self:
         """Check that the source folder can be read. Raises OSError otherwise."""
@@ -173,13 +182,36 @@ class Up(_IntoBucket[Path]):
             return why
         if old.name.endswith("/") and old.size:
             return "it has content, but the name of a folder"
-        above = accumulate(old.name.split("/")[:-1], "{}/{}".format)
-        twins = [name for name in above if os.path.isfile(self.origin / name)]
+        twins = [name for name in _paths_to(old.name)[:-1] if os.path.isfile(self.origin / name)]
         if not old.name.endswith("/") and os.path.isdir(self.origin / old.name):
             twins.append(f"{old.name}/")
         for twin in filter(self._was_stored, twins):
             return f"the bucket also has {twin!r}, and no folder can hold both"
+        return self._disk_refusal(old)
+
+    def _disk_refusal(self, old: Entry) -> str | None:
+        """Why the disk could not have held this object. Of keys that it confuses, it has held at most one, and nothing
+        says which once that file is gone."""
+        paths = _paths_to(old.name.removesuffix("/"))
+        present = [path for path in paths[:-1] if os.path.isdir(self.origin / path)]
+        folder = Folder(str(self.origin.joinpath(*present[-1:])))
+        if old.size > FAT_MAX_BYTES and file_system(folder.path) in ("vfat", "msdos"):
+            return "it is too large for FAT"
+        for path in paths[len(present) :]:
+            alike = self._look_alikes.get(path) if self._folds_names(folder) else None
+            if why := self._refusal(folder, *sorted(alike or [path.rpartition("/")[2]])):
+                return why
         return None
+
+    def _folds_names(self, folder: Folder) -> bool:
+        """Asked once for each disk. It saves ordinary disks the listing for `_look_alikes`."""
+        if (device := os.stat(folder.path).st_dev) not in self._folds:
+            self._folds[device] = refusal(folder, *_ALIKE) is not None
+        return self._folds[device]
+
+    @cached_property
+    def _look_alikes(self) -> dict[str, set[str]]:
+        return look_alikes(entry.name for entry in self.target())
 
     def _was_stored(self, name: str) -> bool:
         """Whether the target had this object, or this folder, before the run stored anything."""
@@ -250,6 +282,16 @@ class Down(Way[Below, Path]):
         with suppress(Unmappable, OSError):
             self._tree.set_time(old.name.split("/"), new.modified_ns)
 
+    def make_room(self, names: Sequence[str], leaves_out: Callable[[str], bool]) -> None:
+        taken = {folded(path) for name in names for path in _paths_to(name)}
+        needed = {path for name in names for path in _paths_to(name)[:-1]}
+        for folder, _, _ in os.walk(self.destination, topdown=False):
+            parts = list(Path(folder).relative_to(self.destination).parts)
+            name = "/".join(parts)
+            in_the_way = any(folded(path) in taken and path not in needed for path in _paths_to(name))
+            if parts and in_the_way and not leaves_out(f"{name}/") and not self._is_marked(parts):
+                self._tree.remove_empty(parts)
+
     def move(self, entry: Entry, transfers: Transfers) -> None:
         """Download the object, or create the folder that it stands for. The object stays."""
         folder = _is_mark(entry)
@@ -309,6 +351,11 @@ class Across(_IntoBucket[Below]):
                 source.bucket, source.prefix + entry.name, target.bucket, target.prefix + entry.name
             )
             item.moved(entry.size)
+
+
+def _paths_to(name: str) -> list[str]:
+    """`a`, `a/b` and `a/b/c` for `a/b/c`."""
+    return list(accumulate(name.split("/"), "{}/{}".format))
 
 
 def _is_mark(entry: Entry) -> bool:

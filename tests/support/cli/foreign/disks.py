@@ -1,7 +1,8 @@
-"""Makes the functions of `os` behave as on a disk that takes different names for the same."""
+"""Makes the functions of `os` behave as on a disk that takes different names for the same, or refuses some."""
 
 from __future__ import annotations
 
+import errno
 import os
 from collections.abc import Callable
 from pathlib import Path
@@ -35,3 +36,23 @@ def folding(
     for name in ("stat", "lstat", "open", "mkdir", "rmdir", "unlink", "utime"):
         patch.setattr(os, name, wrapped(getattr(os, name)))
     patch.setattr(os, "replace", replacing)
+
+
+def refusing(patch: pytest.MonkeyPatch, root: Path, refuses: Callable[[str], object], code: int) -> None:
+    """Below `root`, creating a name that `refuses` fails with this errno. With ENAMETOOLONG, so does looking it up."""
+    lstat, mkdir, replace = os.lstat, os.mkdir, os.replace
+
+    def check(path: str, dir_fd: int | None) -> None:
+        full = Path(os.getcwd() if dir_fd is None else os.readlink(f"/proc/self/fd/{dir_fd}"), path)
+        if full.parent.is_relative_to(root) and refuses(full.name):
+            raise OSError(code, os.strerror(code), path)
+
+    def wrapped(call: Callable[..., object]) -> Callable[..., object]:
+        return lambda path, *more, **given: check(path, given.get("dir_fd")) or call(path, *more, **given)
+
+    patch.setattr(os, "mkdir", wrapped(mkdir))
+    patch.setattr(
+        os, "replace", lambda old, new, **fds: check(new, fds.get("dst_dir_fd")) or replace(old, new, **fds)
+    )
+    if code == errno.ENAMETOOLONG:
+        patch.setattr(os, "lstat", wrapped(lstat))
