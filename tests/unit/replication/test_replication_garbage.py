@@ -276,6 +276,34 @@ def test_a_chunk_stays_if_other_owners_have_a_reference_that_cannot_be_copied() 
     simulate_stores(scenario)
 
 
+def test_a_chunk_stays_in_a_joint_epoch_until_a_majority_of_its_old_owners_has_answered() -> None:
+    """Goal (GARBAGE-2): the only two owners that know the reference are away, and the others are a majority of the new
+    owners."""
+
+    async def scenario(world: World, *stores: Store) -> None:
+        name = name_of(SMALL)
+        unaware, staying, leaving, joining = peers = collected(*owners_first(stores, name), walks=False)
+        with staying.peer.replica.attempts.one() as attempt:
+            await staying.put(SMALL, attempt)
+            await staying.name(attempt)
+        await until(lambda: all(one.holds(SMALL) for one in peers[:3]))
+        key = chunk_key(name, POWER)
+        unaware.store.chunks.store.drop([key + attempt], lambda _: None)
+        await until(lambda: not unaware.store.references(name))
+        base = unaware.peer.replica.epoch
+        for one in peers:
+            await one.peer.replica.epochs.install(joint_of(base, removed(base, leaving.peer.id)))
+        for one in (staying, leaving):
+            world.isolate(one.peer)
+        unaware.garbage.orphans.add(key, 0.0)
+        assert await unaware.garbage.orphans.step() == (1, 0) and unaware.holds(SMALL)
+        assert not joining.store.references(name)
+        world.join_up()
+        await until(lambda: unaware.store.references(name) == [attempt], 120)
+
+    simulate_stores(scenario, peers=4)
+
+
 def test_a_returning_owner_does_not_restore_dropped_references() -> None:
     """Goal: references that were dropped while an owner was away are not copied from it when it returns. It drops
     them, too."""
