@@ -14,9 +14,12 @@ from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 
 import msgpack
+import msgspec
 
 from peer.accounts.sealing import Sealer
 from peer.accounts.tables import Change, Table
+from peer.backup.takeover import RestoreState
+from peer.backup.target.snapshots import Snapshot
 from peer.backup.target.store import Credentials
 from peer.errors import NotFound
 from peer.replication.keys import PREFIX_BYTES
@@ -31,6 +34,8 @@ WAS_COMPLETE, WITNESSES, FAILING, LEFT = "was_complete_us", "witnesses", "failin
 SETTLED: Final = "settled"
 """In `Restored.more`: a run has brought all but what is lost for good."""
 ACCOUNTS_DONE: Final = "accounts done"
+SNAPSHOT, BEHIND = "snapshot", "behind"
+"""In `Restored.more`: see `RestoreState`."""
 _SPACE_ID: Final = SPACE.to_bytes(8, "big")
 BACKUP, _PROGRESS, RESTORED = b"b", b"p", b"r"
 _PULSE: Final = b"c"
@@ -181,6 +186,18 @@ class Restored(NamedTuple):
         """The keys of `.accounts` that it could not bring."""
         return list((self.more or {}).get(LEFT, ()))
 
+    @property
+    def state(self) -> RestoreState:
+        more = self.more or {}
+        snapshot = msgspec.convert(more.get(SNAPSHOT), Snapshot | None)
+        return RestoreState(self.at_us, self.complete, self.used, snapshot, bool(more.get(BEHIND)))
+
+    def noting(self, snapshot: Snapshot | None, *, is_behind: bool) -> Restored:
+        if snapshot is None:
+            return self
+        noted = {SNAPSHOT: msgspec.to_builtins(snapshot), BEHIND: is_behind}
+        return self._replace(more=(self.more or {}) | noted)
+
 
 class Pulse(NamedTuple):
     """What a restore that closes buckets has last said of itself."""
@@ -264,6 +281,10 @@ class BackupTable:
 
     async def restored(self) -> Restored | None:
         return await self._restored.get(RESTORED)
+
+    async def restore_state(self, backup_id: str) -> RestoreState | None:
+        restored = await self.restored()
+        return restored.state if restored and restored.backup_id == backup_id else None
 
     async def change_restored(self, change: Change[Restored]) -> Restored | None:
         return await self._restored.change(RESTORED, change)

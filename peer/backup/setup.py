@@ -12,6 +12,7 @@ import secrets
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
+from pathlib import Path
 from typing import Annotated, Final, Protocol
 
 import msgspec
@@ -20,15 +21,18 @@ from msgspec import Struct
 from peer.accounts.sealing import Sealer
 from peer.backup import trial
 from peer.backup.catalog.buckets import closed_buckets
+from peer.backup.catalog.states import without
 from peer.backup.instance import cipher_of
 from peer.backup.lineage import CONFIRMED, BackupIsNewer, Lineage
 from peer.backup.reaching import guarded_store, need_allowed
 from peer.backup.records import Backup, Secrets, seal, unseal
 from peer.backup.service import Backups
-from peer.backup.takeover import Owner, Takeover, decide_takeover, owner_of
+from peer.backup.takeover import Change, Owner, change_between, is_restored, owner_of
+from peer.backup.takeover_text import need_takeover, refusal
 from peer.backup.target import marks as target
 from peer.backup.target.ciphers import PLAIN, for_recipient
 from peer.backup.target.marks import Marks
+from peer.backup.target.snapshots import Snapshot, read_serial, take_snapshot
 from peer.backup.target.store import Address, Credentials, Store, TargetError
 from peer.base.shapes import about
 from peer.base.words import listed, names
@@ -51,7 +55,11 @@ KEEP_FROM: Final = "keep_from_us"
 """In `Backup.more`: when its `keep_s` begins to apply."""
 TARGET_VERSIONS: Final = "target_versions"
 """In `Backup.more`: whether the target kept versions of its files when it was last tried."""
+WARNING: Final = "warning"
+"""In `Backup.more`: for the operator, if the last trial of the target ended in an uncertain takeover."""
 DEADLINE_S: Final = 90.0
+LISTING_S: Final = 45.0
+"""The part of DEADLINE_S in which a takeover lists the target."""
 RATE_LEAST: Final = 1000
 _SALT_ROW: Final = "~"
 _ON_MACHINE: Final = re.compile(r"([^/]+):(/(?!/).*)")
@@ -99,8 +107,15 @@ class Setup:
     """One for each peer."""
 
     def __init__(
-        self, replica: Replica, backups: Backups, objects: Objects, sealer: Sealer, members: Members
+        self,
+        replica: Replica,
+        backups: Backups,
+        objects: Objects,
+        sealer: Sealer,
+        members: Members,
+        spool: Path | None = None,
     ) -> None:
+        self._spool = spool
         self._replica = replica
         self._backups = backups
         self._table = backups.table
@@ -245,13 +260,14 @@ class Setup:
                     trial.refuse_own_port(address, self._replica.epoch.members)
                 store = opened(address)
                 try:
-                    marks = await self._examined(store, draft, wish.confirm)
+                    marks, warning = await self._examined(store, draft, wish.confirm)
                     if marks is None:
                         await target.refuse_nested(address, opened)
                     # Not earlier: it makes a folder take writes, even an empty mount point.
                     await store.probe()
                     has_versions = await trial.run(store, address, self._objects)
-                    draft = draft._replace(more=(draft.more or {}) | {TARGET_VERSIONS: has_versions})
+                    more = without(draft.more, WARNING) | ({WARNING: warning} if warning else {})
+                    draft = draft._replace(more=more | {TARGET_VERSIONS: has_versions})
                     return await self._claimed(store, marks, draft, credentials, wish.confirm)
                 finally:
                     await store.close()
@@ -268,8 +284,9 @@ class Setup:
             )
         return found
 
-    async def _examined(self, store: Store, draft: Backup, confirm: bool) -> Marks | None:
-        """Raise unless this cluster may write there. Return None for an empty place. It only reads."""
+    async def _examined(self, store: Store, draft: Backup, confirm: bool) -> tuple[Marks | None, str]:
+        """Raise unless this cluster may write there. Return the marks (None for an empty place) and a warning. It only
+        reads."""
         marks, epoch = await Marks.find(store), self._replica.epoch
         if marks is None and draft.id:
             raise TargetError(
@@ -279,38 +296,45 @@ class Setup:
             )
         if marks is None:
             await target.refuse_foreign(store)
-            return None
+            return None, ""
         for other in await self._table.all():
             if other.id == marks.marker.id and other.name != draft.name:
                 raise _taken(other)
         writer = marks.writer.cluster if marks.writer else None
         has_salt = await self._table.get(_SALT_ROW + marks.marker.id) is not None
         owner = owner_of(writer, epoch.cluster_id, marks.marker.id, draft.id, has_salt=has_salt)
+        warning = ""
         if owner is Owner.OTHER_CLUSTER:
-            await self._need_restore(marks, draft, confirm)
+            warning = await self._need_restore(store, marks.marker.id, draft.address, confirm)
         elif owner is not Owner.NOBODY:
             marks.require(draft.id or marks.marker.id, epoch.cluster_id, epoch.generation)
         marks.require_cipher(cipher_of(draft))
         if confirm or not draft.id:
             await self._need_open(draft)
-        return marks
+        return marks, warning
 
-    async def _need_restore(self, marks: Marks, draft: Backup, confirm: bool) -> None:
-        """BACKUP-3"""
-        verdict = decide_takeover(await self._table.restored(), marks.marker.id, confirm=confirm)
-        if verdict is Takeover.NOT_RESTORED:
-            why = (
-                "choose an empty place. To take it over, first restore all of it into this cluster, to the end:"
-                " `atoll backup restore --from ADDRESS`"
-            )
-        elif verdict is Takeover.UNCONFIRMED:
-            why = (
+    async def _need_restore(self, store: Store, backup_id: str, address: str, confirm: bool) -> str:
+        """BACKUP-3, TAKEOVER-1. Return a warning, or ""."""
+        state = await self._table.restore_state(backup_id)
+        noted = state.snapshot if state and is_restored(state) else None
+        warning = need_takeover(
+            state, await self._change(store, noted) if noted else Change.NOT_NOTED, address
+        )
+        if not confirm:
+            raise refusal(
+                address,
                 "this cluster was restored from it, and takes it over with --confirm. The other cluster then writes there"
-                " no more, and what this one lacks counts as deleted"
+                " no more, and what this one lacks counts as deleted" + (warning and f". Warning: {warning}"),
             )
-        else:
-            return
-        raise _conflict(f"{draft.address} holds the backup of another cluster; {why}", "OtherWriter")
+        return warning
+
+    async def _change(self, store: Store, noted: Snapshot) -> Change:
+        try:
+            async with asyncio.timeout(LISTING_S):
+                return change_between(noted, await take_snapshot(store, self._spool, noted))
+        except TimeoutError:
+            serial, _ = await read_serial(store)
+            return Change.SAME_SERIAL if serial == noted.serial else Change.OTHER_SERIAL
 
     async def _claimed(
         self, store: Store, marks: Marks | None, draft: Backup, credentials: Credentials | None, confirm: bool

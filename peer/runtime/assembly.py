@@ -452,7 +452,9 @@ class Assembly:
             alerts=self.alerts,
             mover=self.mover,
             backups=self.backups,
-            backup_setup=Setup(self.replica, self.backups, objects, self.accounts.sealer, self.cluster),
+            backup_setup=Setup(
+                self.replica, self.backups, objects, self.accounts.sealer, self.cluster, config.data
+            ),
             cluster=self.cluster,
             endpoints=Endpoints(self.env, self.cluster),
             workers=self.workers,

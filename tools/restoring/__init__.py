@@ -3,11 +3,14 @@
 It runs in the command, so the private key reaches no peer. It keeps no state: the cluster says of each version whether it
 has it, and only the others' contents are read. That is how a second run resumes.
 
-command    what is said and asked, and the exit code
+command    one restore: observes, reports and executes; start reading here
+decisions  what it asks, its exit code, and what is left to do (pure)
+doubts     why a backup may lack something (pure)
+wording    the sentences for these two
 survey     what every command that reads objects says first
 source     the target, which is only read; its failures as errors with the usual exit codes
 history    the files of one key, in bounded memory
-plan       which buckets and keys are meant, how much they hold, and what is doubtful about the time
+plan       which buckets and keys are meant, how much they hold
 removals   the versions of one key that are sent, with those that may only have been renamed
 grants     leaves out the access that may have overtaken a removal
 lag        what is said and asked about these two
@@ -15,7 +18,8 @@ deleting   deletes what did not exist at the restored time: `--delete`
 readers    says who can read the destination
 shares     says what to share again, if the bucket had been removed
 pulse      tells the cluster's status how far it is
-sending    the steps in their order: start reading here
+sending    the steps in their order
+takeover   whether the backup has changed since an earlier restore into this cluster
 mending    stores the bytes of the objects that the cluster lists as damaged: `--damaged`
 shortfall  what the target has lost of its inventory
 proof      reads and verifies a backup without a cluster: `atoll backup check --from`

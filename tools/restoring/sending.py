@@ -10,8 +10,13 @@ from functools import cached_property
 from itertools import groupby
 from typing import Any
 
+import msgspec
+
+from peer.backup.takeover import Change, Repeat, RestoreState, change_between, decide_repeat
+from peer.backup.takeover_text import outdated, repeat_doubt
 from peer.backup.target.names import ACCOUNTS, BUCKETS, Record, key_of, prefix_of
 from peer.backup.target.records import Described
+from peer.backup.target.snapshots import Snapshot, read_serial
 from peer.client.methods.restoring import EntryResult
 from peer.client.model import BucketInfo
 from peer.client.sync import Client
@@ -32,6 +37,7 @@ from tools.restoring.plan import Part, Plan, Scope, belongs_to, label_of, listed
 from tools.restoring.pulse import Pulse
 from tools.restoring.removals import Found, key_aside
 from tools.restoring.source import Damaged, Source
+from tools.restoring.takeover import has_all_buckets, read_noted, snapshot_of
 
 BATCH, BATCH_BYTES = 200, 1 << 20
 """The most records of one request, and about their bytes."""
@@ -134,6 +140,10 @@ class Restore:
         """Whether an earlier run has begun this restore of everything, so that people may have worked since."""
         self.may_take_over = True
         """False if this cluster will be refused the target, although the restore is finished."""
+        self.is_refused = False
+        """Whether `begin` has found that this run must restore nothing (TAKEOVER-2)."""
+        self._snapshot: Snapshot | None = None
+        """What this run notes in the cluster."""
         self._returned = 0
         self._backup_id = ""
         self._unread = list(plan.lost_accounts)
@@ -164,14 +174,62 @@ class Restore:
             "salt": salt.hex(),
             "encrypted": encrypted,
         }
-        (outcome,) = self._step("begin", [], dry=dry, note=note | {"about": str(self._source.address)})
+        note["about"] = str(self._source.address)
+        (outcome,) = self._step("begin", [], dry=True, note=note)
         self._note(outcome.why)
         self.is_repeated = outcome.outcome == "there"
+        if self.is_repeated:
+            self._compare_with_earlier_run()
+        elif not dry:
+            self._snapshot = snapshot_of(self._source)
+        if not dry and not self.is_refused:
+            if not has_all_buckets(self._plan):
+                raise Conflict(
+                    "the backup's buckets have changed just now; nothing was restored, so run this again"
+                )
+            self._step_with_snapshot("begin", note)
         # `why`: it has ended. Then --yes means "replace", unless it is needed to recover files.
         if self.is_repeated and (not outcome.why or any(part.removed for part in self._plan.parts)):
             self._plan.spares_newer = True
         if dry and self._client.ring().get("format_level", 0) < ALL_ACCOUNTS_LEVEL:
             self._try_accounts()
+
+    def _compare_with_earlier_run(self) -> None:
+        """TAKEOVER-2"""
+        noted = read_noted(self._source, self._client)
+        if noted.is_writer:  # the changes are its own
+            return
+        state = noted.state or RestoreState(self._plan.at_us or 0)
+        now = state.snapshot and snapshot_of(self._source, state.snapshot)
+        change = change_between(state.snapshot, now) if state.snapshot and now else Change.NOT_NOTED
+        repeat = decide_repeat(state, change)
+        if repeat is not Repeat.RENEW:
+            self._doubt(repeat_doubt(state, change, repeat, str(self._source.address)))
+        self.may_take_over = repeat in (Repeat.RENEW, Repeat.RENEW_AND_WARN)
+        self.is_refused = repeat is Repeat.STOP
+        self._snapshot = now if self.may_take_over else None
+
+    def _compare_with_beginning(self) -> None:
+        """The old cluster may have gone on working during this run."""
+        noted = self._snapshot
+        if noted is None or self._source.read(read_serial)[0] == noted.serial:
+            return
+        change = change_between(noted, snapshot_of(self._source, noted))
+        if change is Change.NONE:
+            return
+        self.may_take_over = False
+        text = outdated(RestoreState(self._plan.at_us or 0), change, str(self._source.address))
+        if self._plan.at_us and not self.is_repeated:  # the cluster has all that was asked for
+            self._note(text)
+        else:
+            self._doubt(text)
+
+    def _step_with_snapshot(self, step: str, note: dict[str, Any]) -> None:
+        if self._snapshot is not None:
+            with suppress(UnknownArgument):  # from a peer before 0.25.0
+                self._step(step, [], note=note | {"snapshot": msgspec.to_builtins(self._snapshot)})
+                return
+        self._step(step, [], note=note)
 
     def _try_accounts(self) -> None:
         """Raise if the ring's format level is too low for one of them. Damage is left for the restore to report."""
@@ -180,7 +238,7 @@ class Restore:
 
     def preview(self, *, every: bool) -> Iterator[tuple[Version, EntryResult]]:
         """What the cluster would do with each version; without `every`, only in buckets that it has. Changes nothing."""
-        for part in self._plan.parts:
+        for part in () if self.is_refused else self._plan.parts:
             if (every or self._exists(part.scope.destination)) and self._open(part, dry=True):
                 for batch in self._versions(part, None):
                     yield from self._ask(batch, dry=True)
@@ -195,6 +253,8 @@ class Restore:
 
     def run(self, backup_id: str, progress: Transfers, *, may_replace: bool) -> None:
         """Restore all that can be. After any failure it is not noted as finished (BACKUP-3)."""
+        if self.is_refused:
+            return
         for part in self._plan.parts:
             progress.expect(part.amount.versions, part.amount.size)
         self._backup_id = backup_id
@@ -214,7 +274,8 @@ class Restore:
             if self._plan.everything and not self._can_close:
                 self._accounts(AFTER_BUCKETS)
             if self._plan.everything and not self.tally.failed:
-                self._step("end", [], note={"backup": backup_id})
+                self._step_with_snapshot("end", {"backup": backup_id})
+                self._compare_with_beginning()
             elif self._plan.everything and self._can_close and not self._passing:
                 self._step("stopped", [], note={"everything": True, "percent": 100})
         finally:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, TypeAlias
+from typing import Annotated, NotRequired, TypeAlias, cast
 
 from msgspec import Struct
 
@@ -10,8 +10,9 @@ from peer.access.actions import Action
 from peer.api.context import Call
 from peer.api.declare import Answer, Later, route
 from peer.api.operators.admin import noted
+from peer.api.operators.omissions import omission_notes
 from peer.backup.records import Backup
-from peer.backup.setup import KEEP_FROM, NAME, TARGET_VERSIONS, BackupToSet
+from peer.backup.setup import KEEP_FROM, NAME, TARGET_VERSIONS, WARNING, BackupToSet
 from peer.base.shapes import about
 from peer.base.times import iso_time
 from peer.errors import Unavailable
@@ -36,6 +37,11 @@ REFUSED = (
 )
 
 
+class BackupAsSet(records.Backup):
+    warning: NotRequired[str]
+    """After a takeover: why files may now count as deleted, and how to get them."""
+
+
 class CheckToBegin(Struct):
     all: Annotated[bool, about("Read everything back, not a sample.")] = False
 
@@ -53,14 +59,17 @@ async def list_backups(call: Call, *, at_target: AtTarget = False) -> records.Ba
     "PUT /v1/backups/{backup}", "change_cluster", Action.Operate, audit="backup.set", what="the backup",
     most=512 * 1024, errors=[404, REFUSED, (424, "BackupTargetFailed: the target did not pass its trial.")],
 )  # fmt: skip
-async def set_backup(call: Call, name: Named, body: Later[BackupToSet]) -> records.Backup:
+async def set_backup(call: Call, name: Named, body: Later[BackupToSet]) -> BackupAsSet:
     """Add a backup, or change the given fields of one.
 
     Unless only buckets or the limit change, the target is first written to, listed and read.
     """
     with noted(call, "backup_set"):
-        backup = await call.context.backup_setup.apply(name, await body())
-    return (await _described(call, [backup]))[0]
+        backup = await call.context.backup_setup.apply(name, wish := await body())
+    answer = cast(BackupAsSet, (await _described(call, [backup]))[0])
+    if wish.confirm and (warning := (backup.more or {}).get(WARNING)):
+        answer["warning"] = warning
+    return answer
 
 
 @route("DELETE /v1/backups/{backup}", "change_cluster", Action.Operate, audit="backup.remove", errors=[404])
@@ -93,7 +102,8 @@ async def _described(call: Call, backups: list[Backup], at_target: bool = False)
         if all(
             one.name in known and known[one.name].report["created_us"] == one.created_us for one in backups
         ):
-            return [_whole(one, known[one.name], infos, at_target) for one in backups]
+            notes = await omission_notes(call)
+            return [{**_whole(one, known[one.name], infos, at_target), "notes": notes} for one in backups]
         await call.context.backups.wake()
     raise Unavailable("the peers have not read the backups yet; try again")
 
@@ -148,6 +158,7 @@ def _check(report: BackupReport) -> records.BackupCheck | None:
         "mended": check["mended"],
         "uncopied": check.get("uncopied", 0),
         "unread": check.get("unread", 0),
+        "known": check.get("known", 0),
         "findings": list(check["findings"]),
     }
 

@@ -17,6 +17,8 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
+from msgspec import UNSET
+
 from peer.accounts.records import OPERATOR
 from peer.accounts.service import Accounts
 from peer.backup.catalog.accounts import TENANTS, USERS
@@ -27,7 +29,7 @@ from peer.backup.restore.accounts import AccountsRestore
 from peer.backup.restore.buckets import BucketsRestore
 from peer.backup.restore.readers import Readers
 from peer.backup.restore.shares import ended_shares
-from peer.backup.restore.steps import Entry, Outcome, Step
+from peer.backup.restore.steps import Entry, Note, Outcome, Step
 from peer.backup.takeover import Begin, decide_begin
 from peer.base.times import iso_time
 from peer.errors import Conflict, NotFound, invalid_argument
@@ -67,9 +69,9 @@ class CatalogRestore:
         except ValueError as error:
             raise invalid_argument(f"the note of the step is malformed: {error}") from None
         if step.step == "begin":
-            return [await self._begin(note.backup, note.at_us, salt, note.encrypted, step.dry)]
+            return [await self._begin(note, salt, step.dry)]
         if step.step == "end":
-            return [Outcome("missing") if step.dry else await self._end(note.backup)]
+            return [await self._state(note.backup) if step.dry else await self._end(note)]
         if step.step == "shares":
             return [await self._shares(step)]
         if step.step == "readers":
@@ -102,6 +104,7 @@ class CatalogRestore:
             take = partial(self._account, begun=begun)
         elif step.step == "bucket":
             restored = await self._table.restored() if note.claimed_us and note.everything else None
+            may_skip = restored is not None and not restored.complete and not restored.state.is_behind
             take = partial(
                 self._buckets.before,
                 into=note.into,
@@ -109,7 +112,7 @@ class CatalogRestore:
                 dry=step.dry,
                 everything=note.everything,
                 close=note.close,
-                claimed_us=note.claimed_us if restored and not restored.complete else 0,
+                claimed_us=note.claimed_us if may_skip else 0,
                 tenant=note.tenant,
             )
         else:
@@ -164,33 +167,40 @@ class CatalogRestore:
             self._people, name, created_us, present, destination, self._replica.env.wall_us()
         )
 
-    async def _begin(
-        self, backup_id: str, at_us: int, salt: bytes, encrypted: Sequence[str], dry: bool
-    ) -> Outcome:
+    async def _begin(self, note: Note, salt: bytes, dry: bool) -> Outcome:
         before, found = await self._table.restored(), await self._content()
-        begin = decide_begin(before, backup_id, at_us, is_empty=not found)
+        state = before.state if before and before.backup_id == note.backup else None
+        begin = decide_begin(state, note.at_us, is_empty=not found)
         if begin is Begin.REFUSE:  # first, as nothing else would help
             raise _not_empty(found, before)
         need(self._replica.epoch, GIVEN_LEVEL)
-        await self._buckets.need_masters(encrypted)
+        await self._buckets.need_masters(note.encrypted)
+        if begin is Begin.START:
+            return Outcome("missing") if dry else await self._start(note, salt, before)
+        if not dry and state and note.snapshot not in (None, state.snapshot):
+            await self._table.change_restored(lambda now: now and now.noting(note.snapshot, is_behind=True))
         if begin is Begin.RESUME:
             return Outcome("there")
-        if begin is Begin.REPEAT:
-            return Outcome("there", "this restore has ended before; accounts stay as they are now")
-        if dry:
-            return Outcome("missing")
-        note = Restored(backup_id, at_us, seal(self._sealer, backup_id, Secrets(None, salt)))
+        return Outcome("there", "this restore has ended before; accounts stay as they are now")
+
+    async def _start(self, note: Note, salt: bytes, before: Restored | None) -> Outcome:
+        row = Restored(note.backup, note.at_us, seal(self._sealer, note.backup, Secrets(None, salt)))
+        row = row.noting(note.snapshot, is_behind=False)
         other = Conflict(
             "another restore has begun meanwhile; let it end", code="ClusterNotEmpty", status=409
         )
 
         def judge(now: Restored | None) -> Restored | Conflict:
-            return note if now is None or now == before or now[:2] == note[:2] else other
+            return row if now is None or now == before or now[:2] == row[:2] else other
 
         await self._table.change_restored(judge)
         if self._replica.epoch.format_level >= CLOSED_LEVEL:
             await self._table.set_pulse(0, runs=True)
         return Outcome("restored")
+
+    async def _state(self, backup_id: str) -> Outcome:
+        state = await self._table.restore_state(backup_id)
+        return Outcome("missing", cluster=self._replica.epoch.cluster_id, restore=state or UNSET)
 
     async def _begun(self) -> Restored:
         if (note := await self._table.restored()) is None:
@@ -227,7 +237,7 @@ class CatalogRestore:
         if refused.difference(begun.left) or brought.intersection(begun.left):
             await self._table.change_restored(noted)
 
-    async def _end(self, backup_id: str) -> Outcome:
+    async def _end(self, note: Note) -> Outcome:
         """Note that everything is restored, so that this cluster may take the target over."""
         if closed := await closed_buckets(self._replica):
             raise Conflict(
@@ -236,13 +246,15 @@ class CatalogRestore:
                 code="InvalidBucketState",
                 status=409,
             )
-        await self._table.change_restored(
-            lambda now: (
-                now._replace(complete=True, used=False)
-                if now and now.backup_id == backup_id
-                else _not_begun()
-            )
-        )
+
+        def ended(now: Restored | None) -> Restored | Conflict:
+            if now is None or now.backup_id != note.backup:
+                return _not_begun()
+            if note.snapshot == now.state.snapshot:  # TAKEOVER-1
+                now = now.noting(note.snapshot, is_behind=False)
+            return now._replace(complete=True, used=False)
+
+        await self._table.change_restored(ended)
         return Outcome("restored")
 
     async def _content(self) -> str:

@@ -6,6 +6,9 @@ from typing import Annotated, Any, Final, Literal
 
 from msgspec import UNSET, Meta, Struct, UnsetType, field
 
+from peer.backup.takeover import RestoreState
+from peer.backup.target.snapshots import Snapshot
+
 ENTRIES_MOST: Final = 1000
 
 
@@ -61,6 +64,8 @@ class Note(Struct):
     """The backup's last claim. bucket-done: the bucket lacks nothing of it. bucket: see `is_complete`."""
     percent: Annotated[int, Meta(ge=0, le=100)] = 0
     """running: how much is done. stopped: 100 if a restore of everything lacks only what is lost for good."""
+    snapshot: Snapshot | None = None
+    """begin, end: what the target held before this run sent anything. A takeover is refused if it has changed since."""
 
 
 class Step(Struct):
@@ -144,6 +149,10 @@ class Outcome(Struct):
     is_complete: bool | UnsetType = UNSET
     """bucket: an earlier run of this unfinished restore of everything has completed it, with the same `claimed_us`."""
     shares: list[EndedShare] | UnsetType = UNSET
+    cluster: str | UnsetType = UNSET
+    """A dry end: the id of this cluster."""
+    restore: RestoreState | UnsetType = UNSET
+    """A dry end: the restore of everything from that backup, if one was begun."""
 
 
 class Outcomes(Struct):

@@ -6,6 +6,7 @@ listings             the same in bounded memory, for a key with many files
 records              the bytes of records; reading records and contents with every check
 marks                whose backup it is, which cluster writes it, the keep, claims
 serials              how far that cluster has written it
+snapshots            whether and how it has changed since a restore
 interruptions        the times of which it may lack states
 inventory            the list of a target's files
 inventory_check      which of them it has lost

@@ -42,6 +42,9 @@ class EntryResult:
     """Whether an earlier run has completed the bucket."""
     shares: tuple[Mapping[str, Any], ...] = ()
     """The links and shares that ended with the bucket, as POST /v1/restore describes them."""
+    cluster: str = ""
+    restore: Mapping[str, Any] | None = None
+    """These two answer a dry `end`, as POST /v1/restore describes them."""
 
 
 def _outcomes(answer: Mapping[str, Any]) -> list[EntryResult]:
@@ -57,6 +60,8 @@ def _outcomes(answer: Mapping[str, Any]) -> list[EntryResult]:
             one.get("is_closed", False),
             one.get("is_complete", False),
             shares=tuple(one.get("shares", ())),
+            cluster=one.get("cluster", ""),
+            restore=one.get("restore"),
         )
         for one in answer["outcomes"]
     ]

@@ -5,8 +5,8 @@ from __future__ import annotations
 import base64
 import json
 import shutil
-from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager
+from collections.abc import Iterator
+from contextlib import closing
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from functools import partial
@@ -19,7 +19,8 @@ import pytest
 from botocore.exceptions import ClientError
 
 from peer.client import Client
-from peer.errors import Conflict, Invalid
+from peer.errors import Invalid
+from tests.support.backup.cutting import cut_at
 from tests.support.backup.drills import PASSWORD, Target, backed_up, claimed_at_target, s3_of, site, succeed
 from tests.support.cli.runner import Atoll
 from tests.support.cluster.world import PATIENCE_S, ClusterWorld
@@ -81,23 +82,6 @@ def atoll(world: ClusterWorld, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
     runner = Atoll(tmp_path, monkeypatch)
     runner.use_real(world, 0)
     return runner
-
-
-@contextmanager
-def cut_at(name: str, before: Callable[[], object] = lambda: None) -> Iterator[None]:
-    """The command stops at the first step that would restore an entry whose name begins so."""
-    send = Client.restore_step
-
-    def step(client: Client, kind: str, entries: Any, **more: Any) -> Any:
-        writes = more.get("content") if kind == "version" else not more.get("dry")
-        if writes and any(f"{entry['area']}/{entry['key']}".startswith(name) for entry in entries):
-            before()
-            raise Conflict("cut", code="DestinationChanged")
-        return send(client, kind, entries, **more)
-
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(Client, "restore_step", step)
-        yield
 
 
 def wait_for_status(world: ClusterWorld, *codes: str, peer: int = 0) -> None:

@@ -1,0 +1,78 @@
+"""Digests of the names at a target, which show later whether and how the backup has changed (`peer.backup.takeover`).
+
+The serial alone cannot: an idle cluster renews it daily, and a busy one copies files for up to a minute before it does.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Annotated
+
+from msgspec import Meta, Struct
+
+from peer.backup.target.folders import summand_of
+from peer.backup.target.listings import Lister, Span
+from peer.backup.target.marks import read_claimed_us, read_pruned_us, read_writer
+from peer.backup.target.names import ACCOUNTS, BUCKETS, LAST_US, Gone, Record
+from peer.backup.target.serials import read_serials
+from peer.backup.target.store import Store
+
+Text = Annotated[str, Meta(max_length=200)]
+Time = Annotated[int, Meta(ge=0, le=2**62)]
+
+
+class Snapshot(Struct, frozen=True):
+    """What a target held at some moment. The digests are sums, in hex."""
+
+    serial: Text
+    """The name of the writer's last serial; empty if there is none."""
+    since_us: Time
+    """The time of a claim. Whatever is copied after a claim is dated after it."""
+    pruned_us: Time
+    latest: Text
+    """Of the newest state."""
+    base: Text
+    """Of the state at `since_us`."""
+    removals: Text
+    """Of the versions that were removed since, or got another ACL, lock or tag."""
+    access: Text
+    """Of the changes since to accounts, links and existing buckets."""
+
+
+async def read_serial(store: Store) -> tuple[str, int]:
+    """`Snapshot.serial`, and the time of its claim. Serials are per cluster, so the name says whose it is."""
+    writer = await read_writer(store)
+    if writer and (serials := await read_serials(store, writer.cluster)):
+        return serials[-1].name(writer.cluster), serials[-1].time_us
+    return "", await read_claimed_us(store, LAST_US)
+
+
+async def take_snapshot(store: Store, spool: Path | None, earlier: Snapshot | None = None) -> Snapshot:
+    """List the whole target. The result can be compared with `earlier`. `spool`: as for `Lister`."""
+    serial, claimed_us = await read_serial(store)
+    since_us = earlier.since_us if earlier else claimed_us
+    latest = base = removals = access = 0
+    async for listing in Lister(store, spool).of(store.list("")):
+        area = listing.name.partition("/")[0]
+        async for page in listing.spans():
+            for span in page:
+                if not isinstance(record := span.file, Record):
+                    continue
+                summand = summand_of(listing.name, record.digest)
+                latest += summand * span.covers(None)
+                base += summand * span.covers(since_us)
+                is_withdrawn = span.until_us > since_us and _is_withdrawn(record, span)
+                if area in (ACCOUNTS, BUCKETS):
+                    access += summand * (is_withdrawn + (area == ACCOUNTS and record.time_us > since_us))
+                else:
+                    removals += summand * is_withdrawn
+    digests = (f"{total:x}" for total in (latest, base, removals, access))
+    return Snapshot(serial, since_us, await read_pruned_us(store), *digests)
+
+
+def _is_withdrawn(record: Record, span: Span) -> bool:
+    """Whether the version was removed or changed in place. A repeated restore does neither; it only overwrites."""
+    following = span.following
+    if isinstance(following, Record):
+        return following.version == record.version and following.digest != record.digest
+    return isinstance(following, Gone)
