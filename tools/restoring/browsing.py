@@ -19,8 +19,9 @@ from tools.clikit import common_options
 from tools.clikit.exits import DONE, PARTLY
 from tools.clikit.output import Records, clean, note, size_text, time_text
 from tools.clikit.parallel import pages, run_parallel
+from tools.restoring.doubts import about_buckets
 from tools.restoring.history import History
-from tools.restoring.plan import Scope, around, belongs_to, exactly, label_of, listed, not_copied, unrecorded
+from tools.restoring.plan import Scope, around, belongs_to, exactly, label_of, listed, unrecorded
 from tools.restoring.source import Damaged
 from tools.restoring.survey import Survey, tell
 
@@ -60,10 +61,10 @@ class Reading(Survey):
             self._doubt_file(history.name, f"{listed(lost, 1)} has no record, so a version may be missing")
 
     def _doubt_file(self, folder: str, why: object) -> None:
-        if len(self._doubts) < MAX_DOUBTS:
-            self._doubts.append(f"{label_of(folder)}: {why}")
-        elif len(self._doubts) == MAX_DOUBTS:
-            self._doubts.append("more files are in doubt; `atoll backup check --from` with --all names them")
+        if len(self._faults) < MAX_DOUBTS:
+            self._faults.append(f"{label_of(folder)}: {why}")
+        elif len(self._faults) == MAX_DOUBTS:
+            self._faults.append("more files are in doubt; `atoll backup check --from` with --all names them")
 
     def _end(self, *, damaged: bool = False) -> int:
         """Print the doubts, and return the exit code."""
@@ -72,7 +73,7 @@ class Reading(Survey):
         tell(self._warnings())
         if (damaged or self._lost) and (hint := self._source.hint()):
             note(hint)
-        return PARTLY if self._doubts else DONE
+        return PARTLY if self._warnings() else DONE
 
 
 class Browsing(Reading):
@@ -94,7 +95,7 @@ class Browsing(Reading):
             elif ended_us := around(history.spans, self._plan.at_us)[0]:
                 rows[name] = Row(name, "deleted", ended_us)
         if lost := [row.key for row in rows.values() if row.state == "damaged"]:
-            self._doubts.append(f"the target lacks the settings of {listed(lost)}")
+            self._faults.append(f"the target lacks the settings of {listed(lost)}")
         _print("", sorted(rows.values()))
         return self._end()
 
@@ -125,7 +126,7 @@ class Browsing(Reading):
         else:  # the inventory is as long as the whole target
             note("note: to notice files that the target has lost, add -r")
         if self._claims:
-            self._doubts += not_copied(self._claims.at, [scope.bucket])
+            self._doubts += about_buckets(self._claims.at, [scope.bucket])
         if not scope.folder and self._source.subfolders(
             folder_of(scope.bucket, scope.name.encode())[:-2] + "/"
         ):

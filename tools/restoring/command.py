@@ -1,11 +1,11 @@
-"""One restore as its user sees it: what is said and asked, and the exit code."""
+"""One restore: observes the target and the cluster, has `decisions` decide, reports, and executes."""
 
 from __future__ import annotations
 
 import ipaddress
 import shlex
 import sys
-from collections import Counter
+import time
 from collections.abc import Iterator, Sequence
 from datetime import datetime
 from urllib.parse import urlsplit
@@ -21,25 +21,20 @@ from tools.clikit.exits import DONE, PARTLY
 from tools.clikit.output import Records, clean, count_text, size_text
 from tools.clikit.progress import Steps, Transfers
 from tools.clikit.session import confirm, note
+from tools.restoring import decisions
+from tools.restoring.decisions import Backup, Change, Preview, Result, Step
 from tools.restoring.deleting import delete_later
+from tools.restoring.doubts import Doubt, Kind, Writer, with_writer
 from tools.restoring.lag import Lag, missing_renames
-from tools.restoring.plan import (
-    TOO_LATE,
-    Plan,
-    at_option,
-    listed,
-    us_of,
-    when,
-)
+from tools.restoring.plan import Plan, at_option, listed, us_of
 from tools.restoring.readers import tell_readers
 from tools.restoring.sending import Restore, Version
 from tools.restoring.shares import to_share_again
 from tools.restoring.source import Source
 from tools.restoring.survey import BUCKETS_SHOWN as BUCKETS_SHOWN  # released name
 from tools.restoring.survey import Survey, tell
+from tools.restoring.wording import doubt_text, preview_lines, question_text
 
-NAMED = 5
-"""How many objects that would be replaced are named before the question."""
 BRIEF_VERSIONS, BRIEF_BYTES = 100, 100_000_000
 """Up to this much is restored so soon that a warning at the end is enough."""
 
@@ -58,12 +53,13 @@ class Command(Survey):
     ) -> None:
         """`files`: the options that give `atoll backup add` the keys and authorities of the source. `reading`: those that
         open it here. `advises`: say at the end how to go on with the backup."""
-        self._advises = advises
+        self._backup = Backup.SAME_TARGET if source.target_at_us is None else Backup.NEW_TARGET
+        self._backup = self._backup if advises else Backup.NO_ADVICE
         self.is_finished = False
         """Whether another run would restore nothing more."""
-        self._at = at
         self._reading = reading
         self._lag: Lag | None = None
+        self._only_current = ""
         super().__init__(source, identities, at)
         how = (
             ["--encrypt-to", identities.opens[self._marks.marker.fingerprint]] if identities else ["--plain"]
@@ -93,96 +89,38 @@ class Command(Survey):
         return code
 
     def _restore(self, client: Client, jobs: int, dry_run: bool) -> int:
-        if not (self._plan.everything or self._plan.parts):  # the target has lost all that was named
+        plan = self._plan
+        if not (plan.everything or plan.parts):  # the target has lost all that was named
             tell(self._warnings())
             return PARTLY
-        if self._source.target_at_us is None and (self._at is None or TOO_LATE in self._doubts):
-            self._ask_writer(client)
-        plan, backup_id = self._plan, self._marks.marker.id
-        if plan.everything and plan.at_us is None:
-            first_us = max(self._claims.first_us, self._marks.pruned_us) if self._claims else plan.covered_us
-            self._lag = Lag(plan, first_us, self._reading)
-            tell(self._lag.names())
-        else:
-            tell(f"note: {doubt}" for doubt in missing_renames(plan))
+        self._ask_writer(client)
+        self._tell_lag()
         if is_warned := dry_run or not _is_brief(plan):
             tell(self._warnings())
-        if only_current := _only_current(plan, client):
-            note(clean(f"warning: {only_current}"))
+        self._only_current = _only_current(plan, client)
+        tell([f"warning: {self._only_current}"] if self._only_current else [])
         tell(_expiring(plan, client))
-        salt = self._source.salt(self._marks) if plan.everything else b""
-        may_replace = current().yes
-        with Steps("compared") as steps:
-            client.on_trouble(steps.say)
-            preview = Restore(
-                plan, client, jobs, steps.say if dry_run else lambda text: None, self._claimed_us
-            )
-            outcomes, refusal = preview.preview(every=dry_run), ""
-            try:
-                if plan.everything:
-                    preview.begin(backup_id, salt, dry=True)
-            except AtollError as error:
-                if not dry_run or error.code != "ClusterNotEmpty":
-                    raise
-                outcomes, refusal = preview.contents(), str(error).removeprefix("restore: ")
-            due = (
-                _compare(outcomes, steps, dry_run)
-                if dry_run or not may_replace or preview.is_repeated
-                else None
-            )
-        is_wider = not refusal and tell_readers(plan, client)
-        if due is not None:
+        trial, preview, refusal = self._preview(client, jobs, dry_run)
+        has_new_readers = not refusal and tell_readers(plan, client)
+        if preview is not None:
             sys.stdout.flush()
-            tell(due.lines(dry_run, _fate(plan, client) if due.counts["replace"] else ""))
+            tell(preview_lines(preview, _fate(plan, client) if preview.replaced else "", dry_run=dry_run))
             if dry_run:
-                tell(preview.take_notes())
-                if refusal:
-                    note(clean(f"an empty cluster would get this; a real run is refused: {refusal}"))
-                return (
-                    PARTLY
-                    if preview.tally.failed or preview.doubts or due.counts["stays"] or self._warnings()
-                    else DONE
-                )
-            if may_replace := bool(due.counts["replace"]):
-                if not is_warned:
-                    tell(self._warnings())
-                confirm(f"Replace {count_text(due.counts['replace'], 'object')}?")
-        if is_wider:
-            confirm("Restore for the new readers?")
+                return self._end_dry_run(trial, preview, refusal)
+            if preview.replaced and not is_warned:
+                tell(self._warnings())
+        for question in decisions.questions(preview, has_new_readers=has_new_readers):
+            confirm(question_text(question, preview or Preview()))
         if self._lag:
             self._lag.ask()
-        with Transfers("restored", "version", counted=True) as progress, Records(progress.write) as records:
-            client.on_trouble(progress.say)
-            work = Restore(plan, client, jobs, progress.say, self._claimed_us)
-            work.on_restored = lambda version: records.add(_row(version), version.name)
-            work.only_current = bool(only_current)
-            work.damaged = work.tally.failed = self._lost
-            try:
-                if plan.everything:
-                    work.begin(backup_id, salt, dry=False)
-                work.run(backup_id, progress, may_replace=may_replace)
-            except (AtollError, KeyboardInterrupt) as problem:
-                if progress.done or not isinstance(problem, Invalid):
-                    progress.say(f"stopped after {count_text(progress.done, 'version')}; {self._again()}")
-                raise
-            progress.summary(work.tally.failed, f", {progress.same:,} there already" if progress.same else "")
-        tell(work.take_notes())
-        tell(to_share_again(plan, client))
-        self._doubt_pruning()
-        self.is_finished = work.tally.failed <= work.damaged + work.unfit
-        tell(self._ending(work))
-        partly = plan.everything or bool(work.damaged or only_current)
-        return work.tally.exit_code(partly=partly) or (PARTLY if work.doubts or self._warnings() else DONE)
-
-    def _warnings(self) -> list[str]:
-        return super()._warnings() + [
-            f"warning: {doubt}" for doubt in (self._lag.doubts() if self._lag else ())
-        ]
+        return self._end(self._send(client, jobs, decisions.may_replace(preview)), client)
 
     def _ask_writer(self, client: Client) -> None:
-        """If this cluster writes the backup, go by what it knows: how far it has written the target, and up to when
-        nothing has changed since, which it tells the target only once a day."""
-        address = str(self._source.address)
+        """If this cluster writes the backup, it knows more than the target says."""
+        at_us, address = self._plan.at_us, str(self._source.address)
+        is_settled = at_us is not None and Doubt(Kind.AFTER_LAST_CLAIM) not in self._doubts
+        if is_settled or self._source.target_at_us is not None:
+            return
 
         def own(*, at_target: bool = False) -> BackupInfo | None:
             backups = client.backups(at_target=at_target)
@@ -191,30 +129,93 @@ class Command(Survey):
         # Asking `at_target` makes the cluster look at the target, so the state is read again after it.
         if not (self._claims and own() and (at_target := own(at_target=True)) and (backup := own())):
             return
-        self._plan.spares_newer = self._at is None and backup.state == "held"
-        written = at_target.copied_up_to
+        writer = Writer(backup.state, _copied_us(at_target), _copied_us(backup))
         claims = self._source.claims(None)  # last, so that it has all that was written
-        if written is not None and us_of(written) > (claims.last_us if claims else 0):
-            self._doubts.append(
-                f"the target has gone back to an earlier state: this cluster had written it up to {when(us_of(written))}"
-            )
-        elif self._at is None and backup.state in ("copying", "late", "failing"):
-            self._doubts.append(
-                f"the backup is {backup.state}, so the target may lack the newest state; see `atoll backup status`"
-            )
-        elif self._at is not None and backup.copied_up_to is not None and backup.copied_up_to >= self._at:
-            self._doubts.remove(TOO_LATE)
+        self._plan.spares_newer = at_us is None and backup.state == "held"
+        self._doubts = with_writer(self._doubts, at_us, writer, claims.last_us if claims else 0)
+
+    def _tell_lag(self) -> None:
+        if self._plan.everything and self._plan.at_us is None:
+            self._lag = Lag(self._plan, self._earliest_us, time.time_ns() // 1000, self._reading)
+            tell(self._lag.names())
+        else:
+            tell(f"note: {doubt}" for doubt in missing_renames(self._plan))
+
+    def _preview(self, client: Client, jobs: int, dry_run: bool) -> tuple[Restore, Preview | None, str]:
+        """Ask the cluster what the restore would do. The text is why it would refuse, for a dry run."""
+        with Steps("compared") as steps:
+            client.on_trouble(steps.say)
+            say = steps.say if dry_run else lambda text: None
+            trial = Restore(self._plan, client, jobs, say, self._claimed_us)
+            outcomes, refusal = trial.preview(every=dry_run), ""
+            try:
+                self._begin(trial, dry=True)
+            except AtollError as error:
+                if not dry_run or error.code != "ClusterNotEmpty":
+                    raise
+                outcomes, refusal = trial.contents(), str(error).removeprefix("restore: ")
+            if decisions.needs_preview(dry_run=dry_run, agrees=current().yes, is_repeated=trial.is_repeated):
+                return trial, _compare(outcomes, steps, dry_run), refusal
+            return trial, None, refusal
+
+    def _begin(self, work: Restore, *, dry: bool) -> None:
+        if self._plan.everything:
+            work.begin(self._marks.marker.id, self._source.salt(self._marks), dry=dry)
+
+    def _send(self, client: Client, jobs: int, may_replace: bool) -> Restore:
+        with Transfers("restored", "version", counted=True) as progress, Records(progress.write) as records:
+            client.on_trouble(progress.say)
+            work = Restore(self._plan, client, jobs, progress.say, self._claimed_us)
+            work.on_restored = lambda version: records.add(_row(version), version.name)
+            work.only_current = bool(self._only_current)
+            work.damaged = work.tally.failed = self._lost
+            try:
+                self._begin(work, dry=False)
+                work.run(self._marks.marker.id, progress, may_replace=may_replace)
+            except (AtollError, KeyboardInterrupt) as problem:
+                if progress.done or not isinstance(problem, Invalid):
+                    done = count_text(progress.done, "version")
+                    progress.say(f"stopped after {done}; to go on, {self._again()}")
+                raise
+            progress.summary(work.tally.failed, f", {progress.same:,} there already" if progress.same else "")
+        return work
+
+    def _end_dry_run(self, trial: Restore, preview: Preview, refusal: str) -> int:
+        tell(trial.take_notes())
+        tell([f"an empty cluster would get this; a real run is refused: {refusal}"] if refusal else [])
+        result = self._result(trial)
+        result = result._replace(failed=result.failed + preview.impossible)
+        return decisions.exit_code(result, PARTLY, is_partial=True)
+
+    def _end(self, work: Restore, client: Client) -> int:
+        tell(work.take_notes())
+        tell(to_share_again(self._plan, client))
+        self._doubt_pruning()
+        result = self._result(work)
+        self.is_finished = result.is_finished
+        tell(self._warnings())
+        tell(self._lag.ways_back() if self._lag else ())
+        tell(self._remedies(work))
+        backup = self._backup if work.may_take_over else Backup.NO_ADVICE
+        for step in decisions.next_steps(result, everything=self._plan.everything, backup=backup):
+            tell(self._advice(step, work))
+        is_partial = self._plan.everything or bool(self._only_current)
+        return decisions.exit_code(result, work.tally.exit_code(), is_partial=is_partial)
+
+    def _result(self, work: Restore) -> Result:
+        return Result(work.tally.failed, work.damaged, work.unfit, work.doubts + len(self._warnings()))
+
+    def _warnings(self) -> list[str]:
+        of_lag = [*map(doubt_text, self._lag.doubts()), *self._lag.declined] if self._lag else []
+        return super()._warnings() + [f"warning: {text}" for text in of_lag]
 
     def _again(self) -> str:
         same = "" if self._plan.at_us is None else f", with {at_option(self._plan.at_us)}"
         if (target_at_us := self._source.target_at_us) is not None:
             same += f", with {at_option(target_at_us).replace('--at', '--target-at')}"
-        return f"to go on, run this again{same}"
+        return f"run this again{same}"
 
-    def _ending(self, work: Restore) -> Iterator[str]:
-        yield from self._warnings()
-        if self._lag:
-            yield from self._lag.ways_back()
+    def _remedies(self, work: Restore) -> Iterator[str]:
         if work.damaged:
             yield (
                 f"the backup is damaged in {count_text(work.damaged, 'place')}, as told above; "
@@ -225,54 +226,33 @@ class Command(Survey):
         if work.accounts_left:
             yield (
                 f"{count_text(work.accounts_left, 'record')} of accounts, named above, could not be restored; "
-                f"if something is in the way, remove it, and {self._again().removeprefix('to go on, ')}"
+                f"if something is in the way, remove it, and {self._again()}"
             )
-        if work.tally.failed > work.damaged + work.unfit:
-            yield f"the restore is not finished, for the reasons above; {self._again()}"
-        elif work.unfit:
-            rest = (
-                ""
-                if work.damaged or work.accounts_left or work.doubts
-                else "; nothing else is left to restore"
-            )
-            yield f"{count_text(work.unfit, 'version')} cannot go there as things are, for the reasons above{rest}"
-        elif work.damaged and self._plan.everything:
-            for part in self._plan.parts:
-                if isinstance(part.bucket, AtollError):
-                    yield f"the objects of {part.scope.bucket} are not restored; restore them --into a new bucket"
-            yield "all else is restored, but this cluster cannot take a damaged backup over; back up to a new place"
-        elif self._plan.everything:
-            yield "the restore is finished; the root key is this cluster's own, and users must sign in again"
-            if not self._advises:
-                return
-            if self._source.target_at_us is not None:
+
+    def _advice(self, step: Step, work: Restore) -> Iterator[str]:
+        match step:
+            case Step.REPEAT:
+                yield f"the restore is not finished, for the reasons above; to go on, {self._again()}"
+            case Step.SOME_DO_NOT_FIT:
+                is_all = not (work.damaged or work.accounts_left or work.doubts)
+                rest = "; nothing else is left to restore" if is_all else ""
+                yield f"{count_text(work.unfit, 'version')} cannot go there as things are, for the reasons above{rest}"
+            case Step.TARGET_IS_DAMAGED:
+                for part in self._plan.parts:
+                    if isinstance(part.bucket, AtollError):
+                        yield f"the objects of {part.scope.bucket} are not restored; restore them --into a new bucket"
+                yield "all else is restored, but this cluster cannot take a damaged backup over; back up to a new place"
+            case Step.FINISHED:
+                yield "the restore is finished; the root key is this cluster's own, and users must sign in again"
+            case Step.ADD_NEW_BACKUP:
                 yield "this cluster has no backup yet; add one at a new place, with a new key of the store"
-                return
-            yield "this cluster has no backup yet; if the old one is gone for good, take its target over:"
-            yield f"  {self._take_over}"
+            case Step.TAKE_OVER:
+                yield "this cluster has no backup yet; if the old one is gone for good, take its target over:"
+                yield f"  {self._take_over}"
 
 
-class Due:
-    """What a restore would do, in versions; `replace` counts objects."""
-
-    def __init__(self) -> None:
-        self.counts = Counter[str]()
-        self.size = 0
-        self.replaced: list[str] = []
-
-    def lines(self, dry_run: bool, fate: str) -> Iterator[str]:
-        counts = self.counts
-        if dry_run or counts["replace"]:
-            versions = count_text(counts["restore"] + counts["replace"], "version")
-            yield f"{versions} would be restored ({size_text(self.size)}), {counts['there']:,} there already"
-        if counts["stays"] and dry_run:
-            yield f"{count_text(counts['stays'], 'version')} cannot be restored"
-        if counts["replace"]:
-            yield f"{count_text(counts['replace'], 'object')} would be replaced{fate}"
-            if not dry_run:
-                yield from (f"  {name}" for name in self.replaced)
-                if counts["replace"] > NAMED:
-                    yield f"  and {counts['replace'] - NAMED:,} more; --dry-run lists all"
+def _copied_us(backup: BackupInfo) -> int:
+    return us_of(backup.copied_up_to) if backup.copied_up_to else 0
 
 
 def is_local(endpoint: str) -> bool:
@@ -336,29 +316,24 @@ def _fate(plan: Plan, client: Client) -> str:
     return "; the bucket keeps the present contents as versions"
 
 
-def _compare(outcomes: Iterator[tuple[Version, EntryResult]], steps: Steps, dry_run: bool) -> Due:
+def _compare(outcomes: Iterator[tuple[Version, EntryResult]], steps: Steps, dry_run: bool) -> Preview:
     """Count what the cluster lacks. A dry run prints each version."""
-    due, records = Due(), Records(steps.write)
+    preview, records = Preview(), Records(steps.write)
     for version, outcome in outcomes:
-        change, why = {"missing": "restore", "left": "stays"}.get(outcome.outcome, "there"), outcome.why
-        if outcome.wants_content and not version.found.held:
-            change, why = "stays", "the target has lost its content, or a part of it"
-        elif change == "restore" and outcome.replaces:
-            change = "replace"
-            due.replaced = [*due.replaced, version.name][:NAMED]
-        due.counts[change] += 1
-        due.size += version.size if change in ("restore", "replace") else 0
+        change, why = decisions.change_for(outcome, has_content=version.found.held), outcome.why
+        preview.add(change, version.name, version.size)
         steps.advance(1)
-        if dry_run and change != "there":
-            record = version.found.record
-            size = "deleted" if record.is_marker else size_text(version.size)
+        if change is Change.LOST:
+            change, why = Change.STAYS, "the target has lost its content, or a part of it"
+        if dry_run and change is not Change.THERE:
+            size = "deleted" if version.found.record.is_marker else size_text(version.size)
             old = "" if version.found.current else "  (old version)"
             old += "  (recovered)" * version.found.recovered
-            line = clean(f"{change:7}  {size:>10}  {version.name}{old}{why and f'  ({why})'}")
-            records.add(_row(version) | {"change": change, "why": why or None}, version.name, line)
+            line = clean(f"{change.value:7}  {size:>10}  {version.name}{old}{why and f'  ({why})'}")
+            records.add(_row(version) | {"change": change.value, "why": why or None}, version.name, line)
     if dry_run:
         records.end()
-    return due
+    return preview
 
 
 def _row(version: Version) -> dict[str, object]:

@@ -45,10 +45,10 @@ class Fetching(Reading):
             raise Damaged(f"the target has lost {bucket}/{name}; try an earlier --at, or another backup")
         part = self._plan.parts[0]
         if not isinstance(part.bucket, Described):
-            self._doubts.append(
+            self._faults.append(
                 f"{part.bucket}, so files of an earlier bucket of this name may be among these"
             )
-        self._doubts += missing_renames(self._plan)
+        self._faults += missing_renames(self._plan)
         return part.scope
 
     def file(self, scope: Scope, target: Path | BinaryIO) -> int:

@@ -3,26 +3,27 @@
 from __future__ import annotations
 
 import shlex
-import time
 from collections.abc import Iterator, Sequence
 
 from tools.clikit.common_options import cluster_options
 from tools.clikit.exits import UnsafeRefusal
 from tools.clikit.output import count_text
 from tools.clikit.session import can_ask, confirm
+from tools.restoring.doubts import Doubt, Kind
 from tools.restoring.grants import LateGrants
 from tools.restoring.plan import MINUTE_US, Part, Plan, at_option, listed, when
 
 MAX_BUCKETS = 10
-MAX_GRANTS = 100
 
 
 class Lag:
-    def __init__(self, plan: Plan, first_us: int, reading: Sequence[str]) -> None:
+    def __init__(self, plan: Plan, first_us: int, now_us: int, reading: Sequence[str]) -> None:
         """`first_us`: the earliest --at. `reading`: the options that open the backup."""
         self._plan, self._first_us = plan, first_us
+        self._is_in_future = plan.claimed_us > now_us + MINUTE_US
         self._reading, self._cluster = reading, cluster_options()
-        self._declined: list[str] = []
+        self.declined: list[str] = []
+        """Warnings for the buckets in which the user wants nothing recovered."""
         self._grants = LateGrants(plan)
         self._unsure = [part for part in plan.parts if self._is_unsure(part)]
         self._recovering = [part for part in plan.parts if part.removed and not part.scope.into]
@@ -37,44 +38,25 @@ class Lag:
             if more := part.removed - len(part.removed_names):
                 yield f"  and {more:,} more in {part.scope.bucket}; --dry-run lists all"
 
-    def doubts(self) -> Iterator[str]:
-        cover, since = self._plan.cover, when(self._plan.covered_us)
-        if self._unsure:
-            buckets = listed(sorted({part.scope.bucket for part in self._unsure}), MAX_GRANTS)
-            way = "no time is known at which everything fits"
-            if cover.exact_us >= self._first_us:
-                way = f"the last state in which everything fits is {at_option(cover.exact_us)}"
-            yield (
-                f"the backup was still copying changes of {buckets}, so files that belong together, as in a repository"
-                f" of restic, may not fit; {way}"
-            )
-            if self._plan.claimed_us > time.time_ns() // 1000 + MINUTE_US:
-                yield "the backup is dated in the future; if this machine's clock is wrong, stop and set it first"
+    def doubts(self) -> Iterator[Doubt]:
+        plan, cover, since = self._plan, self._plan.cover, [self._plan.covered_us]
+        if unsure := sorted({part.scope.bucket for part in self._unsure}):
+            kind = Kind.INEXACT if cover.exact_us >= self._first_us else Kind.NEVER_EXACT
+            yield Doubt(kind, [cover.exact_us], unsure)
+            if self._is_in_future:
+                yield Doubt(Kind.DATED_IN_FUTURE)
         if 0 < cover.exact_us < cover.covered_us:  # COVER-3
-            yield (
-                "files kept changing faster than they were copied; one that was renamed again and again since before"
-                f" {since} may be only in an earlier state, which `atoll backup ls --at` shows"
-            )
-        if self._plan.is_in_use:
-            yield (
-                "the backup was written to during the restore, so files that were renamed meanwhile may be missing;"
-                f" a state that holds still is {at_option(max(cover.exact_us, self._first_us))}"
-            )
-        if undeleted := listed(self._plan.undeleted):
-            yield f"buckets deleted after {since} come back, as their files may only have been moved: {undeleted}"
+            yield Doubt(Kind.OUTRUN, since)
+        if plan.is_in_use:
+            yield Doubt(Kind.WRITTEN_MEANWHILE, [max(cover.exact_us, self._first_us)])
+        if plan.undeleted:
+            yield Doubt(Kind.BUCKETS_RECOVERED, since, plan.undeleted)
         if removed := sum(part.removed for part in self._recovering):
-            yield (
-                f"{count_text(removed, 'file')} deleted or replaced after {since} may only have been renamed, so the"
-                " restore recovers what is named above: in its place, or with `(recovered TIME)` in its name"
-            )
+            yield Doubt(Kind.FILES_RECOVERED, since, files=removed)
         if self._grants.withheld:
-            yield (
-                f"access that was granted or changed after {since} is not restored, as it could show files that were"
-                f" deleted before; check the files, then grant it again: {listed(self._grants.withheld, MAX_GRANTS)}"
-            )
-        if kept := listed(self._grants.kept, MAX_GRANTS):
-            yield f"new or changed after {since}, and so perhaps able to see files whose deletion was not copied: {kept}"
-        yield from self._declined
+            yield Doubt(Kind.GRANTS_WITHHELD, since, self._grants.withheld)
+        if self._grants.kept:
+            yield Doubt(Kind.GRANTS_KEPT, since, self._grants.kept)
 
     def ask(self) -> None:
         """Before anything is written."""
@@ -94,7 +76,7 @@ class Lag:
                 self._plan.apply_removals(part)
                 get = shlex.join(["atoll", "backup", "get", f"{bucket}/", bucket, *self._reading])
                 at = at_option(max(self._plan.covered_us, self._first_us))
-                self._declined.append(
+                self.declined.append(
                     f"this run recovers nothing in {bucket}; to look at those files: {get} {at}"
                 )
 

@@ -9,7 +9,7 @@ from functools import partial
 
 from peer.backup.target.folders import Folder
 from peer.backup.target.listings import Span, spans_of
-from peer.backup.target.marks import CLAIMED_US, Claim, Claims, encrypted_bucket
+from peer.backup.target.marks import Claims, encrypted_bucket
 from peer.backup.target.names import ACCOUNTS, BUCKETS, Record, folder_of, key_of, prefix_of
 from peer.backup.target.records import Described
 from peer.client.model import format_time
@@ -19,7 +19,6 @@ from tools.restoring.history import History
 from tools.restoring.removals import Found, last_change_us, versions_at, versions_since
 from tools.restoring.source import Damaged, Source
 
-TOO_LATE = "that time is after the one up to which the backup is complete; changes in between may be missing"
 MAX_NAMED = 20
 MINUTE_US = 60_000_000
 _1970, _MICROSECOND = datetime.fromtimestamp(0, UTC), timedelta(microseconds=1)
@@ -126,42 +125,6 @@ def belongs_to(described: Described, bucket: Described | AtollError) -> bool:
 
 def size_of(record: Record) -> int:
     return record.content_sent.size if record.content_sent else 0
-
-
-def doubts_about(at_us: int | None, claims: Claims | None, pruned_us: int) -> list[str]:
-    """Why the backup may lack something of this time. Raises NotFound for a time before its first complete copy."""
-    if claims is None:
-        return ["the first copy was never completed, so the backup may lack anything"]
-    if at_us is None:
-        return []
-    if at_us < claims.first_us:
-        raise NotFound(
-            f"that time is before the first complete copy, of {when(claims.first_us)}; "
-            f"the earliest state is {at_option(max(claims.first_us, pruned_us))}"
-        )
-    if at_us < pruned_us:
-        return [
-            f"that time is longer ago than the backup keeps: what was replaced or deleted before {when(pruned_us)}, "
-            "may be missing"
-        ]
-    if at_us > claims.last_us:
-        return [TOO_LATE]
-    if at_us - claims.at.time_us > CLAIMED_US:
-        return [
-            f"the backup was interrupted after {when(claims.at.time_us)}; changes since then may be missing"
-        ]
-    return []
-
-
-def not_copied(claim: Claim, buckets: Iterable[str]) -> list[str]:
-    """The doubt about buckets that the target has, though the claim does not cover them."""
-    names = [
-        name
-        for name in buckets
-        if (claim.buckets and name not in claim.buckets) or encrypted_bucket(name) in claim.left_out
-    ]
-    doubt = f"on {when(claim.time_us)} the backup did not copy {listed(names)}; what it has of that is from another time"
-    return [doubt] if names else []
 
 
 class Plan:

@@ -23,10 +23,12 @@ from tools.clikit.output import clean, count_text, emit_one, size_text
 from tools.clikit.parallel import Tally, pages, run_parallel
 from tools.clikit.progress import Steps, Transfers
 from tools.clikit.session import note
+from tools.restoring.doubts import about_time
 from tools.restoring.history import History
-from tools.restoring.plan import doubts_about, exactly, label_of, size_of, unrecorded, when
+from tools.restoring.plan import exactly, label_of, size_of, unrecorded, when
 from tools.restoring.shortfall import NAMED_MOST, limits_of, search, text_of
 from tools.restoring.source import Damaged, Source
+from tools.restoring.wording import doubt_text
 
 JOBS = 8
 SAMPLE_KEYS, SAMPLE_BYTES = 200, 1 << 30
@@ -66,7 +68,7 @@ class Proof:
         if share is None:
             share = min(1.0, SAMPLE_KEYS / max(1, self._keys), SAMPLE_BYTES / max(1, self._bytes))
         self._read(share)
-        doubts = doubts_about(None, self._claims, 0)
+        doubts = list(map(doubt_text, about_time(None, self._claims, 0)))
         if check.inventory is None or check.is_stale or check.unreadable:
             doubts.append(
                 "the inventory does not vouch for all files; `atoll backup check NAME` writes a new one"

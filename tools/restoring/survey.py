@@ -10,9 +10,11 @@ from peer.errors import NotFound
 from tools.clikit.output import clean, count_text, size_text
 from tools.clikit.progress import Steps
 from tools.clikit.session import note
-from tools.restoring.plan import Amount, Plan, at_option, doubts_about, listed, not_copied, us_of, when
+from tools.restoring.doubts import Doubt, Kind, about_buckets, about_time
+from tools.restoring.plan import Amount, Plan, at_option, listed, us_of, when
 from tools.restoring.shortfall import Shortfall
 from tools.restoring.source import Source
+from tools.restoring.wording import doubt_text
 
 BUCKETS_SHOWN = 20
 
@@ -30,31 +32,38 @@ class Survey:
             source, at_us, self._claims, us_of(datetime.fromisoformat(self._marks.marker.created))
         )
         tell(self._about())
-        self._doubts = doubts_about(self._plan.at_us, self._claims, self._marks.pruned_us)
-        self._interruption = ""
-        if (
-            at_us is not None
-            and at_us != self._plan.cover.exact_us
-            and (span := source.interruption_at(at_us))
-        ):
-            self._interruption = (
-                f"the backup was interrupted or behind from {when(span.after_us)}, to {when(span.before_us)}, so changes"
-                f" in between may be missing; the state before is {at_option(span.after_us)}"
+        if at_us is not None and self._claims and at_us < self._claims.first_us:
+            raise NotFound(
+                f"that time is before the first complete copy, of {when(self._claims.first_us)}; "
+                f"the earliest state is {at_option(self._earliest_us)}"
             )
-            self._doubts.append(self._interruption)
+        self._doubts = about_time(at_us, self._claims, self._marks.pruned_us)
+        if at_us is not None and at_us != self._plan.cover.exact_us:
+            self._doubt_interruption(at_us)
+        self._faults: list[str] = []
+        """What the target has lost or cannot read. Like doubts, they make the exit code 7."""
         self._lost = 0
+
+    @property
+    def _earliest_us(self) -> int:
+        """The earliest --at."""
+        return max(self._claims.first_us, self._marks.pruned_us) if self._claims else self._plan.covered_us
+
+    def _doubt_interruption(self, at_us: int) -> None:
+        if span := self._source.interruption_at(at_us):
+            self._doubts.append(Doubt(Kind.INTERRUPTED, span))
 
     def look(self, named: tuple[str, str] | None, into: tuple[str, str] | None, tenant: str = "") -> None:
         """Count what is to be restored, and print it."""
         self._plan.tenant = tenant
-        if self._interruption and named and self._plan.at_us == self._plan.cover.exact_for(named[0]):
-            self._doubts.remove(self._interruption)
+        if named and self._plan.at_us == self._plan.cover.exact_for(named[0]):
+            self._doubts = [doubt for doubt in self._doubts if doubt.kind is not Kind.INTERRUPTED]
         self._doubt_losses(named)
         with Steps("counted") as steps:
             if named is None:
                 self._plan.take_everything(lambda: steps.advance(1))
                 if self._claims is not None:
-                    self._doubts += [f"the backup leaves out {what}" for what in self._claims.at.left_out]
+                    self._doubts += [Doubt(Kind.LEFT_OUT, names=[what]) for what in self._claims.at.left_out]
             else:
                 try:
                     self._plan.take(*named, into, lambda: steps.advance(1))
@@ -62,9 +71,9 @@ class Survey:
                     if not self._lost:
                         tell(self._warnings())
                         raise
-                    self._doubts.append(f"by what is left at the target, {error}")
+                    self._faults.append(f"by what is left at the target, {error}")
         if self._claims is not None:
-            self._doubts += not_copied(self._claims.at, (part.scope.bucket for part in self._plan.parts))
+            self._doubts += about_buckets(self._claims.at, (part.scope.bucket for part in self._plan.parts))
         tell(self._amounts())
 
     def _doubt_losses(self, named: tuple[str, str] | None) -> None:
@@ -76,16 +85,16 @@ class Survey:
         tell(shortfall.lines())
         self._lost = shortfall.count
         self._plan.lost_areas, self._plan.lost_accounts = shortfall.areas, shortfall.accounts
-        self._doubts += shortfall.doubts()
+        self._faults += shortfall.doubts()
 
     def _doubt_pruning(self) -> None:
         """Call it at the end: pruning may have overtaken the command."""
         at_us = self._plan.at_us
         if at_us is not None and self._marks.pruned_us <= at_us < (pruned_us := self._source.pruned_us()):
-            self._doubts += doubts_about(at_us, self._claims, pruned_us)
+            self._doubts += about_time(at_us, self._claims, pruned_us)
 
     def _warnings(self) -> list[str]:
-        return [f"warning: {doubt}" for doubt in self._doubts]
+        return [f"warning: {doubt}" for doubt in (*map(doubt_text, self._doubts), *self._faults)]
 
     def _about(self) -> Iterator[str]:
         how = "not encrypted" if self._marks.marker.fingerprint == "plain" else "encrypted"
@@ -94,12 +103,8 @@ class Survey:
             yield f"  as the target was on {when(self._source.target_at_us)}"
         if self._claims is not None:
             yield f"  complete up to {when(self._claims.last_us)}"
-            first_us = max(self._claims.first_us, self._marks.pruned_us)
-            yield (
-                f"  goes back to {when(first_us)}"
-                if first_us <= self._claims.last_us
-                else "  has no earlier state"
-            )
+            has_past = self._earliest_us <= self._claims.last_us
+            yield f"  goes back to {when(self._earliest_us)}" if has_past else "  has no earlier state"
             if self._claims.at.buckets:
                 yield f"  covers only the buckets {listed(list(self._claims.at.buckets))}"
             yield from (f"  leaves out {what}" for what in self._claims.at.left_out)

@@ -33,7 +33,8 @@ from tools.clikit.profiles import write_profile
 from tools.dev.layout import peer_environment
 from tools.restoring import sending
 from tools.restoring.command import is_local
-from tools.restoring.plan import doubts_about, us_of
+from tools.restoring.doubts import Kind, about_time
+from tools.restoring.plan import us_of
 
 LONG = "2026/" + "x" * 900
 DOCS = {"2026/a": b"a, changed", "2026/sub/b": b"b", LONG: b"long", "2026-other": b"c", "late": b"d"}
@@ -268,8 +269,8 @@ def test_a_time_that_is_pruned_during_the_restore_is_not_called_complete(
 
 def test_a_time_in_a_long_interruption_is_not_called_complete() -> None:
     claims = Claims(DAY_US, 30 * DAY_US, Claim(10 * DAY_US, (), ()))
-    assert doubts_about(12 * DAY_US, claims, 0) == []
-    assert "was interrupted after" in doubts_about(20 * DAY_US, claims, 0)[0]
+    assert about_time(12 * DAY_US, claims, 0) == []
+    assert about_time(20 * DAY_US, claims, 0)[0].kind is Kind.LONG_AFTER_CLAIM
 
 
 def test_without_its_record_a_bucket_does_not_go_to_a_tenant_who_has_its_name(

@@ -1,0 +1,89 @@
+"""Reasons why a backup may lack something that was asked for. Pure functions; `wording` has the sentences.
+
+Every doubt is printed as a warning, and makes the exit code 7.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from enum import Enum, auto
+from typing import NamedTuple
+
+from peer.backup.target.marks import CLAIMED_US, Claim, Claims, encrypted_bucket
+
+
+class Kind(Enum):
+    # The time that is restored
+    NEVER_COMPLETE = auto()
+    PRUNED = auto()
+    AFTER_LAST_CLAIM = auto()
+    LONG_AFTER_CLAIM = auto()
+    INTERRUPTED = auto()
+    NOT_COPIED = auto()
+    LEFT_OUT = auto()
+    # What the cluster that writes the backup knows
+    ROLLED_BACK = auto()
+    NOT_CURRENT = auto()
+    # A backup that was still catching up when it ended (BACKUP-7)
+    INEXACT = auto()
+    NEVER_EXACT = auto()
+    DATED_IN_FUTURE = auto()
+    OUTRUN = auto()
+    WRITTEN_MEANWHILE = auto()
+    BUCKETS_RECOVERED = auto()
+    FILES_RECOVERED = auto()
+    GRANTS_WITHHELD = auto()
+    GRANTS_KEPT = auto()
+
+
+class Doubt(NamedTuple):
+    kind: Kind
+    times_us: Sequence[int] = ()
+    names: Sequence[str] = ()
+    files: int = 0
+
+
+class Writer(NamedTuple):
+    """What a cluster says of the backup that it writes."""
+
+    state: str
+    written_us: int
+    """The last claim that it has written to the target; 0 if none."""
+    copied_us: int
+    """Up to when it has copied all changes. An idle cluster tells the target only once a day."""
+
+
+def about_time(at_us: int | None, claims: Claims | None, pruned_us: int) -> list[Doubt]:
+    """`at_us` None means the newest state."""
+    if claims is None:
+        return [Doubt(Kind.NEVER_COMPLETE)]
+    if at_us is None:
+        return []
+    if at_us < pruned_us:
+        return [Doubt(Kind.PRUNED, [pruned_us])]
+    if at_us > claims.last_us:
+        return [Doubt(Kind.AFTER_LAST_CLAIM)]
+    if at_us - claims.at.time_us > CLAIMED_US:
+        return [Doubt(Kind.LONG_AFTER_CLAIM, [claims.at.time_us])]
+    return []
+
+
+def about_buckets(claim: Claim, buckets: Iterable[str]) -> list[Doubt]:
+    """The target has these buckets, but the claim may not cover them."""
+    names = [
+        name
+        for name in buckets
+        if (claim.buckets and name not in claim.buckets) or encrypted_bucket(name) in claim.left_out
+    ]
+    return [Doubt(Kind.NOT_COPIED, [claim.time_us], names)] if names else []
+
+
+def with_writer(doubts: list[Doubt], at_us: int | None, writer: Writer, claimed_us: int) -> list[Doubt]:
+    """Correct the doubts by what the writing cluster knows. `claimed_us` is the last claim at the target."""
+    if writer.written_us > claimed_us:
+        return [*doubts, Doubt(Kind.ROLLED_BACK, [writer.written_us])]
+    if at_us is None and writer.state in ("copying", "late", "failing"):
+        return [*doubts, Doubt(Kind.NOT_CURRENT, names=[writer.state])]
+    if at_us is not None and at_us <= writer.copied_us:
+        return [doubt for doubt in doubts if doubt.kind is not Kind.AFTER_LAST_CLAIM]
+    return doubts

@@ -1,0 +1,93 @@
+"""The sentences for what `doubts` and `decisions` have found."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from tools.clikit.output import count_text, size_text
+from tools.restoring.decisions import MAX_NAMED, Preview, Question
+from tools.restoring.doubts import Doubt, Kind
+from tools.restoring.plan import at_option, listed, when
+
+MAX_LISTED = 100
+_STILL_COPYING = (
+    "the backup was still copying changes of {names}, so files that belong together, as in a repository of restic,"
+    " may not fit; "
+)
+_DOUBTS = {
+    Kind.NEVER_COMPLETE: "the first copy was never completed, so the backup may lack anything",
+    Kind.PRUNED: (
+        "that time is longer ago than the backup keeps: what was replaced or deleted before {when[0]}, may be missing"
+    ),
+    Kind.AFTER_LAST_CLAIM: (
+        "that time is after the one up to which the backup is complete; changes in between may be missing"
+    ),
+    Kind.LONG_AFTER_CLAIM: "the backup was interrupted after {when[0]}; changes since then may be missing",
+    Kind.INTERRUPTED: (
+        "the backup was interrupted or behind from {when[0]}, to {when[1]}, so changes in between may be missing;"
+        " the state before is {at[0]}"
+    ),
+    Kind.NOT_COPIED: "on {when[0]} the backup did not copy {names}; what it has of that is from another time",
+    Kind.LEFT_OUT: "the backup leaves out {names}",
+    Kind.ROLLED_BACK: "the target has gone back to an earlier state: this cluster had written it up to {when[0]}",
+    Kind.NOT_CURRENT: "the backup is {names}, so the target may lack the newest state; see `atoll backup status`",
+    Kind.INEXACT: _STILL_COPYING + "the last state in which everything fits is {at[0]}",
+    Kind.NEVER_EXACT: _STILL_COPYING + "no time is known at which everything fits",
+    Kind.DATED_IN_FUTURE: (
+        "the backup is dated in the future; if this machine's clock is wrong, stop and set it first"
+    ),
+    Kind.OUTRUN: (
+        "files kept changing faster than they were copied; one that was renamed again and again since before"
+        " {when[0]} may be only in an earlier state, which `atoll backup ls --at` shows"
+    ),
+    Kind.WRITTEN_MEANWHILE: (
+        "the backup was written to during the restore, so files that were renamed meanwhile may be missing;"
+        " a state that holds still is {at[0]}"
+    ),
+    Kind.BUCKETS_RECOVERED: (
+        "buckets deleted after {when[0]} come back, as their files may only have been moved: {names}"
+    ),
+    Kind.FILES_RECOVERED: (
+        "{files} deleted or replaced after {when[0]} may only have been renamed, so the restore recovers what is"
+        " named above: in its place, or with `(recovered TIME)` in its name"
+    ),
+    Kind.GRANTS_WITHHELD: (
+        "access that was granted or changed after {when[0]} is not restored, as it could show files that were"
+        " deleted before; check the files, then grant it again: {names}"
+    ),
+    Kind.GRANTS_KEPT: (
+        "new or changed after {when[0]}, and so perhaps able to see files whose deletion was not copied: {names}"
+    ),
+}
+
+
+def doubt_text(doubt: Doubt) -> str:
+    return _DOUBTS[doubt.kind].format(
+        when=list(map(when, doubt.times_us)),
+        at=list(map(at_option, doubt.times_us)),
+        names=listed(list(doubt.names), MAX_LISTED),
+        files=count_text(doubt.files, "file"),
+    )
+
+
+def question_text(question: Question, preview: Preview) -> str:
+    match question:
+        case Question.REPLACE:
+            return f"Replace {count_text(preview.replaced, 'object')}?"
+        case Question.NEW_READERS:
+            return "Restore for the new readers?"
+
+
+def preview_lines(preview: Preview, fate: str, *, dry_run: bool) -> Iterator[str]:
+    """`fate`: what becomes of replaced objects."""
+    if dry_run or preview.replaced:
+        versions = count_text(preview.restored, "version")
+        yield f"{versions} would be restored ({size_text(preview.size)}), {preview.there:,} there already"
+    if preview.impossible and dry_run:
+        yield f"{count_text(preview.impossible, 'version')} cannot be restored"
+    if preview.replaced:
+        yield f"{count_text(preview.replaced, 'object')} would be replaced{fate}"
+    if not dry_run:
+        yield from (f"  {name}" for name in preview.replaced_names)
+        if preview.replaced > MAX_NAMED:
+            yield f"  and {preview.replaced - MAX_NAMED:,} more; --dry-run lists all"
