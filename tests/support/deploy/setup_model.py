@@ -1,0 +1,416 @@
+"""Machines, clusters, backups and an obedient owner in memory, on which the real `atoll setup` plans and runs.
+
+`World` is the reference: it knows nothing of setup's rules. `Edges` replaces setup's I/O with changes of a world.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from contextlib import contextmanager, nullcontext
+from dataclasses import dataclass, field
+from pathlib import Path
+from types import SimpleNamespace
+
+import pyrage
+import pytest
+
+from peer.backup.takeover import Change, RestoreState, Takeover, decide_takeover
+from peer.errors import AtollError, Conflict, NotFound, Unavailable
+from peer.machine.looking import Seen
+from peer.objects.encryption.masters import fingerprint_of
+from tools.cli.setup import checks, command, facts, proof, run, state, steps, system, words
+from tools.cli.setup import kit as kits
+from tools.cli.setup.host import Host
+from tools.cli.setup.kit import CLUSTER, KEYS, MASTER, ROOT, Kit, Target
+from tools.cli.setup.options import FILES
+from tools.cli.setup.plan import Answers
+from tools.cli.setup.state import State
+
+DISK, HOME = Path("/mnt/disk"), "/home/ann"
+CREDENTIALS = {"access_key": "a", "secret_key": "s"}
+
+
+@dataclass
+class Medium:
+    """A backup at its place."""
+
+    id: str
+    recipient: str
+    writer: str
+    files: frozenset[int] = frozenset()
+    serial: int = 0
+
+
+@dataclass
+class Cluster:
+    id: str
+    keys: dict[str, str]
+    is_drill: bool
+    """What the owner has meant it to be."""
+    files: frozenset[int] = frozenset()
+    backups: dict[str, Target] = field(default_factory=dict)
+    restored: dict[str, int] = field(default_factory=dict)
+    """The serial that a backup had when it was restored, by its id."""
+    webhooks: str = "resume"
+
+
+@dataclass
+class Machine:
+    name: str
+    cluster: Cluster | None = None
+    """The one that its disk belongs to. All else is on the system's disk."""
+    options: dict = field(default_factory=dict)
+    secrets: dict[str, str] = field(default_factory=dict)
+    state: bytes = b"{}"
+    files: dict[str, str] = field(default_factory=dict)
+    runs: bool = False
+
+    @property
+    def address(self) -> str:
+        return f"{self.name}:7402"
+
+
+@dataclass
+class World:
+    machines: dict[str, Machine] = field(default_factory=dict)
+    media: dict[str, Medium] = field(default_factory=dict)
+    away: set[str] = field(default_factory=set)
+    """Places that are unplugged or unreachable."""
+    vault: list[str] = field(default_factory=list)
+    """The kits that the owner holds, the oldest first."""
+    count: int = 0
+
+    def new_id(self) -> str:
+        self.count += 1
+        return hashlib.sha256(b"%d" % self.count).hexdigest()
+
+    def members(self, cluster: Cluster) -> list[Machine]:
+        return [machine for machine in self.machines.values() if machine.cluster is cluster]
+
+    def clusters(self) -> list[Cluster]:
+        return list({one.cluster.id: one.cluster for one in self.machines.values() if one.cluster}.values())
+
+    def back_up(self, cluster: Cluster) -> None:
+        for target in cluster.backups.values():
+            medium = self.media.get(target.place)
+            if medium and medium.writer == cluster.id and target.place not in self.away:
+                medium.serial += medium.files != cluster.files
+                medium.files = cluster.files
+
+    # --- the reference
+
+    def opens_medium(self, kit: Kit, place: str) -> bool:
+        """The owner can find a disk, but a store only by its address and credentials."""
+        is_found = place.startswith("/") or any(
+            (target.to, target.credentials) == (place, CREDENTIALS) for target in kit.backups.values()
+        )
+        return is_found and self.media[place].recipient in map(_public, kit.backup_keys)
+
+    def opens_cluster(self, kit: Kit, cluster: Cluster) -> bool:
+        named = {(target.place, target.encrypt_to) for target in kit.backups.values()}
+        return all(kit.secrets.get(name) == cluster.keys.get(name) for name in KEYS) and all(
+            (target.place, target.encrypt_to) in named
+            and (target.place not in self.media or self.opens_medium(kit, target.place))
+            for target in cluster.backups.values()
+        )
+
+    def kits_for(self, cluster: Cluster) -> list[str]:
+        return [text for text in self.vault if self.opens_cluster(parsed(text), cluster)]
+
+    def within_reach(self) -> frozenset[int]:
+        """The files that the owner can get at."""
+        opened = [at for at in self.media if any(self.opens_medium(parsed(text), at) for text in self.vault)]
+        holders = [*self.clusters(), *map(self.media.get, opened)]
+        return frozenset().union(*(holder.files for holder in holders))
+
+    def summary(self) -> object:
+        """All but random keys and ids."""
+        names = {cluster.id: self.members(cluster)[0].name for cluster in self.clusters()}
+        return (
+            [
+                (names[one.id], one.files, one.webhooks, sorted(to.to for to in one.backups.values()))
+                for one in self.clusters()
+            ],
+            [(one.name, one.options, one.runs, sorted(one.secrets)) for one in self.machines.values()],
+            {place: (names.get(medium.writer), medium.files) for place, medium in self.media.items()},
+            [(names.get(kit.cluster), sorted(kit.backups)) for kit in map(parsed, self.vault)],
+        )
+
+
+_PARSED: dict[str, Kit] = {}
+
+
+def parsed(text: str) -> Kit:
+    if len(_PARSED) > 1000:
+        _PARSED.clear()
+    if text not in _PARSED:
+        _PARSED[text] = kits.parse(text, "kit")
+    return _PARSED[text]
+
+
+def _public(private: str) -> str:
+    return str(pyrage.x25519.Identity.from_str(private).to_public())
+
+
+class Killed(BaseException):
+    pass
+
+
+class Edges:
+    """What setup's I/O does in a world. Each change counts as a step, after which the run can be killed."""
+
+    def set_up(
+        self, world: World, machine: Machine, source: str | None, pasted: str, kill_at: int, **answers
+    ) -> dict[str, object] | AtollError | Killed:
+        """Returns what the owner is told to do with each kit, or why the run has ended."""
+        self.world, self.machine, self.pasted = world, machine, pasted
+        self.steps, self.kill_at, self.fates, self.is_drill = 0, kill_at, {}, bool(answers.get("drill"))
+        try:
+            command._set_up((DISK,), source, Answers({}, **answers), dry_run=False)
+        except (AtollError, Killed) as end:
+            return end
+        return self.fates
+
+    @contextmanager
+    def installed(self):
+        nothing = lambda *_, **__: None  # noqa: E731
+        path = SimpleNamespace(isfile=self._exists, lexists=self._exists, expanduser=lambda _: HOME)
+        os = SimpleNamespace(path=path, environ={}, umask=nothing)
+        checked = SimpleNamespace(
+            afterwards=None,
+            new=[],
+            directories=[],
+            is_running=False,
+            check_folder=self._reach,
+            check_kit=nothing,
+        )
+        edges = {
+            system: {"has_systemd": lambda: True, "refuse_hidden_program": nothing, "lock": nullcontext},
+            state: {"os": os},
+            State: {"read": self._read_state, "save": lambda saved: self._save_state(saved)},
+            kits: {
+                "read": lambda name: kits.parse(
+                    self.pasted if name == "-" else self.machine.files[name], name
+                )
+            },
+            facts: {
+                "os": os,
+                "glob": SimpleNamespace(glob=lambda _: list(self.machine.files), escape=str),
+                "source_towards": lambda host: host * (host == self.machine.name),
+            },
+            Host: {
+                "ring": lambda _: self._ring(),
+                "peer": SimpleNamespace(host="0.0.0.0", tls=None, tls_cert=None),
+            },
+            command: {
+                "os": os,
+                "observe_host": self._host,
+                "_note_kit": lambda plan, at: plan.state.kits.extend({str(at)} - set(plan.state.kits)),
+                "can_ask": bool,
+                "confirm": nothing,
+                "note": nothing,
+                "click": SimpleNamespace(echo=nothing),
+            },
+            checks: {"Checked": lambda *_: checked, "ring_of": self._ring_at, "try_target": self._try_target},
+            run: {
+                "observe_cluster": self._cluster,
+                "newest_target": self._newest,
+                "opened_target": self._opened,
+                "Command": self._restore,
+                "local_client": lambda *_: nullcontext(SimpleNamespace(encryption=nothing)),
+                "asyncio": SimpleNamespace(run=nothing),
+                "links_url": str,
+                "note": nothing,
+            },
+            run.Run: {"_waits": False},
+            steps: {
+                "write_kit": self._write_kit,
+                "changed_files": lambda plan: {},
+                "start": self._start,
+                "finish_founding": self._finish_founding,
+                "switch_webhooks": self._switch_webhooks,
+                "keep_profile": nothing,
+                "add_backup": self._add_backup,
+                "make_operator": nothing,
+                "note": nothing,
+            },
+            proof: {"prove_storage": self._prove, "offer_code": nothing, "report_health": lambda _: 0},
+            words: {"fate_lines": lambda fates, *_: self.fates.update(fates) or ()},
+        }
+        with pytest.MonkeyPatch.context() as patch:
+            for module, names in edges.items():
+                for name, value in names.items():
+                    patch.setattr(module, name, value)
+            patch.setattr(run, "print", nothing, raising=False)
+            yield self
+
+    def _step(self) -> None:
+        self.steps += 1
+        if self.steps == self.kill_at:
+            raise Killed
+
+    # --- observing
+
+    def _exists(self, path) -> bool:
+        return str(path) in self.machine.files
+
+    def _read_state(self) -> State:
+        return state.msgspec.json.decode(self.machine.state, type=State)
+
+    def _host(self, _directories=()) -> Host:
+        machine, cluster = self.machine, self.machine.cluster
+        secrets, options = dict(machine.secrets), dict(machine.options)
+        if cluster:
+            secrets |= {name: cluster.keys[name] for name in (CLUSTER, ROOT)}
+        lacks_master = cluster and MASTER in cluster.keys and MASTER not in secrets
+        return Host(
+            machine.name,
+            {DISK: Seen()},
+            listed=[DISK] * bool(options),
+            disk=cluster and DISK,
+            cluster=cluster.id if cluster else "",
+            has_served=machine.runs,
+            is_installed=bool(cluster and options),
+            written=options,
+            options=options,
+            secrets=secrets,
+            unreadable=frozenset([MASTER] if lacks_master else []),
+        )
+
+    def _ring(self):
+        return SimpleNamespace(format_level=1000) if self.machine.runs else None
+
+    def _ring_at(self, places, keys):
+        for one in self.world.machines.values():
+            if one.address in places and one.runs and one.cluster.keys[CLUSTER] in keys:
+                return SimpleNamespace(cluster_id=one.cluster.id)
+        return None
+
+    def _cluster(self, *_) -> facts.Cluster:
+        cluster = self.machine.cluster
+        master = cluster.keys.get(MASTER)
+        return facts.Cluster(
+            cluster.backups, self._addresses(), master and fingerprint_of(bytes.fromhex(master)).hex()
+        )
+
+    def _addresses(self) -> dict[str, str]:
+        return {one.name: one.address for one in self.world.members(self.machine.cluster)}
+
+    def _reach(self, place, **_) -> None:
+        if str(place) in self.world.away:
+            raise Unavailable(f"{place} is away")
+
+    def _try_target(self, target: Target) -> None:
+        self._reach(target.place)
+        if target.place in self.world.media:
+            raise Conflict(f"{target.place} holds a backup already")
+
+    def _can_read(self, kit: Kit, target: Target) -> bool:
+        world, place = self.world, target.place
+        return place in world.media and place not in world.away and world.opens_medium(kit, place)
+
+    def _newest(self, kit: Kit, _) -> str:
+        readable = {name: to.place for name, to in kit.backups.items() if self._can_read(kit, to)}
+        return max(
+            readable, key=lambda name: len(self.world.media[readable[name]].files), default=min(kit.backups)
+        )
+
+    def _opened(self, kit: Kit, target: Target, _):
+        if not self._can_read(kit, target):
+            raise NotFound(f"{target.place} cannot be read")
+        return nullcontext((self.world.media[target.place], None))
+
+    def _prove(self, _, kit: Kit | None) -> int:
+        return 0
+
+    # --- changing
+
+    def _save_state(self, saved: State) -> None:
+        self.machine.state = state.msgspec.json.encode(saved)
+        assert b"AGE-SECRET-KEY" not in self.machine.state, "SETUP-4"
+        self._step()
+
+    def _write_kit(self, plan) -> None:
+        plan.state.save()
+        assert plan.work.kit not in self.machine.files, "SETUP-2: a kit is overwritten"
+        self.machine.files[plan.work.kit] = plan.kit.text()
+        self._step()
+        plan.state.kits.append(plan.work.kit)
+        plan.state.edition = plan.kit.edition
+        plan.state.save()
+
+    def _start(self, plan, _directories) -> Host:
+        machine = self.machine
+        plan.state.save()
+        for name in filter(plan.files.__contains__, FILES):
+            machine.secrets[name] = plan.files[name]
+            self._step()
+        machine.options = dict(plan.options)
+        self._step()
+        if machine.cluster is None:
+            self._enter_cluster()
+        machine.runs = True
+        self._step()
+        return self._host()
+
+    def _enter_cluster(self) -> None:
+        machine, world = self.machine, self.world
+        if "join" in machine.options:
+            (machine.cluster,) = (
+                one for one in world.clusters() if one.keys[CLUSTER] == machine.secrets[CLUSTER]
+            )
+            return
+        keys = {name: machine.secrets[name] for name in KEYS if name in machine.secrets}
+        written = [parsed(text).secrets for text in machine.files.values()]
+        assert any(keys.items() <= secrets.items() for secrets in written), "SETUP-2: a key is in no kit"
+        machine.cluster = Cluster(world.new_id()[:32], keys | {ROOT: "random:key"}, self.is_drill)
+
+    def _finish_founding(self, plan, _host) -> Host:
+        self.machine.cluster.keys[ROOT] = plan.kit.secrets[ROOT]
+        self._step()
+        if self._exists(plan.work.kit):
+            kit = kits.read(plan.work.kit)
+            kit.cluster, kit.machines = self.machine.cluster.id, self._addresses()
+            self.machine.files[plan.work.kit] = kit.text()
+            self._step()
+        plan.work.has_root_key = True
+        plan.state.save()
+        return self._host()
+
+    def _switch_webhooks(self, _host, verb: str) -> None:
+        self.machine.cluster.webhooks = verb
+        self._step()
+
+    def _restore(self, medium: Medium, *_, **__):
+        def restore(*_, **__) -> int:
+            cluster = self.machine.cluster
+            cluster.files |= medium.files
+            cluster.restored[medium.id] = medium.serial
+            self._step()
+            return 0
+
+        return SimpleNamespace(look=lambda *_: None, size=0, run=restore, is_finished=True)
+
+    def _check_takeover(self, medium: Medium, *_) -> str:
+        cluster = self.machine.cluster
+        noted = cluster.restored.get(medium.id)
+        restore = None if noted is None else RestoreState(0, is_ended=True)
+        verdict = decide_takeover(restore, Change.NONE if noted == medium.serial else Change.ADDED)
+        if medium.writer != cluster.id and verdict is not Takeover.ALLOWED:
+            raise Conflict("the backup has changed since the restore")
+        return ""
+
+    def _add_backup(self, plan, _host, name: str, *, takes_over: bool) -> None:
+        world, cluster, wanted = self.world, self.machine.cluster, plan.kit.backups[name]
+        if name in cluster.backups:
+            return
+        self._reach(wanted.place)
+        medium = world.media.setdefault(wanted.place, Medium(world.new_id(), wanted.encrypt_to, cluster.id))
+        if medium.writer != cluster.id:
+            self._check_takeover(medium)
+            assert takes_over
+            assert not cluster.is_drill, "a drill has taken a backup over"
+            medium.writer, cluster.restored = cluster.id, {}
+        cluster.backups[name] = Target(wanted.to, wanted.encrypt_to)
+        world.back_up(cluster)
+        self._step()
