@@ -53,7 +53,7 @@ class Change(Enum):
     ACCESS = auto()
     """Accounts, links or buckets were changed or removed."""
     UNTRACEABLE = auto()
-    """It has changed, and no longer shows how: it was pruned or rolled back, or a clock was wrong."""
+    """It no longer shows what was removed: it was pruned or rolled back, or a clock was wrong."""
     NOT_NOTED = auto()
     """There is no snapshot."""
     SAME_SERIAL = auto()
@@ -103,11 +103,12 @@ def owner_of(writer: str | None, cluster: str, found_id: str, added_id: str, *, 
 
 def change_between(noted: Snapshot, now: Snapshot) -> Change:
     """Both have the same `since_us`."""
-    # With the same serial, another base means that the target has lost files, or has got lost ones back.
-    is_past_rewritten = now.base != noted.base and now.serial != noted.serial
     if now.access != noted.access:
         return Change.ACCESS
-    if now.latest != noted.latest and (is_past_rewritten or now.pruned_us > noted.since_us):
+    if now.pruned_us > max(noted.since_us, noted.pruned_us):
+        return Change.UNTRACEABLE
+    # With the same serial, another base means that the target has lost files, or has got lost ones back.
+    if now.latest != noted.latest and now.base != noted.base and now.serial != noted.serial:
         return Change.UNTRACEABLE
     if now.removals != noted.removals:
         return Change.REMOVED

@@ -12,7 +12,7 @@ _CHANGES: Final = {
     Change.REMOVED: "files were deleted or changed in the backup, and this cluster still has them as they were",
     Change.ACCESS: "accounts, links or bucket settings have changed in the backup, so this cluster may still allow access"
     " that was revoked",
-    Change.UNTRACEABLE: "the backup has changed, and no longer shows what was deleted or revoked",
+    Change.UNTRACEABLE: "the backup was pruned or rolled back, so it no longer shows what was deleted or revoked",
     Change.OTHER_SERIAL: "the backup was written to, so it may have newer files",
 }
 _ANEW: Final = "restore everything into a new cluster on empty disks"

@@ -42,7 +42,7 @@ def check_takeover(source: Source, client: Client) -> str:
 
 def read_noted(source: Source, client: Client) -> Noted:
     marks = source.read(Marks.read)
-    (outcome,) = client.restore_step("end", dry=True, note={"backup": marks.marker.id})
+    (outcome,) = client.restore_step("end", [], dry=True, note={"backup": marks.marker.id})
     return Noted(
         msgspec.convert(outcome.restore, RestoreState | None),
         is_writer=marks.writer is not None and marks.writer.cluster == outcome.cluster,

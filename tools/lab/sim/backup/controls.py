@@ -9,6 +9,7 @@ from functools import partial
 from typing import Any
 from unittest.mock import AsyncMock, patch
 
+from peer.backup import takeover
 from peer.backup.copier import Copier
 from peer.backup.leader.backlog import Backlog, Job
 from peer.backup.leader.continuity import Continuity
@@ -21,6 +22,7 @@ from peer.backup.target.marks import Marks, Pruning
 from peer.backup.target.names import folder_of
 from peer.replication.keys import partition_in
 from peer.replication.messages import ACCEPT, BALLOT, READ
+from tools.lab.sim.backup.drill import Drill
 from tools.lab.sim.backup.world import ENGINE, BackupOptions, BackupWorld, run_backup_seed
 from tools.lab.sim.cluster.peers import SimPeer
 from tools.lab.sim.control import Control, Replaced, by_name
@@ -234,6 +236,13 @@ async def _forgotten(self: Stocktaking, loss: Loss) -> Line:
     return loss.line._replace(until_us=loss.line.time_us)
 
 
+async def drill_then(step: str, world: BackupWorld) -> None:
+    """After a drill the real cluster changes something, and the spare repeats its restore."""
+    drill = Drill(world)
+    for name in ("restore", step, "idle", "restore"):
+        await drill.step(name)
+
+
 BACKUP_CONTROLS = by_name(
     _control(
         "any_journals", "a time is claimed although too few journals were continuous", power_loss_after_a_put,
@@ -274,5 +283,13 @@ BACKUP_CONTROLS = by_name(
     _control(
         "loss_forgotten", "the next inventory hides that an earlier state is lost", replaced_record_lost,
         Replaced(Stocktaking, "_carried", _forgotten),
+    ),
+    _control(
+        "stale_takeover", "a drill's cluster takes over a backup with newer files", partial(drill_then, "write"),
+        Replaced(takeover, "change_between", lambda *_: takeover.Change.NONE),
+    ),
+    _control(
+        "repeat_renews", "a repeated restore permits a takeover with revoked access", partial(drill_then, "revoke"),
+        Replaced(takeover, "decide_repeat", lambda *_: takeover.Repeat.RENEW),
     ),
 )  # fmt: skip
