@@ -186,13 +186,16 @@ def test_no_time_is_exact_while_a_comparison_fills_a_gap() -> None:
 
 
 def test_pruning_waits_for_the_new_name_and_says_so() -> None:
+    """Goal (BACKUP-7): the old name's content outlasts several prunings after its keep has passed."""
+
     async def schedule(world: BackupWorld) -> None:
         await put(world, 0)
         assert await world.until_complete()
+        await asyncio.sleep(6)  # until its files are no witnesses, which pruning spares anyway
         with patch.object(MemoryStore, "put_stream", refuse):
             await put(world, 2)
             await ask(world, lambda store: store.objects.delete(BUCKETS[0], b"0"))
-            await world.nemesis.until(lambda: bool(report(world)["pruning_refused"]), 120.0)
+            await asyncio.sleep(70)
             assert contents(world, 0) and "extra-a/2 is not copied" in report(world)["pruning_refused"]
         await world.nemesis.until(lambda: not contents(world, 0), 120.0)
         assert contents(world, 2) and not contents(world, 0)
