@@ -202,7 +202,8 @@ class Target:
 
     async def _is_damaged(self) -> bool:
         progress = await BackupTable(self._replica).progress(self.backup.name)
-        return progress.mending or bool(progress.checked and progress.checked["found"])
+        checked = progress.checked or {}
+        return progress.mending or bool(checked.get("found") or checked.get("known"))
 
     def _doubt_us(self) -> int:
         """CLOCK-6, which does not notice a small step."""

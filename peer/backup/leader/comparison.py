@@ -10,14 +10,14 @@ from __future__ import annotations
 import asyncio
 import logging
 from array import array
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from functools import cache, partial
 from typing import Any, Final, NamedTuple, Protocol, cast
 from zlib import crc32
 
-from peer.backup.copier import MAY_BE_LOST, lacks_an_earlier_state
+from peer.backup.copier import MAY_BE_LOST, Damage, lacks_an_earlier_state
 from peer.backup.instance import Target
-from peer.backup.leader.backlog import Backlog
+from peer.backup.leader.backlog import Backlog, Failure
 from peer.backup.leader.stocktaking import Stocktaking
 from peer.backup.leader.unlisted import Copied, Unlisted
 from peer.backup.options import Options
@@ -25,7 +25,16 @@ from peer.backup.records import Backup, Progress
 from peer.backup.target.folders import Folder
 from peer.backup.target.interruptions import prune_interruptions
 from peer.backup.target.listings import MAX_FILES, Listing
-from peer.backup.target.marks import ROOT, Cover, Pruning, thin_claims
+from peer.backup.target.marks import (
+    RESERVE,
+    ROOT,
+    Cover,
+    Marks,
+    Pruning,
+    delete_all,
+    keep_reserve,
+    thin_claims,
+)
 from peer.backup.target.names import BUCKETS, Content, folder_of, key_of, parse
 from peer.backup.target.store import TargetError
 from peer.backup.worker import Order, lane_of
@@ -50,6 +59,12 @@ SLICE_S: Final = 0.02
 """A listing lets others run after this long."""
 TOUCHED: Final = 1 << 20
 FINDINGS_MOST: Final = 20
+REPORTED, RAN = "reported", "ran_us"
+"""In `Progress.more`: hashes of the names of damaged files that checks have reported and cannot copy again, and times
+at which the pruning of a folder began."""
+MAX_REPORTED: Final = 1000
+MAX_RAN: Final = 16
+"""These times are an eighth of the keep apart, so they span it twice."""
 
 
 class Plan(NamedTuple):
@@ -105,6 +120,9 @@ class Lead(Protocol):
 
     async def withdraw(self, folder: str = "", damaged: Sequence[str] = ()) -> None: ...
 
+    async def remember(self, more: Mapping[str, list[int]]) -> None:
+        """Store these fields of `Progress.more`."""
+
 
 class _Key(NamedTuple):
     key: bytes
@@ -124,7 +142,11 @@ class Comparison:
     """One that fills a gap keeps the round in which it began from being claimed, until `close`. So does any other from
     its first finding on."""
 
-    def __init__(self, replica: Replica, options: Options, target: Target, lead: Lead, plan: Plan) -> None:
+    def __init__(
+        self, replica: Replica, options: Options, target: Target, lead: Lead, plan: Plan,
+        remembered: Mapping[str, Any] | None = None,
+    ) -> None:  # fmt: skip
+        """`remembered`: `Progress.more`."""
         self._replica, self._env = replica, replica.env
         self._options = options
         self._target = target
@@ -136,7 +158,7 @@ class Comparison:
         )
         self.check = CheckReport(
             all=plan.reads_all, asked_us=plan.asked_us, began_us=now_us, ended_us=0, keys=0, read_keys=0, read_bytes=0,
-            found=0, mended=0, uncopied=0, unread=0, findings=[],
+            found=0, mended=0, uncopied=0, unread=0, known=0, findings=[],
         )  # fmt: skip
         self.pruning_refused = ""
         self._missed: set[str] | None = None if plan.fills else set()
@@ -145,7 +167,7 @@ class Comparison:
         self._touched = bytearray(0 if plan.fills else TOUCHED)
         self._open = 0
         self._ended = asyncio.Event()
-        self._sliced_s = self._env.now()
+        self._sliced_s = self._began_s = self._env.now()
         self._buckets: dict[str, Bucket] = {}
         self._sample: list[str] = []
         self._folders = 0
@@ -153,6 +175,10 @@ class Comparison:
         """Folders with a content that has no record (COPIER-5). The sums do not show them."""
         self._stock = Stocktaking(self._env, options, target, self._give_way, self._note_loss)
         self._lost: set[str] = set()
+        self._reported: set[int] = set((remembered or {}).get(REPORTED, ()))
+        self._unmendable: set[int] = set()
+        """The damaged files of earlier states that this comparison has met, as in REPORTED."""
+        self._ran_us: list[int] = list((remembered or {}).get(RAN, ()))
         self._compared = False
         self._copied = Copied(target, now_us)
         if plan.fills:
@@ -189,6 +215,12 @@ class Comparison:
             fields["checked"] = {**self.check, "ended_us": now_us}
         return fields
 
+    def to_remember(self) -> dict[str, list[int]]:
+        """What `Progress.more` keeps of a check that has ended. One of everything forgets the damage that is gone."""
+        unseen = set() if self.plan.reads_all else self._reported - self._unmendable
+        reported = [*sorted(self._unmendable), *sorted(unseen)][:MAX_REPORTED]
+        return {REPORTED: reported} if self.plan.why == "check" else {}
+
     async def run(self) -> None:
         """Return when all that differed is copied, or keeps failing. After an error it may be called again."""
         if not self._compared:
@@ -219,23 +251,17 @@ class Comparison:
             log.info("backup %s: unfinished uploads may stay at its target: %s", name, error)
 
     async def _compare(self) -> None:
-        target, report = self._target, self.report
+        target, report, self._began_s = self._target, self.report, self._env.now()
         report.update({"keys": 0, "bytes": 0, "listed": False, "done_keys": 0, "done_bytes": 0})
-        self.check.update({"read_keys": 0, "read_bytes": 0, "uncopied": 0, "unread": 0})
+        self.check.update({"read_keys": 0, "read_bytes": 0, "uncopied": 0, "unread": 0, "known": 0})
         self._sample, self._folders, self._unrecorded = [], 0, []
         self._copied = Copied(target, self._env.wall_us())
         marks = await target.marks()
-        pruning, cautious_us = None, self._env.clocks.cautious_us()
-        if cautious_us and not (target.held or self.plan.areas or self.plan.why == "first"):
-            pruning = await marks.pruning(
-                target.store, cautious_us, target.backup.keep_s, one_clock=bool(target.backup.machine)
-            )
-            pruning.spared = self._lead.witnesses
-            await self._spare_uncovered(pruning)
-            await self._stock.before_pruning(pruning.horizon)
+        pruning = await self._begin_pruning(marks)
         sums = array("Q", bytes(8 * self._options.groups))
         differing = [area for area in await self._areas() if await self._differs(area, sums, pruning)]
         report["listed"], self.check["keys"] = True, report["keys"]
+        await self._keep_reserve(pruning)
         await self._read_sample()
         for area in differing:
             await self._mend(area, sums)
@@ -250,6 +276,36 @@ class Comparison:
         if unlisted := await self._copied.unlisted(self._at_target):
             await self._withdraw()
             raise Unlisted(label_of(unlisted[0]), len(unlisted) - 1)
+
+    async def _begin_pruning(self, marks: Marks) -> Pruning | None:
+        target, cautious_us = self._target, self._env.clocks.cautious_us()
+        if not cautious_us or target.held or self.plan.areas or self.plan.why == "first":
+            return None
+        store, keep_s, is_folder = target.store, target.backup.keep_s, bool(target.backup.machine)
+        pruning = await marks.pruning(store, cautious_us, keep_s, one_clock=is_folder, ran_us=self._ran_us)
+        if is_folder and all(abs(cautious_us - at) >= keep_s * SECOND_US // 8 for at in self._ran_us[-1:]):
+            self._ran_us = [*self._ran_us, cautious_us][-MAX_RAN:]
+            await self._lead.remember({RAN: self._ran_us})
+        pruning.spared = self._lead.witnesses
+        pruning.room_makers = (
+            partial(delete_all, store, [RESERVE]),
+            partial(thin_claims, store, marks.pruned_us, self._lead.witnesses),
+            self._stock.drop_previous,
+        )
+        await self._spare_uncovered(pruning)
+        await self._stock.before_pruning(pruning.horizon)
+        return pruning
+
+    async def _keep_reserve(self, pruning: Pruning | None) -> None:
+        """Copies that wait for room go first, unless the target has shown that it needs the reserve."""
+        is_needed = pruning is not None and pruning.has_made_room
+        if not (self._target.held or self.plan.areas) and (is_needed or not self._lack_of_room()):
+            await self._target.guard(self._options.guard_s)
+            await keep_reserve(self._target.store)
+
+    def _lack_of_room(self) -> Failure | None:
+        failing = self._lead.backlog.failure()
+        return failing[1] if failing and failing[1].cause == "full" else None
 
     async def _spare_uncovered(self, pruning: Pruning) -> None:
         """BACKUP-7."""
@@ -452,8 +508,21 @@ class Comparison:
 
     async def _settle(self, most: int) -> None:
         while self._open > most:
+            self._restart_if_full()
             self._ended.clear()
-            await self._ended.wait()
+            timer = self._env.call_later(self._options.retry_most_s, self._ended.set)
+            try:
+                await self._ended.wait()
+            finally:
+                timer.cancel()
+
+    def _restart_if_full(self) -> None:
+        """Raise once pruning is due again: the jobs may be waiting for just that, and no other comparison can begin."""
+        if self._env.now() - self._began_s < min(self._options.compare_s, self._target.backup.keep_s):
+            return
+        if failure := self._lack_of_room():
+            self.plan = Plan("gap") if self.plan.fills else self.plan  # of all areas, so that it prunes
+            raise TargetError(failure.message, "full")
 
     def _note(self, finding: str) -> None:
         self.check["found"] += 1
@@ -510,17 +579,25 @@ class Comparison:
             return
         self.check["read_keys"] += 1
         self.check["read_bytes"] += verified.size
-        current = tuple(one.name for one in verified.damaged if one.current)
-        if not verified.damaged:
+        if not (damaged := self._unreported(verified.damaged)):
             return
+        current = tuple(one.name for one in damaged if one.current)
         order = Order(key_of(folder.name)[0], folder.name.encode(), True, 0, current)
-        damage = next((one for one in verified.damaged if one.current), verified.damaged[0])
-        lost = "" if len(current) == len(verified.damaged) else "; an earlier state of it cannot be restored"
+        damage = next((one for one in damaged if one.current), damaged[0])
+        lost = "" if len(current) == len(damaged) else "; an earlier state of it cannot be restored"
         self.touch(order)  # so it is not reported once more
         self._note(f"{label_of(order)}: {damage.why}{lost}")
         if current:
             await self._withdraw(folder.name, current)
             await self._add(order, None, found=not lost)
+
+    def _unreported(self, damaged: list[Damage]) -> list[Damage]:
+        """No copy mends an earlier state, so its damage is reported once, and then only counted."""
+        earlier = {one: crc32(one.name.encode()) for one in damaged if not one.current}
+        self._unmendable.update(list(earlier.values())[: MAX_REPORTED - len(self._unmendable)])
+        new = [one for one in damaged if earlier.get(one) not in self._reported]
+        self.check["known"] += len(new) < len(damaged)
+        return new
 
 
 async def _may_prune(folder: Listing, pruning: Pruning) -> bool:

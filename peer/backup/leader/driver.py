@@ -6,7 +6,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Final, Self, assert_never
 
@@ -286,6 +286,11 @@ class Leader:
     async def withdraw(self, folder: str = "", damaged: Sequence[str] = ()) -> None:
         await self._tell(events.FileLost(folder, damaged))
 
+    async def remember(self, more: Mapping[str, list[int]], **fields: Any) -> None:
+        async with self.register.lock:
+            stored = self.register.progress
+            await self.register.store(more=stored.more_with(stored.was_complete_us, **more), **fields)
+
     async def next_round(self) -> None:
         number = self.number
         while self.claims.gap != events.EVERYTHING and self._caught_up_in <= number:
@@ -300,7 +305,8 @@ class Leader:
     def _begin(self, plan: Plan) -> None:
         areas = ", ".join(sorted(plan.areas)) or "everything"
         log.info("backup %s: comparing %s with its target (%s)", self._target.backup.name, areas, plan.why)
-        comparison = Comparison(self._replica, self._options, self._target, self, plan)
+        more = self.register.progress.more
+        comparison = Comparison(self._replica, self._options, self._target, self, plan, more)
         self.comparisons[comparison] = self._env.spawn(
             self._compare(comparison, self.number), "backup comparison"
         )
@@ -322,8 +328,7 @@ class Leader:
                     # The claim is to lie after the deletions without a tombstone, which bear the present time.
                     await self.next_round()
                 await comparison.abort_uploads(alone=lambda: len(self.comparisons) == 1)
-                async with self.register.lock:
-                    await self.register.store(**comparison.stored())
+                await self.remember(comparison.to_remember(), **comparison.stored())
                 break
             except Deposed:
                 return

@@ -70,6 +70,11 @@ class Stocktaking:
         await self._target.guard(self._options.guard_s)
         await inventory.thin(store, check.inventory)
 
+    async def drop_previous(self) -> None:
+        """Make room at a full target. The previous inventory stays if the newest cannot be read."""
+        await (check := InventoryCheck(self._target.store, pause=self._pause)).open()
+        await inventory.thin(self._target.store, check.inventory)
+
     async def _lines(self, check: InventoryCheck) -> AsyncIterator[Line]:
         async for found in check.run():
             for line in found.lines if isinstance(found, Listed) else [await self._carried(found)]:

@@ -30,7 +30,7 @@ from peer.backup.target.batches import WRITER, Batches, Writer
 from peer.backup.target.store import Entry, TargetError, gather, parts_of, whole
 
 T = TypeVar("T")
-OWN, INCOMING = b".atoll", b".incoming"
+OWN, INCOMING, PRUNED = b".atoll", b".incoming", b"pruned"
 DEADLINE_S: Final = 120.0
 """For one step, such as a write or a page of a listing."""
 ENDING_S: Final = 5.0
@@ -534,6 +534,17 @@ class FolderStore:
                 siblings.pop(parent, None)
                 if not left:
                     raise
+            except OSError as error:
+                if error.errno not in (errno.ENOSPC, errno.EDQUOT) or above != [OWN, PRUNED] or not left:
+                    raise
+                self._give_up_incoming(draft.held, error)
+
+    def _give_up_incoming(self, held: ExitStack, full: OSError) -> None:
+        """Turn INCOMING into PRUNED, as a full disk has no block for a new folder. Writers hold it open, so they go on."""
+        own = self._descend(held, [OWN])
+        if PRUNED.decode() in os.listdir(own):
+            raise full
+        os.rename(INCOMING, PRUNED, src_dir_fd=own, dst_dir_fd=own)
 
     def _sweep(self, incoming: int) -> None:
         if time.monotonic() >= self._sweep_at:

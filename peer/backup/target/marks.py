@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import os
 import re
-from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from dataclasses import replace
 from itertools import pairwise
 from pathlib import PurePosixPath
@@ -30,6 +30,10 @@ ROOT: Final = ".atoll/"
 MARKER: Final = f"{ROOT}backup.json"
 TRIAL: Final = f"{ROOT}trial/"
 """Anybody may write below it to try a target out. What stays there has no meaning."""
+RESERVE: Final = f"{TRIAL}reserve"
+"""A full target gives this file up, to have room for the mark that precedes pruning."""
+RESERVE_BYTES: Final = 512 << 10
+"""XFS creates no file with less than about 200 KiB free."""
 MARK_BYTES: Final = 1 << 20
 CLAIMED_US: Final = 3 * DAY_US
 """While a backup is complete, each time has a claim less than this before it, also after thinning."""
@@ -207,14 +211,17 @@ class Marks(NamedTuple):
         await _note_keep(store, self.keeps, keep_s)
         return self._replace(keeps=await _keeps(store)).keep_in_force(await store.now_us())[1]
 
-    async def pruning(self, store: Store, wall_us: int, keep_s: int, *, one_clock: bool = False) -> Pruning:
+    async def pruning(
+        self, store: Store, wall_us: int, keep_s: int, *, one_clock: bool = False, ran_us: Sequence[int] = ()
+    ) -> Pruning:
         """Begin to prune. The longer of `keep_s` and the target's keep counts, and the earlier of the two clocks. A
-        target that has lost its keep is not pruned. `one_clock`: the target's clock may be this peer's, as for a folder."""
+        target that has lost its keep is not pruned. `one_clock`: the target's clock may be this peer's, as for a folder.
+        `ran_us`: times at which the backup ran; a full target has no claims that show this."""
         now_us = await store.now_us()
         now_us = min(now_us, wall_us) if one_clock else now_us
         keep_us = max(keep_s, self.keep_in_force(now_us)[0]) * SECOND_US
         if one_clock:
-            keep_us += await _unwitnessed_us(store, now_us, keep_us)
+            keep_us += await _unwitnessed_us(store, now_us, keep_us, ran_us)
         horizon = Horizon(min(wall_us, now_us) - keep_us, now_us - keep_us) if self.keeps else Horizon(-1, -1)
         return Pruning(store, horizon, self.pruned_us)
 
@@ -228,6 +235,9 @@ class Pruning:
         """How many deletes the target has refused, as for a lock."""
         self.spared: Callable[[], Sequence[str]] = tuple
         """Gives the names that stay for now."""
+        self.room_makers: Sequence[Callable[[], Awaitable[None]]] = ()
+        """Each deletes files that no restore needs. They are tried in turn while the target is too full for the mark."""
+        self.has_made_room = False
         self._store = store
         self._pruned_us = pruned_us
         self._in_a_row = 0
@@ -253,10 +263,33 @@ class Pruning:
         return len(run)
 
     async def _announce(self) -> None:
-        await self._store.put(f"{_PRUNED}{time_text(self.horizon.named_us)}", b"")
+        name = f"{_PRUNED}{time_text(self.horizon.named_us)}"
+        for make_room in self.room_makers:
+            if await _put_unless_full(self._store, name, b""):
+                break
+            self.has_made_room = True
+            await make_room()
+        else:
+            await self._store.put(name, b"")
         self._pruned_us = self.horizon.named_us
         marks = _timed(self._store, _PRUNED)
         await delete_all(self._store, [entry.name async for at, _, entry in marks if at < self._pruned_us])
+
+
+async def keep_reserve(store: Store) -> None:
+    """Write the RESERVE if it is missing, and the target has room. Its bytes cannot be compressed."""
+    if not any([entry.name == RESERVE async for page in store.list(TRIAL) for entry in page]):
+        await _put_unless_full(store, RESERVE, blake3().digest(RESERVE_BYTES))
+
+
+async def _put_unless_full(store: Store, name: str, data: bytes) -> bool:
+    try:
+        await store.put(name, data)
+    except TargetError as error:
+        if error.cause == "full":
+            return False
+        raise
+    return True
 
 
 async def read_pruned_us(store: Store) -> int:
@@ -433,13 +466,12 @@ async def thin_claims(store: Store, pruned_us: int = 0, spared: Callable[[], Seq
     await delete_all(store, sorted(names.difference(spared())))
 
 
-async def _unwitnessed_us(store: Store, now_us: int, keep_us: int) -> int:
+async def _unwitnessed_us(store: Store, now_us: int, keep_us: int, ran_us: Sequence[int]) -> int:
     """How much of the latest time does not count towards the keep, as the clock may have jumped: of a span without a claim
     only two days count, or a quarter of the keep. A running backup has a claim for each day."""
     most_us, skipped_us, later_us = max(2 * DAY_US, keep_us // 4), 0, now_us
-    for time_us in sorted(
-        [time_us async for time_us, _, _ in _timed(store, CLAIMS, r"\.json")], reverse=True
-    ):
+    claimed_us = [time_us async for time_us, _, _ in _timed(store, CLAIMS, r"\.json")]
+    for time_us in sorted([*claimed_us, *ran_us], reverse=True):
         if time_us < later_us:
             counted_us = now_us - later_us - skipped_us
             if counted_us + min(most_us, later_us - time_us) >= keep_us:

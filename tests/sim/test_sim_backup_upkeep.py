@@ -1,0 +1,101 @@
+"""A target that is full, and one whose earlier states rot, in simulated time."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import AbstractContextManager, ExitStack
+from typing import Any
+from unittest.mock import AsyncMock, patch
+
+import pytest
+
+from peer.backup.service import Backups
+from peer.backup.target.marks import RESERVE
+from peer.backup.target.store import TargetError
+from tests.support.backup.schedules import ask, contents, put, report, run
+from tools.lab.sim.backup.target import MemoryStore
+from tools.lab.sim.backup.world import NAME, BackupWorld
+
+KEEP_S = 30
+
+
+def filled(world: BackupWorld) -> AbstractContextManager[Any]:
+    """The target takes a file only while it has fewer files than now, and no content until one was pruned."""
+    files, put_file = world.target.files, MemoryStore.put
+    most, old = len(files), min(contents(world, 0))
+
+    async def put_if_room(store: MemoryStore, name: str, data: bytes) -> None:
+        if old in files and (len(files) >= most or not name.startswith(".atoll/pruned/")):
+            raise TargetError("the target is full", "full")
+        await put_file(store, name, data)
+
+    return patch.object(MemoryStore, "put", put_if_room)
+
+
+@pytest.mark.parametrize(
+    "kind",
+    [
+        "a folder",
+        pytest.param("a store without a reserve", marks=pytest.mark.slow),
+        pytest.param("more changes than the backlog holds", marks=pytest.mark.slow),
+    ],
+)
+def test_a_target_that_fills_before_its_first_pruning_prunes_and_resumes(kind: str) -> None:
+    """Goal: although the mark needs room, a comparison waits for its copies, and no claim shows that time passes."""
+
+    async def schedule(world: BackupWorld) -> None:
+        if kind == "a folder":
+            await world._set(world._backup._replace(machine=world.cluster.epoch.members[0].zone))
+        for size in (1, 2):
+            await put(world, 0, size)
+            assert await world.until_complete()
+        await asyncio.sleep(8)  # until a claim at the target covers that
+        assert (RESERVE in world.target.files) == ("reserve" not in kind)
+        changes = len(world.target.log)
+        with filled(world):
+            for number in range(1, 7 if "backlog" in kind else 2):
+                await put(world, number)
+            assert await world.until_complete(3 * KEEP_S) and len(contents(world, 0)) == 1
+        names = [change.name for change in world.target.log[changes:]]
+        assert next(name for name in names if "@/" in name or "pruned" in name).startswith(".atoll/pruned/")
+
+    with ExitStack() as stack:
+        stack.enter_context(patch("peer.backup.target.marks.DAY_US", 4_000_000))
+        stack.enter_context(patch.object(Backups, "_locate", AsyncMock()))
+        if "reserve" in kind:
+            stack.enter_context(patch("peer.backup.leader.comparison.keep_reserve", AsyncMock()))
+        compare_s, backlog = (25.0, 2) if "backlog" in kind else (4.0, 100)
+        run(schedule, keep_s=KEEP_S, compare_s=compare_s, retry_most_s=1.0, backlog=backlog)
+
+
+def test_rot_in_an_earlier_state_is_reported_once_and_new_rot_again() -> None:
+    """Goal: also by another leader, and after a check whose sample has missed it."""
+
+    async def check(world: BackupWorld, everything: bool = True) -> tuple[int, int]:
+        asked_us = await ask(world, lambda _: world.backups[world.leader().name].check(NAME, everything))
+        await world.nemesis.until(lambda: (report(world)["checked"] or {}).get("asked_us") == asked_us, 60.0)
+        checked = report(world)["checked"]
+        assert checked["asked_us"] == asked_us
+        return checked["found"], checked["known"]
+
+    async def schedule(world: BackupWorld) -> None:
+        for size in (1, 2, 3):
+            await put(world, 0, size)
+            assert await world.until_complete()
+        files = world.target.files
+        sound = {name: files[name] for name in sorted(contents(world, 0))[:2]}
+        first, second = ({name: file._replace(data=b"x" * len(file.data))} for name, file in sound.items())
+        files |= first
+        assert [await check(world), await check(world, False)] == [(1, 0), (0, 0)]
+        (leader := world.leader()).crash()
+        leader.start()
+        assert await world.until_complete() and await check(world) == (0, 1)
+        files |= second
+        assert [await check(world), await check(world)] == [(1, 1), (0, 1)]
+        files |= sound
+        assert await check(world) == (0, 0)
+        files |= first
+        assert await check(world) == (1, 0)
+        files |= sound
+
+    run(schedule, damages=True, sample=0)
