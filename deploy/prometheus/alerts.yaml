@@ -287,7 +287,7 @@ groups:
   - name: atoll-backups
     rules:
       - alert: AtollBackupFailing
-        expr: max by (job, backup) (atoll_backup_state{state="failing"}) > 0
+        expr: max by (job, backup) (atoll_backup_state{state="failing"}) > 0 unless on (job, backup) atoll_backup_away > 0
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -303,7 +303,7 @@ groups:
           description: "`atoll backup status` says what it waits for."
           runbook: docs/backup.md#watch
       - alert: AtollBackupStale
-        expr: max by (job, backup) (atoll_backup_behind_seconds) > 86400
+        expr: max by (job, backup) (atoll_backup_behind_seconds) > 86400 unless on (job, backup) atoll_backup_away > 0
         for: 10m
         labels: {severity: critical}
         annotations:

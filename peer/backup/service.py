@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -17,6 +17,7 @@ from typing import Final, cast
 
 from peer.accounts.sealing import Sealer
 from peer.backup.catalog import areas as catalog
+from peer.backup.catalog.states import rows_in
 from peer.backup.instance import Target, scope_of, setting_of
 from peer.backup.journal import Cursor, Journal
 from peer.backup.leader.backlog import Failure
@@ -24,6 +25,7 @@ from peer.backup.leader.comparison import label_of
 from peer.backup.leader.driver import Leader
 from peer.backup.leader.rounds import Host
 from peer.backup.leader.troubles import failure_of
+from peer.backup.omissions import Omission, copies, omission_of
 from peer.backup.options import DEFAULT, Options
 from peer.backup.records import Backup, BackupTable, Progress, is_backup_row, is_pulse_row, unseal
 from peer.backup.restore.watch import RestoreWatch
@@ -32,7 +34,7 @@ from peer.backup.target.folder_store import FolderStore
 from peer.backup.target.store import Address, Credentials, Store
 from peer.backup.worker import BackupWorker
 from peer.errors import AtollError, Unavailable
-from peer.objects.heads import Bucket
+from peer.objects.heads import Bucket, bucket_names
 from peer.objects.store import Objects
 from peer.replication import messages
 from peer.replication.env import Reply, RowStore, answer_later
@@ -41,7 +43,7 @@ from peer.replication.messages import ACK, Ack, Answer, BackupPullOk, Failed, It
 from peer.replication.quorum import Poll, call
 from peer.replication.record import Array, Record
 from peer.replication.replica import Replica
-from peer.reports.backups import BackupReport, CheckReport
+from peer.reports.backups import BackupReport, CheckReport, SettingsReport
 
 log = logging.getLogger(__name__)
 
@@ -167,14 +169,17 @@ class Backups:
         return [self._report(backup, self._parts[name]) for name, backup in self.known.items()]
 
     def cover(self, bucket: Bucket, but_not: Bucket | None = None) -> bool:
-        """Whether any backup copies this bucket, but not the other. A plain one leaves out encrypted buckets."""
+        """Whether any backup copies this bucket, but not the other."""
+        return any(
+            copies(one, bucket) and not (but_not and copies(one, but_not)) for one in self.known.values()
+        )
 
-        def copies(backup: Backup, bucket: Bucket | None) -> bool:
-            if bucket is None or (bucket.key_number and not backup.recipient):
-                return False
-            return not backup.buckets or bucket.name in backup.buckets
-
-        return any(copies(backup, bucket) and not copies(backup, but_not) for backup in self.known.values())
+    async def omission(self, backups: Sequence[Backup]) -> Omission | None:
+        """The buckets that none of these backups copies; None without any backup. Raises Unavailable."""
+        if not backups or any(one.recipient and not one.buckets for one in backups):
+            return None
+        rows = rows_in(self._replica, bucket_names(self._replica.epoch.partition_power))
+        return omission_of(backups, [Bucket.decode(payload) async for _, payload in rows])
 
     def _report(self, backup: Backup, part: _Part) -> BackupReport:
         leader, target, scope = part.leader, part.target, part.scope
@@ -190,8 +195,12 @@ class Backups:
         oldest = leader.backlog.oldest() if leader else None
         running = sorted(leader.comparisons, key=lambda one: not one.plan.fills) if leader else []
         checks = [one.check for one in running if one.plan.why == "check" or one.check["found"]]
+        settings = SettingsReport(
+            folder=backup.address if backup.machine else "", buckets=list(backup.buckets), recipient=backup.recipient,
+            keep_s=backup.keep_s,
+        )  # fmt: skip
         return BackupReport(
-            name=backup.name, created_us=backup.created_us, machine=backup.machine,
+            name=backup.name, created_us=backup.created_us, machine=backup.machine, settings=settings,
             leads=leader is not None or part.failure is not None,
             complete_us=leader.claims.complete_us if leader else part.complete_us,
             was_complete_us=leader.claims.was_complete_us if leader else was_complete_us,

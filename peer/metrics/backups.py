@@ -27,6 +27,10 @@ def families(standings: Sequence[Standing], own: Sequence[BackupReport]) -> Fami
         {one.name: one.behind_s for one in standings},
     )  # fmt: skip
     yield gauges(
+        "atoll_backup_away", "1 while its disk is rotated out, and another backup copies in its place.", _BACKUP,
+        {one.name: float(bool(one.stand_in)) for one in standings},
+    )  # fmt: skip
+    yield gauges(
         "atoll_backup_waiting_keys", "Keys that are known to have changed, and are not copied yet.", _BACKUP,
         {name: one["waiting"] for name, one in reports.items()},
     )  # fmt: skip

@@ -136,8 +136,9 @@ def _sentence(step: Step) -> str:
     words["disks"] = "a disk" if step.get("count", 1) == 1 else f"{step['count']} disks"
     words["least"] = f" of at least {size_text(step['bytes'])}" if "bytes" in step else ""
     invited = step.get("command", "").endswith(INVITATION)
-    text = (_INVITED if invited else _SENTENCES[step["do"]]).format_map(words)
-    if "purpose" in step and "{purpose}" not in _SENTENCES[step["do"]]:
+    sentence = _SENTENCES["run" if step["do"] == "add_backup" and "command" in step else step["do"]]
+    text = (_INVITED if invited else sentence).format_map(words)
+    if "purpose" in step and "{purpose}" not in sentence:
         text += f" ({step['purpose']})"
     if step["do"] == "add_machine" and not invited:
         text += f". {GO_ALONG}"

@@ -35,6 +35,8 @@ class CheckReport(TypedDict):
     """Keys that differ, and whose copy keeps failing."""
     unread: int
     """Keys that could not be read back, as the target keeps a file of them in an archive class."""
+    known: int
+    """Keys with a damaged earlier state that another check has reported. Versions before 0.25.0 lack it."""
     findings: list[str]
     """The first twenty, in words."""
 
@@ -54,11 +56,22 @@ class ComparisonReport(TypedDict):
     done_bytes: int
 
 
+class SettingsReport(TypedDict):
+    folder: str
+    """Empty for a store."""
+    buckets: list[str]
+    """Sorted; empty for all."""
+    recipient: str
+    keep_s: int
+
+
 class BackupReport(TypedDict):
     name: str
     created_us: int
     leads: bool
     machine: str
+    settings: NotRequired[SettingsReport]
+    """Versions before 0.25.0 lack it."""
     complete_us: int
     """The claim (BACKUP-1); 0: there is none yet, or it was withdrawn."""
     was_complete_us: int

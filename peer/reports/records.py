@@ -442,6 +442,9 @@ class BackupSummary(TypedDict):
     """The age of `copied_up_to`, or else for how long there has been none."""
     checked: Time | None
     """When the last check ended."""
+    away: NotRequired[bool]
+    """Whether it fails only because its disk is rotated out. That is no warning for 14 days, while another folder has the
+    same buckets."""
 
 
 class BackupCheck(TypedDict):
@@ -461,6 +464,8 @@ class BackupCheck(TypedDict):
     """Keys that the target does not have as they are now, because their copy keeps failing."""
     unread: NotRequired[Count]
     """Keys that could not be read back, as the target keeps a file of them in an archive class."""
+    known: NotRequired[Count]
+    """Keys with a damaged earlier state that another check has reported. They do not count as `found` again."""
     findings: list[str]
     """The first of the lost or damaged ones, in words."""
 
@@ -510,6 +515,8 @@ class Backup(BackupSummary):
     target_versions: NotRequired[bool]
     """Whether the target kept versions of its files when it was last tried. Then only its own rules free room there."""
     comparison: BackupComparison | None
+    notes: NotRequired[list[Reason]]
+    """About all backups together, as in `GET /v1/cluster`: not_backed_up names the buckets that none copies."""
     check: BackupCheck | None
     """The one that runs, or else the last."""
 

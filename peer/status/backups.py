@@ -1,10 +1,11 @@
 """Judges the backups from what the peers report: their states in words, and the warnings.
 
-Viewers see summaries and warnings, so these name no bucket, key or address. `Standing.problem` is for operators.
+Viewers see summaries and warnings, so these name no bucket, key or store. `Standing.problem` is for operators.
 """
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Collection, Iterable
 from typing import Final
 
@@ -12,7 +13,7 @@ from peer.base.remedies import PUBLIC_KEY, remedy
 from peer.base.times import SECOND_US, iso_time
 from peer.base.words import counted
 from peer.reports.advice import Advice, Step, advice, step
-from peer.reports.backups import BEING_RESTORED, BackupReport
+from peer.reports.backups import BEING_RESTORED, BackupReport, SettingsReport
 from peer.reports.records import BackupState, BackupSummary, Look, Reason
 from peer.reports.report import Report
 from peer.status.standing import ACT, FINE, MIND
@@ -22,8 +23,11 @@ FAILS_LONG_S: Final = 60
 LATE_S: Final = 15 * 60
 FIRST_LATE_S: Final = 86_400
 """The first copy may take longer."""
+AWAY_DAYS: Final = 14
+"""How long a disk may be rotated out."""
 
 _AGAIN: Final = "`atoll backup add {name}"
+_ANEW: Final = "run `atoll backup remove {name}`, and add the backup again with the options that it had."
 _LARGER: Final = (
     "Enlarge the store or its quota, and the backup resumes; delete none of its files. Or add a second, larger target:"
     f" `atoll backup add NEW --to URL --to-credentials-file FILE --encrypt-to PUBLIC-KEY`. {PUBLIC_KEY}"
@@ -46,10 +50,10 @@ CAUSES: Final = {
     ),
     "keys": ("its target refuses the keys", f"Give valid keys: {_AGAIN} --to-credentials-file FILE`."),
     "forbidden": ("its target denies access", "Allow the backup to list, read and write at its target."),
-    "no-bucket": ("its bucket or folder is not there", "Mount the backup's disk, or find out what became of its bucket."),
+    "no-bucket": ("its bucket is not there", f"Find out what became of it. If it is lost, create it again, {_ANEW}"),
     "marker": (
         "its target does not have this backup's marker file",
-        "Mount the backup's disk. If the target was emptied, remove the backup and add it again.",
+        f"Find out what became of its files. If they are lost, empty the target, {_ANEW}",
     ),
     "full": ("its target is full", _LARGER),
     "slow": ("its target answers too slowly", "Check the target's load, and the network to it."),
@@ -85,6 +89,7 @@ _LATE: Final = (
     "See in `atoll backup status {name}` what it waits for."
     f" Speed up the link, or lift its limit: {_AGAIN} --limit none`."
 )
+_REPLACED: Final = "you have replaced it with an empty one"
 _HELD: Final = "it records no deletions since `atoll recover epoch`"
 _SAME_DISK: Final = "is on the disk of a data directory, and would be lost with it"
 _NEWER: Final = (
@@ -96,12 +101,16 @@ _NEWER: Final = (
 
 class Standing:
     """One backup, by its leader's report if there is one. `now_us` is by the clock of the peer that made the report.
-    `machines`: those of the ring, if known. `stuck` names the disks and machines that take no writes."""
+    `machines`: those of the ring, if known. `stuck` names the disks and machines that take no writes.
+    `by_setup`: whether that peer runs as `atoll setup` installs it."""
 
     def __init__(
-        self, report: BackupReport, now_us: int, machines: Collection[str] = (), stuck: str = ""
-    ) -> None:
+        self, report: BackupReport, now_us: int, machines: Collection[str] = (), stuck: str = "", by_setup: bool = False
+    ) -> None:  # fmt: skip
         self.report, self.now_us, self.name = report, now_us, report["name"]
+        self._by_setup = by_setup
+        self.stand_in: str | None = None
+        """While its disk is rotated out, the backup that copies in its place."""
         self.behind_s = self._since(report["complete_us"] or self._unclaimed_us())
         self._was_us = 0 if report["complete_us"] else report.get("was_complete_us", 0)
         self.problem, self._cause = report["problem"], report["cause"]
@@ -129,6 +138,18 @@ class Standing:
 
     def _since(self, then_us: int) -> float:
         return max(0, self.now_us - then_us) / SECOND_US
+
+    def is_relieved_by(self, other: Standing) -> bool:
+        """Whether its disk is not mounted and was up to date not long ago, while the other folder has all that it would."""
+        mine, theirs = self.report.get("settings"), other.report.get("settings")
+        if not (mine and theirs and mine["folder"] and theirs["folder"]):
+            return False
+        is_away = self._cause in ("marker", "no-bucket")
+        is_recent = self._since(self.report["complete_us"] or self._was_us) < AWAY_DAYS * 86_400
+        has_all = mine["buckets"] == theirs["buckets"] and {*other.report["left_out"]} <= {
+            *self.report["left_out"]
+        }
+        return is_away and is_recent and has_all and other.state in ("complete", "partial")
 
     def _find_faults(self) -> dict[BackupState, tuple[str, str]]:
         """What is wrong and what to do, the worst first."""
@@ -183,6 +204,8 @@ class Standing:
                 mend, case = [step("free", backup=name, machine=machine)], "that is not possible"
             case "marker" | "no-bucket":
                 mend, case = [step("mount", backup=name, machine=machine)], "it is lost or was emptied"
+                if settings := self.report.get("settings"):
+                    return [*mend, *self._begin_anew(settings)]
             case "forbidden" | "other":
                 remark = f"unless `atoll backup status {name}` shows another cause, such as access rights"
                 mend, case = (
@@ -198,6 +221,31 @@ class Standing:
             case _:
                 return []
         return [*mend, step("add_backup", backup=name, otherwise=case)]
+
+    def _begin_anew(self, settings: SettingsReport) -> list[Step]:
+        """The ways to back up to an empty disk at the same path."""
+        name, machine, folder, keep_s = (
+            self.name,
+            self.report["machine"],
+            settings["folder"],
+            settings["keep_s"],
+        )
+        words = ["atoll", "backup", "add", name, "--to", f"{machine}:{folder}"]
+        words += ["--encrypt-to", settings["recipient"]] if settings["recipient"] else ["--plain"]
+        words += ["--keep", f"{keep_s}s" if keep_s % 86_400 else f"{keep_s // 86_400}d"]
+        purpose = f"create {folder} for the user that runs Atoll, run `atoll backup remove {name}`, and add it again"
+        if settings["buckets"]:
+            words, purpose = [*words, "BUCKET..."], f"{purpose} with its buckets"
+        again = step(
+            "add_backup", backup=name, purpose=purpose, command=shlex.join(words), otherwise=_REPLACED
+        )
+        if not (self._by_setup and settings["recipient"]):
+            return [again]
+        setup = f"sudo atoll setup --from KIT --backup {shlex.quote(folder)}"
+        return [
+            again | {"purpose": f"run on {machine}", "command": setup},
+            again | {"otherwise": "you have no recovery kit"},
+        ]
 
     @property
     def state(self) -> BackupState:
@@ -228,6 +276,7 @@ class Standing:
         """The warnings that raise alerts."""
         report = self.report
         since_us = report["failing_since_us"] or report["complete_us"] or report["created_us"]
+        has_lasted = self._since(since_us) >= FAILS_LONG_S or self._is_late or self._orphaned
         warnings: list[Reason] = [
             {
                 "code": f"backup_{state}",
@@ -236,7 +285,7 @@ class Standing:
                 "remedy": todo,
             }
             for state, (why, todo) in self._faults.items()
-            if state != "failing" or self._since(since_us) >= FAILS_LONG_S or self._is_late or self._orphaned
+            if state != "failing" or (has_lasted and not self.stand_in)
         ]
         if warnings and warnings[0]["code"] == "backup_failing" and (steps := self._steps()):
             warnings[0]["steps"] = steps
@@ -256,6 +305,12 @@ class Standing:
             "damaged": f"damaged: {told}",
             "copying": "copying: the target does not have everything yet",
         }.get(state, f"{state}: {told}; {self._extent()}")
+        if self.stand_in and state == "failing":
+            told = f"its disk is not mounted, which is fine for {AWAY_DAYS} days while {self.stand_in} is up to date"
+            message = f"away: {told}; {self._extent()}"
+        if (settings := report.get("settings")) and settings["buckets"]:
+            only = f"copies only {counted(len(settings['buckets']), 'bucket')}"
+            told, message = f"{told}. It {only}", f"{message}; it {only}"
         if self.same_disk:
             told, message = f"{told}. It {_SAME_DISK}", f"{message}; it {_SAME_DISK}"
         return {
@@ -269,6 +324,7 @@ class Standing:
             "was_copied_up_to": iso_time(self._was_us) if self._was_us else None,
             "behind_s": round(self.behind_s, 3),
             "checked": iso_time(checked_us) if checked_us else None,
+            "away": bool(self.stand_in) and not self.troubles(),
         }
 
     def _extent(self) -> str:
@@ -290,11 +346,14 @@ def standings(infos: Iterable[Report], machines: Collection[str] = (), stuck: st
     """The backups that the answering peers know, by name. Of two peers that lead one, the less advanced counts."""
     told: dict[str, list[Standing]] = {}
     for info in infos:
+        by_setup = bool((machine := info.get("machine")) and machine.get("service"))
         for report in info.get("backups", ()):
-            told.setdefault(report["name"], []).append(Standing(report, info["wall_us"], machines, stuck))
+            standing = Standing(report, info["wall_us"], machines, stuck, by_setup)
+            told.setdefault(report["name"], []).append(standing)
     chosen = [max(told[name], key=_weight) for name in sorted(told)]
     for standing in chosen:  # each peer knows only its own disk
         standing.same_disk = any(other.same_disk for other in told[standing.name])
+        standing.stand_in = next((other.name for other in chosen if standing.is_relieved_by(other)), None)
     return chosen
 
 

@@ -6,6 +6,7 @@ admin       handlers for changes of the ring and commands to workers
 rootkey     /v1/root-key
 clusterkey  /v1/cluster/key/rotate
 backups     /v1/backups
+omissions   the note about buckets without a backup
 events      /v1/events
 encryption  /v1/cluster/encryption
 restore     /v1/restore

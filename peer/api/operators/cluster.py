@@ -10,6 +10,7 @@ from msgspec import Meta, Struct
 from peer.access.actions import Action
 from peer.api.context import Call
 from peer.api.declare import Answer, route
+from peer.api.operators.omissions import omission_notes
 from peer.api.paging import PAGE_MOST, After, Limit, Next, next_of, start_of
 from peer.base.shapes import Count, Time, about
 from peer.base.times import iso_time
@@ -27,7 +28,7 @@ NodeName = Annotated[str, about("A peer's id or name, or self.")]
 async def overview(call: Call) -> records.Cluster:
     """The cluster as this peer sees it: verdict, epoch and peers."""
     told = await call.context.cluster.overview(named=call.principal.operator)
-    if call.principal.operator and (notes := call.context.cluster.notes()):
+    if call.principal.operator and (notes := call.context.cluster.notes() + await omission_notes(call)):
         told["notes"] = notes + told.get("notes", [])
     return told
 

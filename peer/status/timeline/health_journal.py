@@ -118,7 +118,8 @@ class HealthJournal:
                 if one["code"] not in known:
                     self._journal.note(WARNING, REPAIR, one["code"], one["message"])
             if known and not warnings:
-                self._journal.note(INFO, REPAIR, "backup_works", f"the backup {backup.name} works again")
+                news = f"is away, and {backup.stand_in} is up to date" if backup.stand_in else "works again"
+                self._journal.note(INFO, REPAIR, "backup_works", f"the backup {backup.name} {news}")
 
     def _clocks(self, snapshot: Snapshot) -> None:
         """Write one entry when a clock's skew begins to exceed SKEW_S, and one when it is measured within SKEW_S again."""

@@ -51,6 +51,7 @@ LABELS = {
     "atoll_http_requests_total": {"api", "operation", "code"},
     "atoll_backup_state": {"backup", "state"},
     "atoll_backup_behind_seconds": {"backup"},
+    "atoll_backup_away": {"backup"},
     "atoll_coding_space_bytes": {"space"},
     "atoll_coding_survived_losses": {"of"},
 }
@@ -290,6 +291,7 @@ STORIES: list[tuple[dict[str, str], list[str]]] = [
     (backup("copying", "0+300x40"), []),
     (backup("late", "900+300x40"), ["AtollBackupLate"]),
     (backup("failing", "86400+300x40"), ["AtollBackupFailing", "AtollBackupStale"]),
+    (backup("failing", "86400+300x40") | {'atoll_backup_away{backup="a"}': STEADY}, []),
     ({'atoll_backup_behind_seconds{backup="a"}': "3+0x10"}, ["AtollBackupRemoved"]),
     (conditions("reason", "restore_stopped"), ["AtollRestoreStopped"]),
     (conditions("warning", "backup_held", "backup_damaged"), ["AtollBackupDamaged", "AtollBackupHeld"]),

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -516,9 +517,12 @@ def test_the_overview_carries_the_judgements_that_clients_show() -> None:
 def test_only_operators_are_told_the_buckets_whose_deny_binds_more() -> None:
     peers = Peers()
 
+    backups = SimpleNamespace(known={}, omission=AsyncMock(return_value=None))
+
     def told(operator: bool) -> Any:
         call: Any = SimpleNamespace(
-            principal=SimpleNamespace(operator=operator), context=SimpleNamespace(cluster=peers.view)
+            principal=SimpleNamespace(operator=operator),
+            context=SimpleNamespace(cluster=peers.view, backups=backups),
         )
         return asyncio.run(overview(call))
 

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import re
 from typing import Any, get_args
 
 import pytest
 
+from peer.alerts.faults import faults_in
 from peer.alerts.teller import Stance
 from peer.backup.instance import cause_of
 from peer.backup.target.store import Cause
@@ -101,6 +103,75 @@ def test_steps_mend_the_disk_of_a_folder_before_they_give_it_up(cause: str, do: 
     assert [step["do"] for step in warning["steps"][1:]] == ["add_backup"]
     assert ("delete nothing in the backup's folder" in warning["remedy"]) == (cause == "full")
     assert "steps" not in Standing(report(**failing), NOW).warnings()[0], "a store has no disk"
+
+
+def folder(name: str, buckets: tuple[str, ...] = (), **changed: Any) -> Any:
+    settings = {
+        "folder": f"/mnt/my {name}",
+        "buckets": list(buckets),
+        "recipient": "age1x",
+        "keep_s": 90 * 86_400,
+    }
+    return report(**{"name": name, "machine": "nas", "settings": settings} | changed)
+
+
+def unmounted(days: float = 1, **changed: Any) -> Any:
+    since_us = NOW - round(days * 86_400 * S)
+    gone = {"cause": "marker", "complete_us": 0, "was_complete_us": since_us, "failing_since_us": since_us}
+    return folder("a", **FAILS | gone | changed)
+
+
+@pytest.mark.parametrize(
+    ("absent", "other", "warned"),
+    [
+        (unmounted(), folder("b"), []),
+        (unmounted(13.9, cause="no-bucket"), folder("b"), []),
+        (unmounted(buckets=("x",)), folder("b", ("x",)), []),
+        (unmounted(left_out=["secrets"]), folder("b", left_out=["secrets"]), []),
+        (unmounted(14), folder("b"), ["failing"]),
+        (unmounted(was_complete_us=0), folder("b"), ["failing"]),
+        (unmounted(cause="full"), folder("b"), ["failing"]),
+        (unmounted(checked=CHECKED | {"found": 1}), folder("b"), ["damaged"]),
+        (unmounted(), folder("b", ("x",)), ["failing"]),
+        (unmounted(), folder("b", left_out=["secrets"]), ["failing"]),
+        (unmounted(), folder("b", complete_us=0), ["failing"]),
+        (unmounted(), unmounted() | {"name": "b"}, ["failing"]),
+        (
+            unmounted(),
+            folder("b", machine="", settings=folder("b")["settings"] | {"folder": ""}),
+            ["failing"],
+        ),
+        (unmounted(), report(name="b", machine="nas"), ["failing"]),  # led by an earlier version
+    ],
+)
+def test_a_disk_that_is_rotated_out_is_no_warning(absent: Any, other: Any, warned: list[str]) -> None:
+    """Goal: for 14 days, and only while another folder is up to date with the same buckets. Its state stays."""
+    standing, _ = standings([{"backups": [absent, other], "wall_us": NOW}])
+    assert [one["code"] for one in standing.troubles()] == [f"backup_{one}" for one in warned]
+    assert (standing.summary()["state"], standing.summary()["away"]) == ("failing", not warned)
+
+
+def test_rotation_keeps_the_headline_calm_and_raises_no_alert() -> None:
+    cluster = Machines(1, 1, 1)
+    calm = cluster.told()
+    for days, faults in ((1, set()), (15, {"backup_failing a"})):
+        backups = [unmounted(days, machine="m1"), folder("b", machine="m1")]
+        cluster.more["m1-1"] = {"backups": backups, "wall_us": NOW}
+        told = cluster.told()
+        assert faults_in(told, cluster.view.snapshot(), ()) == faults
+        assert (told["summary"]["title"] == calm["summary"]["title"]) == (not faults)
+
+
+@pytest.mark.parametrize("by_setup", [False, True])
+def test_an_empty_replacement_gets_commands_with_its_path_and_settings(by_setup: bool) -> None:
+    info = {"backups": [unmounted(buckets=("secret",))], "wall_us": NOW, "machine": {"service": by_setup}}
+    ((warning,),) = (one.warnings() for one in standings([info]))
+    assert re.findall("`([^`]+)`", warning["remedy"]) == [
+        *["sudo atoll setup --from KIT --backup '/mnt/my a'"] * by_setup,
+        "atoll backup remove a",
+        "atoll backup add a --to 'nas:/mnt/my a' --encrypt-to age1x --keep 90d BUCKET...",
+    ]
+    assert warning["remedy"].startswith("Mount the disk") and "secret" not in str(warning)
 
 
 def test_no_object_is_blamed_for_a_missing_master_key() -> None:

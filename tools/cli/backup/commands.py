@@ -23,13 +23,13 @@ from tools.cli.backup.reading import get, ls
 from tools.cli.backup.restore import opened, reads_target, restore
 from tools.cli.setup.kit import RENEW
 from tools.clikit import candidates
-from tools.clikit.common_options import LIFETIME, Seconds, confirms, connects, current, lists
+from tools.clikit.common_options import DAY_S, LIFETIME, Seconds, confirms, connects, current, lists
 from tools.clikit.exits import DEGRADED, DONE, PARTLY
 from tools.clikit.limits import Size
 from tools.clikit.output import clean, emit, emit_one, write
 from tools.clikit.progress import Waiting
 from tools.clikit.rules import COMMAND, Case, excludes, needs
-from tools.clikit.session import BucketName, confirm, connect, note, store_credentials
+from tools.clikit.session import BucketName, confirm, confirm_or_warn, connect, note, store_credentials
 
 if TYPE_CHECKING:
     from peer.reports.records import Backup
@@ -159,12 +159,20 @@ def add(
         )
     credentials = store_credentials(keys, ca)
     with _connected() as client:
+        for old in client.backups() if buckets else ():
+            if old.name == name and (danger := backup_text.narrowing(_told(old), buckets)):
+                confirm_or_warn(clean(danger))
         made = client.set_backup(
             name, to and _place(client, to), credentials=credentials, encrypt_to=encrypt_to, plain=plain,
             buckets=buckets or ([] if every else None), keep_s=None if keep is None else round(keep),
             bytes_per_s=limit, local=local, confirm=confirmed,
         )  # fmt: skip
     emit_one(made.raw, made.name, backup_text.settings(_told(made)))
+    _write_notes(made)
+    if warning := made.raw.get("warning"):
+        note(clean(f"warning: {warning}"))
+    if keep is not None and keep < DAY_S:
+        note(f"warning: {backup_text.short_keep(made.name, round(keep))}")
     if made.raw.get("same_disk"):
         note(
             clean(
@@ -217,7 +225,7 @@ def status(name: str | None, wait: bool) -> int:
 
     Exit code 0: all backups are complete. 7: an unencrypted backup is current but leaves something out. 10: a backup is
     behind, failing or damaged. 3: there is no backup. --wait gives up if a backup waits for --confirm, or has failed
-    for a minute (--patience).
+    for a minute (--patience). Without NAME and --wait, a disk that is rotated out does not count.
     """
     with _connected() as client:
         found, reached = _named(client, name), True
@@ -243,7 +251,8 @@ def status(name: str | None, wait: bool) -> int:
                 write(f"  {title:<10}{clean(text)}")
     else:
         emit((one.raw for one in found), (), lambda row: str(row["name"]))
-    states = {one.state for one in found}
+    _write_notes(found[-1])
+    states = {one.state for one in found if name or wait or not one.raw.get("away")}
     return (
         DEGRADED
         if not reached or states - {"complete", "partial"}
@@ -300,6 +309,7 @@ def check(name: str | None, everything: bool, share: float | None, place: str | 
         found = _follow(client, name, has_ended, backup_text.checking, first_s=FAILED_BEFORE_S)
     told = _told(found)
     emit_one(found.raw, name, backup_text.findings(told))
+    _write_notes(found)
     if not (has_ended(found) and backup_text.has_passed(told)):
         return DEGRADED
     return PARTLY if found.raw["check"].get("unread") else DONE
@@ -331,6 +341,12 @@ def _connected() -> Iterator[Client]:
 
 def _told(one: BackupInfo) -> Backup:
     return cast("Backup", one.raw)
+
+
+def _write_notes(one: BackupInfo) -> None:
+    """Those about all backups together."""
+    for each in _told(one).get("notes", ()) if current().output == "table" else ():
+        write(clean(f"Note: {each['message']}"))
 
 
 def _named(client: Client, name: str | None, at_target: bool = False) -> Sequence[BackupInfo]:

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from typing import TYPE_CHECKING
 
+from peer.base.words import listed, names
 from peer.client.model import parse_time
 from tools.clikit.output import Column, count_text, size_text, time_text
 
@@ -65,7 +67,8 @@ def findings(backup: Backup) -> Lines:
         ("checked", checking(backup)),
         *_lacking(check.get("uncopied", 0)),
         *_unread(check.get("unread", 0)),
-        *([("found", "nothing wrong")] if has_passed(backup) else _wrong(backup)),
+        *_known(known := check.get("known", 0)),
+        *([("found", "nothing new" if known else "nothing wrong")] if has_passed(backup) else _wrong(backup)),
     ]
 
 
@@ -83,6 +86,11 @@ def _lacking(keys: int) -> Lines:
 def _unread(keys: int) -> Lines:
     text = f"{count_text(keys, 'key')}, which the target keeps in an archive class; only names and sizes were compared"
     return [("not read", text)] if keys else []
+
+
+def _known(keys: int) -> Lines:
+    text = f"{count_text(keys, 'key')} with an earlier state that cannot be restored, as reported before"
+    return [("known", text)] if keys else []
 
 
 def copying(backup: Backup) -> str:
@@ -135,6 +143,21 @@ def _keeps(backup: Backup) -> str:
     return text
 
 
+def short_keep(name: str, keep_s: int) -> str:
+    return (
+        f"--keep is only {_span(keep_s)}, so the backup soon loses what is replaced or deleted. m means minutes;"
+        f" for months give days, as in `atoll backup add {name} --keep 180d`"
+    )
+
+
+def narrowing(backup: Backup, buckets: Collection[str]) -> str | None:
+    """What an existing backup would stop copying if it were given these buckets."""
+    if not backup["buckets"]:
+        return f"backup {backup['name']} will copy only {names(sorted(set(buckets)))}, and stop copying all other buckets"
+    dropped = sorted(set(backup["buckets"]).difference(buckets))
+    return f"backup {backup['name']} will stop copying {listed(dropped)}" if dropped else None
+
+
 def _span(seconds: int) -> str:
     """A duration in the largest unit that is exact."""
     units = (("day", 86_400), ("hour", 3600), ("minute", 60), ("second", 1))
@@ -151,6 +174,6 @@ COLUMNS = (
     Column("BUCKETS", _buckets),
     Column("ENCRYPTED", lambda row: "yes" if row["recipient"] else "no"),
     Column("KEEPS", lambda row: _span(row["keep_s"])),
-    Column("STATE", lambda row: row["state"]),
+    Column("STATE", lambda row: "away" if row.get("away") else row["state"]),
     Column("UP TO", _up_to),
 )

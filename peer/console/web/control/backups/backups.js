@@ -35,7 +35,7 @@ function dated(title, moment, never) {
 }
 
 /** @param {Told} one */
-const row = ({ name, state, look, told, copied_up_to, was_copied_up_to, checked }) =>
+const row = ({ name, state, away, look, told, copied_up_to, was_copied_up_to, checked }) =>
   h(
     "li",
     { class: look },
@@ -43,7 +43,7 @@ const row = ({ name, state, look, told, copied_up_to, was_copied_up_to, checked 
       "div",
       {},
       h("span", {}, h("a", { href: PAGE }, `Backup ${name}`)),
-      h("b", {}, state[0].toUpperCase() + state.slice(1)),
+      h("b", {}, away ? "Away" : state[0].toUpperCase() + state.slice(1)),
     ),
     h("p", {}, told),
     dated(was_copied_up_to ? "Was up to" : "Copied up to", copied_up_to ?? was_copied_up_to, "Not yet"),
@@ -133,6 +133,7 @@ function checked({ check }) {
     check.found && `${count(check.found)} lost or damaged, ${count(check.mended)} copied again`,
     check.uncopied && `${count(check.uncopied)} not copied yet`,
     check.unread && `${count(check.unread)} archived and not read`,
+    check.known && `${count(check.known)} with an earlier state that was reported as damaged before`,
   ].filter(Boolean);
   return `${when(Date.parse(check.ended))}: ${done}; ${wrong.join("; ") || "nothing wrong"}`;
 }
@@ -164,6 +165,7 @@ function card(one, changed) {
     const text = derived(() => read(one.value));
     return h("div", { hidden: () => !text.value }, h("dt", {}, name), h("dd", {}, () => text.value));
   });
+  const word = () => (one.value.away ? "away" : one.value.state);
   return h(
     "section",
     { class: "card backup", "aria-label": `Backup ${one.value.name}` },
@@ -173,7 +175,7 @@ function card(one, changed) {
       h(
         "div",
         {},
-        h("h2", {}, one.value.name, h("span", { class: () => `state ${one.value.look}` }, () => one.value.state)),
+        h("h2", {}, one.value.name, h("span", { class: () => `state ${one.value.look}` }, word)),
         h("p", { class: "soft" }, () => one.value.told),
       ),
       h("div", { class: "acts" }, button("Check…", check), button("Restore…", restore), button("Remove…", remove)),
@@ -245,6 +247,7 @@ export function backupsPage() {
   const lost = derived(() => states.value.cluster?.losses?.objects ?? 0);
   const { all, objects, trouble, load } = watched(lost);
   const kit = signal("");
+  const omitted = derived(() => all.value?.[0]?.notes?.[0]?.message ?? "");
   const add = async () => {
     const made = await addBackup((all.value ?? summaries()).map((one) => one.name));
     if (made) {
@@ -281,6 +284,7 @@ export function backupsPage() {
       () => `The details cannot be read. ${trouble.value}`,
     ),
     h("p", { class: "notice-line", hidden: () => !kit.value }, withCommands(() => kit.value)),
+    h("p", { class: "notice-line", hidden: () => !omitted.value }, withCommands(() => omitted.value)),
     showFor(h("section", { class: "card backup damaged", hidden: () => !damage.value }), damage, listed),
     h("div", { hidden: () => Boolean(all.value?.length) }, backups(false)),
     each(h("div", { class: "page-part" }), () => all.value ?? [], (one) => one.name, (one) => card(one, load)),
