@@ -9,10 +9,11 @@ from unittest.mock import AsyncMock, patch
 
 import pytest
 
+from peer.backup.leader.events import Missed
 from peer.backup.service import Backups
 from peer.backup.target.marks import RESERVE
 from peer.backup.target.store import TargetError
-from tests.support.backup.schedules import ask, contents, put, report, run
+from tests.support.backup.schedules import BUCKETS, ask, contents, put, report, run
 from tools.lab.sim.backup.target import MemoryStore
 from tools.lab.sim.backup.world import NAME, BackupWorld
 
@@ -20,12 +21,14 @@ KEEP_S = 30
 
 
 def filled(world: BackupWorld) -> AbstractContextManager[Any]:
-    """The target takes a file only while it has fewer files than now, and no content until one was pruned."""
+    """Until a content is pruned, the target takes only the mark of a pruning, and only if a deletion has made room."""
     files, put_file = world.target.files, MemoryStore.put
-    most, old = len(files), min(contents(world, 0))
+    counts, old = list[int](), min(contents(world, 0))
 
     async def put_if_room(store: MemoryStore, name: str, data: bytes) -> None:
-        if old in files and (len(files) >= most or not name.startswith(".atoll/pruned/")):
+        if is_mark := name.startswith(".atoll/pruned/"):
+            counts.append(len(files))
+        if old in files and not (is_mark and len(files) < counts[0]):
             raise TargetError("the target is full", "full")
         await put_file(store, name, data)
 
@@ -37,7 +40,7 @@ def filled(world: BackupWorld) -> AbstractContextManager[Any]:
     [
         "a folder",
         pytest.param("a store without a reserve", marks=pytest.mark.slow),
-        pytest.param("more changes than the backlog holds", marks=pytest.mark.slow),
+        pytest.param("a comparison of one bucket", marks=pytest.mark.slow),
     ],
 )
 def test_a_target_that_fills_before_its_first_pruning_prunes_and_resumes(kind: str) -> None:
@@ -53,8 +56,10 @@ def test_a_target_that_fills_before_its_first_pruning_prunes_and_resumes(kind: s
         assert (RESERVE in world.target.files) == ("reserve" not in kind)
         changes = len(world.target.log)
         with filled(world):
-            for number in range(1, 7 if "backlog" in kind else 2):
-                await put(world, number)
+            await put(world, 1)
+            if "bucket" in kind:
+                leader = world.backups[world.leader().name]._parts[NAME].leader
+                await leader._tell(Missed(frozenset({BUCKETS[1]})))
             assert await world.until_complete(3 * KEEP_S) and len(contents(world, 0)) == 1
         names = [change.name for change in world.target.log[changes:]]
         assert next(name for name in names if "@/" in name or "pruned" in name).startswith(".atoll/pruned/")
@@ -64,8 +69,7 @@ def test_a_target_that_fills_before_its_first_pruning_prunes_and_resumes(kind: s
         stack.enter_context(patch.object(Backups, "_locate", AsyncMock()))
         if "reserve" in kind:
             stack.enter_context(patch("peer.backup.leader.comparison.keep_reserve", AsyncMock()))
-        compare_s, backlog = (25.0, 2) if "backlog" in kind else (4.0, 100)
-        run(schedule, keep_s=KEEP_S, compare_s=compare_s, retry_most_s=1.0, backlog=backlog)
+        run(schedule, keep_s=KEEP_S, compare_s=1000.0 if "bucket" in kind else 4.0, retry_most_s=1.0)
 
 
 def test_rot_in_an_earlier_state_is_reported_once_and_new_rot_again() -> None:
