@@ -107,12 +107,23 @@ def change_between(noted: Snapshot, now: Snapshot) -> Change:
         return Change.ACCESS
     if now.pruned_us > max(noted.since_us, noted.pruned_us):
         return Change.UNTRACEABLE
-    # With the same serial, another base means that the target has lost files, or has got lost ones back.
-    if now.latest != noted.latest and now.base != noted.base and now.serial != noted.serial:
+    if now.latest != noted.latest and now.base != noted.base and not is_mended(noted, now):
         return Change.UNTRACEABLE
     if now.removals != noted.removals:
         return Change.REMOVED
     return Change.NONE if now.latest == noted.latest else Change.ADDED
+
+
+def is_mended(noted: Snapshot, now: Snapshot) -> bool:
+    """Whether the target has lost files or got them back, while no cluster wrote it."""
+    return now.base != noted.base and now.serial == noted.serial
+
+
+def falls_behind(state: RestoreState, renewed: Snapshot) -> bool:
+    """Whether a renewal undoes what earlier runs have achieved: their end, and the buckets that they have completed."""
+    if state.is_behind or state.snapshot is None:
+        return True
+    return renewed != state.snapshot and (state.is_ended or not is_mended(state.snapshot, renewed))
 
 
 def is_restored(state: RestoreState | None) -> bool:

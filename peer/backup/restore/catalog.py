@@ -30,7 +30,7 @@ from peer.backup.restore.buckets import BucketsRestore
 from peer.backup.restore.readers import Readers
 from peer.backup.restore.shares import ended_shares
 from peer.backup.restore.steps import Entry, Note, Outcome, Step
-from peer.backup.takeover import Begin, decide_begin
+from peer.backup.takeover import Begin, decide_begin, falls_behind
 from peer.base.times import iso_time
 from peer.errors import Conflict, NotFound, invalid_argument
 from peer.objects.callers import OPERATORS
@@ -177,8 +177,10 @@ class CatalogRestore:
         await self._buckets.need_masters(note.encrypted)
         if begin is Begin.START:
             return Outcome("missing") if dry else await self._start(note, salt, before)
-        if not dry and state and note.snapshot not in (None, state.snapshot):
-            await self._table.change_restored(lambda now: now and now.noting(note.snapshot, is_behind=True))
+        if not dry and (snapshot := note.snapshot):
+            await self._table.change_restored(
+                lambda now: now and now.noting(snapshot, is_behind=falls_behind(now.state, snapshot))
+            )
         if begin is Begin.RESUME:
             return Outcome("there")
         return Outcome("there", "this restore has ended before; accounts stay as they are now")

@@ -273,8 +273,7 @@ def test_a_restore_by_an_earlier_version_gets_warnings(drill: Drill, tmp_path: P
     assert "before 0.25.0" in drill.check() and "before 0.25.0" in drill.atoll(*drill.target.add).err
     before = datetime.now(UTC).isoformat()
     drill.back_up()
-    ran = drill.atoll(*drill.target.add, "--confirm", "-o", "json")
-    assert "--at a time just before the takeover" in json.loads(ran.out)["warning"]
+    assert "--at a time just before the takeover" in drill.take_over()
     succeed(drill.spare, "backup", "status", "--wait")
     with site(tmp_path / "third") as third:
         succeed(third, *drill.target.restore, "--at", before)
