@@ -30,7 +30,8 @@ ROOT: Final = ".atoll/"
 MARKER: Final = f"{ROOT}backup.json"
 TRIAL: Final = f"{ROOT}trial/"
 """Anybody may write below it to try a target out. What stays there has no meaning."""
-RESERVE: Final = f"{TRIAL}reserve"
+_RESERVES: Final = f"{ROOT}reserve/"
+RESERVE: Final = f"{_RESERVES}room"
 """A full target gives this file up, to have room for the mark that precedes pruning."""
 RESERVE_BYTES: Final = 512 << 10
 """XFS creates no file with less than about 200 KiB free."""
@@ -278,7 +279,7 @@ class Pruning:
 
 async def keep_reserve(store: Store) -> None:
     """Write the RESERVE if it is missing, and the target has room. Its bytes cannot be compressed."""
-    if not any([entry.name == RESERVE async for page in store.list(TRIAL) for entry in page]):
+    if not any([page async for page in store.list(_RESERVES)]):
         await _put_unless_full(store, RESERVE, blake3().digest(RESERVE_BYTES))
 
 

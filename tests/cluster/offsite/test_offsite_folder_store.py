@@ -131,6 +131,21 @@ def test_a_failed_write_names_its_cause_and_leaves_nothing(
         assert error.cause == cause and os.strerror(number) in str(error) and not inside(root)
 
 
+def test_a_disk_without_a_block_for_a_folder_takes_the_mark_of_a_pruning(
+    store: FolderStore, root: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def mkdir(name: bytes, mode: int, *, dir_fd: int) -> None:
+        if not os.access(name, os.F_OK, dir_fd=dir_fd):
+            raise OSError(errno.ENOSPC, "No space left on device")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "mkdir", mkdir)
+        assert failure(store.put(".atoll/other/a", b"")).cause == "full"
+        asyncio.run(store.put(".atoll/pruned/a", b""))
+    asyncio.run(store.put("b", b"x"))
+    assert inside(root) == {".atoll/pruned", ".atoll/pruned/a", "b"}
+
+
 def test_a_disk_that_hangs_is_slow_and_takes_few_threads(
     store: FolderStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -37,6 +37,7 @@ _THINNED = (
     ".atoll/complete/",
     ".atoll/pruned/",
     ".atoll/trial/",
+    ".atoll/reserve/",
     ".atoll/inventory/",
     ".atoll/serials/",
     ".atoll/interruptions/",
