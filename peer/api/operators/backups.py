@@ -103,12 +103,14 @@ async def _described(call: Call, backups: list[Backup], at_target: bool = False)
             one.name in known and known[one.name].report["created_us"] == one.created_us for one in backups
         ):
             notes = await omission_notes(call)
-            return [{**_whole(one, known[one.name], infos, at_target), "notes": notes} for one in backups]
+            return [_whole(one, known[one.name], infos, at_target, notes) for one in backups]
         await call.context.backups.wake()
     raise Unavailable("the peers have not read the backups yet; try again")
 
 
-def _whole(backup: Backup, standing: Standing, infos: list[Report], at_target: bool) -> records.Backup:
+def _whole(
+    backup: Backup, standing: Standing, infos: list[Report], at_target: bool, notes: list[records.Reason]
+) -> records.Backup:
     report = standing.report
     every = [one for info in infos for one in info.get("backups", ()) if one["name"] == backup.name]
     keep_from_us = (backup.more or {}).get(KEEP_FROM, 0)
@@ -139,6 +141,7 @@ def _whole(backup: Backup, standing: Standing, infos: list[Report], at_target: b
             "keys": comparing["keys"], "bytes": comparing["bytes"], "listed": comparing["listed"],
             "done_keys": comparing["done_keys"], "done_bytes": comparing["done_bytes"],
         },
+        "notes": notes,
         "check": _check(report),
     }  # fmt: skip
 

@@ -169,16 +169,8 @@ def add(
         )  # fmt: skip
     emit_one(made.raw, made.name, backup_text.settings(_told(made)))
     _write_notes(made)
-    if warning := made.raw.get("warning"):
+    for warning in _warnings(made, keep):
         note(clean(f"warning: {warning}"))
-    if keep is not None and keep < DAY_S:
-        note(f"warning: {backup_text.short_keep(made.name, round(keep))}")
-    if made.raw.get("same_disk"):
-        note(
-            clean(
-                f"warning: {made.to} is on the disk of a data directory, and would be lost with it; use another disk"
-            )
-        )
     if current().output == "table":
         note(f"`atoll backup status {made.name} --wait` waits until all is copied")
         if encrypt_to:
@@ -191,6 +183,15 @@ def add(
             note(VERSIONS)
         if plain:
             note("a plain backup leaves out encrypted buckets, and the passwords and keys of accounts")
+
+
+def _warnings(made: BackupInfo, keep_s: float | None) -> Iterator[str]:
+    if of_takeover := made.raw.get("warning"):
+        yield of_takeover
+    if keep_s is not None and keep_s < DAY_S:
+        yield backup_text.short_keep(made.name, round(keep_s))
+    if made.raw.get("same_disk"):
+        yield f"{made.to} is on the disk of a data directory, and would be lost with it; use another disk"
 
 
 def _place(client: Client, to: str) -> str:
