@@ -218,3 +218,52 @@ def test_a_claim_from_before_the_clock_went_back_ends_no_wait() -> None:
     claims.pace.want(claims.round + 1)
     world.calm()
     assert claims.at_target_us(world.now) == world.written > claimed
+
+
+def test_a_new_leader_does_not_revive_a_withdrawn_claim_that_it_has_heard() -> None:
+    world = World()
+    world.calm()
+    heard = world.claims.complete_us
+    world.act("lose", events.FileLost())
+    world.lead(heard)
+    assert heard and not world.claims.complete_us
+
+
+def test_a_target_that_was_gone_is_compared_before_the_next_claim() -> None:
+    world = World()
+    world.act("put", PEERS)
+    world.calm()
+    world.act("lose", events.TargetGone())
+    world.calm()
+    assert world.claims.complete_us and world.target == world.changes
+
+
+def test_a_new_journal_does_not_stand_in_for_an_absent_one() -> None:
+    """Goal (CLAIM-1, JOURNAL-2): only the absent peer still knows of the change."""
+    world = World()
+    world.calm()
+    before = world.claims.complete_us
+    for step in (("put", PEERS[:2]), ("restart", PEERS[0]), ("round", PEERS[::2]), ("claim",)):
+        world.act(*step)
+    assert world.claims.complete_us == before
+
+
+def test_a_comparison_waits_until_new_journals_miss_no_late_acknowledgement() -> None:
+    """Goal: JOURNAL-2."""
+    world = World()
+    world.act("round")
+    assert not world.jobs
+    world.act("wait")
+    world.act("round")
+    assert [fills for *_, fills in world.jobs] == [True]
+
+
+def test_rounds_without_a_majority_neither_count_nor_cost_a_comparison() -> None:
+    world = World()
+    world.calm()
+    before = world.claims.complete_us
+    for _ in range(2):
+        world.act("round", PEERS[:1])
+        world.act("claim")
+        world.now += round(DEFAULT.absent_s)
+    assert world.claims.complete_us == before and world.claims.gap is None

@@ -19,7 +19,7 @@ from peer.backup.target.ciphers import PLAIN
 from peer.base.etag import DEFAULT_CHUNK_BYTES
 from peer.base.times import DAY_US
 from peer.bucketsettings import table
-from peer.errors import AtollError, Invalid, NotFound
+from peer.errors import AtollError, Invalid, Lost, NotFound, Unavailable
 from peer.objects import callers
 from peer.objects.encryption.customer import CustomerKey
 from peer.objects.encryption.masters import Masters
@@ -32,9 +32,10 @@ from peer.objects.references import NAMING
 from peer.objects.store import Objects
 from peer.objects.upload import Sealed
 from peer.objects.versions.from_backup import Content, Result, _Versions
-from peer.objects.versions.history import Row
+from peer.objects.versions.history import History, Row
 from peer.objects.versions.locks import COMPLIANCE, GOVERNANCE, UNLOCKED, Lock
 from peer.replication.chunks.rows import split_names
+from peer.replication.garbage.attempts import OVER
 from peer.replication.messages import ACCEPT, DROP, NO_GATE
 from tests.support.backup.copier_world import SALT, restored
 from tests.support.backup.windows import tiny_windows
@@ -44,7 +45,8 @@ from tests.support.objects.told import ALL
 from tests.support.objects.world import Body, configure, whole
 from tests.support.replication.chunks import Store, simulate_stores
 from tests.support.replication.collected import PASS_S, collected
-from tests.support.replication.world import POWER, World
+from tests.support.replication.purging import purging
+from tests.support.replication.world import POWER, World, rot
 from tests.support.waiting import until
 from tools.lab.sim.backup.target import MemoryStore
 
@@ -93,7 +95,7 @@ class Site(Encrypted):
 
     async def restore_one(
         self, one: Copy, *, current: bool = False, by: Objects | None = None, bucket: str = "bucket",
-        sends: bool = True, dry: bool = False,
+        sends: bool = True, dry: bool = False, only_mend: bool = False,
     ) -> Result:  # fmt: skip
         size = None if one.content is None else len(one.content)
         saved = saved_of(
@@ -102,7 +104,9 @@ class Site(Encrypted):
         content = (
             Content(Body(one.content), blake3(one.content).hexdigest()) if one.content and sends else None
         )
-        return await (by or self.b).restoring.put(bucket, one.key, saved, content, current=current, dry=dry)
+        return await (by or self.b).restoring.put(
+            bucket, one.key, saved, content, current=current, dry=dry, only_mend=only_mend
+        )
 
     async def restore(self, copies: list[Copy], order: list[Copy] | None = None, **more: Any) -> list[Result]:
         newest = {one.key: one for one in copies}
@@ -568,6 +572,311 @@ def test_a_row_that_the_removal_of_the_current_version_missed_becomes_current(
         assert await it.backup() == before
 
     simulate(scenario)
+
+
+def just_before(monkeypatch: pytest.MonkeyPatch, method: str, act: Callable[[], Awaitable[object]]) -> None:
+    """Run `act` once, between a restore's reading of the key and its next call of this method of History."""
+    owner = _Versions if method in vars(_Versions) else History
+    real = getattr(owner, method)
+
+    async def late(*arguments: Any) -> Any:
+        monkeypatch.setattr(owner, method, real)
+        await act()
+        return await real(*arguments)
+
+    monkeypatch.setattr(owner, method, late)
+
+
+def test_a_head_that_was_written_and_purged_meanwhile_does_not_count_as_unchanged(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Goal: RESTORE-1. The head is absent before and after, but history now has newer versions."""
+
+    async def scenario(it: Site) -> None:
+        await it.store(b"saved")
+        (saved,) = await it.backup()
+        row = (await it.a.buckets.find("bucket")).objects(POWER).row_key(KEY)
+        purging(it.world, *it.world.peers)
+
+        async def purged() -> None:
+            await until(lambda: not any(row in peer.disk.tables["rows"] for peer in it.world.peers), 600)
+
+        async def store_and_delete() -> None:
+            await it.store(b"newer")
+            await it.a.delete("bucket", KEY)
+            await purged()
+
+        await it.purge()
+        await purged()
+        just_before(monkeypatch, "push", store_and_delete)
+        await it.restore_one(saved)
+        assert await it.current() is None and await it.contents() == [b"saved", b"newer", None]
+
+    simulate(scenario)
+
+
+def test_an_interrupted_removal_is_finished_before_a_version_is_restored(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Goal: RESTORE-1. Otherwise the removed version's row of history would stay."""
+
+    async def dies() -> None:
+        raise ConnectionError
+
+    async def scenario(it: Site) -> None:
+        older, newer = await it.store(b"older"), await it.store(b"newer")
+        saved = (await it.backup())[-1]
+        await it.a.delete("bucket", KEY, version=newer.version)
+        just_before(monkeypatch, "settle", dies)
+        with pytest.raises(ConnectionError):
+            await it.a.delete("bucket", KEY, version=older.version)
+        await it.restore_one(saved)
+        assert await it.contents() == [b"newer"]
+
+    simulate(scenario)
+
+
+def test_a_head_with_damaged_bytes_is_not_moved_into_history() -> None:
+    """Goal: RESTORE-1. It would arrive there without bytes."""
+
+    async def scenario(it: Site) -> None:
+        await it.store(b"older")
+        (older,) = await it.backup()
+        for peer in it.world.peers:
+            await until(lambda peer=peer: peer.disk.tables["side"])
+            for id in list(peer.disk.tables["side"]):
+                rot(peer.disk, "side", id)
+        with pytest.raises(Lost, match="current version of this key is damaged"):
+            await it.restore_one(older._replace(version=version_at(it.world.ballot())))
+
+    simulate(scenario)
+
+
+def test_a_row_that_a_slower_restore_has_filled_is_not_overwritten(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Goal: RESTORE-2. The row's ballot is below that of the head, so only its content shows that it is taken."""
+
+    async def scenario(it: Site) -> None:
+        await it.store(large("older"))
+        await it.store(b"newer")
+        await it.store(b"newest")
+        before, look = await it.backup(), _Versions.look
+        heads = (await it.a.versions("bucket")).entries
+
+        async def too_early(*arguments: Any) -> Any:
+            monkeypatch.setattr(_Versions, "look", look)
+            return (await look(*arguments))._replace(same=None)
+
+        monkeypatch.setattr(_Versions, "look", too_early)
+        assert not (await it.restore_one(before[0])).wrote
+        assert (await it.a.versions("bucket")).entries == heads
+
+    simulate(scenario)
+
+
+def test_settling_anew_keeps_an_older_version_that_is_only_in_the_head(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Goal: RESTORE-2."""
+
+    async def scenario(it: Site) -> None:
+        heads = [await it.store(content) for content in (b"older", b"middle", b"newest")]
+        older, middle, _ = await it.backup()
+        for head in heads[:2]:
+            await it.a.delete("bucket", KEY, version=head.version)
+        await it.a.retag("bucket", KEY, {"so that": "the head is newer than the tombstones"})
+
+        async def change_the_head() -> None:
+            await it.a.delete("bucket", KEY, version=heads[2].version)
+            await it.restore_one(older)
+
+        just_before(monkeypatch, "insert", change_the_head)
+        await it.restore_one(middle)
+        assert await it.current() == b"middle" and await it.backup() == [older, middle]
+
+    simulate(scenario)
+
+
+def test_bytes_that_were_stored_for_one_row_are_not_used_for_another(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Goal: RESTORE-3. A new null version takes the row to which the chunks point back. The request can be repeated."""
+
+    async def scenario(it: Site) -> None:
+        await it.store(large("saved"))
+        (saved,) = await it.backup()
+        await it.purge()
+        just_before(monkeypatch, "push", lambda: it.store(b"newer"))
+        with pytest.raises(Unavailable):
+            await it.restore_one(saved)
+        assert [one.head.size for one in (await it.a.versions("bucket")).entries] == [5]
+        await it.restore_one(saved)
+        await it.is_tidy()
+        assert await it.contents() == [large("saved"), b"newer"]
+
+    simulate(scenario, SUSPENDED)
+
+
+@pytest.mark.parametrize("method", ["push", "insert"])
+def test_a_version_is_not_written_once_its_holder_has_ended(
+    method: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Goal: RESTORE-3. Its chunks may have been collected."""
+
+    async def scenario(it: Site) -> None:
+        heads = [await it.store(large("older")), await it.store(large("newer"))]
+        copies, at = await it.backup(), method == "push"
+        await it.a.delete("bucket", KEY, version=heads[at].version)
+
+        async def end_attempts() -> None:
+            monkeypatch.setattr(it.b._replica.attempts, "state", lambda _: OVER)
+
+        just_before(monkeypatch, method, end_attempts)
+        with pytest.raises(Unavailable):
+            await it.restore_one(copies[at])
+        assert await it.backup() == [copies[not at]]
+
+    simulate(scenario)
+
+
+def test_a_version_with_the_same_id_and_other_bytes_is_neither_changed_nor_mended() -> None:
+    """Goal: RESTORE-4, RESTORE-5."""
+
+    async def scenario(it: Site) -> None:
+        await it.store(b"there")
+        await it.store(b"other", b"other", tags={"a": "b"})
+        there, other = before = await it.backup()
+        for only_mend in (False, True):
+            result = await it.restore_one(other._replace(key=KEY, version=there.version), only_mend=only_mend)
+            assert result.is_refused and await it.backup() == before
+
+    simulate(scenario)
+
+
+def test_a_marker_does_not_replace_the_object_of_a_bucket_without_versions() -> None:
+    async def scenario(it: Site) -> None:
+        await it.store(b"deleted")
+        await it.a.delete("bucket", KEY)
+        saved, marker = await it.backup()
+        await it.a.buckets.create("other", 1)
+        await it.restore_one(saved, current=True, bucket="other")
+        assert (await it.restore_one(marker, current=True, bucket="other")).is_refused
+        assert [one.content for one in await it.backup("other")] == [b"deleted"]
+
+    simulate(scenario)
+
+
+def test_a_longer_retention_stays_and_a_saved_hold_comes_back() -> None:
+    """Goal: RESTORE-4, BACKUP-4."""
+
+    async def scenario(it: Site) -> None:
+        await configure(it.a, table.LOCK, table.Retention())
+        until_us = it.a._replica.env.wall_us() + DAY_US
+        await it.store(b"locked", lock=Lock(GOVERNANCE, until_us, True))
+        (saved,) = await it.backup()
+        await it.a.lock("bucket", KEY, lambda _: Lock(GOVERNANCE, until_us + 1))
+        await it.restore_one(saved)
+        assert Lock.of((await it.c.find("bucket", KEY)).head.more) == Lock(GOVERNANCE, until_us + 1, True)
+
+    simulate(scenario)
+
+
+def test_saved_tags_do_not_go_onto_a_null_version_that_has_just_replaced_theirs(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Goal: RESTORE-4."""
+
+    async def scenario(it: Site) -> None:
+        await it.store(b"saved", tags={"of": "saved"})
+        (saved,) = await it.backup()
+        await it.a.retag("bucket", KEY, {})
+        just_before(monkeypatch, "describe", lambda: it.store(b"newer", tags={"of": "newer"}))
+        await it.restore_one(saved)
+        assert (await it.c.find("bucket", KEY)).head.tags == {"of": "newer"}
+
+    simulate(scenario, SUSPENDED)
+
+
+async def rot_chunks(it: Site) -> None:
+    await asyncio.sleep(1)  # until the slowest owner has them
+    for store in it.stores:
+        for name in {record.name for record in store.files.records.values()}:
+            store.files.rot(name)
+
+
+@pytest.mark.parametrize("only_mend", [False, True])
+def test_mending_changes_only_the_bytes_and_a_dry_run_nothing(
+    only_mend: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Goal: RESTORE-5. No peer has noticed the damage yet, and a legal hold is set while the bytes are stored."""
+
+    async def scenario(it: Site) -> None:
+        await configure(it.a, table.LOCK, table.Retention())
+        head = await it.store(large("saved"))
+        (saved,) = await it.backup()
+        assert (await it.restore_one(saved, only_mend=True, dry=True)).is_due
+        assert (await it.c.find("bucket", KEY)).head == head
+        await rot_chunks(it)
+        just_before(
+            monkeypatch, "swap", lambda: it.a.lock("bucket", KEY, lambda lock: lock._replace(held=True))
+        )
+        assert (await it.restore_one(saved, only_mend=only_mend)).wrote
+        (mended,) = await it.backup()
+        assert (mended.version, mended.content) == (saved.version, saved.content)
+        assert Lock.of((await it.c.find("bucket", KEY)).head.more).held
+
+    simulate(scenario)
+
+
+@pytest.mark.parametrize("meanwhile", [False, True])
+def test_mending_leaves_a_newer_null_version_alone(meanwhile: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Goal: RESTORE-5."""
+
+    async def scenario(it: Site) -> None:
+        await it.store(large("saved"))
+        (saved,) = await it.backup()
+        if meanwhile:
+            just_before(monkeypatch, "swap", lambda: it.store(large("newer")))
+        else:
+            await it.store(large("newer"))
+        result = await it.restore_one(saved, only_mend=True)
+        assert not (result.wrote or result.is_refused) and await it.contents() == [large("newer")]
+
+    simulate(scenario, NEVER)
+
+
+def test_the_copy_that_has_made_a_version_current_is_mended_with_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Goal: RESTORE-5."""
+
+    async def scenario(it: Site) -> None:
+        await it.store(large("saved"))
+        (saved,) = await it.backup()
+        await it.store(b"newer")
+        await it.restore_one(saved, current=True)
+        copy = (await it.c.find("bucket", KEY)).head
+
+        async def fails(known: Bucket, key: bytes, head: Head, *, read: bool) -> bool:
+            return head.holder == copy.holder
+
+        monkeypatch.setattr(it.b.restoring.damage, "fails", fails)
+        assert (await it.restore_one(saved, current=True)).wrote
+        mended = (await it.c.find("bucket", KEY)).head
+        assert mended.version == copy.version and mended.holder != copy.holder
+
+    simulate(scenario)
+
+
+def test_nothing_is_mended_under_a_key_that_is_lost() -> None:
+    """Goal: RESTORE-5."""
+
+    async def scenario(it: Site) -> None:
+        await it.store(large("saved"))
+        (saved,) = await it.backup()
+        await rot_chunks(it)
+        with contextlib.suppress(Unavailable):  # the owners learn of the damage by this
+            await it.restore_one(saved, only_mend=True)
+        await asyncio.sleep(1)
+        result = await it.restore_one(saved, only_mend=True)
+        assert result.is_refused and "--into" in result.why
+
+    simulate(scenario, encrypted=True)
 
 
 @pytest.mark.parametrize("seed", only(range(2), range(2, few(12, 60))))
