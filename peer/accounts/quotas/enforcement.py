@@ -234,14 +234,20 @@ class Quotas:
                 return exceeded(one, held, wanted)
         return None
 
-    async def release_blocks(self, written: Iterable[tuple[str, bytes]]) -> None:
-        """Have the peers that answer release their blocks for these buckets, their tenants, and users (QUOTA-5)."""
+    async def release_blocks(self, written: Iterable[tuple[str, bytes]]) -> set[str]:
+        """Have the peers that answer release their blocks for these buckets, their tenants, and users (QUOTA-5). Return
+        the kinds of those accounts that hold more than their limits."""
+        over = set()
         for name, user in sorted(set(written)):
             with suppress(NotFound, Unavailable):
                 with as_system():
                     bucket = await self._buckets.find(name)
-                if allowance := await self.of(bucket, user):
-                    await self._usage.ask((), [one.account for one in allowance.limited], tight=True)
+                allowance = await self.of(bucket, user)
+                for one in allowance.limited if allowance else ():
+                    held = (await self._usage.total(await one.labels(False), one.account, tight=True)).held[0]
+                    if not _within(held, one.most, one.limits):
+                        over.add(one.what)
+        return over
 
     async def _of_bucket(self, bucket: Bucket) -> Limits:
         """Read a bucket's present limits, bypassing the cache. Raises NotFound if the bucket is gone; Unavailable."""

@@ -32,6 +32,7 @@ MAX_STEP_VALUES: Final = 1_000_000
 """A step may describe many objects of 10,000 parts each."""
 LINE_MOST: Final = 8 * 1024 * 1024
 KEYS_AT_ONCE: Final = 16
+OVER_QUOTA: Final = "the quota of the {} is exceeded now, so uploads are refused; raise it, or delete files"
 READ_BYTES: Final = 1 << 30
 """The most that one step reads to find damage; its client waits meanwhile."""
 
@@ -59,7 +60,9 @@ async def restore(call: Call) -> Outcomes:
                 outcomes = await in_batches(partial(_delete, call, step.dry), step.entries)
             else:
                 outcomes = await _catalog(call, step)
-        await call.context.accounts.quotas.release_blocks(written)
+        if over := await call.context.accounts.quotas.release_blocks(written):
+            last = next(outcome for outcome in reversed(outcomes) if outcome.outcome == "restored")
+            last.why = "; ".join(filter(None, (last.why, OVER_QUOTA.format(" and the ".join(sorted(over))))))
         while await rest.read():  # a client reads no answer before it has sent all
             pass
         return Outcomes(outcomes)
