@@ -7,11 +7,14 @@ command    one restore: observes, reports and executes; start reading here
 decisions  what it asks, its exit code, and what is left to do (pure)
 doubts     why a backup may lack something (pure)
 wording    the sentences for these two
+choice     which of a kit's backups is read (pure)
 survey     what every command that reads objects says first
 source     the target, which is only read; its failures as errors with the usual exit codes
 history    the files of one key, in bounded memory
 plan       which buckets and keys are meant, how much they hold
 removals   the versions of one key that are sent, with those that may only have been renamed
+deletions  which deleted keys come back: `--undelete` (pure)
+undeleting reads the deletions for that, and names those that stay
 grants     leaves out the access that may have overtaken a removal
 lag        what is said and asked about these two
 deleting   deletes what did not exist at the restored time: `--delete`

@@ -19,6 +19,7 @@ from tools.clikit import common_options
 from tools.clikit.exits import DONE, PARTLY
 from tools.clikit.output import Records, clean, note, size_text, time_text
 from tools.clikit.parallel import pages, run_parallel
+from tools.restoring.deletions import last_deletion
 from tools.restoring.doubts import about_buckets
 from tools.restoring.history import History
 from tools.restoring.plan import Scope, around, belongs_to, exactly, label_of, listed, unrecorded
@@ -170,7 +171,7 @@ class Browsing(Reading):
                 return Row(prefix, "deleted" if self._removed_us else "current", self._removed_us)
             if count == MAX_PROBED:
                 return Row(prefix, "unknown")
-            ended_us = max(ended_us, around(history.spans, self._plan.at_us)[0])
+            ended_us = max(ended_us, _deleted_us(history, self._plan.at_us))
         return Row(prefix, "deleted", ended_us) if ended_us else None
 
     def _lazily(self, place: str) -> Iterator[History]:
@@ -189,7 +190,7 @@ class Browsing(Reading):
             stored = (version for version in self._kept(history) if not version[0].is_marker)
             if (last := max(stored, key=lambda version: version[0].version, default=None)) is None:
                 return None
-            ended_us = around(history.spans, at_us)[0] or last[0].time_us
+            ended_us = _deleted_us(history, at_us) or last[0].time_us
         row = self._row(*last, self._source.describe([last[0]])[0], "current")
         return row._replace(state="deleted", time_us=ended_us) if row and ended_us else row
 
@@ -242,6 +243,10 @@ class Browsing(Reading):
                     raise done.error
                 if done.result is not None:
                     yield done.result
+
+
+def _deleted_us(history: History, at_us: int | None) -> int:
+    return deletion.time_us if (deletion := last_deletion(history, at_us)) else 0
 
 
 def _prefix_in(place: str) -> str:

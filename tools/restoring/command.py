@@ -6,7 +6,7 @@ import ipaddress
 import shlex
 import sys
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from datetime import datetime
 from urllib.parse import urlsplit
 
@@ -20,19 +20,21 @@ from tools.clikit.common_options import current
 from tools.clikit.exits import DONE, PARTLY
 from tools.clikit.output import Records, clean, count_text, size_text
 from tools.clikit.progress import Steps, Transfers
-from tools.clikit.session import confirm, note
+from tools.clikit.session import can_ask, confirm, note
 from tools.restoring import decisions
-from tools.restoring.decisions import Backup, Change, Preview, Result, Step
+from tools.restoring.decisions import Backup, Change, Preview, Result, Risks, Step
 from tools.restoring.deleting import delete_later
-from tools.restoring.doubts import Doubt, Kind, Writer, with_writer
+from tools.restoring.doubts import Doubt, Kind, Writer, about_group, with_writer
+from tools.restoring.grants import revived_accounts
 from tools.restoring.lag import Lag, missing_renames
-from tools.restoring.plan import Plan, at_option, listed, us_of
-from tools.restoring.readers import tell_readers
+from tools.restoring.plan import Deleted, Part, Plan, at_option, listed, us_of
+from tools.restoring.readers import Names, RevokedAcls, tell_readers, version_is_public
 from tools.restoring.sending import Restore, Version
 from tools.restoring.shares import to_share_again
 from tools.restoring.source import Source
 from tools.restoring.survey import BUCKETS_SHOWN as BUCKETS_SHOWN  # released name
 from tools.restoring.survey import Survey, tell
+from tools.restoring.undeleting import Undeletion
 from tools.restoring.wording import doubt_text, preview_lines, question_text
 
 BRIEF_VERSIONS, BRIEF_BYTES = 100, 100_000_000
@@ -50,6 +52,8 @@ class Command(Survey):
         files: list[str],
         reading: Sequence[str] = (),
         advises: bool = True,
+        undelete: bool = False,
+        doubts: Sequence[Doubt] = (),
     ) -> None:
         """`files`: the options that give `atoll backup add` the keys and authorities of the source. `reading`: those that
         open it here. `advises`: say at the end how to go on with the backup."""
@@ -60,7 +64,12 @@ class Command(Survey):
         self._reading = reading
         self._lag: Lag | None = None
         self._only_current = ""
+        self._undeletes = undelete
+        self._undeletion: Undeletion | None = None
         super().__init__(source, identities, at)
+        self._doubts += doubts
+        self._acls = RevokedAcls(self._plan)
+        self._plan.on_key = self._acls.add
         how = (
             ["--encrypt-to", identities.opens[self._marks.marker.fingerprint]] if identities else ["--plain"]
         )
@@ -72,36 +81,49 @@ class Command(Survey):
     def size(self) -> int:
         return sum(part.amount.size for part in self._plan.parts)
 
+    def _take(
+        self, named: tuple[str, str], into: tuple[str, str] | None, counted: Callable[[], None]
+    ) -> None:
+        plan = self._plan
+        try:
+            plan.take(*named, into, counted)
+        except Deleted as deleted:
+            if not self._undeletes:
+                raise
+            tell([deleted.fact])
+            plan.parts.append(deleted.part)
+        if self._undeletes:
+            self._undeletion = undeletion = Undeletion(plan, time.time_ns() // 1000, counted)
+            if files := sum(group.deleted for group in undeletion.may_be_meant):
+                self._doubts.append(Doubt(Kind.OTHER_DELETIONS, files=files))
+            if group := plan.parts[0].undeleted:
+                self._doubt_interruption(group.first_us - 1)
+                self._doubt_interruption(group.last_us - 1)
+
+    def _about_deletions(self, part: Part) -> Iterator[str]:
+        return self._undeletion.summary() if self._undeletion else super()._about_deletions(part)
+
+    def _doubt_pruning(self) -> None:
+        super()._doubt_pruning()
+        if self._undeletion and (group := self._plan.parts[0].undeleted):
+            self._doubts += about_group(group.first_us, self._source.pruned_us())
+
     def run(self, client: Client, jobs: int, dry_run: bool, delete: bool = False) -> int:
         """Restore, or only list; return the exit code. `delete`: after a success, delete the later objects."""
-        later = (
-            delete_later(self._plan, client, dry=True, names_all=dry_run)
-            if delete and self._plan.parts
-            else 0
-        )
-        if later and not dry_run:
-            confirm(f"Delete {count_text(later, 'object')}?")
-        code = self._restore(client, jobs, dry_run)
-        if later and code != DONE:
-            note("nothing is deleted, because of what is said above")
-        elif later and not dry_run:
-            delete_later(self._plan, client, dry=False)
-        return code
-
-    def _restore(self, client: Client, jobs: int, dry_run: bool) -> int:
         plan = self._plan
         if not (plan.everything or plan.parts):  # the target has lost all that was named
             tell(self._warnings())
             return PARTLY
-        self._ask_writer(client)
-        self._tell_lag()
-        if is_warned := dry_run or not _is_brief(plan):
-            tell(self._warnings())
-        self._only_current = _only_current(plan, client)
-        tell([f"warning: {self._only_current}"] if self._only_current else [])
-        tell(_expiring(plan, client))
+        later = delete_later(plan, client, dry=True, names_all=dry_run) if delete else 0
+        is_warned = self._tell_before(client, dry_run)
         trial, preview, refusal = self._preview(client, jobs, dry_run)
-        has_new_readers = not refusal and tell_readers(plan, client)
+        has_new_readers = not refusal and tell_readers(plan, client, self._acls)
+        revived = revived_accounts(plan)
+        tell(
+            [f"warning: revoked or changed since that time, and restored as it was: {revived}"]
+            if revived
+            else []
+        )
         if preview is not None:
             sys.stdout.flush()
             tell(preview_lines(preview, _fate(plan, client) if preview.replaced else "", dry_run=dry_run))
@@ -109,11 +131,28 @@ class Command(Survey):
                 return self._end_dry_run(trial, preview, refusal)
             if preview.replaced and not is_warned:
                 tell(self._warnings())
-        for question in decisions.questions(preview, has_new_readers=has_new_readers):
-            confirm(question_text(question, preview or Preview()))
+        risks = Risks(later, preview.replaced if preview else 0, has_new_readers, bool(revived))
+        for question in decisions.questions(risks, in_terminal=can_ask()):
+            confirm(question_text(question, risks))
         if self._lag:
             self._lag.ask()
-        return self._end(self._send(client, jobs, decisions.may_replace(preview)), client)
+        code = self._end(self._send(client, jobs, decisions.may_replace(preview)), client)
+        if later and code != DONE:
+            note("nothing is deleted, because of what is said above")
+        elif later:
+            delete_later(plan, client, dry=False)
+        return code
+
+    def _tell_before(self, client: Client, dry_run: bool) -> bool:
+        """Return whether the doubts were among it. A brief restore tells them only at its end."""
+        self._ask_writer(client)
+        self._tell_lag()
+        if is_warned := dry_run or not _is_brief(self._plan):
+            tell(self._warnings())
+        self._only_current = _only_current(self._plan, client)
+        tell([f"warning: {self._only_current}"] if self._only_current else [])
+        tell(_expiring(self._plan, client))
+        return is_warned
 
     def _ask_writer(self, client: Client) -> None:
         """If this cluster writes the backup, it knows more than the target says."""
@@ -155,7 +194,7 @@ class Command(Survey):
                     raise
                 outcomes, refusal = trial.contents(), str(error).removeprefix("restore: ")
             if decisions.needs_preview(dry_run=dry_run, agrees=current().yes, is_repeated=trial.is_repeated):
-                return trial, _compare(outcomes, steps, dry_run), refusal
+                return trial, _compare(outcomes, steps, self._acls, dry_run), refusal
             return trial, None, refusal
 
     def _begin(self, work: Restore, *, dry: bool) -> None:
@@ -163,10 +202,16 @@ class Command(Survey):
             work.begin(self._marks.marker.id, self._source.salt(self._marks), dry=dry)
 
     def _send(self, client: Client, jobs: int, may_replace: bool) -> Restore:
+        def report(version: Version) -> None:
+            records.add(_row(version), version.name)
+            if version_is_public(version):
+                public.add(version.name)
+
+        public = Names()
         with Transfers("restored", "version", counted=True) as progress, Records(progress.write) as records:
             client.on_trouble(progress.say)
             work = Restore(self._plan, client, jobs, progress.say, self._claimed_us)
-            work.on_restored = lambda version: records.add(_row(version), version.name)
+            work.on_restored = report
             work.only_current = bool(self._only_current)
             work.damaged = work.tally.failed = self._lost
             try:
@@ -178,10 +223,12 @@ class Command(Survey):
                     progress.say(f"stopped after {done}; to go on, {self._again()}")
                 raise
             progress.summary(work.tally.failed, f", {progress.same:,} there already" if progress.same else "")
+        tell([f"note: the public can read these by their own ACL: {public}"] if public else [])
         return work
 
     def _end_dry_run(self, trial: Restore, preview: Preview, refusal: str) -> int:
         tell(trial.take_notes())
+        tell(self._undeletion.left_out(self._reading) if self._undeletion else ())
         tell([f"an empty cluster would get this; a real run is refused: {refusal}"] if refusal else [])
         result = self._result(trial)
         result = result._replace(failed=result.failed + preview.impossible)
@@ -195,6 +242,7 @@ class Command(Survey):
         self.is_finished = result.is_finished
         tell(self._warnings())
         tell(self._lag.ways_back() if self._lag else ())
+        tell(self._undeletion.left_out(self._reading) if self._undeletion else ())
         tell(self._remedies(work))
         backup = self._backup if work.may_take_over else Backup.NO_ADVICE
         for step in decisions.next_steps(result, everything=self._plan.everything, backup=backup):
@@ -316,13 +364,17 @@ def _fate(plan: Plan, client: Client) -> str:
     return "; the bucket keeps the present contents as versions"
 
 
-def _compare(outcomes: Iterator[tuple[Version, EntryResult]], steps: Steps, dry_run: bool) -> Preview:
+def _compare(
+    outcomes: Iterator[tuple[Version, EntryResult]], steps: Steps, acls: RevokedAcls, dry_run: bool
+) -> Preview:
     """Count what the cluster lacks. A dry run prints each version."""
     preview, records = Preview(), Records(steps.write)
     for version, outcome in outcomes:
         change, why = decisions.change_for(outcome, has_content=version.found.held), outcome.why
         preview.add(change, version.name, version.size)
         steps.advance(1)
+        if change is Change.REPLACE and version_is_public(version):
+            acls.note(version.name)  # the cluster may have revoked that after the backup's last copy
         if change is Change.LOST:
             change, why = Change.STAYS, "the target has lost its content, or a part of it"
         if dry_run and change is not Change.THERE:

@@ -64,16 +64,30 @@ def needs_preview(*, dry_run: bool, agrees: bool, is_repeated: bool) -> bool:
     return dry_run or not agrees or is_repeated
 
 
+class Risks(NamedTuple):
+    """What a restore would destroy or expose."""
+
+    deleted: int
+    replaced: int
+    has_new_readers: bool
+    revives_accounts: bool
+
+
 class Question(Enum):
+    DELETE = auto()
     REPLACE = auto()
     NEW_READERS = auto()
+    ACCOUNTS = auto()
 
 
-def questions(preview: Preview | None, *, has_new_readers: bool) -> list[Question]:
-    """The user must agree to all of them before anything is written."""
+def questions(risks: Risks, *, in_terminal: bool) -> list[Question]:
+    """All risks are told before the first question, because --yes answers all of them. Going back to a time means going
+    back to its accounts, so a script is only warned of these."""
     needed = {
-        Question.REPLACE: preview is not None and preview.replaced > 0,
-        Question.NEW_READERS: has_new_readers,
+        Question.DELETE: risks.deleted > 0,
+        Question.REPLACE: risks.replaced > 0,
+        Question.NEW_READERS: risks.has_new_readers,
+        Question.ACCOUNTS: risks.revives_accounts and in_terminal,
     }
     return [question for question, is_needed in needed.items() if is_needed]
 

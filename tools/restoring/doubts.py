@@ -10,6 +10,7 @@ from enum import Enum, auto
 from typing import NamedTuple
 
 from peer.backup.target.marks import CLAIMED_US, Claim, Claims, encrypted_bucket
+from tools.restoring.deletions import MINUTE_US
 
 
 class Kind(Enum):
@@ -21,6 +22,11 @@ class Kind(Enum):
     INTERRUPTED = auto()
     NOT_COPIED = auto()
     LEFT_OUT = auto()
+    # The choice among the backups of a kit
+    OTHER_IN_FUTURE = auto()
+    OTHER_IS_NEWER = auto()
+    # --undelete
+    OTHER_DELETIONS = auto()
     # What the cluster that writes the backup knows
     ROLLED_BACK = auto()
     NOT_CURRENT = auto()
@@ -66,6 +72,11 @@ def about_time(at_us: int | None, claims: Claims | None, pruned_us: int) -> list
     if at_us - claims.at.time_us > CLAIMED_US:
         return [Doubt(Kind.LONG_AFTER_CLAIM, [claims.at.time_us])]
     return []
+
+
+def about_group(first_us: int, pruned_us: int) -> list[Doubt]:
+    """Pruning may have taken the beginning of a group of deletions."""
+    return [Doubt(Kind.PRUNED, [pruned_us])] if first_us - 2 * MINUTE_US < pruned_us else []
 
 
 def about_buckets(claim: Claim, buckets: Iterable[str]) -> list[Doubt]:

@@ -14,10 +14,11 @@ from peer.backup.target.records import Described
 from tools.restoring.history import History
 from tools.restoring.plan import Part, Plan
 from tools.restoring.removals import last_change_us
-from tools.restoring.source import Damaged
+from tools.restoring.source import Damaged, Source
 
 Fields = dict[str, Any]
 LINKS = b"4/"
+MAX_REVIVED = 100
 _KINDS = {
     b"1/user": "user",
     b"3/key": "access key",
@@ -62,7 +63,7 @@ class LateGrants:
                 ]
 
     def _judge_link(self, history: History) -> None:
-        for link in self._state(history, None).get("rows", {}).values():
+        for link in _state(self._source, history, None).get("rows", {}).values():
             if self._changed_rows(history) or link["bucket"] in self._plan.undeleted:
                 key = bytes.fromhex(link["key"]["$hex"]).decode(errors="replace")
                 self.withheld.append(
@@ -75,7 +76,9 @@ class LateGrants:
     def _changed_rows(self, history: History) -> list[Fields]:
         if last_change_us(history) <= self._plan.covered_us:
             return []
-        before, now = (self._state(history, at_us).get("rows", {}) for at_us in (self._plan.covered_us, None))
+        before, now = (
+            _state(self._source, history, at_us).get("rows", {}) for at_us in (self._plan.covered_us, None)
+        )
         if not now and "/group-" in history.name:  # it may have denied something
             return list(before.values())
         return [row for id, row in now.items() if _grant(row) != _grant(before.get(id, {}))]
@@ -84,7 +87,9 @@ class LateGrants:
         if not isinstance(part.bucket, Described) or part.scope.into:
             return
         name, state = part.scope.bucket, part.bucket.state
-        before = self._state(self._source.history(folder_of(BUCKETS, name.encode())), self._plan.covered_us)
+        before = _state(
+            self._source, self._source.history(folder_of(BUCKETS, name.encode())), self._plan.covered_us
+        )
         if before.get("created_us") != state["created_us"] or name in self._plan.undeleted:
             before = state | {"rights": {}}
         rights = narrowed(before["rights"], state["rights"])
@@ -96,14 +101,33 @@ class LateGrants:
         if "policy" in rights or rights.get("acl", "private") != "private":
             self.shared.add(name)
 
-    def _state(self, history: History, at_us: int | None) -> Fields:
-        """Empty if there is none, or if it is damaged."""
-        for described in self._source.describe([record for record, _ in history.at(at_us)]):
-            if isinstance(described, Described):
-                return described.state
-            if not isinstance(described, Damaged):
-                raise described
-        return {}
+
+def _state(source: Source, history: History, at_us: int | None) -> Fields:
+    """Empty if there is none, or if it is damaged."""
+    for described in source.describe([record for record, _ in history.at(at_us)]):
+        if isinstance(described, Described):
+            return described.state
+        if not isinstance(described, Damaged):
+            raise described
+    return {}
+
+
+def revived_accounts(plan: Plan) -> str:
+    """The users, keys, groups, policies and links that a restore of everything to a time gives access that has ended."""
+    if not plan.everything or plan.at_us is None:
+        return ""
+    names: list[str] = []
+    for history in plan.source.histories(prefix_of(ACCOUNTS)):
+        key = key_of(history.name)[1]
+        kind = "link or share in" if key.startswith(LINKS) else _KINDS.get(key.partition(b"-")[0])
+        if kind and last_change_us(history) > plan.at_us and len(names) < MAX_REVIVED:
+            then, now = (_state(plan.source, history, at_us).get("rows", {}) for at_us in (plan.at_us, None))
+            changed = (row for id, row in then.items() if _access(row) != _access(now.get(id, {})))
+            names += [
+                f"{kind} {row.get('name') or row.get('label') or row.get('bucket') or 'without a label'}"
+                for row in changed
+            ]
+    return ", ".join(names[:MAX_REVIVED]) + " and perhaps more" * (len(names) >= MAX_REVIVED)
 
 
 def narrowed(before: dict[str, str], now: dict[str, str]) -> dict[str, str]:
@@ -135,6 +159,10 @@ def _lifts_denials(before: dict[str, str], now: dict[str, str]) -> bool:
 def _statements(rights: dict[str, str]) -> list[Fields]:
     statements = json.loads(rights.get("policy", "{}")).get("Statement", [])
     return statements if isinstance(statements, list) else [statements]
+
+
+def _access(row: Fields) -> tuple[Fields, object, object]:
+    return _grant(row), row.get("factors"), (row.get("more") or {}).get("revoked")
 
 
 def _grant(row: Fields) -> Fields:

@@ -15,12 +15,21 @@ from peer.backup.target.records import Described
 from peer.client.model import format_time
 from peer.errors import AtollError, Invalid, NotFound
 from tools.clikit.moments import moment_text
+from tools.restoring.deletions import MINUTE_US as MINUTE_US
+from tools.restoring.deletions import (
+    BucketState,
+    Deletion,
+    Fate,
+    Group,
+    grouped,
+    last_deletion,
+    versions_before,
+)
 from tools.restoring.history import History
 from tools.restoring.removals import Found, last_change_us, versions_at, versions_since
 from tools.restoring.source import Damaged, Source
 
 MAX_NAMED = 20
-MINUTE_US = 60_000_000
 _1970, _MICROSECOND = datetime.fromtimestamp(0, UTC), timedelta(microseconds=1)
 
 
@@ -104,7 +113,12 @@ class Part:
     """Its record and settings, or why they cannot be read."""
     amount: Amount = field(default_factory=Amount)
     ended_us: int = 0
-    """Of its objects that are not there at the time of the restore: when the last run of deletions began."""
+    """Of its objects that are not there at the time of the restore: when the last group of deletions began; 0 if no
+    --at reaches the state before."""
+    deleted: int = 0
+    """How many those are."""
+    undeleted: Group | None = None
+    """The deletions that are undone."""
     began_us: int = 0
     """The first later time at which one is stored."""
     changed_us: int = 0
@@ -115,6 +129,11 @@ class Part:
     @property
     def created_us(self) -> int:
         return self.bucket.state.get("created_us", 0) if isinstance(self.bucket, Described) else 0
+
+    def takes(self, version: Described) -> bool:
+        """False for a version of another bucket of the same name, unless its deletions are undone."""
+        is_undeleted = self.undeleted and version.state.get("bucket_created_us") == self.undeleted.bucket_us
+        return bool(is_undeleted) or belongs_to(version, self.bucket)
 
 
 def belongs_to(described: Described, bucket: Described | AtollError) -> bool:
@@ -156,6 +175,8 @@ class Plan:
         """The folders of links that are not restored."""
         self.is_in_use = False
         """Whether the target has got changes since they were counted."""
+        self.on_key: Callable[[Part, History], None] = lambda part, history: None
+        """Is called for each key that is counted."""
         self.claimed_us = claims.last_us if claims else 0
 
     def take_everything(self, counted: Callable[[], None]) -> None:
@@ -188,7 +209,7 @@ class Plan:
         if folder.slots and not folder.at(self.at_us):
             ended_us, began_us = around(partial(spans_of, folder), self.at_us)
             emptied_us = min(ended_us, part.ended_us or ended_us)
-            raise _lacking(f"the bucket {bucket}", ended_us, began_us, emptied_us)
+            raise _lacking(f"the bucket {bucket}", part, ended_us, began_us, emptied_us)
         if not folder.slots and not part.amount.versions:
             if self._claim and encrypted_bucket(bucket) in self._claim.left_out:
                 raise NotFound(
@@ -197,7 +218,8 @@ class Plan:
             names = [key_of(one.name)[1].decode() for one in self.source.folders(prefix_of(BUCKETS))]
             raise NotFound(f"the backup has no bucket {bucket}; it has {listed(sorted(names)) or 'none'}")
         if name and not part.amount.objects and (part.ended_us or not part.amount.versions):
-            raise _lacking(f"{bucket}/{name}", part.ended_us, part.began_us, part.ended_us)
+            ended_us = part.ended_us or (self.first_us if part.deleted else 0)
+            raise _lacking(f"{bucket}/{name}", part, ended_us, part.began_us, part.ended_us)
         self.parts.append(part)
         return scope
 
@@ -220,6 +242,8 @@ class Plan:
         """The versions of a key that are restored, oldest first. Counting and sending both go by this."""
         if history.name in self.withheld:
             return iter(())
+        if deletion := self.undone(history, part):
+            return versions_before(history, deletion)
         if (
             part
             and self.everything
@@ -231,6 +255,31 @@ class Plan:
                 return versions_since(history, self.covered_us)
         return versions_at(history, self.at_us)
 
+    def undone(self, history: History, part: Part | None) -> Deletion | None:
+        """The key's deletion, if the restore undoes it."""
+        if part is None or (group := part.undeleted) is None:
+            return None
+        deletion = last_deletion(history, self.at_us)
+        is_undone = (
+            deletion and not deletion.successor and group.first_us <= deletion.time_us <= group.last_us
+        )
+        return deletion if is_undone else None
+
+    def states_of(self, bucket: str) -> list[BucketState]:
+        """All settings that buckets of this name have had, oldest first. Damaged ones count as private."""
+        spans = spans_of(self.source.folder(folder_of(BUCKETS, bucket.encode())))
+        ends = {span.file: span.until_us for span in spans if isinstance(span.file, Record)}
+        states: list[BucketState] = []
+        for record, described in zip(ends, self.source.describe(list(ends)), strict=True):
+            if isinstance(described, Described):
+                states.append(BucketState(described, record.time_us, ends[record]))
+            elif not isinstance(described, Damaged):
+                raise described
+            elif states:
+                private = states[-1].described._replace(state=states[-1].described.state | {"rights": {}})
+                states.append(BucketState(private, record.time_us, ends[record]))
+        return states
+
     def is_as_everything(self, part: Part) -> bool:
         """Whether a restore of everything would give this whole bucket the same files and rights."""
         if self.everything:
@@ -239,7 +288,7 @@ class Plan:
         is_covered = (
             self.at_us is not None or max(part.changed_us, last_change_us(settings)) <= self.covered_us
         )
-        return is_covered and not (self.tenant or part.scope.into)
+        return is_covered and not (self.tenant or part.scope.into or part.undeleted)
 
     def apply_removals(self, part: Part) -> None:
         """Recover nothing in this bucket."""
@@ -277,24 +326,30 @@ class Plan:
     def _part(self, scope: Scope, bucket: list[Record], counted: Callable[[], None]) -> Part:
         described = self.source.describe(bucket)
         part = Part(scope, described[0] if described else Damaged("the target has lost the bucket's record"))
-        deletions: dict[int, int] = {}  # the first of each minute
-        for history in self.folders(scope):
+        self.count(part, counted)
+        return part
+
+    def count(self, part: Part, counted: Callable[[], None]) -> None:
+        part.amount, part.removed, part.removed_names = Amount(), 0, []
+        groups = grouped((deletion, Fate.DELETED, 0) for deletion in self._count_keys(part, counted))
+        part.deleted = sum(group.deleted for group in groups)
+        is_reachable = groups and groups[-1].last_us > self.first_us
+        part.ended_us = max(groups[-1].first_us, self.first_us + 1) if is_reachable else 0
+
+    def _count_keys(self, part: Part, counted: Callable[[], None]) -> Iterator[Deletion]:
+        """Yield the deletions of the keys that get no object."""
+        for history in self.folders(part.scope):
             if self.at_us is None:
                 self._note_changes(part, history)
             objects = part.amount.objects
             part.amount.add(self.versions(history, part))
             if part.amount.objects == objects:
-                ended_us, began_us = around(history.spans, self.at_us)
-                if ended_us > self.first_us:  # else no --at reaches the state before
-                    deletions[ended_us // MINUTE_US] = min(
-                        ended_us, deletions.get(ended_us // MINUTE_US, ended_us)
-                    )
+                began_us = around(history.spans, self.at_us)[1]
                 part.began_us = min(filter(None, (part.began_us, began_us)), default=0)
+                if not history.current(self.at_us) and (deletion := last_deletion(history, self.at_us)):
+                    yield deletion
+            self.on_key(part, history)
             counted()
-        minute = max(deletions, default=0)
-        while minute in deletions:
-            part.ended_us, minute = deletions[minute], minute - 1
-        return part
 
 
 def unrecorded(folder: Folder | History, at_us: int | None, claimed_us: int) -> list[str]:
@@ -331,17 +386,19 @@ def around(spans: Callable[[], Iterable[Span]], at_us: int | None) -> tuple[int,
 
 
 class Deleted(NotFound):
-    """What was named is deleted. It was still there at `before`."""
+    """What was named is deleted. `part` is what a restore with --undelete begins with."""
 
-    def __init__(self, what: str, ended_us: int, before_us: int) -> None:
-        self.fact = f"{what} was deleted on {when(ended_us)}"
-        self.before = _1970 + before_us * _MICROSECOND
-        super().__init__(f"{self.fact}; to get it as it was before, give {at_option(before_us)}")
+    def __init__(self, what: str, part: Part, ended_us: int, emptied_us: int) -> None:
+        self.fact, self.part = f"{what} was deleted on {when(ended_us)}", part
+        before = f"; to get it as it was before, give {at_option(emptied_us - 1)}" if emptied_us else ""
+        super().__init__(
+            f"{self.fact}; `atoll backup restore --undelete` gives each file its last content{before}"
+        )
 
 
-def _lacking(what: str, ended_us: int, began_us: int, emptied_us: int) -> NotFound:
+def _lacking(what: str, part: Part, ended_us: int, began_us: int, emptied_us: int) -> NotFound:
     if ended_us:
-        return Deleted(what, ended_us, emptied_us - 1)
+        return Deleted(what, part, ended_us, emptied_us)
     if began_us:
         return NotFound(
             f"the backup has {what} only from {when(began_us)}; give {at_option(began_us)} or a later time"

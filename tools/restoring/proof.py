@@ -40,6 +40,7 @@ class Proof:
         self._pruned_us = source.open(identities).pruned_us
         self._claims = source.claims(None)
         self._claimed_us = self._claims.last_us if self._claims else 0
+        self._latest, _ = source.latest_claim()
         self._say = note
         self._read_keys = self._read_bytes = self._unread = self._unrecorded = 0
         self._begin()
@@ -68,7 +69,7 @@ class Proof:
         if share is None:
             share = min(1.0, SAMPLE_KEYS / max(1, self._keys), SAMPLE_BYTES / max(1, self._bytes))
         self._read(share)
-        doubts = list(map(doubt_text, about_time(None, self._claims, 0)))
+        doubts = list(map(doubt_text, [*self._source.doubts, *about_time(None, self._claims, 0)]))
         if check.inventory is None or check.is_stale or check.unreadable:
             doubts.append(
                 "the inventory does not vouch for all files; `atoll backup check NAME` writes a new one"
@@ -174,9 +175,10 @@ class Proof:
 
     def _report(self, limits: list[str], doubts: list[str], inventory_us: int | None) -> None:
         claims, address = self._claims, str(self._source.address)
+        complete_us = self._latest.time_us if self._latest else self._claimed_us
         left_out = list(claims.at.left_out) if claims else []
         row = {
-            "from": address, "copied_up_to": claims and exactly(claims.last_us), "left_out": left_out,
+            "from": address, "copied_up_to": claims and exactly(complete_us), "left_out": left_out,
             "inventory": inventory_us and exactly(inventory_us), "keys": self._keys, "read_keys": self._read_keys,
             "read_bytes": self._read_bytes, "unread": self._unread, "found": self._found, "findings": self._findings,
             "doubts": doubts,
@@ -185,7 +187,7 @@ class Proof:
         found = "no damaged version, but not all is proven" if doubts else "nothing wrong"
         if self._found:
             found = f"{count_text(self._found, 'version')} lost or damaged, named above"
-        lines = [("backup", address + (f", complete up to {when(claims.last_us)}" if claims else ""))]
+        lines = [("backup", address + (f", complete up to {when(complete_us)}" if claims else ""))]
         if self._source.target_at_us is not None:
             lines.append(("as it was", f"on {when(self._source.target_at_us)}"))
         lines += [("left out", what) for what in left_out] + [("limit", text) for text in limits]

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Any
 
-from peer.backup.target.names import ACCOUNTS, BUCKETS, folder_of
+from peer.backup.target.names import ACCOUNTS, BUCKETS, Record, folder_of
 from peer.backup.target.records import Described
 from peer.client.methods.restoring import Reader
 from peer.client.sync import Client
@@ -14,47 +14,146 @@ from peer.errors import Conflict, Invalid, NotFound
 from ring.levels import SERIALS_LEVEL
 from tools.clikit.output import clean
 from tools.clikit.session import note
-from tools.restoring.plan import Part, Plan, listed
-from tools.restoring.sending import entry_of
+from tools.restoring.grants import narrowed
+from tools.restoring.history import History
+from tools.restoring.plan import Part, Plan, label_of, listed
+from tools.restoring.removals import later_states
+from tools.restoring.sending import BATCH, Version, entry_of
 
 MAX_LINKS = 999
 """The links that are looked up in the backup. Further ones count as new."""
 MAX_NAMED = 50
+MAX_FILES = 10
 
 
-def tell_readers(plan: Plan, client: Client) -> bool:
+class Names:
+    """The first few of many."""
+
+    def __init__(self) -> None:
+        self._names: dict[str, None] = {}
+        self.is_full = False
+
+    def add(self, name: str) -> None:
+        self.is_full |= len(self._names) == MAX_FILES and name not in self._names
+        if not self.is_full:
+            self._names[name] = None
+
+    def __bool__(self) -> bool:
+        return bool(self._names)
+
+    def __str__(self) -> str:
+        return ", ".join(self._names) + " and more" * self.is_full
+
+
+class RevokedAcls:
+    """Finds the objects that come back with a public ACL which they have lost since."""
+
+    def __init__(self, plan: Plan) -> None:
+        self._plan, self._names = plan, Names()
+        self.note = self._names.add
+        self._unread: list[tuple[Record, Record]] = []
+
+    def add(self, part: Part, history: History) -> None:
+        """Only records of keys that have changed since are read."""
+        at_us = deletion.state_us if (deletion := self._plan.undone(history, part)) else self._plan.at_us
+        keeps_acls = not part.scope.into and part.scope.below in ("", part.scope.name)
+        for pair in later_states(history, at_us) if at_us is not None and keeps_acls else ():
+            self._unread.append(pair)
+            if len(self._unread) == BATCH:
+                self.names()
+
+    def names(self) -> Names:
+        pairs, self._unread = [] if self._names.is_full else self._unread, []
+        describe = self._plan.source.describe
+        acls = zip(pairs, map(_acl_of, describe([then for then, _ in pairs])), strict=True)
+        public = [(later, acl) for (_, later), acl in acls if acl]
+        for (later, acl), last in zip(public, describe([later for later, _ in public]), strict=True):
+            if _acl_of(last) not in (acl, "public-read-write"):
+                self.note(label_of(later.folder))
+        return self._names
+
+
+def version_is_public(version: Version) -> bool:
+    return bool(_acl_of(version.described)) and not version.entry["elsewhere"]
+
+
+def _acl_of(described: object) -> str:
+    """Empty if it allows nothing to others."""
+    acl = described.state.get("acl", "") if isinstance(described, Described) else ""
+    return str(acl) if acl.startswith(("public-", "authenticated-")) else ""
+
+
+def tell_readers(plan: Plan, client: Client, acls: RevokedAcls) -> bool:
     """Return whether there are new readers. Raises Conflict if the destination's tenant must be named."""
     is_wider = False
     for part in plan.parts:
         readers: Sequence[Reader] = ()
         if not plan.everything:
-            readers = _readers(plan, part, client)
+            readers = _readers(plan, part, client, part.bucket, plan.at_us)
         else:  # only a repeated run finds buckets; it reports those that do not fit, and goes on
             with suppress(NotFound, Conflict):
                 client.bucket(part.scope.bucket)
-                readers = _readers(plan, part, client)
+                readers = _readers(plan, part, client, part.bucket, plan.at_us)
         place = f"{part.scope.destination}/{part.scope.below or part.scope.name}"
         if readers and not plan.everything:
             note(clean(f"{place} can be read by {_names(readers)}"))
-        if new := [reader for reader in readers if reader.is_new]:
+        if new := [reader for reader in (*readers, *_at_other_times(plan, part, client)) if reader.is_new]:
             note(clean(f"warning: this may show files of {part.scope} to new readers: {_names(new)}"))
             is_wider = True
-    return is_wider
+    if names := acls.names():
+        note(clean(f"warning: this may show files to new readers: the public, by the former ACL of {names}"))
+    return is_wider or bool(names)
+
+
+def _at_other_times(plan: Plan, part: Part, client: Client) -> Iterator[Reader]:
+    """A reader is also new if it could not read the files when they were deleted, or by the bucket's last settings."""
+    if not isinstance(part.bucket, Described) or (plan.at_us is None and part.undeleted is None):
+        return
+    all_states, restored, group = plan.states_of(part.scope.bucket), part.bucket.state, part.undeleted
+    states = [state for state in all_states if state.created_us == part.created_us]
+    others = []
+    if group:
+        # A deletion may be dated after the removal of its bucket.
+        own = [state for state in all_states if state.created_us == group.bucket_us]
+        for at_us in {group.first_us - 1, group.last_us - 1}:
+            others += [(state.described, at_us) for state in own if state.from_us <= at_us][-1:]
+    if states and any(
+        states[-1].described.state.get(name) != restored.get(name) for name in ("rights", "tenant")
+    ):
+        others.append((states[-1].described, plan.at_us or states[-1].from_us))
+    for other, at_us in others:
+        if other.state.get("tenant") != restored.get("tenant"):
+            yield Reader("the users of the tenant that had the bucket then", is_new=not plan.tenant)
+        elif not plan.everything:
+            yield from _readers(plan, part, client, other, at_us)
+        rights = restored.get("rights", {})
+        if narrowed(other.state.get("rights", {}), rights) != rights and _gets_its_rights(plan, part, client):
+            yield Reader("those whom its policy or ACL allows, such as the public", is_new=True)
+
+
+def _gets_its_rights(plan: Plan, part: Part, client: Client) -> bool:
+    """A bucket that exists keeps its own, and a copy gets none."""
+    assert isinstance(part.bucket, Described)
+    if plan.everything or part.scope.into:
+        return plan.everything
+    (outcome,) = client.restore_step("bucket-done", [entry_of(part.bucket)], dry=True, note={"into": ""})
+    return outcome.outcome == "missing"
 
 
 def _names(readers: Sequence[Reader]) -> str:
     return listed(list(dict.fromkeys(reader.who for reader in readers)), MAX_NAMED)
 
 
-def _readers(plan: Plan, part: Part, client: Client) -> Sequence[Reader]:
+def _readers(plan: Plan, part: Part, client: Client, saved: object, at_us: int | None) -> Sequence[Reader]:
+    """Those of the destination, compared with the source's settings `saved` and its links at a time."""
     scope = part.scope
-    state = part.bucket.state if isinstance(part.bucket, Described) else {}
+    state = saved.state if isinstance(saved, Described) else {}
     bucket = {"area": BUCKETS, "key": scope.bucket, "state": state}
     asked = {"into": scope.into, "prefix": scope.below or scope.name, "source": scope.name}
     asked["tenant"] = plan.tenant
     try:
         (outcome,) = client.restore_step("readers", [bucket], dry=True, note=asked)
-        if links := list(_saved_links(plan, outcome.readers)):
+        if links := list(_saved_links(plan, outcome.readers, at_us)):
             (outcome,) = client.restore_step("readers", [bucket, *links], dry=True, note=asked)
     except Invalid as error:
         if error.code in ("NoSuchBucket", "NoSuchPath"):  # the restore fails, too, and says what to do
@@ -66,9 +165,9 @@ def _readers(plan: Plan, part: Part, client: Client) -> Sequence[Reader]:
     return outcome.readers
 
 
-def _saved_links(plan: Plan, readers: Sequence[Reader]) -> Iterator[dict[str, Any]]:
+def _saved_links(plan: Plan, readers: Sequence[Reader], at_us: int | None) -> Iterator[dict[str, Any]]:
     for key in sorted({reader.link for reader in readers if reader.link})[:MAX_LINKS]:
-        records = plan.source.folder(folder_of(ACCOUNTS, key.encode())).at(plan.at_us)
+        records = plan.source.folder(folder_of(ACCOUNTS, key.encode())).at(at_us)
         yield from (entry_of(read) for read in plan.source.describe(records) if isinstance(read, Described))
 
 

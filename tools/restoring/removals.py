@@ -85,6 +85,21 @@ def versions_since(history: History, covered_us: int) -> Iterator[Found]:
             yield recovered._replace(aside=True)
 
 
+def later_states(history: History, at_us: int) -> Iterator[tuple[Record, Record]]:
+    """Each content of that time with the last record of its version; and the current one with the key's last content."""
+    then: Record | None = None
+    last: Record | None = None
+    for span in history.spans():
+        if isinstance(span.file, Record) and span.covers(at_us):
+            then = span.file
+        if record := _last_of_version(span, at_us):
+            if then and then.version == record.version and then != record:
+                yield then, record
+            last = record if last is None or record.version > last.version else last
+    if last and (current := history.current(at_us)) and current[0].version != last.version:
+        yield current[0], last
+
+
 def key_aside(key: str, content: Content) -> str:
     """`a.txt` becomes `a (recovered TIME).txt`. A long name is cut, so that it fits a key and a file system."""
     folder, slash, name = key.rstrip("/").rpartition("/")
@@ -103,8 +118,12 @@ def _newest(history: History, at_us: int | None) -> Record | None:
 def _contents_since(history: History, time_us: int) -> Iterator[tuple[Record, Span]]:
     """The last record of each version with a content that has existed since."""
     for span in history.spans():
-        record, following = span.file, span.following
-        if not isinstance(record, Record) or record.content is None or 0 < span.until_us <= time_us:
-            continue
-        if not isinstance(following, Record) or following.version != record.version:
+        if record := _last_of_version(span, time_us):
             yield record, span
+
+
+def _last_of_version(span: Span, since_us: int) -> Record | None:
+    record, following = span.file, span.following
+    if not isinstance(record, Record) or record.content is None or 0 < span.until_us <= since_us:
+        return None
+    return None if isinstance(following, Record) and following.version == record.version else record

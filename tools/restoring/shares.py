@@ -49,7 +49,7 @@ def _is_restored(plan: Plan, scope: Scope, share: Mapping[str, Any]) -> bool:
         not version.record.is_marker
         and (version.record.slot == share["version"] if share["version"] else version.current)
         for history in plan.folders(Scope(scope.bucket, key, folder=is_prefix))
-        for version in plan.versions(history)
+        for version in plan.versions(history, plan.parts[0])
     )
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 
@@ -73,7 +74,11 @@ class Shortfall:
         at_us: int | None,
         claimed_us: int,
         counted: Callable[[], None],
+        *,
+        with_past: bool = False,
     ) -> None:
+        """`with_past`: the restore also needs states from before its time."""
+        self._with_past, self._now_us = with_past, time.time_ns() // 1000
         self._at_us, self._claimed_us, self._counted = at_us, claimed_us, counted
         self._from_versions = source.target_at_us is not None
         self._exact = {folder_of(BUCKETS, one.bucket.encode()) for one in scopes}
@@ -99,14 +104,17 @@ class Shortfall:
             if len(self._unrecorded) < NAMED_MOST and unrecorded(found.folder, self._at_us, self._claimed_us):
                 self._unrecorded.add(found.folder.name)
             self._counted()
-        elif self._wanted(found.line.folder) and found.line._replace(until_us=found.until_us).spans(
-            self._at_us
-        ):
+        elif self._wanted(found.line.folder) and self._is_needed(found):
             self._counts[area := key_of(found.line.folder)[0]] += 1
             if area == ACCOUNTS and found.vacant and len(self.accounts) < MAX_ACCOUNTS:
                 self.accounts.append(found.line.folder)
             if len(self._named) < NAMED_MOST and found.line.folder not in self._unrecorded:
                 self._named.append(text_of(found._replace(until_us=0)))
+
+    def _is_needed(self, loss: Loss) -> bool:
+        if self._with_past:
+            return self._at_us is None or loss.line.time_us <= self._at_us
+        return loss.line._replace(until_us=loss.until_us).spans(self._at_us)
 
     def _wanted(self, name: str) -> bool:
         return (
@@ -114,9 +122,11 @@ class Shortfall:
         )
 
     def _is_misdated(self, folder: Folder) -> bool:
-        """Whether a file was at the target by the time, but bears a much later one."""
+        """Whether a file may be from before the time, but bears a much later one. A folder has the same clock as its
+        cluster, so there only the reader's clock shows that."""
         return self._at_us is not None and any(
             folder.entries[file].modified_us <= self._at_us < file.time_us - MISDATED_US
+            or max(self._at_us, self._now_us + MISDATED_US) < file.time_us
             for files in folder.slots.values()
             for file in files
         )

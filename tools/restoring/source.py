@@ -21,12 +21,16 @@ from peer.backup.target.listings import Lister
 from peer.backup.target.names import Record
 from peer.backup.target.opening import open_to_read
 from peer.backup.target.records import Described
+from peer.backup.target.snapshots import read_serial
 from peer.backup.target.store import Address, Credentials, Store, TargetError
 from peer.errors import AtollError, Corrupt, Denied, Invalid, NotFound, Unavailable
+from tools.restoring.doubts import Doubt
 from tools.restoring.history import History
 
 T = TypeVar("T")
 RECORDS_AT_ONCE = 16
+SKEW_US = 300_000_000
+"""By so much the clocks of two machines may differ before a date counts as in the future."""
 FOLDERS_A_PAGE, FILES_A_PAGE = 100, 1000
 EARLIER = "the store keeps versions of its files, so give --target-at with a time before they were deleted or changed"
 _KINDS: dict[str, type[AtollError]] = {
@@ -54,6 +58,8 @@ class Source:
         self._store = open_to_read(address, credentials, target_at_us)
         self._lister = Lister(self._store, _spool())
         self._cipher = PLAIN
+        self.doubts: Sequence[Doubt] = ()
+        """About the choice of this target among several."""
         self.stopped = threading.Event()
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever, name="target", daemon=True)
@@ -100,6 +106,17 @@ class Source:
     def claims(self, at_us: int | None) -> marks.Claims | None:
         with self._hinting():
             return self._wait(marks.read_claims(self._store, at_us))
+
+    def latest_claim(self) -> tuple[marks.Claim | None, int]:
+        """The last claim that is not dated in the future, and the date of one that may have been written later, or 0.
+        The last serial tells which was written last, whatever the clock showed before."""
+        if (claims := self.claims(None)) is None:
+            return None, 0
+        written_us = self.read(read_serial)[1] or claims.last_us
+        until_us = min(written_us, time.time_ns() // 1000 + SKEW_US)
+        past = claims if claims.last_us <= until_us else self.claims(until_us)
+        is_past = past is not None and past.at.time_us <= until_us
+        return past.at if past and is_past else None, written_us if written_us > until_us else 0
 
     def cover(self) -> marks.Cover:
         return self._wait(marks.read_cover(self._store, time.time_ns() // 1000))

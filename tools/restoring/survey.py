@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from datetime import datetime
 
 from peer.backup.target.ciphers import Cipher
@@ -11,7 +11,7 @@ from tools.clikit.output import clean, count_text, size_text
 from tools.clikit.progress import Steps
 from tools.clikit.session import note
 from tools.restoring.doubts import Doubt, Kind, about_buckets, about_time
-from tools.restoring.plan import Amount, Plan, at_option, listed, us_of, when
+from tools.restoring.plan import Amount, Part, Plan, at_option, listed, us_of, when
 from tools.restoring.shortfall import Shortfall
 from tools.restoring.source import Source
 from tools.restoring.wording import doubt_text
@@ -22,6 +22,8 @@ BUCKETS_SHOWN = 20
 class Survey:
     """Says what a backup has of a time, and collects the doubts about it."""
 
+    _undeletes = False
+
     def __init__(self, source: Source, identities: Cipher | None, at: datetime | None) -> None:
         self._source = source
         self._marks = source.open(identities)
@@ -31,13 +33,17 @@ class Survey:
         self._plan = Plan(
             source, at_us, self._claims, us_of(datetime.fromisoformat(self._marks.marker.created))
         )
+        latest, self._future_us = source.latest_claim()
+        if self._claims and latest:
+            claim = latest if at_us is None else self._claims.at
+            self._claims = self._claims._replace(last_us=latest.time_us, at=claim)
         tell(self._about())
         if at_us is not None and self._claims and at_us < self._claims.first_us:
             raise NotFound(
                 f"that time is before the first complete copy, of {when(self._claims.first_us)}; "
                 f"the earliest state is {at_option(self._earliest_us)}"
             )
-        self._doubts = about_time(at_us, self._claims, self._marks.pruned_us)
+        self._doubts = [*source.doubts, *about_time(at_us, self._claims, self._marks.pruned_us)]
         if at_us is not None and at_us != self._plan.cover.exact_us:
             self._doubt_interruption(at_us)
         self._faults: list[str] = []
@@ -50,7 +56,9 @@ class Survey:
         return max(self._claims.first_us, self._marks.pruned_us) if self._claims else self._plan.covered_us
 
     def _doubt_interruption(self, at_us: int) -> None:
-        if span := self._source.interruption_at(at_us):
+        if (span := self._source.interruption_at(at_us)) and Doubt(
+            Kind.INTERRUPTED, span
+        ) not in self._doubts:
             self._doubts.append(Doubt(Kind.INTERRUPTED, span))
 
     def look(self, named: tuple[str, str] | None, into: tuple[str, str] | None, tenant: str = "") -> None:
@@ -66,7 +74,7 @@ class Survey:
                     self._doubts += [Doubt(Kind.LEFT_OUT, names=[what]) for what in self._claims.at.left_out]
             else:
                 try:
-                    self._plan.take(*named, into, lambda: steps.advance(1))
+                    self._take(named, into, lambda: steps.advance(1))
                 except NotFound as error:
                     if not self._lost:
                         tell(self._warnings())
@@ -76,11 +84,21 @@ class Survey:
             self._doubts += about_buckets(self._claims.at, (part.scope.bucket for part in self._plan.parts))
         tell(self._amounts())
 
+    def _take(
+        self, named: tuple[str, str], into: tuple[str, str] | None, counted: Callable[[], None]
+    ) -> None:
+        self._plan.take(*named, into, counted)
+
     def _doubt_losses(self, named: tuple[str, str] | None) -> None:
         with Steps("listed") as steps:
             scopes = self._plan.scopes_of(*named) if named else []
             shortfall = Shortfall(
-                self._source, scopes, self._plan.at_us, self._claimed_us, lambda: steps.advance(1)
+                self._source,
+                scopes,
+                self._plan.at_us,
+                self._claimed_us,
+                lambda: steps.advance(1),
+                with_past=self._undeletes,
             )
         tell(shortfall.lines())
         self._lost = shortfall.count
@@ -103,6 +121,8 @@ class Survey:
             yield f"  as the target was on {when(self._source.target_at_us)}"
         if self._claims is not None:
             yield f"  complete up to {when(self._claims.last_us)}"
+            if self._future_us:
+                yield f"  has a claim of {when(self._future_us)}; either that clock was wrong, or this machine's is"
             has_past = self._earliest_us <= self._claims.last_us
             yield f"  goes back to {when(self._earliest_us)}" if has_past else "  has no earlier state"
             if self._claims.at.buckets:
@@ -129,13 +149,21 @@ class Survey:
             )
             if number < BUCKETS_SHOWN:
                 yield f"{scope}: {text(amount)}{where}"
-            if part.ended_us and not amount.objects:
-                yield f"  its objects were deleted; for the state before that, give {at_option(part.ended_us - 1)}"
+            yield from self._about_deletions(part)
         if plan.everything:
             accounts = count_text(plan.accounts, "record")
             yield f"in all: {count_text(len(plan.parts), 'bucket')}, {text(total)}; {accounts} of accounts"
         if plan.deleted:
             yield f"deleted, and so not restored: {listed(plan.deleted)}; name one to learn the --at that has it"
+
+    def _about_deletions(self, part: Part) -> Iterator[str]:
+        if part.ended_us and not part.amount.objects:
+            yield (
+                "  its objects were deleted; name it with `atoll backup restore --undelete`, or for the state before"
+                f" give {at_option(part.ended_us - 1)}"
+            )
+        elif part.deleted and not self._plan.everything:
+            yield f"  without {count_text(part.deleted, 'deleted file')}; see `atoll backup restore --undelete`"
 
 
 def tell(lines: Iterable[str]) -> None:

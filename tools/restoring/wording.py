@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from tools.clikit.output import count_text, size_text
-from tools.restoring.decisions import MAX_NAMED, Preview, Question
+from tools.restoring.decisions import MAX_NAMED, Preview, Question, Risks
 from tools.restoring.doubts import Doubt, Kind
 from tools.restoring.plan import at_option, listed, when
 
@@ -29,6 +29,14 @@ _DOUBTS = {
     ),
     Kind.NOT_COPIED: "on {when[0]} the backup did not copy {names}; what it has of that is from another time",
     Kind.LEFT_OUT: "the backup leaves out {names}",
+    Kind.OTHER_IN_FUTURE: (
+        "{name[0]} is read, but {name[1]} is dated {when[0]}, in the future, so it is uncertain which is newer. Check"
+        " this machine's clock; to choose, give --from ADDRESS --identity KIT, or to setup --backup ADDRESS"
+    ),
+    Kind.OTHER_IS_NEWER: (
+        "{names} has only some buckets, but newer ones, of {when[0]}; restore those by name, with --from KIT"
+    ),
+    Kind.OTHER_DELETIONS: "you may have meant other deletions than the latest, of {files}; they are not undone",
     Kind.ROLLED_BACK: "the target has gone back to an earlier state: this cluster had written it up to {when[0]}",
     Kind.NOT_CURRENT: "the backup is {names}, so the target may lack the newest state; see `atoll backup status`",
     Kind.INEXACT: _STILL_COPYING + "the last state in which everything fits is {at[0]}",
@@ -65,17 +73,19 @@ def doubt_text(doubt: Doubt) -> str:
     return _DOUBTS[doubt.kind].format(
         when=list(map(when, doubt.times_us)),
         at=list(map(at_option, doubt.times_us)),
+        name=doubt.names,
         names=listed(list(doubt.names), MAX_LISTED),
         files=count_text(doubt.files, "file"),
     )
 
 
-def question_text(question: Question, preview: Preview) -> str:
-    match question:
-        case Question.REPLACE:
-            return f"Replace {count_text(preview.replaced, 'object')}?"
-        case Question.NEW_READERS:
-            return "Restore for the new readers?"
+def question_text(question: Question, risks: Risks) -> str:
+    return {
+        Question.DELETE: f"Delete {count_text(risks.deleted, 'object')}?",
+        Question.REPLACE: f"Replace {count_text(risks.replaced, 'object')}?",
+        Question.NEW_READERS: "Restore for the new readers?",
+        Question.ACCOUNTS: "Restore these accounts and links as they were?",
+    }[question]
 
 
 def preview_lines(preview: Preview, fate: str, *, dry_run: bool) -> Iterator[str]:

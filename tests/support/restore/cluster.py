@@ -146,6 +146,8 @@ class Cluster:
             return EntryResult(
                 "missing" if dry and is_made else "there", is_closed=bool(bucket and bucket.closed)
             )
+        if bucket.closed and entry["state"]["more"]:
+            return EntryResult("left", "this state of the backup is itself half restored", is_closed=True)
         self.touch(name)
         bucket.made_for, bucket.closed = 0, False
         bucket.public = entry["state"]["rights"] == PUBLIC and not note["into"]
@@ -214,7 +216,10 @@ class Area:
         if self.name != ".buckets":
             return Page([_item(bucket, version) for version in bucket.keys.get(key.decode(), ())])
         state = {"created_us": bucket.created_us, "versioned": bucket.versioned, "tenant": ""}
-        state["rights"] = PUBLIC if bucket.public else {}
+        state |= {
+            "rights": PUBLIC if bucket.public else {},
+            "more": {"restoring": 1} if bucket.closed else {},
+        }
         return Page([Item("", True, 0, self._cluster.changed_us[name, ""], state)])
 
     async def gone_us(self, key, version, null):

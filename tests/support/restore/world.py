@@ -8,7 +8,8 @@ import random
 import threading
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
-from unittest.mock import Mock, patch
+from types import SimpleNamespace
+from unittest.mock import patch
 
 from peer.backup.copier import Copier
 from peer.backup.target import marks
@@ -16,6 +17,7 @@ from peer.backup.target.ciphers import PLAIN
 from peer.backup.target.folders import folders_in
 from peer.backup.target.interruptions import Interruption
 from peer.backup.target.listings import Lister
+from peer.backup.target.serials import Serial
 from peer.backup.target.store import Address
 from peer.base.times import DAY_US, SECOND_US
 from tests.support.cli.runner import _streams
@@ -65,6 +67,7 @@ class Disk:
         self.store = MemoryStore(clock.wall_us if is_folder else lambda: clock.true_us).through(_no_wait)
         self._copier = Copier(clock, self.store, PLAIN, SALT)
         self._copied, self._claim_us, self._was_away = {}, 0, False
+        self._serial = Serial(0, 0, 0)
         self.is_away = False
         self.complete_us = 0
         """The true time of its last claim."""
@@ -91,6 +94,9 @@ class Disk:
         now_us = self._clock.tick()
         if self._was_away and self._claim_us < now_us:
             _finish(self.store.put(Interruption(self._claim_us, now_us).name, b""))
+        self.store.files.pop(self._serial.name("c"), None)
+        self._serial = Serial(self._serial.number + 1, now_us, 0)
+        _finish(self.store.put(self._serial.name("c"), b""))
         _finish(marks.claim(self.store, now_us, cover=marks.Cover(now_us, now_us, now_us)))
         self._claim_us, self.complete_us, self._was_away = now_us, self._clock.true_us, False
 
@@ -249,7 +255,7 @@ def commands_in_memory():
         "tools.cli.setup.kit.read": lambda _: kit,
         "tools.cli.setup.kit.read_input": lambda _: kit.text(),
         "tools.restoring.sending.run_parallel": _in_turn,
-        "tools.restoring.sending.Pulse": lambda *_: Mock(),
+        "tools.restoring.sending.Pulse": lambda *_: SimpleNamespace(start=int, hurry=int, end=int),
         "tools.clikit.session.can_ask": lambda: True,
         "tools.restoring.lag.can_ask": lambda: True,
         "click.confirm": lambda question, **_: _RUNNING["answer"](question),

@@ -117,7 +117,7 @@ class Trial:
         ran = self.world.atoll(*words, agrees=self.case.agrees, **how)
         after, asked = cluster.objects(), " ".join(ran.asked) if self.case.agrees else ""
         for name, version in before.items():
-            if name not in after or after[name].data != version.data:
+            if version.data not in [one.data for one in cluster.buckets[name[0]].keys.get(name[1], ())]:
                 assert ("Replace" if name in after else "Delete") in asked, f"harmless: {name}\n{ran.said}"
         for (bucket, key), version in after.items() - before.items():
             if self.is_caught_up and (version.public or cluster.buckets[bucket].public):
@@ -142,12 +142,17 @@ class Trial:
         for key, contents in owed.items():
             is_required = None not in contents or (self.case.option == "--delete" and self.is_caught_up)
             assert not is_required or self.content(key) in contents, f"complete: {key}\n{ran.said}"
-        assert not self.world.cluster.buckets[self.destination].closed, f"complete: it is closed\n{ran.said}"
+        bucket = self.world.cluster.buckets.get(self.destination)
+        assert not (bucket and bucket.closed), f"complete: it is closed\n{ran.said}"
 
     def check_left_out(self, ran, deletions):
         """The commands that it prints bring back all other deleted files, or say that they do not."""
         for line in re.findall(r"(?m)^\s+atoll (backup restore .*)$", ran.said):
-            if self.run(shlex.split(line)).code:
+            advised = self.run(shlex.split(line))
+            assert not any("Replace" in question for question in advised.asked), (
+                f"harmless: {line}\n{advised.said}"
+            )
+            if advised.code:
                 return
         objects = {(key, version.data) for (_, key), version in self.world.cluster.objects().items()}
         for key, deletion in deletions.items():
@@ -177,6 +182,7 @@ def check(case):
         whole = Trial(case)
         code = whole.run(whole.words).code
         contents = [[one.content(key) for key in KEYS] for one in (whole, trial)]
+        assert code or not ran.code or "dated" in ran.said, f"repeatable\n{ran.said}"
         assert contents[0] == contents[1] or (code and ran.code), f"repeatable\n{ran.said}"
     if ran.code == 0 and case.option == "--undelete" and trial.is_caught_up and not _was_away(case):
         trial.check_left_out(ran, deletions)
@@ -199,6 +205,10 @@ STORIES = {
     "a new file arrives in the deleted folder": Case([*FILL[1:], ("rm", "w/"), ("put", "w/a")], "w/"),
     "an undelete is cut and repeated": Case([*FILL, ("rm", "w/")], "w/", cut=0),
     "files are saved between deletions": Case([*FILL[:2], ("rm", "w/a"), *FILL[1:3], ("rm", "w/")], "w/"),
+    "only an old version is back when it is cut": Case(
+        [*FILL, *FILL, ("rm", "", True)], versioned=True, cut=0
+    ),
+    "a removed bucket is half back": Case([*FILL, ("rb",)], cut=1),
     "a file was made private": Case([("put", "x", True), ("acl", "x", False), ("rm", "x")], "x", "", at=1),
     "a bucket was made private": Case([("policy", True), *FILL, ("policy", False), ("rb",)], "", "", at=5),
     "a wrong clock has dated one target": Case(
@@ -218,14 +228,12 @@ STORIES = {
 }
 
 
-@pytest.mark.xfail(strict=True, reason="restores lose or expose these files")
 @pytest.mark.parametrize("name", STORIES)
 def test_a_known_story(name):
     check(STORIES[name])
 
 
-@pytest.mark.xfail(strict=True, reason="restores lose or expose files")
-@settings(max_examples=150)
+@settings(max_examples=200)
 @given(cases())
 def test_a_restore_is_complete_repeatable_harmless_and_private(case):
     check(case)

@@ -39,7 +39,7 @@ def ls(wanted: str | None, at: datetime | None, recursive: bool, **target: Any) 
     """
     from tools.restoring.browsing import Browsing
 
-    with opened(**target) as (source, identities):
+    with opened(**target, bucket=split_target(wanted)[0] if wanted else None) as (source, identities):
         work = Browsing(source, identities, at)
         return work.objects(*_split(wanted, recursive), recursive=recursive) if wanted else work.buckets()
 
@@ -68,7 +68,7 @@ def get(
     """
     from tools.restoring.fetching import Fetching
 
-    with opened(**target) as (source, identities):
+    with opened(**target, bucket=split_target(wanted)[0]) as (source, identities):
         work = Fetching(source, identities, at)
         scope = work.choose(*_split(wanted, recursive), version)
         if scope.folder:

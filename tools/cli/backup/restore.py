@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 from click.core import ParameterSource
 
-from peer.errors import AtollError, Invalid
+from peer.errors import AtollError, Invalid, NotFound
 from tools.cli.setup import kit as kits
 from tools.cli.setup.kit import Kit, Target
 from tools.clikit.common_options import confirms, connects, lists
@@ -26,6 +26,7 @@ from tools.clikit.session import connect, note, split_target, store_credentials
 
 if TYPE_CHECKING:
     from peer.backup.target.ciphers import Cipher
+    from tools.restoring.doubts import Doubt
     from tools.restoring.source import Source
 
 
@@ -63,15 +64,23 @@ def reads_target(*, required: bool) -> Callable[[F], F]:
 
 @contextmanager
 def opened(
-    place: str, keys: Path | None, ca: str | None, identity: str | None, target_at: datetime | None
+    place: str,
+    keys: Path | None,
+    ca: str | None,
+    identity: str | None,
+    target_at: datetime | None,
+    bucket: str | None = None,
 ) -> Iterator[tuple[Source, Cipher | None]]:
+    """`bucket`: of a kit's backups, choose one that has it."""
+    doubts: list[Doubt] = []
     credentials, text = store_credentials(keys, ca), None if identity is None else kits.read_input(identity)
-    if _is_kit(place):
+    if is_kit := _is_kit(place):
         kit = kits.read(place)
         kit.backup_keys += [text] if text else []
         for store in (target for target in kit.backups.values() if credentials and not target.machine):
             store.credentials = (store.credentials or {}) | (credentials or {})
-        target = kit.backups[newest_target(kit, target_at)]
+        name, doubts = choose_target(kit, target_at, bucket)
+        target = kit.backups[name]
         place, credentials, text = target.place, target.credentials, _private_key(kit, target)
     elif text and kits.is_kit(text):
         kit = kits.parse(text, "--identity")
@@ -80,8 +89,14 @@ def opened(
         )
         for target in (target for target in kit.backups.values() if target.place == place.rstrip("/")):
             credentials, text = (target.credentials or {}) | (credentials or {}), _private_key(kit, target)
-    with _opened(place, credentials, text, target_at) as pair:
-        yield pair
+    try:
+        with _opened(place, credentials, text, target_at) as (source, identities):
+            source.doubts = doubts
+            yield source, identities
+    except NotFound:
+        if is_kit and place.startswith("/") and not os.path.isdir(f"{place}/.atoll"):
+            note("if the backup's disk is mounted elsewhere here, give --from FOLDER --identity KIT")
+        raise
 
 
 def _is_kit(place: str) -> bool:
@@ -102,25 +117,34 @@ def opened_target(
     return _opened(target.place, target.credentials, _private_key(kit, target), target_at)
 
 
-def newest_target(kit: Kit, target_at: datetime | None) -> str:
-    """The name of the kit's backup to read: of those within reach, one of everything, and of these the newest."""
+def choose_target(kit: Kit, target_at: datetime | None, bucket: str | None = None) -> tuple[str, list[Doubt]]:
+    """The name of the kit's backup to read, and the doubts about that choice."""
+    from tools.restoring.choice import Candidate, choose
+
     if not kit.backups:
         raise Invalid(
             f"this {kit.atoll} names no backup; give the kit that was written when the backup was added"
         )
-    ranks = dict.fromkeys(kit.backups, (False, 0))
-    for name, target in kit.backups.items() if len(ranks) > 1 else ():
+    if len(kit.backups) == 1:
+        return next(iter(kit.backups)), []
+    candidates = {}
+    for name, target in kit.backups.items():
         try:
             with opened_target(kit, target, target_at) as (source, identities):
                 source.open(identities)
-                if claims := source.claims(None):
-                    ranks[name] = not (claims.at.buckets or claims.at.left_out), claims.last_us
+                candidates[name] = Candidate(target.place, *source.latest_claim())
         except AtollError as error:
             note(f"warning: the backup {name} may be newer, but cannot be read: {error}")
-    best = max(ranks, key=ranks.__getitem__)
-    if len(ranks) > 1:
-        note(f"of the kit's backups, only {best} is read, at {kit.backups[best].place}")
-    return best
+    if not candidates:
+        return next(iter(kit.backups)), []
+    best, doubts = choose(list(candidates.values()), bucket)
+    name = next(name for name, candidate in candidates.items() if candidate is best)
+    note(f"of the kit's backups, only {name} is read, at {best.place}")
+    return name, doubts
+
+
+def newest_target(kit: Kit, target_at: datetime | None) -> str:
+    return choose_target(kit, target_at)[0]
 
 
 @contextmanager
@@ -151,7 +175,7 @@ def _only_if_typed(context: click.Context, option: click.Parameter, value: objec
 @reads_target(required=True)
 @click.option("--at", type=PastTime(), help="Restore the state of this time, not the newest.")
 @click.option(
-    "--undelete", is_flag=True, help="If what you name was deleted, restore it as it was just before."
+    "--undelete", is_flag=True, help="Also give the files that were deleted last their last content."
 )
 @click.option(
     "--delete",
@@ -195,11 +219,10 @@ def restore(
     """
     from tools.restoring.command import Command
     from tools.restoring.mending import mend
-    from tools.restoring.plan import Deleted
 
     named = None if wanted is None else split_target(utf8_name(wanted))
     elsewhere = None if into is None else split_target(utf8_name(into))
-    with opened(place, keys, ca, identity, target_at) as (source, identities):
+    with opened(place, keys, ca, identity, target_at, named[0] if named else None) as (source, identities):
         if damaged:
             source.open(identities)
             with connect() as client:
@@ -211,15 +234,10 @@ def restore(
         )
         reading += ["--target-at", target_at.isoformat()] if target_at else []
         adding = _file_options({"--to-credentials-file": keys or "FILE", "--to-ca-file": ca})
-        work = Command(source, identities, at, adding, ["--from", str(source.address), *reading])
-        try:
-            work.look(named, elsewhere, utf8_name(tenant or ""))
-        except Deleted as deleted:
-            if not undelete:
-                raise
-            note(clean(f"{deleted.fact}; taking the state before that"))
-            work = Command(source, identities, deleted.before, adding)
-            work.look(named, elsewhere, tenant or "")
+        work = Command(
+            source, identities, at, adding, ["--from", str(source.address), *reading], undelete=undelete
+        )
+        work.look(named, elsewhere, utf8_name(tenant or ""))
         with connect() as client:
             return work.run(client, jobs, dry_run, bool(delete))
 

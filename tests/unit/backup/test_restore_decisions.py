@@ -1,0 +1,75 @@
+"""The pure decisions of a restore, each against a plain statement of what it must give."""
+
+from __future__ import annotations
+
+from hypothesis import given
+from hypothesis import strategies as st
+
+from peer.backup.target.folders import Folder
+from peer.backup.target.listings import Listing
+from peer.backup.target.marks import Claim
+from peer.backup.target.names import Content, Gone, Record, Sent
+from peer.backup.target.store import Entry
+from tools.restoring.choice import LATE_US, Candidate, choose
+from tools.restoring.decisions import Backup, Result, Step, exit_code, next_steps
+from tools.restoring.deletions import last_deletion
+from tools.restoring.history import History
+
+FOLDER = "docs/a@/"
+COUNT = st.integers(0, 2)
+
+
+def record(time_us, version, is_marker):
+    content = None if is_marker else Content(FOLDER, version, "0" * 16, "")
+    sent = content and Sent(1, "0" * 32)
+    return Record(FOLDER, time_us, f"{version:032}", False, "0" * 16, content, sent, Sent(1, "0" * 16), "")
+
+
+@given(st.lists(st.tuples(st.sampled_from(["put", "mark", "remove", "tag"]), st.integers(0, 5)), max_size=12))
+def test_a_key_is_deleted_when_users_last_saw_it(steps):
+    versions, files, deleted_us, last_seen = {}, [], 0, None
+    for time_us, (verb, pick) in enumerate(steps, 1):
+        picked = sorted(versions)[pick % len(versions)] if versions else None
+        if verb in ("put", "mark"):
+            versions[time_us] = verb == "mark"
+            files.append(record(time_us, time_us, verb == "mark"))
+        elif picked and verb == "tag" and not versions[picked]:
+            files.append(record(time_us, picked, False))
+        elif picked and verb == "remove":
+            del versions[picked]
+            files.append(Gone(FOLDER, time_us, f"{picked:032}"))
+        if versions and not versions[max(versions)]:
+            deleted_us, last_seen = None, max(versions)
+        elif deleted_us is None:
+            deleted_us = time_us
+    history = History(Listing(Folder(FOLDER, [Entry(file.name, 1, 0) for file in files])), None)
+    if deleted_us:
+        deletion = last_deletion(history, None)
+        assert (deletion.time_us, deletion.successor) == (deleted_us, None)
+        assert int(deletion.record.version) >= last_seen and not deletion.record.is_marker
+
+
+CLAIMS = st.none() | st.builds(
+    Claim, st.integers(1, 3 * LATE_US), st.sampled_from([(), ("a",), ("b",)]), st.just(())
+)
+CANDIDATES = st.lists(
+    st.builds(Candidate, st.text(), CLAIMS, st.sampled_from([0, 0, 9 * LATE_US])), min_size=1
+)
+
+
+@given(CANDIDATES, st.sampled_from(["a", None]))
+def test_no_other_backup_has_a_newer_state_unless_that_is_said(candidates, bucket):
+    best, doubts = choose(candidates, bucket)
+    for other in candidates:
+        if other is not best and other.claim and (bucket is None or other.claim.buckets != ("b",)):
+            assert doubts or max(other.claim.time_us, other.future_us) <= best.claim.time_us + LATE_US
+
+
+@given(COUNT, COUNT, COUNT, COUNT, st.booleans(), st.booleans())
+def test_only_a_flawless_restore_succeeds_and_only_a_whole_one_takes_over(
+    others, damaged, unfit, doubts, partial, everything
+):
+    result = Result(others + damaged + unfit, damaged, unfit, doubts)
+    assert (exit_code(result, 5, is_partial=partial) == 0) == (not any(result))
+    steps = next_steps(result, everything=everything, backup=Backup.SAME_TARGET)
+    assert (Step.TAKE_OVER in steps, Step.REPEAT in steps) == (everything and not result.failed, others > 0)

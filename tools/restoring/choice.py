@@ -1,0 +1,54 @@
+"""Which of a kit's backups is read. Pure.
+
+No state is dropped for its date, because the reader's own clock may be the wrong one. But a date in the future does not
+make a backup the newest either.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from peer.backup.target.marks import Claim, encrypted_bucket
+from tools.restoring.doubts import Doubt, Kind
+
+LATE_US = 15 * 60_000_000
+"""Backups that run are less far apart than this."""
+
+
+class Candidate(NamedTuple):
+    place: str
+    claim: Claim | None
+    """Its last claim that is not dated in the future."""
+    future_us: int = 0
+    """The date of a further claim that may have been written later; 0 if there is none."""
+
+
+class Choice(NamedTuple):
+    best: Candidate
+    doubts: list[Doubt]
+
+
+def choose(candidates: Sequence[Candidate], bucket: str | None = None) -> Choice:
+    """The newest of those that copy the bucket, or for None everything."""
+    best = max(candidates, key=lambda one: (_has(one, bucket), _time_us(one), one.future_us))
+    doubts = []
+    for other in (one for one in candidates if one is not best):
+        may_have = bucket is None or other.claim is None or _has(other, bucket)
+        if may_have and other.future_us:
+            doubts.append(Doubt(Kind.OTHER_IN_FUTURE, [other.future_us], [best.place, other.place]))
+        elif may_have and _time_us(other) > _time_us(best) + LATE_US:
+            doubts.append(Doubt(Kind.OTHER_IS_NEWER, [_time_us(other)], [other.place]))
+    return Choice(best, doubts)
+
+
+def _time_us(candidate: Candidate) -> int:
+    return candidate.claim.time_us if candidate.claim else 0
+
+
+def _has(candidate: Candidate, bucket: str | None) -> bool:
+    if (claim := candidate.claim) is None:
+        return False
+    if bucket is None:
+        return not (claim.buckets or claim.left_out)
+    return (not claim.buckets or bucket in claim.buckets) and encrypted_bucket(bucket) not in claim.left_out

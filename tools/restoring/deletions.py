@@ -1,0 +1,207 @@
+"""When keys were deleted, and which of them `--undelete` brings back. Pure functions.
+
+A **group** is the deletions of adjacent minutes in one bucket. It includes the keys that were restored since, so that a
+repeated command picks the same group. A rename looks like a deletion.
+
+UNDELETE-1  Each key of the latest group gets its own last content, whenever that was stored.
+UNDELETE-2  All other deleted keys are counted. The exit code is 7 if the user may have meant one of their groups.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterable, Iterator, Sequence
+from enum import Enum, auto
+from functools import reduce
+from itertools import groupby, pairwise, takewhile
+from operator import attrgetter
+from typing import NamedTuple
+
+from peer.backup.target.listings import Span
+from peer.backup.target.names import Gone, Record, key_of
+from peer.backup.target.records import Described
+from tools.restoring.history import History
+from tools.restoring.removals import Found, versions_at
+
+MINUTE_US = 60_000_000
+
+
+class Deletion(NamedTuple):
+    time_us: int
+    record: Record
+    """The key's last content."""
+    state_us: int
+    """A time at which the key had that content."""
+    successor: Record | None = None
+    """The object that the key has got since."""
+
+
+class Fate(Enum):
+    DELETED = auto()
+    RESTORED = auto()
+    REPLACED = auto()
+
+
+class Group(NamedTuple):
+    bucket_us: int
+    """When the bucket was created. An earlier one may have had the same name."""
+    first_us: int
+    last_us: int
+    deleted: int
+    restored: int
+    prefix: bytes | None
+    """How all its deleted keys begin; None if there is none."""
+
+    def joined(self, other: Group) -> Group:
+        prefixes = [prefix for prefix in (self.prefix, other.prefix) if prefix is not None]
+        return Group(
+            self.bucket_us,
+            min(self.first_us, other.first_us),
+            max(self.last_us, other.last_us),
+            self.deleted + other.deleted,
+            self.restored + other.restored,
+            reduce(_common, prefixes) if prefixes else None,
+        )
+
+
+class BucketState(NamedTuple):
+    """A bucket's settings during a span of time. `until_us` is 0 if they still hold."""
+
+    described: Described
+    from_us: int
+    until_us: int
+
+    @property
+    def created_us(self) -> int:
+        return int(self.described.state.get("created_us", 0))
+
+    def covers(self, time_us: int | None) -> bool:
+        if time_us is None:
+            return not self.until_us
+        return self.from_us <= time_us and not 0 < self.until_us <= time_us
+
+
+def last_deletion(history: History, at_us: int | None) -> Deletion | None:
+    """The last time up to `at_us` at which the key lost its object."""
+    if (current := history.current(at_us)) is None:
+        return _deletion_before(history, at_us)
+    ends = (file.time_us for file, _, _ in _until(history, at_us) if _may_delete(file))
+    if not (ended_us := max(ends, default=0)) or history.current(ended_us):
+        return None
+    if (deletion := _deletion_before(history, ended_us)) is None:
+        return None
+    # A restore sends old versions first, and may have been interrupted before the last.
+    is_half_back = current[0].slot != deletion.record.slot and current[0].version < deletion.record.version
+    return deletion if is_half_back else deletion._replace(successor=current[0])
+
+
+def versions_before(history: History, deletion: Deletion) -> Iterator[Found]:
+    """UNDELETE-1. Oldest first."""
+    for found in versions_at(history, deletion.state_us):
+        if found.record.version <= deletion.record.version:
+            yield found._replace(current=found.record == deletion.record)
+
+
+def is_stored_again(history: History, time_us: int) -> bool:
+    """Whether the key has contents or ACLs from before and after a time, so that a restore to it would undo a change."""
+    return len({record.time_us > time_us for record in _contents(history, None)}) == 2
+
+
+def grouped(deletions: Iterable[tuple[Deletion, Fate, int]]) -> list[Group]:
+    """Oldest first. Each deletion comes with `Group.bucket_us`. Memory grows with the minutes, not with the keys."""
+    minutes: dict[tuple[int, int], Group] = {}
+    for deletion, fate, bucket_us in deletions:
+        time_us, is_deleted = deletion.time_us, fate is Fate.DELETED
+        key = key_of(deletion.record.folder)[1] if is_deleted else None
+        one = Group(bucket_us, time_us, time_us, int(is_deleted), int(fate is Fate.RESTORED), key)
+        place = bucket_us, time_us // MINUTE_US
+        minutes[place] = minutes[place].joined(one) if place in minutes else one
+    groups: list[Group] = []
+    for (bucket_us, minute), group in sorted(minutes.items()):
+        groups.append(groups.pop().joined(group) if (bucket_us, minute - 1) in minutes else group)
+    return sorted(
+        (group for group in groups if group.deleted or group.restored), key=lambda group: group.last_us
+    )
+
+
+def choose(
+    groups: Sequence[Group], states: Sequence[BucketState], at_us: int | None, *, has_objects: bool
+) -> tuple[Group | None, BucketState | None]:
+    """The group to undelete, and the settings for a bucket that is missing. `states`: those of this name up to `at_us`."""
+    if not states:
+        return groups[-1] if groups else None, None
+    is_in_use = has_objects and states[-1].covers(at_us)
+    bucket_us = groups[-1].bucket_us if groups and not is_in_use else states[-1].created_us
+    group = next((group for group in reversed(groups) if group.bucket_us == bucket_us), None)
+    own = [state for state in states if state.created_us == bucket_us]
+    if not own:  # they are pruned
+        return None, states[-1]
+    for before, after in reversed(list(pairwise(own))):
+        if before.until_us < after.from_us:  # removed, and created again by a restore
+            is_unfinished = group is not None and group.deleted > 0 and group.last_us < after.from_us
+            if is_unfinished or "restoring" in own[-1].described.state.get("more", ()):
+                return group, before
+    return group, own[-1]
+
+
+def may_be_meant(group: Group, chosen: Group | None, now_us: int) -> bool:
+    """UNDELETE-2, for a group that is left out."""
+    if chosen is None or group.last_us > chosen.first_us - MINUTE_US:  # it is of another bucket of this name
+        return True
+    is_larger = group.deleted > chosen.deleted + chosen.restored
+    is_misdated = chosen.last_us > now_us + MINUTE_US
+    return is_larger or group.restored > 0 or is_misdated
+
+
+def _deletion_before(history: History, at_us: int | None) -> Deletion | None:
+    """For a key that has no object at that time."""
+    last_of_slots = (
+        deque(records, maxlen=1)[0] for _, records in groupby(_contents(history, at_us), attrgetter("slot"))
+    )
+    if (newest := max(last_of_slots, key=attrgetter("version"), default=None)) is None:
+        return None
+    time_us = _deleted_since(history, at_us)
+    marker = max((record for record, _ in history.at(time_us)), key=attrgetter("version"), default=None)
+    if marker and marker.version > newest.version and (hidden := history.current(time_us - 1)):
+        return Deletion(time_us, hidden[0], time_us - 1)
+    # Versions are removed for good one by one, in any order, so the last that went need not be the newest.
+    return Deletion(time_us or newest.time_us, newest, newest.time_us)
+
+
+def _deleted_since(history: History, at_us: int | None) -> int:
+    """Go back over delete markers and removals until the key has an object. 0 if it never has."""
+    while True:
+        marker: Record | None = None  # of those above all objects, the first that came
+        for record, _ in history.at(at_us):
+            if not record.is_marker:
+                marker = None
+            elif marker is None or record.time_us < marker.time_us:
+                marker = record
+        removals = (
+            span.until_us
+            for span in _until(history, at_us)
+            if isinstance(span.file, Record) and span.file.content and not span.covers(at_us)
+            if marker is None or span.file.version > marker.version
+        )
+        time_us = max(marker.time_us if marker else 0, max(removals, default=0))
+        if not time_us or history.current(time_us - 1):
+            return time_us
+        at_us = time_us - 1
+
+
+def _common(one: bytes, other: bytes) -> bytes:
+    return bytes(
+        byte for byte, _ in takewhile(lambda pair: pair[0] == pair[1], zip(one, other, strict=False))
+    )
+
+
+def _may_delete(file: Record | Gone) -> bool:
+    return file.deleted if isinstance(file, Gone) else file.is_marker
+
+
+def _until(history: History, at_us: int | None) -> Iterator[Span]:
+    return (span for span in history.spans() if at_us is None or span.file.time_us <= at_us)
+
+
+def _contents(history: History, at_us: int | None) -> Iterator[Record]:
+    return (file for file, _, _ in _until(history, at_us) if isinstance(file, Record) and file.content)

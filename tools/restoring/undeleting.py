@@ -1,0 +1,137 @@
+"""`atoll backup restore --undelete`: reads the deletions of a part, has `deletions` choose, and names the rest."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any
+
+from peer.backup.target.names import Record, folder_of
+from peer.backup.target.records import Described
+from peer.errors import Conflict, NotFound
+from tools.clikit.common_options import cluster_options
+from tools.clikit.output import count_text
+from tools.clikit.parallel import pages
+from tools.restoring.deletions import (
+    Deletion,
+    Fate,
+    Group,
+    choose,
+    grouped,
+    is_stored_again,
+    last_deletion,
+    may_be_meant,
+)
+from tools.restoring.plan import Plan, Scope, exactly, sibling_of, when
+
+MAX_COMMANDS = 5
+
+
+class Undeletion:
+    """The constructor adds the latest group of deletions to the plan's only part."""
+
+    def __init__(self, plan: Plan, now_us: int, counted: Callable[[], None]) -> None:
+        self._plan, self._counted = plan, counted
+        self._scope = (part := plan.parts[0]).scope
+        states = plan.states_of(self._scope.bucket)
+        self._states = [state for state in states if plan.at_us is None or state.from_us <= plan.at_us]
+        self._bucket_us = self._states[-1].created_us if self._states else 0
+        self._has_namesakes = any(state.created_us != self._bucket_us for state in self._states)
+        groups = grouped(self._deletions())
+        self.group, state = choose(groups, self._states, plan.at_us, has_objects=part.amount.objects > 0)
+        if state:
+            part.bucket, self._bucket_us = state.described, state.created_us
+        part.undeleted = self.group if self.group and self.group.deleted else None
+        self._left = [group for group in reversed(groups) if group != self.group and group.deleted]
+        self.may_be_meant = [group for group in self._left if may_be_meant(group, self.group, now_us)]
+        self._need_tenant(part.bucket)
+        if part.undeleted:
+            plan.count(part, counted)
+        if self._scope.name and not (part.amount.versions or groups):
+            raise NotFound(f"the backup has no object or folder {self._scope}, of any time that it keeps")
+
+    def _deletions(self) -> Iterator[tuple[Deletion, Fate, int]]:
+        for page in pages(self._last_deletions()):
+            # Names tell most fates. Only records tell whether a new version is a copy, and whose bucket a key was in.
+            wanted = [one.record for one in page if self._has_namesakes or _has_new_version(one)]
+            wanted += [one.successor for one in page if one.successor and _has_new_version(one)]
+            read = zip(wanted, self._plan.source.describe(wanted), strict=True)
+            states = {record: one.state for record, one in read if isinstance(one, Described)}
+            for deletion in page:
+                bucket_us = states.get(deletion.record, {}).get("bucket_created_us", self._bucket_us)
+                yield deletion, _fate(deletion, states), bucket_us
+
+    def _last_deletions(self) -> Iterator[Deletion]:
+        for history in self._plan.folders(self._scope):
+            if deletion := last_deletion(history, self._plan.at_us):
+                yield deletion
+            self._counted()
+
+    def _need_tenant(self, bucket: object) -> None:
+        """CATALOG-3. Files that one tenant has deleted were never the next one's."""
+        if (
+            self.group is None
+            or not self.group.deleted
+            or self._plan.tenant
+            or not isinstance(bucket, Described)
+        ):
+            return
+        for state in self._states:
+            is_then = state.created_us == self.group.bucket_us and state.covers(self.group.first_us - 1)
+            if is_then and state.described.state.get("tenant") != bucket.state.get("tenant"):
+                raise Conflict(
+                    f"bucket {self._scope.bucket!r} was given to another tenant after these files were deleted;"
+                    " say with --tenant NAME who gets them, and perhaps restore --into a new bucket"
+                )
+
+    def summary(self) -> Iterator[str]:
+        if group := self.group:
+            again = f", and {group.restored:,} that came back since" if group.restored else ""
+            yield f"  with {count_text(group.deleted, 'file')} deleted on {when(group.last_us)}{again}"
+
+    def left_out(self, reading: Sequence[str]) -> Iterator[str]:
+        """UNDELETE-2. `reading`: the options that open the backup."""
+        others = (group for group in self._left if group not in self.may_be_meant)
+        reachable = [
+            group for group in (*self.may_be_meant, *others) if self._time_for(group) >= self._plan.first_us
+        ]
+        for group in (named := reachable[:MAX_COMMANDS]):
+            yield f"not restored: {count_text(group.deleted, 'file')} deleted on {when(group.last_us)}; for these, run:"
+            yield f"  {shlex.join(['atoll', 'backup', 'restore', *self._words_for(group), *reading, *cluster_options()])}"
+        if more := sum(group.deleted for group in self._left) - sum(group.deleted for group in named):
+            yield f"not restored: {count_text(more, 'file')} deleted at other times; undelete them by name, from this list:"
+            yield f"  {shlex.join(['atoll', 'backup', 'ls', '-r', str(self._scope), *reading])}"
+
+    def _time_for(self, group: Group) -> int:
+        """The --at whose latest group this is. Deletions may be dated after the removal of their bucket."""
+        ends = [state.until_us for state in self._states if state.created_us == group.bucket_us]
+        return min(group.last_us, ends[-1] - 1) if ends and ends[-1] else group.last_us
+
+    def _words_for(self, group: Group) -> list[str]:
+        """A restore of no more than the group's folder, which undoes no later change."""
+        scope, time_us = self._scope, self._time_for(group)
+        name = (group.prefix or b"").decode(errors="ignore")
+        key = self._plan.source.history(folder_of(scope.bucket, name.encode()))
+        is_key = group.deleted == 1 and key.files > 0 and not name.endswith("/")
+        name = name if is_key else max(name[: name.rfind("/") + 1], scope.name, key=len)
+        histories = self._plan.folders(Scope(scope.bucket, name, folder=not is_key))
+        into = f"{scope.destination}/{scope.key_for(name)}" if scope.below else scope.into
+        is_foreign = group.bucket_us != self._bucket_us
+        if is_foreign or any(is_stored_again(history, time_us) for history in histories):
+            into = sibling_of(scope.destination, "deleted-" + re.sub(r"\D", "", exactly(time_us))[:12])
+        words = [f"{scope.bucket}/{name}", "--undelete", "--at", exactly(time_us)]
+        return (
+            words + ["--into", into] * bool(into) + ["--tenant", self._plan.tenant] * bool(self._plan.tenant)
+        )
+
+
+def _has_new_version(deletion: Deletion) -> bool:
+    return deletion.successor is not None and deletion.successor.version != deletion.record.version
+
+
+def _fate(deletion: Deletion, states: dict[Record, dict[str, Any]]) -> Fate:
+    if deletion.successor is None:
+        return Fate.DELETED
+    before, now = (states.get(record, {}).get("etag") for record in (deletion.record, deletion.successor))
+    return Fate.REPLACED if _has_new_version(deletion) and before != now else Fate.RESTORED
