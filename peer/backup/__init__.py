@@ -3,7 +3,7 @@
     records       the rows of backups
     setup         adds, changes and removes one
     takeover      decides who may write a target, and what a repeated restore may do
-    takeover_text words those decisions
+    takeover_text  words those decisions
     trial         tries a new target
     reaching      opens a target behind the guard for outgoing requests
     service       this peer's part in all backups; who leads

@@ -24,18 +24,18 @@ Time = Annotated[int, Meta(ge=0, le=2**62)]
 class Snapshot(Struct, frozen=True):
     """What a target held at some moment. The digests are sums, in hex."""
 
-    serial: Text
+    serial: Text = ""
     """The name of the writer's last serial; empty if there is none."""
-    since_us: Time
+    since_us: Time = 0
     """The time of a claim. Whatever is copied after a claim is dated after it."""
-    pruned_us: Time
-    latest: Text
+    pruned_us: Time = 0
+    latest: Text = ""
     """Of the newest state."""
-    base: Text
+    base: Text = ""
     """Of the state at `since_us`."""
-    removals: Text
+    removals: Text = ""
     """Of the versions that were removed since, or got another ACL, lock or tag."""
-    access: Text
+    access: Text = ""
     """Of the changes since to accounts, links and existing buckets."""
 
 
