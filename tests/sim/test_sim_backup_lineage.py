@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from typing import Any
-from unittest.mock import patch
+from unittest.mock import AsyncMock, patch
 
 import pytest
 
@@ -157,3 +157,36 @@ def test_a_start_of_all_peers_from_snapshots_changes_no_state_that_was_claimed()
         assert await states(world, claimed_us) == claimed != await states(world, None)
 
     run(schedule)
+
+
+@slow
+def test_files_whose_claim_is_overdue_get_a_serial() -> None:
+    """Goal (LINEAGE-1): a start from a snapshot is noticed also if the backup has never caught up since."""
+
+    async def schedule(world: BackupWorld) -> None:
+        await asyncio.sleep(10)
+        before = await read_serials(world.target, world.cluster.epoch.cluster_id)
+        with patch("peer.backup.leader.driver.Leader._claim_copied", AsyncMock()):
+            await put(world, 0)
+            await asyncio.sleep(100)
+            assert await read_serials(world.target, world.cluster.epoch.cluster_id) > before
+
+    run(schedule)
+
+
+@slow
+def test_a_held_backup_neither_prunes_nor_renews_its_inventory() -> None:
+    """Goal: BACKUP-3."""
+
+    async def schedule(world: BackupWorld) -> None:
+        for size in (1, 2):
+            await put(world, 0, size)
+            assert await world.until_complete()
+        await world._set(world._backup._replace(generation=1))
+        await asyncio.sleep(5)
+        changes = len(world.target.log)
+        await asyncio.sleep(90)
+        assert not [one.name for one in world.target.log[changes:] if not one.name.startswith(SERIALS)]
+        await world._set(world._backup._replace(generation=0))
+
+    run(schedule, keep_s=30, compare_s=15.0)

@@ -16,6 +16,7 @@ from peer.accounts.keys import Given
 from peer.accounts.records import OPERATOR, UNLIMITED
 from peer.accounts.signin.factors import SecondFactorRequired
 from peer.accounts.users import NewUser
+from peer.backup.catalog.accounts import kind_of
 from peer.backup.records import BackupTable, open_secrets
 from peer.backup.target.names import ACCOUNTS, BUCKETS
 from peer.bucketsettings import table
@@ -401,5 +402,62 @@ def test_states_as_they_were_first_released_are_restored_and_written_alike() -> 
         id, secret = kept["access_key"]
         assert it.accounts.keys.secret_of(await it.accounts.keys.get(id)) == secret
         await it.accounts.links.open(kept["link"], "sesame, open", "")
+
+    in_cluster(NEW, scenario)
+
+
+def test_a_cluster_with_two_operators_is_not_empty() -> None:
+    """Goal: CATALOG-1."""
+
+    async def scenario(it: Cluster) -> None:
+        for name in ("first", "second"):
+            await it.accounts.users.create(NewUser(name, role=OPERATOR))
+        with pytest.raises(Conflict, match="has the user"):
+            await it.step("begin", **NOTE)
+
+    in_cluster(NEW, scenario)
+
+
+def test_of_two_restores_that_begin_at_once_one_is_refused() -> None:
+    async def scenario(it: Cluster) -> None:
+        begins = (it.step("begin", **NOTE | {"at_us": at_us}) for at_us in (1, 2))
+        results = await asyncio.gather(*begins, return_exceptions=True)
+        assert sum(isinstance(one, Conflict) for one in results) == 1
+
+    in_cluster(NEW, scenario)
+
+
+def test_a_restore_does_not_end_while_a_bucket_is_closed() -> None:
+    """Goal: BACKUP-3."""
+    bucket = one_bucket("paused")
+
+    async def scenario(it: Cluster) -> None:
+        await it.step("begin", **NOTE)
+        await it.step("bucket", bucket, everything=True, close=True, **NOTE)
+        with pytest.raises(Conflict, match="still closed"):
+            await it.step("end", **NOTE)
+
+    in_cluster(NEW, scenario)
+
+
+def test_once_the_accounts_are_done_no_removed_one_comes_back() -> None:
+    """Goal (CATALOG-1): also if its record has several rows, and could not be read at first."""
+    old = lost()
+    accounts = dict(sorted(old.states[ACCOUNTS].items()))
+    several = {key: state for key, state in accounts.items() if len(state.get("rows", ())) > 1}
+
+    async def scenario(it: Cluster) -> None:
+        await it.step("begin", **NOTE)
+        for turn in "123":
+            await it.step("account", {key: state for key, state in accounts.items() if key[0] == turn})
+        await it.step("accounts-done", {key: {} for key in several})
+        for id in (old.key.key.id, "ann@example.org"):
+            await it.accounts.keys.revoke(id)
+        for key, state in several.items():
+            for column in state["rows"]:
+                await kind_of(key.encode()).table(it.replica).change(bytes.fromhex(column), lambda _: None)
+        before = await it.states()
+        await it.step("account", {key: state for key, state in accounts.items() if key[0] == "3"})
+        assert several and await it.states() == before
 
     in_cluster(NEW, scenario)
