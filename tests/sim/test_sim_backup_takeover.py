@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
+from contextlib import closing
 from dataclasses import replace
+from unittest.mock import patch
 
 import pytest
 
@@ -13,6 +15,7 @@ from peer.backup.target.ciphers import PLAIN
 from peer.backup.target.folders import read_folder
 from peer.backup.target.marks import found, read_claims, read_pruned_us
 from peer.backup.target.serials import read_serials
+from peer.backup.target.store import Address
 from peer.base.times import DAY_US
 from tests.support.backup.schedules import ask, put, run
 from tests.support.effort import only, seeds
@@ -20,6 +23,8 @@ from tools.lab.sim.backup.controls import SCHEDULED
 from tools.lab.sim.backup.drill import Drill, random_drills
 from tools.lab.sim.backup.target import MemoryStore
 from tools.lab.sim.backup.world import NAME, SALT, BackupWorld, run_backup_seed
+from tools.restoring.choice import Candidate, choose
+from tools.restoring.source import Source
 
 
 def drills(seed: int) -> Counter[str]:
@@ -83,9 +88,25 @@ async def sizes(target: MemoryStore, key: str, at_us: int | None = None) -> list
     return [record.content_sent.size for record in folder.at(at_us)]
 
 
+def copy_of(target: MemoryStore) -> MemoryStore:
+    copy = MemoryStore()
+    copy.files = dict(target.files)
+    return copy
+
+
+def candidate(place: str, target: MemoryStore, now_us: int) -> Candidate:
+    with (
+        patch("tools.restoring.source.open_to_read", return_value=target),
+        patch("time.time_ns", return_value=now_us * 1000),
+        closing(Source(Address(folder="/unused"), None)) as source,
+    ):
+        return Candidate(place, *source.latest_claim())
+
+
 @pytest.mark.parametrize("wrong", only(["leader"], ["all"]))
 def test_a_clock_that_was_far_ahead_at_one_target_loses_nothing_at_either(wrong: str) -> None:
-    """Goal (BACKUP-1, BACKUP-2): A is plugged in while the clock is wrong, and B afterwards."""
+    """Goal (BACKUP-1, BACKUP-2): A is plugged in while the clock is wrong, and B afterwards. A reader chooses the one
+    with the newest content, or is warned."""
 
     async def schedule(world: BackupWorld) -> None:
         a, b = world.target, await add_second_target(world)
@@ -111,8 +132,8 @@ def test_a_clock_that_was_far_ahead_at_one_target_loses_nothing_at_either(wrong:
         await put(world, 2, 5)
         await asyncio.sleep(150)
         now_us = world._true_us()
-        unplugged = MemoryStore()
-        unplugged.files = dict(a.files)
+        unplugged = copy_of(a)
+        moments.append((now_us, unplugged, copy_of(b)))
         assert (await read_claims(unplugged)).last_us > now_us + 329 * DAY_US, "A seems to be the newer one"
         assert now_us - 150_000_000 < (await read_claims(b)).last_us <= now_us
         assert (await sizes(unplugged, "0"), await sizes(unplugged, "2")) == ([3], [])
@@ -122,8 +143,17 @@ def test_a_clock_that_was_far_ahead_at_one_target_loses_nothing_at_either(wrong:
         for target in (a, b):
             assert (await sizes(target, "0"), await sizes(target, "2")) == ([4], [5])
             assert await sizes(target, "0", first_us) == [1] and not await read_pruned_us(target)
+        await put(world, 0, 6)
+        b.faults.down = True
+        await asyncio.sleep(150)
+        moments.append((world._true_us(), copy_of(a), copy_of(b)))
         backups = world.backups[world.cluster.peers[0].name]
         await ask(world, lambda _: backups.table.change("second", lambda _: None))
         await ask(world, lambda _: backups.wake())
 
+    moments: list[tuple[int, MemoryStore, MemoryStore]] = []
     run(schedule)
+    for (now_us, a, b), newest in zip(moments, "BA", strict=True):
+        for slow_us in (0, DAY_US):  # the reader's own clock
+            best, doubts = choose([candidate("A", a, now_us - slow_us), candidate("B", b, now_us - slow_us)])
+            assert best.place == newest or doubts
