@@ -160,6 +160,8 @@ class MachineReport(TypedDict):
     """The peer's zone when it started."""
     service: NotRequired[bool]
     """Whether systemd runs it with the usual settings file, so that `atoll setup --invite` works there."""
+    drill: NotRequired[bool]
+    """Whether `atoll setup` has restored this cluster as a drill, which has not ended."""
 
 
 class Report(TypedDict, total=False):

@@ -351,7 +351,10 @@ class ClusterView:
             noun = "disk" if snapshot.by_machine else "peer"
             limit = for_good(epoch, snapshot.non_voting, health["tolerates"], noun)
         hangs = hanging(snapshot.reports)
-        return answers.judged(facts, paused=snapshot.paused, hanging=hangs, limit=limit, refused=refused)
+        judged = answers.judged(
+            facts, paused=bool(snapshot.paused), hanging=hangs, limit=limit, refused=refused
+        )
+        return answers.of_drill(judged, snapshot.paused) if snapshot.is_drill else judged
 
     def _refused(self, snapshot: Snapshot) -> answers.Refused:
         """A row needs a majority of its owners. For a chunk, fallbacks may stand in for them."""

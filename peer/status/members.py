@@ -337,10 +337,16 @@ class Snapshot:
     # --- all of them
 
     @cached_property
-    def paused(self) -> bool:
-        """Whether an operator has paused a worker of a member that answers."""
+    def is_drill(self) -> bool:
+        machines = (self.info(member.id).get("machine") for member in self.answering)
+        return any(machine and machine.get("drill") for machine in machines)
+
+    @cached_property
+    def paused(self) -> set[str]:
+        """The workers that an operator has paused on a member that answers. A drill pauses its webhooks by itself."""
         workers = (one for member in self.answering for one in self.healing(member.id).get("workers", ()))
-        return any(one["state"] == "paused" for one in workers)
+        names = {one["name"] for one in workers if one["state"] == "paused"}
+        return names - {"notifications"} if self.is_drill else names
 
     @cached_property
     def upgrade_to(self) -> int | None:

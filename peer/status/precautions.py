@@ -7,8 +7,8 @@ from peer.status.members import Snapshot
 
 
 def missing(snapshot: Snapshot) -> list[Reason]:
-    """None for single peers on one machine, as under `atoll dev`."""
-    if not snapshot.by_machine and len(snapshot.machines) == 1:
+    """None for a drill, nor for single peers on one machine, as under `atoll dev`."""
+    if snapshot.is_drill or (not snapshot.by_machine and len(snapshot.machines) == 1):
         return []
     notes: list[Reason] = []
     if not snapshot.backups:

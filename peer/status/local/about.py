@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import json
 import os
 import time
+from pathlib import Path
 from typing import cast
 
 from peer.base import erasure
@@ -168,7 +170,18 @@ def _machine(sources: Sources) -> Report:
     machine = MachineReport(supervisor=board.id, name=name, host_name=own, given=given, zone=sources.zone)
     if "INVOCATION_ID" in os.environ and os.environ.get("ATOLL_CONFIG") == "/etc/atoll/atoll.toml":
         machine["service"] = True
+    if _is_drill():
+        machine["drill"] = True
     return {"machine": machine} if name else {}
+
+
+def _is_drill() -> bool:
+    """`atoll setup` keeps its state beside the settings file (`tools.cli.setup.state`)."""
+    try:
+        state = json.loads(Path(os.environ["ATOLL_CONFIG"]).with_name("setup.json").read_bytes())
+    except (KeyError, OSError, ValueError):
+        return False
+    return isinstance(state, dict) and state.get("drill") is True
 
 
 def _process(started_s: float) -> Process:

@@ -35,6 +35,7 @@ NO_FILE: Final = "no file can be read or written"
 NO_ENCRYPTED_FILE: Final = "encrypted buckets cannot be read or written"
 """One of these ends the reason about a master key that no peer has."""
 PAUSED: Final = "Repair is paused: atoll repair resume"
+DRILL: Final = "This is a drill: it gets none of the real cluster's later changes, and sends no alerts, mails or webhooks."
 BY_ITSELF: Final = "Wait. Atoll repairs this by itself."
 MOVING: Final = frozenset(
     {"ring_changing", "chunks_moving", "catching_up", "changes_missed", "hints_dropped", "fragments_moving"}
@@ -93,6 +94,14 @@ def judged(
         made["told"] += f" {limit.capitalize()}."
     made["advice"] = _advice(cluster, sent.get("remedies", made["remedies"]), paused, hangs)
     return cast("Cluster", {**cluster, "summary": made | sent})
+
+
+def of_drill(cluster: Cluster, paused: Collection[str]) -> Cluster:
+    """Says that the cluster is a drill. Its advice names the `paused` workers, as resuming all would send the webhooks."""
+    summary = cluster["summary"]
+    advice = [line for line in summary["advice"] if line != PAUSED]
+    advice += [f"{PAUSED} {worker}" for worker in sorted(paused)]
+    return {**cluster, "summary": {**summary, "told": f"{summary['told']} {DRILL}", "advice": advice}}
 
 
 def answers_of(
