@@ -232,7 +232,12 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         for name in ("wishes", "settings", "changes", "rights")
     },
     "tools.cli.setup": ("tools", "peer", "ring"),
-    "tools.cli.setup.kit": ("peer.errors", "peer.base.textfile", "peer.backup.target"),
+    "tools.cli.setup.kit": (
+        "peer.errors",
+        "peer.base.textfile",
+        "peer.backup.target",
+        "tools.cli.setup.unwrap",
+    ),
     "tools.cli.admin.keys": ("tools", "peer.client", "peer.errors", "peer.access.actions"),
     "tools.cli.cluster.ringchange": (
         *("tools", "peer.client", "peer.errors", "peer.base.words", "peer.runtime.settings", "ring.levels"),

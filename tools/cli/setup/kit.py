@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import os
 import re
 import sys
 import tomllib
@@ -15,6 +16,7 @@ import msgspec
 
 from peer.base.textfile import MAX_BYTES, read_text, text_of
 from peer.errors import Invalid
+from tools.cli.setup import unwrap
 
 KIT: Final = "recovery kit"
 INVITATION: Final = "invitation"
@@ -32,6 +34,7 @@ _HOW: Final = {
 """,
     INVITATION: "# Secret. On the new machine: sudo atoll setup DISK... --from THIS-FILE\n",
 }
+_DRILL: Final = "# This is the kit of a drill. It does not open your real cluster, so keep the real kit.\n"
 _TYPOGRAPHY: Final = str.maketrans("\u201c\u201d\u201e\u00a0", '""" ')
 
 
@@ -69,6 +72,8 @@ class Kit(msgspec.Struct, rename="kebab", omit_defaults=True, forbid_unknown_fie
     backup_keys: list[str] = []
     earlier_keys: list[str] = []
     """NAME=KEY"""
+    drill: bool = False
+    """Written as a comment, because 0.24.0 refuses unknown fields."""
 
     def keys(self, name: str) -> list[str]:
         return self.secrets.get(name, "").splitlines()
@@ -92,13 +97,14 @@ class Kit(msgspec.Struct, rename="kebab", omit_defaults=True, forbid_unknown_fie
         return next((key for key in self.backup_keys if wanted in for_identities(key).opens), None)
 
     def text(self) -> str:
-        lines = []
-        for name, value in (msgspec.to_builtins(self) | {"format": FORMAT, "check": self.check}).items():
+        fields = msgspec.to_builtins(self) | {"format": FORMAT, "check": self.check}
+        lines = [_DRILL if fields.pop("drill", False) else "", _HOW[self.atoll]]
+        for name, value in fields.items():
             if isinstance(value, dict):
                 lines += [f"{name}.{assignment(*entry)}\n" for entry in value.items()]
             else:
                 lines.append(f"{assignment(name, value)}\n")
-        return _HOW[self.atoll] + "".join(lines)
+        return "".join(lines)
 
 
 def assignment(name: str, value: Any) -> str:
@@ -112,24 +118,53 @@ def assignment(name: str, value: Any) -> str:
 
 def is_kit(text: str) -> bool:
     """Also true for an invitation, and for a damaged kit."""
-    return bool(re.search(r"\b(atoll|secrets\.cluster-key)\s=", text))
+    return bool(re.search(r'atoll="|secrets\.cluster-key=', _squeezed(text)))
+
+
+def _squeezed(text: str) -> str:
+    return re.sub(r"[\s>]", "", text.translate(_TYPOGRAPHY))
 
 
 def parse(text: str, name: str) -> Kit:
     """Raises Invalid."""
+    return _readings(text, name)[0]
+
+
+def _readings(text: str, name: str) -> list[Kit]:
+    """The kits that the text may have been. The checksum covers only keys, so those whose folders exist come first."""
     if not text.strip():
         raise Invalid(f"{name} is empty; if it comes from `atoll setup --invite`, see that command's error")
     if not is_kit(text):
         raise Invalid(f"{name} is neither a recovery kit nor an invitation; `atoll setup` writes these")
+    text = text.translate(_TYPOGRAPHY)
+    try:
+        found = [_decoded(text, name)]
+    except Invalid as unrepaired:
+        found, errors = [], []
+        for repaired in unwrap.readings(text):
+            try:
+                found.append(_decoded(repaired, name))
+            except Invalid as error:
+                errors.append(error)
+        if not found:  # a line's number means something only in the text as it was given
+            raise next((error for error in errors if " in line " not in str(error)), unrepaired) from None
+    for kit in found:
+        kit.drill = "kitofadrill" in _squeezed(text)
+    return sorted(found, key=lambda kit: -sum(os.path.isdir(one.place) for one in kit.backups.values()))
+
+
+def _decoded(text: str, name: str) -> Kit:
     damaged = f"{name} is incomplete or changed"
     try:
-        fields = tomllib.loads(text.translate(_TYPOGRAPHY))
+        fields = tomllib.loads(text)
         if fields.pop("format", FORMAT) != FORMAT:
             raise Invalid(f"{name} is from a newer version of Atoll; install that one")
         check, kit = fields.pop("check", None), msgspec.convert(fields, Kit)
     except (tomllib.TOMLDecodeError, msgspec.ValidationError) as error:
         line = f" in {match[0]}" if (match := re.search(r"line \d+", str(error))) else ""
-        raise Invalid(f"{damaged}{line}; copy all of it again, with its line breaks as they were") from None
+        raise Invalid(
+            f'{damaged}{line}; give one whole kit, from `atoll = "..."` to `check = "..."`'
+        ) from None
     if check != kit.check:
         why = "a key has a wrong letter" if check else "its last line, `check = ...`, is missing"
         raise Invalid(f"{damaged}: {why}; copy all of it again")
@@ -155,7 +190,15 @@ def read_input(name: str) -> str:
 
 
 def read(name: str) -> Kit:
-    return parse(read_input(name), "standard input" if name == "-" else name)
+    shown = "standard input" if name == "-" else name
+    kit, *others = _readings(read_input(name), shown)
+    if others:
+        print(
+            f"warning: {shown} has a line break within a folder, option or password, which may or may not have been a"
+            " space. If one of these does not work, join that line by hand",
+            file=sys.stderr,
+        )
+    return kit
 
 
 def _digest(value: object) -> str:
