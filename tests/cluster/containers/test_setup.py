@@ -284,15 +284,18 @@ def test_a_drill_from_a_store_sends_nothing_until_it_is_told_that_it_is_none(sit
             == drill.attempt("atoll target test @alert").returncode
             == 3
         )
+        assert "This is a drill" in drill.sh("atoll status")
         promote = "atoll setup --from atoll-kit-drill --no-drill --yes"
         assert "still runs" in drill.attempt(promote).stdout
         real.sh("atoll mb more; atoll backup status --wait")
         assert not site.messages
 
         real.destroy()
+        assert "newer files" in drill.attempt(promote).stdout
+        assert drill.attempt(f"atoll backup restore --from atoll-kit-drill --at {at} --yes").returncode == 7
         assert drill.sh(promote).count("ok: ") == 3
         wait_until(lambda: "practice" in str(site.messages), "webhooks are sent")
-        drill.sh("atoll backup get photos/practice - --from atoll-kit-drill")
+        drill.sh("atoll backup get photos/practice - --from atoll-kit")
 
 
 def test_an_outdated_kit_is_refused_and_the_renewed_one_then_helps(site):

@@ -8,13 +8,16 @@ from __future__ import annotations
 import hashlib
 from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass, field
+from functools import lru_cache
 from pathlib import Path
 from types import SimpleNamespace
 
+import msgspec
 import pyrage
 import pytest
 
 from peer.backup.takeover import Change, RestoreState, Takeover, decide_takeover
+from peer.backup.target import ciphers
 from peer.errors import AtollError, Conflict, NotFound, Unavailable
 from peer.machine.looking import Seen
 from peer.objects.encryption.masters import fingerprint_of
@@ -28,6 +31,7 @@ from tools.cli.setup.state import State
 
 DISK, HOME = Path("/mnt/disk"), "/home/ann"
 CREDENTIALS = {"access_key": "a", "secret_key": "s"}
+for_recipient = lru_cache(1000)(ciphers.for_recipient)
 
 
 @dataclass
@@ -39,6 +43,9 @@ class Medium:
     writer: str
     files: frozenset[int] = frozenset()
     serial: int = 0
+
+    def open(self, _identities) -> None:
+        pass
 
 
 @dataclass
@@ -99,18 +106,21 @@ class World:
 
     # --- the reference
 
-    def opens_medium(self, kit: Kit, place: str) -> bool:
+    def finds(self, kit: Kit, place: str) -> bool:
         """The owner can find a disk, but a store only by its address and credentials."""
-        is_found = place.startswith("/") or any(
-            (target.to, target.credentials) == (place, CREDENTIALS) for target in kit.backups.values()
-        )
-        return is_found and self.media[place].recipient in map(_public, kit.backup_keys)
+        return place[0] == "/" or (place, CREDENTIALS) in [
+            (to.to, to.credentials) for to in kit.backups.values()
+        ]
+
+    def opens_medium(self, kit: Kit, place: str) -> bool:
+        return self.finds(kit, place) and self.media[place].recipient in map(_public, kit.backup_keys)
 
     def opens_cluster(self, kit: Kit, cluster: Cluster) -> bool:
         named = {(target.place, target.encrypt_to) for target in kit.backups.values()}
         return all(kit.secrets.get(name) == cluster.keys.get(name) for name in KEYS) and all(
             (target.place, target.encrypt_to) in named
-            and (target.place not in self.media or self.opens_medium(kit, target.place))
+            and target.encrypt_to in map(_public, kit.backup_keys)
+            and self.finds(kit, target.place)
             for target in cluster.backups.values()
         )
 
@@ -137,17 +147,12 @@ class World:
         )
 
 
-_PARSED: dict[str, Kit] = {}
-
-
+@lru_cache(1000)
 def parsed(text: str) -> Kit:
-    if len(_PARSED) > 1000:
-        _PARSED.clear()
-    if text not in _PARSED:
-        _PARSED[text] = kits.parse(text, "kit")
-    return _PARSED[text]
+    return kits.parse(text, "kit")
 
 
+@lru_cache(1000)
 def _public(private: str) -> str:
     return str(pyrage.x25519.Identity.from_str(private).to_public())
 
@@ -164,11 +169,12 @@ class Edges:
     ) -> dict[str, object] | AtollError | Killed:
         """Returns what the owner is told to do with each kit, or why the run has ended."""
         self.world, self.machine, self.pasted = world, machine, pasted
-        self.steps, self.kill_at, self.fates, self.is_drill = 0, kill_at, {}, bool(answers.get("drill"))
+        self.steps, self.kill_at, self.fates, self.has_ended = 0, kill_at, {}, False
+        self.is_drill = bool(answers.get("drill"))
         try:
             command._set_up((DISK,), source, Answers({}, **answers), dry_run=False)
         except (AtollError, Killed) as end:
-            return end
+            return self.fates if self.has_ended else end
         return self.fates
 
     @contextmanager
@@ -188,10 +194,10 @@ class Edges:
             system: {"has_systemd": lambda: True, "refuse_hidden_program": nothing, "lock": nullcontext},
             state: {"os": os},
             State: {"read": self._read_state, "save": lambda saved: self._save_state(saved)},
-            kits: {
-                "read": lambda name: kits.parse(
-                    self.pasted if name == "-" else self.machine.files[name], name
-                )
+            kits: {"read": self._read_kit},
+            ciphers: {
+                "for_recipient": for_recipient,
+                "for_identities": lru_cache(1000)(ciphers.for_identities),
             },
             facts: {
                 "os": os,
@@ -214,7 +220,9 @@ class Edges:
             checks: {"Checked": lambda *_: checked, "ring_of": self._ring_at, "try_target": self._try_target},
             run: {
                 "observe_cluster": self._cluster,
-                "newest_target": self._newest,
+                "observe_place": self._look,
+                "check_takeover": self._check_takeover,
+                "choose_target": lambda kit, _: (self._newest(kit), []),
                 "opened_target": self._opened,
                 "Command": self._restore,
                 "local_client": lambda *_: nullcontext(SimpleNamespace(encryption=nothing)),
@@ -231,11 +239,13 @@ class Edges:
                 "switch_webhooks": self._switch_webhooks,
                 "keep_profile": nothing,
                 "add_backup": self._add_backup,
+                "remove_backup": self._remove_backup,
+                "try_backup": nothing,
                 "make_operator": nothing,
                 "note": nothing,
             },
-            proof: {"prove_storage": self._prove, "offer_code": nothing, "report_health": lambda _: 0},
-            words: {"fate_lines": lambda fates, *_: self.fates.update(fates) or ()},
+            proof: {"prove_storage": lambda *_: 0, "offer_code": nothing, "report_health": lambda _: 0},
+            words: {"fate_lines": self._tell},
         }
         with pytest.MonkeyPatch.context() as patch:
             for module, names in edges.items():
@@ -254,8 +264,12 @@ class Edges:
     def _exists(self, path) -> bool:
         return str(path) in self.machine.files
 
+    def _read_kit(self, name: str) -> Kit:
+        kit = parsed(self.pasted if name == "-" else self.machine.files[name])
+        return msgspec.json.decode(msgspec.json.encode(kit), type=Kit)  # a copy
+
     def _read_state(self) -> State:
-        return state.msgspec.json.decode(self.machine.state, type=State)
+        return msgspec.json.decode(self.machine.state, type=State)
 
     def _host(self, _directories=()) -> Host:
         machine, cluster = self.machine, self.machine.cluster
@@ -289,8 +303,19 @@ class Edges:
     def _cluster(self, *_) -> facts.Cluster:
         cluster = self.machine.cluster
         master = cluster.keys.get(MASTER)
+        fingerprint = master and fingerprint_of(bytes.fromhex(master)).hex()
         return facts.Cluster(
-            cluster.backups, self._addresses(), master and fingerprint_of(bytes.fromhex(master)).hex()
+            cluster.backups, self._addresses(), fingerprint, dict.fromkeys(cluster.backups, 1)
+        )
+
+    def _look(self, target: Target, _) -> facts.Found | facts.FoundBackup:
+        if target.place in self.world.away:
+            return facts.Found.NOT_MOUNTED if target.machine else facts.Found.UNKNOWN
+        medium = self.world.media.get(target.place)
+        return (
+            facts.FoundBackup(for_recipient(medium.recipient).fingerprint)
+            if medium
+            else facts.Found.NO_BACKUP
         )
 
     def _addresses(self) -> dict[str, str]:
@@ -309,7 +334,7 @@ class Edges:
         world, place = self.world, target.place
         return place in world.media and place not in world.away and world.opens_medium(kit, place)
 
-    def _newest(self, kit: Kit, _) -> str:
+    def _newest(self, kit: Kit) -> str:
         readable = {name: to.place for name, to in kit.backups.items() if self._can_read(kit, to)}
         return max(
             readable, key=lambda name: len(self.world.media[readable[name]].files), default=min(kit.backups)
@@ -320,13 +345,14 @@ class Edges:
             raise NotFound(f"{target.place} cannot be read")
         return nullcontext((self.world.media[target.place], None))
 
-    def _prove(self, _, kit: Kit | None) -> int:
-        return 0
+    def _tell(self, fates) -> tuple[()]:
+        self.fates, self.has_ended = fates, True
+        return ()
 
     # --- changing
 
     def _save_state(self, saved: State) -> None:
-        self.machine.state = state.msgspec.json.encode(saved)
+        self.machine.state = msgspec.json.encode(saved)
         assert b"AGE-SECRET-KEY" not in self.machine.state, "SETUP-4"
         self._step()
 
@@ -366,6 +392,7 @@ class Edges:
         machine.cluster = Cluster(world.new_id()[:32], keys | {ROOT: "random:key"}, self.is_drill)
 
     def _finish_founding(self, plan, _host) -> Host:
+        assert not plan.work.has_root_key, "SETUP-2: the owner may have replaced the root key since"
         self.machine.cluster.keys[ROOT] = plan.kit.secrets[ROOT]
         self._step()
         if self._exists(plan.work.kit):
@@ -399,6 +426,10 @@ class Edges:
         if medium.writer != cluster.id and verdict is not Takeover.ALLOWED:
             raise Conflict("the backup has changed since the restore")
         return ""
+
+    def _remove_backup(self, _host, name: str) -> None:
+        self.machine.cluster.backups.pop(name, None)
+        self._step()
 
     def _add_backup(self, plan, _host, name: str, *, takes_over: bool) -> None:
         world, cluster, wanted = self.world, self.machine.cluster, plan.kit.backups[name]

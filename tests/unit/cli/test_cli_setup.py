@@ -1,23 +1,31 @@
-"""The kit's text, and what setup decides. tests/cluster/containers/test_setup.py carries plans out."""
+"""The kit's text, and what setup decides. tests/cluster/deploy/test_setup_stories.py carries plans out."""
 
 from __future__ import annotations
 
 import json
+import textwrap
 import tomllib
+from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import MagicMock
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec import structs
 
 from peer.errors import AtollError
+from peer.machine.mounts import place_of
 from tests import ROOT
-from tools.cli.setup import options, steps, system
-from tools.cli.setup.facts import Cluster, observe
-from tools.cli.setup.host import observe_host
-from tools.cli.setup.kit import CLUSTER, INVITATION, KEYS, KIT, MASTER, Kit, Target, parse
+from tools.cli.setup import facts, options, rules, steps, system
+from tools.cli.setup.facts import Cluster, Found, observe
+from tools.cli.setup.host import Host, observe_host
+from tools.cli.setup.kit import CLUSTER, INVITATION, KEYS, KIT, MASTER, Kit, Target, is_kit, parse, read
+from tools.cli.setup.kit_rules import Fate, choose_fate, earlier_keys
 from tools.cli.setup.plan import Answers, Plan
+from tools.cli.setup.run import Run
 from tools.cli.setup.state import State, Task
 
 TEXT = (ROOT / "tests/data/kit-1.txt").read_text()
@@ -42,6 +50,64 @@ def test_any_text_survives_in_a_kit(texts, text):
 @pytest.mark.parametrize(("plain", "pasted"), [(" ", "\u00a0"), ('"', "\u201d"), ("\n", " \n\n  ")])
 def test_a_kit_survives_a_notes_app(plain, pasted):
     assert parse(TEXT.replace(plain, pasted), "kit") == old()
+
+
+def wrapped(text, width=72, **how):
+    return "".join(f"{part}\n" for line in text.splitlines() for part in textwrap.wrap(line, width, **how))
+
+
+def folded(text, width=72):
+    return "".join(
+        f"{line[at : at + width]}\n" for line in text.splitlines() for at in range(0, len(line), width)
+    )
+
+
+MANGLERS = [
+    wrapped,
+    folded,
+    lambda text: wrapped(text, 40, break_long_words=False),
+    lambda text: text.replace("\n", " "),
+    lambda text: text.replace("\n", "\r\n"),
+    lambda text: textwrap.indent(text, "> "),
+    lambda text: f'ann@nas:~$ cat "atoll-kit"\n{text}ann@nas:~$\n-- \nAnn, who says "hi" = [x]\n',
+]
+
+
+@given(st.lists(st.sampled_from(MANGLERS), min_size=1, max_size=4), st.booleans())
+def test_a_kit_survives_mail(manglers, is_drill):
+    kit = old()
+    kit.drill, kit.options["trial"] = is_drill, True
+    kit.backups["b.2"] = Target(
+        "https://s3.test/a-b", None, {"secret_key": "a/b+c" * 9}, ["x", "y"], 1000, True
+    )
+    text = kit.text()
+    for mangle in manglers:
+        text = mangle(text)
+    assert is_kit(text) and parse(text, "kit") == kit
+
+
+def test_a_kit_without_any_line_break_is_read_but_two_kits_are_not():
+    assert parse(TEXT.replace("\n", ""), "kit") == old() == parse(TEXT + textwrap.indent(TEXT, "> "), "kit")
+    other = old()
+    other.secrets[MASTER] = NEWER
+    with pytest.raises(AtollError, match="one whole kit"):
+        parse(TEXT + other.text(), "kit")
+    with pytest.raises(AtollError, match="wrong letter"):
+        parse(wrapped(TEXT.replace("5452b7", "5452b8")), "kit")
+
+
+@pytest.mark.parametrize("name", ["my disk", "mydisk"])
+def test_a_line_break_in_a_folder_is_read_as_the_folder_that_exists(tmp_path, capsys, name):
+    (tmp_path / name).mkdir()
+    (file := tmp_path / "kit").write_text(TEXT.replace("/mnt/usb/atoll", f"{tmp_path}/my\ndisk"))
+    assert read(str(file)).backups["main"].place == str(tmp_path / name)
+    assert "line break" in capsys.readouterr().err
+
+
+def test_a_drill_is_marked_in_a_comment_only():
+    kit = old()
+    kit.drill = True
+    assert tomllib.loads(kit.text()) == tomllib.loads(TEXT) and "drill" in kit.text().splitlines()[0]
 
 
 def test_a_cut_or_mistyped_kit_is_refused_without_showing_a_key():
@@ -74,7 +140,7 @@ class Machine:
         plan = Plan(observe(observe_host([self.disk]), state, kit, answers.get("kit")), state)
         plan.decide(Answers({}, **answers))
         if existing:
-            plan.take_cluster(Cluster({name: plan.kit.backups[name] for name in existing}, {}, None))
+            plan.take_cluster(Cluster({name: plan.kit.backups[name] for name in existing}, {}, None, {}))
         plan.take_place()
         plan.decide_kit()
         return plan
@@ -160,6 +226,99 @@ def test_a_reinstalled_system_goes_by_its_disks_and_never_loses_a_master_key(mac
     kit.secrets[CLUSTER] = NEWER
     with pytest.raises(AtollError, match="another cluster"):
         machine.plan(kit)
+
+
+def test_a_mistyped_id_or_option_does_not_stop_a_reinstallation(machine):
+    kit = old()
+    machine.hold(kit)
+    host = replace(observe_host([machine.disk]), cluster=kit.cluster)
+    for typed in ("d" + kit.cluster[1:], kit.cluster[1:], "illegible"):
+        assert rules.belongs_to(host, structs.replace(kit, cluster=typed))
+    kit.options["tsl"] = "auto"
+    assert "tsl" not in machine.plan(kit).changes
+    kit.secrets["root-key"] = "an:other"
+    assert rules.belongs_to(host, structs.replace(kit, cluster=kit.cluster[1:]))
+    assert not rules.belongs_to(host, structs.replace(kit, cluster="0123456789abcdef" * 2))
+
+
+def test_a_kit_is_given_up_only_for_a_tried_one_that_opens_as_much():
+    """SETUP-6"""
+    host, new = Host("nas", {}), old()
+    new.secrets[MASTER] = NEWER
+    assert choose_fate(old(), new, host, False) is Fate.KEEP
+    new.earlier_keys = earlier_keys(new, old())
+    assert choose_fate(old(), new, host, False) is Fate.REPLACED
+    assert choose_fate(old(), new, host, True) is Fate.OF_REAL_CLUSTER
+    assert choose_fate(old(), None, host, False) is choose_fate(None, new, host, False) is Fate.KEEP
+    assert choose_fate(old(), structs.replace(new, backups={}), host, False) is Fate.NAMES_OTHER_BACKUP
+
+
+@pytest.mark.parametrize(
+    ("mount", "listed", "found"),
+    [
+        ("/mnt/usb", "/mnt/usb", Found.NO_BACKUP),
+        ("/mnt", "/mnt/usb", Found.NOT_MOUNTED),
+        ("/", "", Found.NOT_MOUNTED),
+    ],
+)
+def test_an_empty_mount_point_is_no_empty_disk(tmp_path, monkeypatch, mount, listed, found):
+    place = place_of(tmp_path)._replace(mount=Path(mount), listed_mount=listed)
+    monkeypatch.setattr(facts, "place_of", lambda _: place)
+    monkeypatch.setattr(facts, "shares_disk", lambda *_: mount == "/")
+    for folder in (tmp_path, tmp_path / "atoll"):
+        assert facts.observe_place(Target(f"nas:{folder}"), is_trial=False) is found
+
+
+def test_a_kit_without_the_newest_master_key_displaces_none_and_is_refused(machine):
+    machine.hold(kit := old())
+    (machine.etc / "master").write_text(NEWER)
+    plan = machine.plan(kit)
+    assert plan.files[MASTER].split() == [kit.secrets[MASTER], NEWER]
+    plan.take_cluster(Cluster({}, {}, "the fingerprint of a third key", {}))
+    with pytest.raises(AtollError, match="newer master key"):
+        plan.decide_kit()
+
+
+def test_the_disks_of_another_cluster_are_refused_even_if_their_keys_are_unreadable():
+    host = Host("nas", {Path("/d"): None}, disk=Path("/d"), cluster="0" * 32)
+    assert rules.choose_task(host, State(), old()) is rules.Refusal.DISK_OF_OTHER_CLUSTER
+
+
+def test_no_kit_is_written_without_the_private_key_of_a_backup(machine):
+    machine.hold(kit := old())
+    (machine.etc / "master").write_text(kit.secrets[MASTER])
+    plan = machine.plan()
+    plan.take_cluster(Cluster(kit.backups, {}, None, {}))
+    plan.state.work.backup, plan.answers.kit = "main", machine.etc / "kit"
+    with pytest.raises(AtollError, match="needs the private key"):
+        plan.decide_kit()
+
+
+def test_a_backup_that_begins_anew_keeps_its_settings_through_an_interruption(machine):
+    machine.hold(kit := old())
+    plan, emptied = machine.plan(kit), structs.replace(kit.backups["main"], buckets=["photos"])
+    plan.work.backup, plan.work.emptied = "main", emptied
+    plan.take_cluster(Cluster({}, {}, None, {}))
+    assert plan.kit.backups == {"main": emptied}
+
+
+def test_a_repeated_run_does_not_confirm_a_backup_again(machine):
+    """That would end a hold."""
+    host = MagicMock()
+    client = host.client().__enter__()
+    client.backups.return_value = [SimpleNamespace(name="main")]
+    steps.add_backup(machine.plan(old(), drill=False), host, "main", takes_over=True)
+    client.set_backup.assert_not_called()
+
+
+def test_a_restart_waits_until_the_others_can_spare_the_machine(machine, monkeypatch):
+    monkeypatch.setattr(Run, "_restarts", True)
+    monkeypatch.setattr(Run, "_waits", True)
+    monkeypatch.setattr(Host, "peer", None)
+    monkeypatch.setattr(steps, "may_stop", lambda _: False)
+    monkeypatch.setattr(steps, "wait", lambda obstacle: obstacle())
+    with pytest.raises(AtollError, match="cannot spare"):
+        Run(machine.plan()).try_others()
 
 
 def test_a_machine_that_has_served_only_joins(machine):

@@ -32,7 +32,7 @@ class Step(NamedTuple):
     place: str
     key: str
     kit: int
-    """0 is the right kit; others may be outdated, or another cluster's."""
+    """0 is the right kit, and 3 is none; others may be outdated, or another cluster's."""
     pastes: bool
     kill_at: int
 
@@ -71,6 +71,17 @@ class Owner:
             del backups[min(backups)]
         self.add_backup()
 
+    def replace_disk(self) -> None:
+        """A backup's disk dies, or its bucket is emptied."""
+        cluster, place = self.machine.cluster, self.step.place
+        if any(target.to in (place, f"{self.machine.name}:{place}") for target in cluster.backups.values()):
+            self.world.media.pop(place, None)
+            if (
+                self._set_up(self.machine, self._kit(cluster), **self._backup())
+                and place not in self.world.away
+            ):
+                assert self.world.media[place].files == cluster.files, "the backup goes on"
+
     def replace_key(self) -> None:
         """Atoll then tells the owner to renew the kit."""
         cluster, name = self.machine.cluster, self.step.key
@@ -95,8 +106,9 @@ class Owner:
     def reinstall(self) -> None:
         name, cluster = self.machine.name, self.machine.cluster
         self.machine = self.world.machines[name] = Machine(name, cluster)
-        if self._set_up(self.machine, self._kit(cluster)):
-            self.renew()  # as setup advises if the kit is outdated
+        if not self._set_up(self.machine, self._kit(cluster)):  # setup asks for the right kit
+            assert self._set_up(self.machine, self.world.kits_for(cluster)[-1]), "recoverable"
+        self.renew()  # as setup advises if the kit is outdated
 
     def lose_everything(self) -> None:
         for member in self.world.members(self.machine.cluster):
@@ -126,7 +138,9 @@ class Owner:
     def _backup(self) -> dict[str, object]:
         return {"backup": self.step.place, "credentials": CREDENTIALS if "://" in self.step.place else None}
 
-    def _kit(self, cluster: Cluster | None) -> str:
+    def _kit(self, cluster: Cluster | None) -> str | None:
+        if cluster and self.step.kit == 3:
+            return None
         right = self.world.kits_for(cluster) if cluster and not self.step.kit else self.world.vault
         return right[-1 - self.step.kit % len(right)]
 
@@ -159,10 +173,7 @@ class Owner:
                 world.vault.append(text)
 
 
-ACTIONS = (
-    "write drill lose_everything restore end_drill add_backup replace_backup replace_key renew reinstall join"
-    " unplug_or_plug create"
-).split()
+ACTIONS = [name for name in vars(Owner) if name[0] != "_" and name != "take"]
 
 
 def steps(actions):
@@ -172,7 +183,7 @@ def steps(actions):
         st.integers(0, 3),
         st.sampled_from(PLACES),
         st.sampled_from(KEYS),
-        st.sampled_from((0, 0, 0, 1, 2)),
+        st.sampled_from((0, 0, 0, 0, 1, 2, 3)),
         st.booleans(),
         st.just(0) | st.integers(0, 16),
     )
@@ -194,7 +205,6 @@ def search(cases: int, number: int) -> None:
         holds()
 
 
-@pytest.mark.xfail(strict=True, reason="a drill tells the owner to delete the real kit")
 def test_an_obedient_owner_loses_nothing():
     search(few(100, 2000), 0)
 

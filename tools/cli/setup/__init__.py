@@ -8,6 +8,7 @@ host       what this machine has: options, keys, disks
 facts      the host, kits, files, date and fresh keys, and what the cluster says
 state      what setup remembers between its runs
 kit        the recovery kit and the invitation, as text
+unwrap     repairs a kit that mail has wrapped or quoted
 options    the options of `atoll serve`, as atoll.toml spells them
 
 Decide, without I/O:
@@ -27,4 +28,5 @@ SETUP-2  A kit is written and read back before any of its keys is used. No kit i
 SETUP-3  Each step can be repeated. What a run intends is stored before its first change, and the next run finishes it.
 SETUP-4  Only the kit has the private key of a backup.
 SETUP-5  Paths and commands that a disk remembers are used with the rights of its owner, never with those of root.
+SETUP-6  The owner is told to give up a kit only if a new one, which was tried, opens all that it opens.
 """

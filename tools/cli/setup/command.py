@@ -111,13 +111,7 @@ def _set_up(directories: tuple[Path, ...], source: str | None, answers: Answers,
     os.umask(0o022)
     given = None if source is None else kits.read(source)
     with nullcontext() if dry_run else system.lock():
-        state = State.read()
-        plan = Plan(observe(observe_host(directories), state, given, answers.kit), state)
-        if source and os.path.isfile(source):
-            _note_kit(plan, Path(source).resolve())
-        is_undecided = plan.task is Task.RESTORE and not plan.is_repeated
-        if is_undecided or plan.work.resumes or (plan.state.drill and answers.drill is False):
-            checks.refuse_living(plan, answers.drill)
+        plan = _begin(directories, source, given, answers)
         if source == "-" and can_ask():
             termios.tcflush(sys.stdin, termios.TCIFLUSH)  # an Enter after the paste is no answer
         if can_ask() and not (current().yes or plan.is_repeated):
@@ -135,6 +129,22 @@ def _set_up(directories: tuple[Path, ...], source: str | None, answers: Answers,
             except (AtollError, OSError, KeyboardInterrupt):
                 note("setup is not finished; when the cause below is removed, run the same command again")
                 raise
+
+
+def _begin(directories: tuple[Path, ...], source: str | None, given: Kit | None, answers: Answers) -> Plan:
+    """All that comes before the questions."""
+    state = State.read()
+    plan = Plan(observe(observe_host(directories), state, given, answers.kit), state)
+    if source and os.path.isfile(source):
+        _note_kit(plan, Path(source).resolve())
+    is_undecided = plan.task is Task.RESTORE and not plan.is_repeated
+    if is_undecided or plan.work.resumes or (plan.state.drill and answers.drill is False):
+        checks.refuse_living(plan, answers.drill)
+    if is_undecided and plan.base.drill and not answers.drill:
+        plan.warnings.append(
+            "this is the kit of a drill, so setup cannot see whether the real cluster still runs"
+        )
+    return plan
 
 
 def _note_kit(plan: Plan, path: Path) -> None:

@@ -2,19 +2,26 @@
 
 from __future__ import annotations
 
+import asyncio
 import glob
 import os
+import re
 import secrets
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import date
+from enum import Enum, auto
 from pathlib import Path
 
 import pyrage
 
+from peer.backup.reaching import guarded_store
+from peer.backup.target.marks import Marks
+from peer.backup.target.store import Address, Credentials
 from peer.base.rootkey import new_root_key
-from peer.errors import Invalid
+from peer.errors import AtollError, Invalid
+from peer.machine.mounts import place_of, shares_disk
 from peer.machine.whereabouts import source_towards
 from peer.runtime.settings import parse_address
 from tools.cli.setup import kit as kits
@@ -24,6 +31,8 @@ from tools.cli.setup.kit import CLUSTER, MASTER, ROOT, Kit, Target
 from tools.cli.setup.options import FILES
 from tools.cli.setup.state import State
 from tools.clikit.local_peer import local_client
+
+LOOK_S = 30.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,6 +64,22 @@ class Cluster:
     machines: Mapping[str, str]
     master: str | None
     """The fingerprint of the master key in use."""
+    keep_s: Mapping[str, int]
+    """By backup."""
+
+
+class Found(Enum):
+    """What is at the place that --backup names, unless that is a backup."""
+
+    UNKNOWN = auto()
+    NO_BACKUP = auto()
+    NOT_MOUNTED = auto()
+
+
+@dataclass(frozen=True, slots=True)
+class FoundBackup:
+    fingerprint: str
+    """Of the key that it is encrypted to."""
 
 
 def observe(host: Host, state: State, given: Kit | None, new_kit: Path | None) -> Facts:
@@ -84,13 +109,64 @@ def observe(host: Host, state: State, given: Kit | None, new_kit: Path | None) -
 
 def observe_cluster(host: Host, patience_s: float) -> Cluster:
     with local_client(host.peer, patience_s) as client:
-        backups = {}
+        backups, keep_s = {}, {}
         for backup in client.backups():
             raw, to = backup.raw, ":".join(filter(None, (backup.raw["machine"], backup.to)))
             backups[backup.name] = Target(
                 to, raw["recipient"], None, raw["buckets"], raw["bytes_per_s"], raw["local"]
             )
-        return Cluster(backups, machines_of(client), client.encryption()["master"])
+            keep_s[backup.name] = raw["keep_s"]
+        return Cluster(backups, machines_of(client), client.encryption()["master"], keep_s)
+
+
+def observe_place(target: Target, is_trial: bool) -> Found | FoundBackup:
+    """Only reads."""
+    address = Address.parse(target.place)
+
+    async def find() -> Marks | None:
+        credentials = Credentials(**target.credentials) if target.credentials else None
+        store = guarded_store(address, credentials, target.local)
+        try:
+            return await asyncio.wait_for(Marks.find(store), LOOK_S)
+        finally:
+            await store.close()
+
+    if not (address.folder or "access_key" in (target.credentials or ())):
+        return Found.UNKNOWN
+    try:
+        if not (address.folder and _is_missing(address.folder)) and (marks := asyncio.run(find())):
+            return FoundBackup(marks.marker.fingerprint)
+        is_there = not address.folder or _is_mounted(Path(address.folder), is_trial)
+    except (AtollError, OSError):
+        return Found.UNKNOWN
+    return Found.NO_BACKUP if is_there else Found.NOT_MOUNTED
+
+
+def _is_missing(folder: str) -> bool:
+    """Raises for a disk that fails, which must not count as empty."""
+    try:
+        os.stat(folder)
+    except FileNotFoundError:
+        return True
+    return False
+
+
+def _is_mounted(folder: Path, is_trial: bool) -> bool:
+    """An empty mount point looks like an empty disk, but lies on the file system above it."""
+    place = place_of(folder)
+    if not folder.parent.is_dir() or len(Path(place.listed_mount).parts) > len(place.mount.parts):
+        return False
+    may_share = is_trial and not re.match("/(mnt|media)/", str(place.real))
+    return may_share or not shares_disk(folder, [Path("/")])
+
+
+def observe_kits(state: State) -> dict[str, Kit | None]:
+    """The kits that setup has read or written, and that are still here. None for a damaged one."""
+    found: dict[str, Kit | None] = dict.fromkeys(state.kits_here)
+    for path in found:
+        with suppress(Invalid):
+            found[path] = kits.read(path)
+    return found
 
 
 def _is_here(place: str) -> bool:

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from enum import Enum, auto
 from typing import NamedTuple
 
 from peer.objects.encryption.masters import fingerprint_of
 from tools.cli.setup.facts import Facts
-from tools.cli.setup.kit import INVITATION, KEYS, KIT, MASTER, Kit
-from tools.cli.setup.rules import numbered
+from tools.cli.setup.host import Host
+from tools.cli.setup.kit import INVITATION, KEYS, KIT, MASTER, Kit, Target
+from tools.cli.setup.rules import belongs_to, numbered
 from tools.cli.setup.state import State, Task
 
 
@@ -59,8 +60,12 @@ def request_of(
 ) -> Request:
     is_new_path = path is not None and path not in state.kits
     was_deleted = path is not None and not is_repeated and path not in facts.files
-    makes_keys = state.work.task.founds or bool(state.work.backup)
-    return Request(is_new_path or makes_keys, is_new_path or was_deleted, adds_identity)
+    work = state.work
+    return Request(
+        is_new_path or work.task.founds or bool(work.backup) or work.resumes,
+        is_new_path or was_deleted,
+        adds_identity,
+    )
 
 
 class Action(Enum):
@@ -96,6 +101,8 @@ def _is_up_to_date(new: Kit, own: Kit | None, state: State, request: Request) ->
         return state.edition == new.edition and not request.is_needed
     if own.atoll == INVITATION:
         return not request.is_needed
+    if own.drill != new.drill or (own.cluster not in ("", new.cluster)):
+        return False
     if state.work.task is not Task.REVIVE and (own.secrets, own.options) != (new.secrets, new.options):
         return False
     credentials = [{name: target.credentials for name, target in kit.backups.items()} for kit in (own, new)]
@@ -109,15 +116,42 @@ def choose_path(wanted: str | None, facts: Facts, drill: bool, used: Collection[
 
 
 class Fate(Enum):
-    """What the owner is told to do with a kit."""
+    """What the owner is told to do with a kit. None stays on the machine, and only the last two are given up."""
 
     NEW = auto()
-    """Store it elsewhere."""
+    NEW_OF_DRILL = auto()
+    OF_REAL_CLUSTER = auto()
+    """This cluster is only a drill."""
+    NAMES_OTHER_BACKUP = auto()
     KEEP = auto()
     REPLACED = auto()
+    INVITATION = auto()
 
 
-def choose_fates(kits_here: Collection[str], written: str) -> dict[str, Fate]:
-    """`written`: the path of the kit that this run has written, if any."""
-    others = Fate.REPLACED if written else Fate.KEEP
-    return {path: Fate.NEW if path == written else others for path in kits_here}
+def choose_fate(old: Kit | None, new: Kit | None, host: Host, is_drill: bool) -> Fate:
+    """SETUP-6. `old` is None if it is damaged. `new` is None unless this run has written and tried a kit."""
+    if old is None:
+        return Fate.KEEP
+    if old.atoll == INVITATION:
+        return Fate.INVITATION
+    if is_drill and not belongs_to(host, old):
+        return Fate.OF_REAL_CLUSTER
+    if new is None or not _all_keys(old) <= _all_keys(new):
+        return Fate.KEEP
+    if not all(_is_named(target, new.backups) for target in old.backups.values()):
+        return Fate.NAMES_OTHER_BACKUP
+    return Fate.REPLACED
+
+
+def _all_keys(kit: Kit) -> set[str]:
+    return {
+        *(f"{name}={key}" for name in KEYS for key in kit.keys(name)),
+        *kit.earlier_keys,
+        *kit.backup_keys,
+    }
+
+
+def _is_named(target: Target, backups: Mapping[str, Target]) -> bool:
+    return any(
+        (other.place, other.encrypt_to) == (target.place, target.encrypt_to) for other in backups.values()
+    )

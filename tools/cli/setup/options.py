@@ -30,6 +30,7 @@ FILES = {
 """For each secret, its option and its file in /etc/atoll."""
 OF_ONE_MACHINE = ("apply", "buckets", "access-log", "rows", "trial")
 """A kit has them, for a reinstalled system only."""
+NOT_IN_A_DRILL = ("alert", "smtp", "smtp-password-file", "code-hook", "registration")
 _NAMES = {field: option.flag.partition("/")[0][2:] for field, option in OPTIONS.items() if option.flag}
 REMEMBERED = {name for field, name in _NAMES.items() if OPTIONS[field].remembered}
 SHARED = {*REMEMBERED, "port", "replicas", "chunk-size", "partition-power"}

@@ -3,6 +3,7 @@ No I/O."""
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from copy import deepcopy
 from dataclasses import dataclass
 from datetime import datetime
@@ -14,17 +15,16 @@ from peer.base.addresses import address_text, is_loopback
 from peer.errors import Conflict, Invalid
 from peer.runtime.settings import DEFAULT_PORT, parse_address
 from tools.cli.setup import kit_rules, options, rules, system, words
-from tools.cli.setup.facts import Cluster, Facts
+from tools.cli.setup.facts import Cluster, Facts, Found, FoundBackup
 from tools.cli.setup.host import Host
 from tools.cli.setup.kit import CERTIFICATE, CLUSTER, INVITATION, KEYS, KIT, MASTER, RENEW, Kit, Target
-from tools.cli.setup.kit_rules import Action, Gap, Missing
-from tools.cli.setup.options import FILES, KEY_COMMAND, OF_ONE_MACHINE, SHARED, Options
-from tools.cli.setup.rules import Change, Refusal
+from tools.cli.setup.kit_rules import Action, Fate, Gap, Missing
+from tools.cli.setup.options import FILES, KEY_COMMAND, NOT_IN_A_DRILL, OF_ONE_MACHINE, SHARED, Options
+from tools.cli.setup.rules import Change, Inheritance, Refusal
 from tools.cli.setup.state import Drill, State, Task, Work
 from tools.restoring.command import is_local
 
 T = TypeVar("T")
-NOT_IN_A_DRILL = ("alert", "smtp", "smtp-password-file", "code-hook", "registration")
 
 
 @dataclass(slots=True)
@@ -53,17 +53,25 @@ class Plan:
         host, given, begun = facts.host, facts.given, facts.begun
         if not rules.state_applies(facts, state):
             begun, state = None, State(kits=state.kits)
+        if begun and state.work.kit not in state.kits:  # its run was killed just after writing it
+            state.kits.append(state.work.kit)
         self.facts, self.host, self.state, self.warnings = facts, host, state, list[str]()
         is_own = given is not None and (given.atoll == INVITATION or rules.belongs_to(host, given))
         self.own = begun or (given if is_own else None)
         """What has this cluster's keys."""
         self.base = begun or given or Kit(KIT)
-        self.is_repeated = self.work != Work()
+        self.is_repeated, self._was_ending = self.work != Work(), state.phase is Drill.ENDING
         self.work.task = self._unless_refused(rules.choose_task(host, state, given))
         if self.work.kit in state.kits and not self.own:
             self._unless_refused(Refusal.UNFINISHED_KIT_MISSING)
         if self.task is Task.RESTORE and not self.is_repeated:
             state.source, state.drill, state.former = self.base.check, True, list(self.base.machines.values())
+        if self.task is Task.REVIVE and not self.is_repeated and rules.revives_drill(host, self.base):
+            state.source, state.drill, state.inherits = (
+                self.base.check,
+                True,
+                next(iter(self.base.backups), ""),
+            )
         self.kit = deepcopy(self.base)
         self.kit.atoll, self.kit.written, self.kit.cluster = KIT, facts.today, host.cluster
         self.options: Options = dict(host.options)
@@ -71,6 +79,8 @@ class Plan:
         """The secrets to write."""
         self.cluster: Cluster | None = None
         """None until it has answered."""
+        self.choice: rules.BackupChoice | None = None
+        """What --backup does."""
         self.writes_kit = False
 
     @property
@@ -81,9 +91,9 @@ class Plan:
     def task(self) -> Task:
         return self.work.task
 
-    def _unless_refused(self, decision: T | Refusal) -> T:
+    def _unless_refused(self, decision: T | Refusal, place: str = "") -> T:
         if isinstance(decision, Refusal):
-            raise words.error(decision, self.facts, self.state)
+            raise words.error(decision, self.facts, self.state, place)
         return decision
 
     def decide(self, answers: Answers) -> None:
@@ -141,6 +151,9 @@ class Plan:
         base, offered = self.base, Options()
         if self.task is Task.REVIVE:  # what the disks remember is newer than a kit
             offered = {name: value for name, value in base.options.items() if name not in options.REMEMBERED}
+            for name in sorted(offered.keys() - {*SHARED, *OF_ONE_MACHINE}):
+                self.warnings.append(f"the kit's option {name} is unknown, and left out; is it mistyped?")
+                del offered[name]
             for name in ("apply", "rows"):
                 if name in offered and offered[name] not in self.facts.files:
                     self.warnings.append(f"--{name} is left out, because {offered.pop(name)} is not here")
@@ -231,9 +244,14 @@ class Plan:
         """Make the kit's backups and machines those of the cluster."""
         kit, known = self.kit, {target.place: target for target in self.kit.backups.values()}
         self.cluster, kit.machines = cluster, dict(cluster.machines)
+        if (
+            self.state.drill and self.state.inherits in cluster.backups
+        ):  # the kit is older than the drill's end
+            self.state.drill, self.state.inherits = False, ""
         awaited = {self.work.backup, self.state.inherits}
         kit.backups = {name: target for name, target in kit.backups.items() if name in awaited}
-        for name, target in deepcopy(dict(cluster.backups)).items():
+        emptied = {self.work.backup: self.work.emptied} if self.work.emptied else {}
+        for name, target in deepcopy({**emptied, **cluster.backups}).items():
             if not target.machine and target.place in known:
                 target.credentials = known[target.place].credentials
             kit.backups[name] = target
@@ -244,53 +262,112 @@ class Plan:
         """Continue with the machine as it is once its service runs."""
         self.host, self.options = host, host.options | {"data": self.options["data"]}
         self.kit.secrets |= {name: host.secrets[name] for name in KEYS if name in host.secrets}
+        self.kit.cluster = host.cluster
 
-    def take_place(self) -> None:
-        """Apply --backup and its credentials."""
-        kit, work, answers = self.kit, self.work, self.answers
+    @property
+    def wanted(self) -> Target | None:
+        """The place that --backup names, with all credentials that are known for it."""
+        if not self.answers.backup:
+            return None
+        place = str(Address.parse(self.answers.backup))
+        if place.startswith("/"):
+            return Target(f"{self.host.name}:{place}")
+        known = next(
+            (one for one in self.kit.backups.values() if one.to == place),
+            Target(place, local=is_local(place)),
+        )
+        return Target(
+            place, None, (known.credentials or {}) | (self.answers.credentials or {}), local=known.local
+        )
+
+    def take_place(self, found: Found | FoundBackup = Found.UNKNOWN) -> None:
+        """Apply --backup and its credentials. `found` is what is at that place."""
+        kit, work, answers, wanted = self.kit, self.work, self.answers, self.wanted
         if work.backup not in kit.backups:  # a run was killed before it wrote its kit
             work.backup = ""
-        if not (answers.backup or answers.credentials):
+        if not (wanted or answers.credentials):
             return
         if not self.knows_backups:
             self._unless_refused(Refusal.CLUSTER_SILENT)
-        place = str(Address.parse(answers.backup)) if answers.backup else None
-        change, name = self._unless_refused(rules.choose_backup(place, work, kit.backups, self.existing))
-        if change is Change.ADD:
-            private, public = self.facts.fresh_backup_key
-            kit.backup_keys.append(private)
-            kit.backups[name] = Target("", public)
-        if change is Change.ADD or self.task is Task.RESTORE:
+        if wanted:
+            choice = rules.choose_backup(wanted, found, self.state, kit.backups, self.existing)
+            self.choice = self._unless_refused(choice, wanted.place)
+            change, name = self.choice
+            self._change_backup(change, name, wanted)
+        else:
+            _, name = self._unless_refused(rules.choose_store(kit.backups))
+        if self.task is Task.RESTORE:
             work.backup = name
         target = kit.backups[name]
-        if place and change in (Change.ADD, Change.MOVE):
-            target.to = f"{self.host.name}:{place}" if place.startswith("/") else place
-            target.local, target.credentials = is_local(place), None
         if answers.credentials:
             target.credentials = (target.credentials or {}) | answers.credentials
-            if name in self.existing:
+            if name in self.existing and not work.emptied:
                 self.warnings.append(
                     f"only the kit gets these credentials; for the cluster, see `atoll backup add {name}`"
                 )
 
-    def restore_only(self, name: str) -> None:
-        kit, self.work.backup = self.kit, name
-        if others := [target.place for other, target in kit.backups.items() if other != name]:
-            self.warnings.append(
-                f"the backup at {', '.join(others)} is neither read nor continued; --backup chooses it"
+    def _change_backup(self, change: Change, name: str, wanted: Target) -> None:
+        kit, work = self.kit, self.work
+        if change is Change.ADD:
+            private, public = self.facts.fresh_backup_key
+            kit.backup_keys.append(private)
+            kit.backups[name] = Target("", public)
+            work.backup, work.emptied, work.keep_s = name, None, None
+        if change in (Change.ADD, Change.MOVE):
+            target = kit.backups[name]
+            target.to, target.local, target.credentials = wanted.to, wanted.local, None
+        if change is Change.MOVE and name == work.backup:
+            work.emptied = None
+        if change is Change.RESTART and self.cluster:
+            work.backup, work.emptied, work.keep_s = (
+                name,
+                self.cluster.backups[name],
+                self.cluster.keep_s[name],
             )
-        kit.backups = {name: kit.backups[name]}
+            self.warnings.append(
+                f"{wanted.place} is empty, so the backup {name} begins anew there, without its earlier states. If its"
+                " old disk still exists, the kit reads it, but it gets no more changes"
+            )
 
-    def take_folder(self) -> Path | None:
-        """The folder that this machine begins to write. A drill must not get at the backup that it reads."""
+    def restore_only(self, name: str) -> None:
+        kit, state, chosen = self.kit, self.state, self.kit.backups[name]
+        state.unread = sorted({*state.unread, *(one.place for one in kit.backups.values())} - {chosen.place})
+        if state.unread:
+            self.warnings.append(
+                f"the backup at {', '.join(state.unread)} is neither read nor continued; --backup chooses it"
+            )
+        self.work.backup, kit.backups = name, {name: chosen}
+
+    def inheritance(self) -> Inheritance:
+        state, existing = self.state, self.existing if self.cluster else None
+        inheritance = self._unless_refused(
+            rules.choose_inheritance(state, self.kit, existing, self._was_ending)
+        )
+        named = {target.place for target in self.base.backups.values()}
+        unread = {*state.unread, *named} - {target.place for target in self.kit.backups.values()}
+        if inheritance is not Inheritance.NOTHING and unread:
+            self.warnings.append(
+                f"this drill has not read the backup at {', '.join(sorted(unread))}, which may have newer files;"
+                f" to get the newest, restore anew on empty disks, with the old kit: {words.AFTER_A_FIRE}"
+            )
+        return inheritance
+
+    def leave_inherited(self) -> None:
+        del self.kit.backups[self.state.inherits]
+        self.state.inherits = ""
+
+    def take_folders(self) -> list[Path]:
+        """Those that this machine begins to write. A drill must not get at the backup that it reads."""
         work, state = self.work, self.state
-        target = self.kit.backups.get(work.backup or state.inherits)
-        is_only_read = state.drill and (self.task is Task.RESTORE or not work.backup)
-        if target is None or is_only_read or not target.place.startswith("/"):
-            return None
-        target.to = f"{self.host.name}:{target.place}"
-        state.folders = sorted({*state.folders, target.place})
-        return Path(target.place)
+        names = set[str]() if state.drill and self.task is Task.RESTORE else {work.backup}
+        names |= set() if state.drill else {state.inherits}
+        targets = [
+            target for name, target in self.kit.backups.items() if name in names and target.place[0] == "/"
+        ]
+        for target in targets:
+            target.to = f"{self.host.name}:{target.place}"
+        state.folders = sorted({*state.folders, *(target.place for target in targets)})
+        return [Path(target.place) for target in targets]
 
     # --- the kit
 
@@ -301,13 +378,17 @@ class Plan:
     def decide_kit(self) -> None:
         """Decide whether a kit is written, and where."""
         kit, state, base, gap = self.kit, self.state, self.base, self.gap
-        kit.earlier_keys = kit_rules.earlier_keys(kit, base)
+        kit.earlier_keys, kit.drill = kit_rules.earlier_keys(kit, base), state.drill
         if gap == Gap(Missing.MASTER_KEY) and self.task is not Task.UPDATE:
             self._unless_refused(Refusal.MASTER_KEY_OUTDATED)
         replaced = [name for name in KEYS if kit.keys(name)[:1] != base.keys(name)[:1]]
         if self.own and base.atoll == KIT and replaced:
             self.warnings.append(
                 f"the kit of {base.written} is outdated: it lacks the present {' and '.join(replaced)}"
+            )
+        if self.own and base.cluster not in ("", kit.cluster) and kit.cluster:
+            self.warnings.append(
+                f"the {base.atoll} fits, but has a typing error: its cluster must be {kit.cluster}"
             )
         path = str(self.answers.kit) if self.answers.kit else None
         request = kit_rules.request_of(path, bool(self.answers.identity), self.is_repeated, self.facts, state)
@@ -332,6 +413,15 @@ class Plan:
         self.state.kits = [name for name in self.state.kits if not (is_asked and name == path)]
         self.work.kit = kit_rules.choose_path(path, self.facts, self.state.drill, self.state.kits)
         self.writes_kit = True
+
+    def fates(self, here: Mapping[str, Kit | None], is_proven: bool) -> dict[str, Fate]:
+        """What the owner is to do with the kits that are `here`, and with one that was pasted."""
+        written, drill, given = self.work.kit, self.state.drill, self.facts.given
+        if written and given and given.atoll == KIT and given not in here.values():
+            here = {**here, words.PASTED: given}
+        new = here.get(written) if is_proven else None
+        fates = {path: kit_rules.choose_fate(old, new, self.host, drill) for path, old in here.items()}
+        return fates | ({written: Fate.NEW_OF_DRILL if drill else Fate.NEW} if written in here else {})
 
     # --- the files
 

@@ -6,6 +6,7 @@ import os
 import sys
 from contextlib import suppress
 
+from peer.backup.target.marks import MARKER
 from peer.client.sync import Client
 from peer.errors import AtollError, Conflict, Unavailable
 from peer.status.verdict.answers import MOVING
@@ -15,7 +16,7 @@ from ring.wishes import AUTO, with_wish
 from tools.cli.backup.restore import opened_target
 from tools.cli.setup.checks import balanced, room
 from tools.cli.setup.host import Host
-from tools.cli.setup.kit import Kit
+from tools.cli.setup.kit import Kit, Target
 from tools.cli.setup.steps import persist, wait
 from tools.clikit.exits import DEGRADED, DONE, PARTLY, UnsafeRefusal
 from tools.clikit.output import note, size_text
@@ -38,14 +39,25 @@ def prove_storage(host: Host, kit: Kit | None) -> int:
             raise AtollError("a trial object came back changed; run `atoll doctor`")
         names = [backup.name for backup in client.backups() if kit and backup.name in kit.backups]
     note("ok: an object was stored and read")
-    codes = {name: _prove_backup(host, kit, name) for name in names if kit}
+    absent = [name for name in names if kit and _is_absent(host, kit.backups[name])]
+    for name in absent:
+        note(
+            f"warning: the backup {name} was not read, as its disk is not there; see `atoll backup status {name}`"
+        )
+    codes = {name: _prove_backup(host, kit, name) for name in names if kit and name not in absent}
     with host.client() as client:
         client.delete(bucket, host.name)
         with suppress(Conflict):  # another machine is being set up
             client.delete_bucket(bucket)
-        for name in (name for name, code in codes.items() if code == DONE):
-            _await_copy(client, name)  # or a restore would bring the trial back
-    return max(codes.values(), default=DONE)
+        for backup in client.backups():
+            if codes.get(backup.name) == DONE and not backup.raw["problem"]:
+                _await_copy(client, backup.name)  # or a restore would bring the trial back
+    return max(codes.values(), default=PARTLY if absent else DONE)
+
+
+def _is_absent(host: Host, target: Target) -> bool:
+    """Such as the other disk of a rotation."""
+    return target.machine == host.name and not os.path.exists(os.path.join(target.place, MARKER))
 
 
 def _prove_backup(host: Host, kit: Kit, name: str) -> int:

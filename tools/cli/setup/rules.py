@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Collection, Iterator, Mapping
+from difflib import SequenceMatcher
 from enum import Enum, auto
 from typing import NamedTuple
 
+from peer.backup.target.ciphers import PLAIN, for_recipient
 from tools.cli.setup import system
-from tools.cli.setup.facts import Facts
+from tools.cli.setup.facts import Facts, Found, FoundBackup
 from tools.cli.setup.host import Host
 from tools.cli.setup.kit import CLUSTER, INVITATION, KEYS, MASTER, ROOT, Kit, Target
-from tools.cli.setup.options import FILES, KEY_COMMAND
+from tools.cli.setup.options import FILES, KEY_COMMAND, NOT_IN_A_DRILL
 from tools.cli.setup.state import Drill, State, Task, Work
 
 
@@ -24,7 +26,8 @@ class Refusal(Enum):
     NOT_RESTORED = auto()
     OTHER_TIME_RESTORED = auto()
     TOO_LATE_FOR_DRILL = auto()
-    DRILL_END_NEEDS_KIT = auto()
+    DRILL_NEEDS_KIT = auto()
+    DRILL_SILENT = auto()
     MASTER_KEY_UNREADABLE = auto()
     MASTER_KEY_MISSING = auto()
     MASTER_KEY_OUTDATED = auto()
@@ -33,15 +36,21 @@ class Refusal(Enum):
     STORE_UNCLEAR = auto()
     BACKUP_NOT_IN_KIT = auto()
     NO_BACKUP_IN_KIT = auto()
+    BACKUP_NOT_MOUNTED = auto()
+    OTHER_BACKUP_THERE = auto()
 
 
 # --- the task
 
 
 def belongs_to(host: Host, kit: Kit) -> bool:
-    if host.cluster and kit.cluster:
-        return host.cluster == kit.cluster
-    return not set(kit.keys(CLUSTER)).isdisjoint(host.secrets.get(CLUSTER, "").split())
+    """The kit's checksum does not cover the cluster's id, so a mistyped id must not make a good kit useless."""
+    shared = {
+        name for name in (CLUSTER, ROOT) if set(kit.keys(name)) & set(host.secrets.get(name, "").split())
+    }
+    if not (host.cluster and kit.cluster):
+        return CLUSTER in shared
+    return shared == {CLUSTER, ROOT} or SequenceMatcher(None, host.cluster, kit.cluster).ratio() > 0.75
 
 
 def state_applies(facts: Facts, state: State) -> bool:
@@ -80,8 +89,38 @@ def next_drill(now: Drill, wish: bool | None, base: Kit) -> Drill | Refusal:
     if wish is True and now is not Drill.RUNNING:
         return Refusal.TOO_LATE_FOR_DRILL
     if wish is False and now is Drill.RUNNING:
-        return Drill.ENDING if base.secrets else Refusal.DRILL_END_NEEDS_KIT
+        return Drill.ENDING if base.secrets else Refusal.DRILL_NEEDS_KIT
     return now
+
+
+def revives_drill(host: Host, kit: Kit) -> bool:
+    """After a reinstallation only the kit says so. Disks that remember alerts show that the drill has ended since."""
+    return kit.drill and host.options.keys().isdisjoint(NOT_IN_A_DRILL)
+
+
+class Inheritance(Enum):
+    """What a run must find out about the restored backup before it changes anything."""
+
+    NOTHING = auto()
+    CHECK = auto()
+    """The run is refused unless the cluster may take the backup over."""
+    CHECK_OR_LEAVE = auto()
+    """If it may not, the new backup of this run takes its place."""
+
+
+def choose_inheritance(
+    state: State, kit: Kit, existing: Collection[str] | None, was_ending: bool
+) -> Inheritance | Refusal:
+    """`existing`: the cluster's backups, if it answers. `was_ending`: an earlier run began to end the drill."""
+    if state.phase is not Drill.ENDING or not state.inherits or state.work.task is Task.RESTORE:
+        return Inheritance.NOTHING
+    if existing is None:
+        return Inheritance.NOTHING if was_ending else Refusal.DRILL_SILENT
+    if state.inherits in existing:
+        return Inheritance.NOTHING
+    if state.inherits not in kit.backups:
+        return Refusal.DRILL_NEEDS_KIT
+    return Inheritance.CHECK_OR_LEAVE if state.work.backup else Inheritance.CHECK
 
 
 # --- the keys (SETUP-2)
@@ -145,6 +184,8 @@ class Change(Enum):
     """A backup that the cluster does not write yet gets this place, and keeps its key."""
     ADD = auto()
     """A new backup, with a new key."""
+    RESTART = auto()
+    """The place of a backup is empty, so that begins anew. It keeps its name and key, and so the kit stays valid."""
 
 
 class BackupChoice(NamedTuple):
@@ -153,23 +194,59 @@ class BackupChoice(NamedTuple):
 
 
 def choose_backup(
-    place: str | None, work: Work, backups: Mapping[str, Target], existing: Collection[str]
+    wanted: Target,
+    found: Found | FoundBackup,
+    state: State,
+    backups: Mapping[str, Target],
+    existing: Collection[str],
 ) -> BackupChoice | Refusal:
-    """Which of the kit's `backups` --backup means; without a `place`, which one the credentials are for. The cluster
-    writes those in `existing`."""
-    if place is None:
-        stores = [name for name, target in backups.items() if not target.machine]
-        return BackupChoice(Change.KEEP, stores[0]) if len(stores) == 1 else Refusal.STORE_UNCLEAR
+    """Which of the kit's `backups` --backup means. The cluster writes those in `existing`."""
+    work, inherited = state.work, backups.get(state.inherits)
     for name, target in backups.items():
-        if target.place == place:
+        if name in existing and target.to == wanted.to:
+            return _choose_for_existing(name, target, found)
+        if name not in existing and target.place == wanted.place:
             return BackupChoice(Change.KEEP, name)
+    if state.inherits and not inherited:
+        return Refusal.DRILL_NEEDS_KIT
+    if (
+        inherited
+        and state.phase is Drill.ENDING
+        and state.inherits not in existing
+        and _holds(found, inherited)
+    ):
+        return BackupChoice(Change.MOVE, state.inherits)
     if work.backup and work.backup not in existing:
         return BackupChoice(Change.MOVE, work.backup)
     if work.task is Task.RESTORE and backups:  # prefer a folder for a folder, and a store for a store
-        return BackupChoice(Change.MOVE, max(backups, key=lambda name: backups[name].place[0] == place[0]))
+        return BackupChoice(
+            Change.MOVE, max(backups, key=lambda name: backups[name].place[0] == wanted.place[0])
+        )
     if work.task not in (Task.UPDATE, Task.FOUND):
         return Refusal.BACKUP_NOT_IN_KIT
     return BackupChoice(Change.ADD, next(name for name in numbered("main") if name not in backups))
+
+
+def _choose_for_existing(name: str, target: Target, found: Found | FoundBackup) -> BackupChoice | Refusal:
+    if found is Found.NO_BACKUP:
+        return BackupChoice(Change.RESTART, name)
+    if found is Found.NOT_MOUNTED:
+        return Refusal.BACKUP_NOT_MOUNTED
+    if found is Found.UNKNOWN or _holds(found, target):
+        return BackupChoice(Change.KEEP, name)
+    return Refusal.OTHER_BACKUP_THERE
+
+
+def _holds(found: Found | FoundBackup, target: Target) -> bool:
+    return found == FoundBackup(
+        (for_recipient(target.encrypt_to) if target.encrypt_to else PLAIN).fingerprint
+    )
+
+
+def choose_store(backups: Mapping[str, Target]) -> BackupChoice | Refusal:
+    """For credentials without --backup."""
+    stores = [name for name, target in backups.items() if not target.machine]
+    return BackupChoice(Change.KEEP, stores[0]) if len(stores) == 1 else Refusal.STORE_UNCLEAR
 
 
 def numbered(name: str) -> Iterator[str]:

@@ -12,19 +12,20 @@ from peer.errors import AtollError, Conflict, NotFound, Unavailable
 from peer.runtime.tls_options import links_url
 from ring.levels import READS
 from ring.space import survives
-from tools.cli.backup.restore import newest_target, opened_target
-from tools.cli.setup import checks, kit_rules, proof, steps, system, words
-from tools.cli.setup.facts import observe_cluster
+from tools.cli.backup.restore import choose_target, opened_target
+from tools.cli.setup import checks, proof, steps, system, words
+from tools.cli.setup.facts import Found, observe_cluster, observe_kits, observe_place
 from tools.cli.setup.host import PATIENCE_S, Host
 from tools.cli.setup.kit import MASTER, ROOT, assignment
 from tools.cli.setup.options import KEY_COMMAND
 from tools.cli.setup.plan import Plan
-from tools.cli.setup.rules import Refusal
+from tools.cli.setup.rules import Change, Inheritance, Refusal
 from tools.cli.setup.state import Task, Work
 from tools.clikit.exits import DONE, PARTLY
 from tools.clikit.local_peer import local_client
 from tools.clikit.output import clean_lines, note, size_text
 from tools.restoring.command import Command
+from tools.restoring.takeover import check_takeover
 
 JOBS = 8
 ASK_S = 10.0
@@ -43,6 +44,7 @@ class Run(ExitStack):
         super().__init__()
         self._plan, self._state, self._work = plan, plan.state, plan.work
         self._restore: Command | None = None
+        self._codes = [DONE]
 
     # --- before any change
 
@@ -53,13 +55,37 @@ class Run(ExitStack):
         if self._ring:
             with suppress(AtollError):
                 plan.take_cluster(observe_cluster(plan.host, ASK_S))
-        plan.take_place()
+        wanted = plan.wanted if plan.cluster else None
+        plan.take_place(observe_place(wanted, bool(plan.options.get("trial"))) if wanted else Found.UNKNOWN)
         if plan.task is Task.RESTORE:
             self._open_backup()
-        if folder := plan.take_folder():
+        self._check_inheritance()
+        for folder in plan.take_folders():
             self._checked.check_folder(folder)
         if plan.knows_backups:
             self._decide_kit()
+
+    def _check_inheritance(self) -> None:
+        """A takeover records as deleted whatever the real cluster has stored since the drill began."""
+        plan = self._plan
+        if (inheritance := plan.inheritance()) is Inheritance.NOTHING:
+            return
+        target = plan.kit.backups[self._state.inherits]
+        try:
+            with (
+                opened_target(plan.kit, target, None) as (source, identities),
+                local_client(plan.host.peer, PATIENCE_S) as client,
+            ):
+                source.open(identities)
+                plan.warnings.extend(filter(None, [check_takeover(source, client)]))
+        except AtollError as error:
+            if inheritance is Inheritance.CHECK:
+                raise words.takeover_refusal(error, target.place, self._state) from None
+            plan.warnings.append(
+                f"the backup at {target.place} is not taken over, and stays as it is: {error}"
+            )
+            plan.leave_inherited()
+            self._codes.append(PARTLY)
 
     def _decide_kit(self) -> None:
         self._plan.decide_kit()
@@ -70,12 +96,15 @@ class Run(ExitStack):
         plan, work, kit = self._plan, self._work, self._plan.kit
         if not kit.backups:
             raise words.error(Refusal.NO_BACKUP_IN_KIT, plan.facts, self._state)
-        plan.restore_only(work.backup or newest_target(kit, self._state.target_at))
+        name, doubts = (work.backup, []) if work.backup else choose_target(kit, self._state.target_at)
+        plan.restore_only(name)
         try:
             source, identities = self.enter_context(
                 opened_target(kit, kit.backups[work.backup], self._state.target_at)
             )
-            self._restore = Command(source, identities, self._state.at, [], ["--from", "KIT"], advises=False)
+            self._restore = Command(
+                source, identities, self._state.at, [], ["--from", "KIT"], advises=False, doubts=doubts
+            )
         except AtollError:
             note(
                 "if the backup has moved, give --backup PLACE; if its credentials have changed, --backup-credentials-file"
@@ -105,7 +134,9 @@ class Run(ExitStack):
             rows["backup"] = ", ".join(target.to for target in kit.backups.values()) or "none"
         rows["alerts"] = "on" if "alert" in kit.secrets and not self._state.drill else "none"
         rows["drill"] = "only reads the backup; no alerts, mails or webhooks" * self._state.drill
-        rows["takes over"] = "the backup; if the old cluster still runs, it loses it" * self._work.resumes
+        rows["takes over"] = "the backup; if the old cluster still runs, it loses it" * bool(
+            self._work.resumes and (self._state.inherits or self._restore)
+        )
         rows["operator"] = self._work.operator
         rows["recovery kit"] = self._work.kit * plan.writes_kit
         rows["writes"] = ", ".join(map(str, steps.changed_files(plan)))
@@ -142,7 +173,8 @@ class Run(ExitStack):
         """The checks that send something or wait."""
         plan, name = self._plan, self._work.backup
         was_tried = plan.is_repeated and not plan.writes_kit
-        if name and plan.task is not Task.RESTORE and name not in plan.existing and not was_tried:
+        is_new = name and plan.task is not Task.RESTORE and name not in plan.existing and not was_tried
+        if is_new or plan.choice == (Change.RESTART, name):
             asyncio.run(checks.try_target(plan.kit.backups[name]))
         if self._work.tries_alerts and (
             plan.answers.smtp or plan.answers.secrets.keys() - {"tls-cert", "tls-key"}
@@ -166,10 +198,11 @@ class Run(ExitStack):
             steps.switch_webhooks(host, "pause" if state.drill else "resume")
         if warning := steps.keep_profile(host):
             plan.warnings.append(warning)
-        codes = [self._fill(host)]
+        codes = [*self._codes, self._fill(host)]
         has_kit = work.kit or plan.base.backups
         link = work.operator and steps.make_operator(host, work.operator)
-        codes.append(proof.prove_storage(host, plan.kit if has_kit and not plan.gap else None))
+        proven = proof.prove_storage(host, plan.kit if has_kit and not plan.gap else None)
+        codes.append(proven)
         if work.tries_alerts and "alert" in host.secrets:
             try:
                 proof.prove_alerts(host)
@@ -179,7 +212,8 @@ class Run(ExitStack):
         if plan.task is Task.JOIN:
             proof.offer_code(host)
         codes.append(proof.report_health(host))
-        print(clean_lines("\n".join(self._last_words(host, link))), flush=True)
+        fates = plan.fates(observe_kits(state), is_proven=proven == DONE)
+        print(clean_lines("\n".join([*self._last_words(host, link), *words.fate_lines(fates)])), flush=True)
         state.work = Work()
         state.save()
         return max(codes)
@@ -212,6 +246,11 @@ class Run(ExitStack):
             if self._state.target_at:
                 plan.warnings.append(f"this cluster has no backup; {_NEW_BACKUP}")
             state.save()
+        match plan.choice:
+            case (Change.RESTART, name):
+                steps.remove_backup(host, name)
+            case (Change.KEEP, name) if name in plan.existing and plan.kit.backups[name].machine:
+                steps.try_backup(host, name, plan.kit.backups[name])
         if work.backup:
             steps.add_backup(plan, host, work.backup, takes_over=False)
         if state.inherits in plan.kit.backups and not state.drill:
@@ -234,8 +273,7 @@ class Run(ExitStack):
         if self._work.task is Task.REVIVE and not self._plan.own:
             yield "Encryption is as it was. For more, run setup again with --operator, --backup or --alert."
         if self._state.drill:
-            yield "This is a drill. If the old cluster is gone for good: sudo atoll setup --from KIT --no-drill"
+            yield words.DRILL
         yield f"\nSign in as {self._work.operator}: {link}" if link else f"\nThe page: {links_url(host.peer)}"
         if link and host.peer.tls:
             yield "Your browser warns once, because the certificate is Atoll's own."
-        yield from words.fate_lines(kit_rules.choose_fates(self._state.kits_here, self._work.kit))

@@ -10,6 +10,7 @@ import msgspec
 
 from peer.errors import Invalid
 from tools.cli.setup import system
+from tools.cli.setup.kit import Target
 
 
 class Task(Enum):
@@ -41,6 +42,10 @@ class Work(msgspec.Struct, omit_defaults=True):
     """The path of the kit that it writes."""
     backup: str = ""
     """The name of the backup that it adds, or restores."""
+    emptied: Target | None = None
+    """That backup as the cluster had it, if it is removed and added anew. Without credentials."""
+    keep_s: int | None = None
+    """Of `emptied`."""
     operator: str = ""
     restart: bool = False
     tries_alerts: bool = False
@@ -63,8 +68,11 @@ class State(msgspec.Struct, omit_defaults=True):
     at: datetime | None = None
     target_at: datetime | None = None
     drill: bool = False
+    """Peers read it, too, for `atoll status`."""
     inherits: str = ""
     """The restored backup, until it is taken over."""
+    unread: list[str] = []
+    """The places of the old cluster's other backups."""
     folders: list[str] = []
     """Of this machine's backups."""
 

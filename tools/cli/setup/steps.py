@@ -16,13 +16,14 @@ import msgspec
 from peer.backup.target.marks import MARKER
 from peer.base.textfile import read_text
 from peer.client.profile import Profile, read_profiles
-from peer.errors import AtollError, Conflict, NotFound, StartupError, Unavailable
+from peer.client.sync import Client
+from peer.errors import AtollError, Conflict, Denied, NotFound, StartupError, Unavailable
 from peer.runtime.tls_options import links_url
 from peer.storage.datadir import CA_FILE, OWN_FILES, PEER_FILE
 from tools.cli.setup import kit as kits
 from tools.cli.setup import system
 from tools.cli.setup.host import Host, machines_of, observe_host
-from tools.cli.setup.kit import ROOT
+from tools.cli.setup.kit import ROOT, Target
 from tools.cli.setup.options import FILES, NEW_FILE, edited
 from tools.cli.setup.plan import Plan
 from tools.clikit import profiles
@@ -176,7 +177,38 @@ def add_backup(plan: Plan, host: Host, name: str, *, takes_over: bool) -> None:
     with host.client() as client:
         if all(backup.name != name for backup in client.backups()):
             arguments = msgspec.structs.asdict(target)
-            client.set_backup(name, **arguments, plain=not target.encrypt_to, confirm=takes_over)
+            if not takes_over:
+                arguments["buckets"] = [bucket for bucket in target.buckets if _may_name(client, bucket)]
+            keep_s = None if takes_over else plan.work.keep_s
+            client.set_backup(
+                name, **arguments, keep_s=keep_s, plain=not target.encrypt_to, confirm=takes_over
+            )
+
+
+def _may_name(client: Client, bucket: str) -> bool:
+    """A backup that begins anew cannot name a bucket that was removed."""
+    try:
+        with suppress(Denied):  # another tenant's
+            client.bucket(bucket)
+    except NotFound:
+        note(
+            f"warning: the bucket {bucket} is gone, so the backup no longer names it; see `atoll backup status`"
+        )
+        return False
+    return True
+
+
+@persist
+def remove_backup(host: Host, name: str) -> None:
+    with host.client() as client, suppress(NotFound):
+        client.remove_backup(name)
+
+
+@persist
+def try_backup(host: Host, name: str, target: Target) -> None:
+    """Only the cluster can tell its backup from an earlier one with the same key, as on a disk that was replaced."""
+    with host.client() as client:
+        client.set_backup(name, target.to, local=target.local)
 
 
 @persist

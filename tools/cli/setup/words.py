@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator, Mapping
 
 from peer.errors import AtollError, Conflict, Invalid, Unavailable
@@ -14,6 +15,14 @@ from tools.cli.setup.state import State
 
 INVITE = "ssh root@{} atoll setup --invite | sudo atoll setup DISK... --from -"
 PUT_ASIDE = "systemctl stop atoll; mv /etc/atoll /etc/atoll.old; mv /var/lib/atoll /var/lib/atoll.old"
+AFTER_A_FIRE = "sudo atoll setup DISK... --from KIT --no-drill"
+DRILL = (
+    "This is a drill: it gets none of the real cluster's later changes. If that is ever lost, restore anew on empty"
+    f" disks: {AFTER_A_FIRE}\nTo keep this cluster instead, if the old one is gone for good: sudo atoll setup --from KIT"
+    " --no-drill"
+)
+PASTED = "-"
+"""In place of the path of a kit that is in no file."""
 _START_ANEW = f"If all its disks are lost for good, put its files aside first: {PUT_ASIDE}"
 _REFUSALS: Mapping[Refusal, tuple[type[AtollError], str]] = {
     Refusal.DISK_OF_OTHER_CLUSTER: (
@@ -48,7 +57,24 @@ _REFUSALS: Mapping[Refusal, tuple[type[AtollError], str]] = {
         Conflict,
         f"this was begun with --no-drill. For a drill, use empty disks, after: {PUT_ASIDE}",
     ),
-    Refusal.DRILL_END_NEEDS_KIT: (Invalid, "to end the drill, also give its kit as --from"),
+    Refusal.DRILL_NEEDS_KIT: (
+        Invalid,
+        "this is a drill; also give its kit as --from, which names the restored backup",
+    ),
+    Refusal.DRILL_SILENT: (
+        Unavailable,
+        "the drill does not answer here yet; run setup without --no-drill first",
+    ),
+    Refusal.BACKUP_NOT_MOUNTED: (
+        Invalid,
+        "no backup disk is mounted at {place}; mount it, or an empty one in its place, and run this again."
+        " If that folder is meant to be on the system's disk, first end its backup with `atoll backup remove`",
+    ),
+    Refusal.OTHER_BACKUP_THERE: (
+        Conflict,
+        "{place} holds another backup than the one that this cluster writes there, so it is left alone; mount the right"
+        " disk, or an empty one. Disks in rotation each need a mount point of their own",
+    ),
     Refusal.MASTER_KEY_UNREADABLE: (
         Invalid,
         "the master key's file is unreadable or malformed, or its command fails; mend that first",
@@ -81,10 +107,28 @@ _REFUSALS: Mapping[Refusal, tuple[type[AtollError], str]] = {
 }
 
 
-def error(refusal: Refusal, facts: Facts, state: State) -> AtollError:
+def error(refusal: Refusal, facts: Facts, state: State, place: str = "") -> AtollError:
     kind, text = _REFUSALS[refusal]
     time, given = state.at or state.target_at or "the newest time", facts.given and facts.given.atoll
-    return kind(text.format(disk=facts.host.disk, given=given, etc=system.ETC, kit=state.work.kit, time=time))
+    return kind(
+        text.format(
+            place=place, disk=facts.host.disk, given=given, etc=system.ETC, kit=state.work.kit, time=time
+        )
+    )
+
+
+def takeover_refusal(why: AtollError, place: str, state: State) -> AtollError:
+    """Adds the commands for the ways that `why` names."""
+    again = ["sudo", "atoll", "backup", "restore", "--from", place, "--identity", "KIT"]
+    again += ["--at", state.at.isoformat()] if state.at else []
+    ways = "If the backup has moved, add --backup PLACE."
+    if why.code == "OtherWriter":
+        ways = (
+            f"Where that says to repeat the restore: {shlex.join(again)}; then run this command again."
+            f"\nFor a new cluster on this machine: {PUT_ASIDE}; then, with empty disks: {AFTER_A_FIRE}"
+        )
+    text = f"this remains a drill: {why}\n{ways}\nTo keep this cluster without that backup, add --backup NEW-PLACE."
+    return Conflict(text) if isinstance(why, Conflict) else Invalid(text)
 
 
 def gap_text(gap: Gap, kit: Kit) -> str:
@@ -101,12 +145,19 @@ def gap_text(gap: Gap, kit: Kit) -> str:
 _FATES: Mapping[Fate, str] = {
     Fate.NEW: "\nThe recovery kit is {}. Without it, a lost system disk or a fire can cost you all data."
     "\nPut it into a password manager, and then delete it from this machine.",
-    Fate.REPLACED: "It replaces earlier kits, so delete {}.",
-    Fate.KEEP: "A kit must not stay here. Once you have a copy, delete {}.",
+    Fate.NEW_OF_DRILL: "\nThe kit of this drill is {}. It replaces no other kit, but it opens your backup, too."
+    "\nStore it elsewhere for as long as you keep the drill, and then take it off this machine.",
+    Fate.OF_REAL_CLUSTER: "Keep {}: only that opens your real cluster. Keep it away from this machine.",
+    Fate.NAMES_OTHER_BACKUP: "Also keep {}, away from this machine: it names a backup that the new kit does not.",
+    Fate.KEEP: "Keep {}, but not on this machine: move it into a password manager.",
+    Fate.REPLACED: "The new kit replaces {}, which you can delete.",
+    Fate.INVITATION: "An invitation holds keys, so delete {}.",
 }
 
 
 def fate_lines(fates: Mapping[str, Fate]) -> Iterator[str]:
     for fate, text in _FATES.items():
         if paths := [path for path in fates if fates[path] is fate]:
-            yield text.format(", ".join(paths))
+            yield text.format(
+                ", ".join("the kit that you gave" if path == PASTED else path for path in paths)
+            )
