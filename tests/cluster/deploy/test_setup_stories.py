@@ -1,0 +1,177 @@
+"""`atoll setup` from start to end, with real peers and a stand-in for systemd. tests/cluster/containers has the real one."""
+
+from __future__ import annotations
+
+import re
+import shlex
+import shutil
+import stat
+import textwrap
+
+import pytest
+
+from tests.support.deploy.stand_in import Site
+from tests.support.waiting import wait_until
+from tools.cli.setup import steps
+from tools.cli.setup.kit import KEYS, parse
+from tools.clikit.exits import PARTLY
+
+
+@pytest.fixture
+def site(tmp_path):
+    (tmp_path / "usb").mkdir()
+    yield (site := Site(tmp_path))
+    site.close()
+
+
+def found(site):
+    """A server with a backup and a file. Returns it, its kit and the backup's folder."""
+    server, folder = site.machine("nas-1"), site.home / "usb/atoll"
+    assert server.setup("--backup", folder).count("ok: ") == 2
+    server.atoll("mb", "photos")
+    store(server, "first")
+    return server, take_kit(server), folder
+
+
+def take_kit(server, name="atoll-kit"):
+    path = server.home / name
+    assert stat.S_IMODE(path.stat().st_mode) == 0o600
+    text = path.read_text()
+    path.unlink()
+    return text
+
+
+def store(server, name):
+    with server.client() as client:
+        client.put("photos", name, name.encode())
+    server.atoll("backup", "status", "main", "--wait")
+
+
+def names(server):
+    with server.client() as client:
+        return {entry.key for entry in client.list("photos")}
+
+
+def test_a_server_is_reinstalled_drilled_burnt_and_joined(site):
+    server, kit, _ = found(site)
+    private = parse(kit, "kit").backup_keys[0].encode()
+    everything = [path for path in site.home.rglob("*") if path.is_file()]
+    assert not [path for path in everything if path.exists() and private in path.read_bytes()], "SETUP-4"
+    assert {stat.S_IMODE((server.etc / name).stat().st_mode) for name in ("key", "master")} == {0o600}
+
+    server.reinstall()
+    assert "master key is missing" in server.attempt("setup", server.disk, "--yes").said
+    cluster = parse(kit, "kit").cluster
+    typed = kit.replace(cluster, cluster[:-1] + "01"[cluster[-1] == "0"])
+    assert f"its cluster must be {cluster}" in server.setup("--from", "-", stdin=typed)
+    assert names(server) == {"first"}
+
+    spare = site.machine("spare")
+    (mine := spare.home / "my-kit").write_text(kit)
+    said = spare.setup("--from", mine, "--drill")
+    assert (
+        f"Keep {mine}" in said and "delete" not in said.partition("The page")[2] and names(spare) == {"first"}
+    )
+    drill_kit, status = take_kit(spare, "atoll-kit-drill"), spare.atoll("status")
+    assert "kit of a drill" in drill_kit and "This is a drill" in status and "repair resume" not in status
+
+    assert "still runs" in spare.attempt("setup", "--from", mine, "--no-drill", "--yes").said
+    store(server, "after the drill")
+    server.power_off()
+    before = spare.files()
+    refusal = spare.attempt("setup", "--from", "-", "--no-drill", "--yes", stdin=drill_kit)
+    assert refusal.code and "newer files" in refusal.said and spare.files() == before
+    spare.power_off()
+
+    heir = site.machine("heir")
+    mailed = "".join(f"> {line}\n" for line in textwrap.wrap(kit, 72))
+    assert "replaces the kit that you gave" in heir.setup("--from", "-", "--no-drill", stdin=mailed)
+    store(heir, "after the fire")
+    renewed = take_kit(heir)
+    assert all(parse(renewed, "kit").secrets[name] not in kit for name in KEYS)
+    assert "after the fire" in heir.atoll("backup", "ls", "photos/", "--from", "-", stdin=renewed)
+
+    second = site.machine("nas-2")
+    invitation = heir.atoll("setup", "--invite")
+    assert "root-key" not in invitation and "AGE-SECRET" not in invitation
+    assert "both are needed" in second.setup("--from", "-", stdin=invitation)
+    assert names(second) == {"first", "after the drill", "after the fire"}
+    assert not list(second.home.glob("atoll-kit*"))
+
+
+@pytest.mark.slow
+def test_the_advice_on_an_outdated_drill_leads_to_the_newest_files(site):
+    server, kit, folder = found(site)
+    spare = site.machine("spare")
+    spare.setup("--from", "-", "--drill", stdin=kit)
+    drill_kit = take_kit(spare, "atoll-kit-drill")
+    spare.reinstall()
+    assert "This is a drill" in spare.setup("--from", "-", stdin=drill_kit)
+    end = ("setup", "--from", "-", "--no-drill", "--yes")
+    store(server, "later")
+    server.power_off()
+
+    advice = re.search(r"sudo atoll (backup restore .*?);", spare.attempt(*end, stdin=drill_kit).said)[1]
+    spare.atoll(*shlex.split(advice.replace("KIT", "-")), stdin=drill_kit)
+    folder.parent.rename(site.home / "moved")
+    assert "If the backup has moved" in spare.attempt(*end, stdin=drill_kit).said
+    assert "ok: the backup main" in spare.atoll(*end, "--backup", site.home / "moved/atoll", stdin=drill_kit)
+    assert names(spare) == {"first", "later"} and "drill" not in spare.atoll("status").replace(
+        str(site.home), ""
+    )
+    assert not parse(renewed := take_kit(spare), "kit").drill
+    assert "later" in spare.atoll("backup", "ls", "photos/", "--from", "-", stdin=renewed)
+
+
+@pytest.mark.slow
+def test_an_outdated_drill_can_be_kept_with_a_new_backup(site):
+    server, kit, _ = found(site)
+    spare = site.machine("spare")
+    spare.setup("--from", "-", "--drill", stdin=kit)
+    store(server, "later")
+    server.power_off()
+    code, said = spare.attempt(
+        "setup", "--from", "-", "--no-drill", "--backup", site.home / "usb/new", "-y", stdin=kit
+    )
+    assert code == PARTLY and "is not taken over" in said and "The new kit replaces" not in said
+    assert "later" in spare.atoll("backup", "ls", "photos/", "--from", "-", stdin=kit)
+
+
+@pytest.mark.slow
+def test_one_command_restarts_a_backup_on_an_empty_disk(site, monkeypatch):
+    server, kit, folder = found(site)
+    usb, other = folder.parent, site.home / "usb2"
+    other.mkdir()
+    server.setup("--from", "-", "--backup", other / "atoll", stdin=kit)
+    kit = take_kit(server, "atoll-kit-2")
+    server.atoll("backup", "add", "main", "photos", "--keep", "90d", "--yes")
+    command = ("setup", "--from", "-", "--backup", folder, "--yes")
+
+    def refused(words):
+        with server.client() as client:
+            before = server.files(), [backup.raw["created"] for backup in client.backups()]
+            code, said = server.attempt(*command, stdin=kit)
+            assert code and words in said, said
+            return before == (server.files(), [backup.raw["created"] for backup in client.backups()])
+
+    usb.rename(site.home / "drawer")
+    assert refused("no backup disk is mounted")
+    other.rename(usb)
+    assert refused("holds another backup")
+    usb.rename(site.home / "office")
+
+    usb.mkdir()
+    assert "needs the private key" in server.attempt("setup", "--backup", folder, "--yes").said
+    with monkeypatch.context() as patch:
+        patch.setattr(steps, "add_backup", lambda *_, **__: open(usb / "no/file"))  # noqa: SIM115
+        assert "not finished" in server.attempt(*command, stdin=kit).said
+    assert "ok: the backup main was read" in server.attempt(*command, stdin=kit).said
+    with server.client() as client:
+        wait_until(lambda: client.backups()[0].state == "complete")
+        assert [client.backups()[0].raw[name] for name in ("buckets", "keep_s")] == [["photos"], 90 * 86_400]
+    assert "first" in server.atoll("backup", "ls", "photos/", "--from", "-", stdin=kit)
+    assert not list(server.home.glob("atoll-kit*"))
+
+    shutil.rmtree(usb)
+    (site.home / "drawer").rename(usb)
+    assert refused("is the right disk mounted")
