@@ -12,6 +12,7 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
+from peer.backup.copier import InDoubt
 from peer.backup.items import Changed
 from peer.backup.target import marks
 from peer.backup.target.ciphers import PLAIN, for_identities
@@ -496,3 +497,37 @@ async def test_strangers_in_the_middle_of_a_folder_do_not_split_it() -> None:
     world.memory.files |= {between: File(b"", 0), "README": File(b"", 0), "photos/b@/x": File(b"", 0)}
     (folder,) = [one async for one in folders_in(world.store)]
     assert folder.holds(*folder.at()) and Entry(between, 0, 0) not in folder.entries.values()
+
+
+@run
+async def test_a_removal_that_arrives_late_does_not_hide_a_version_that_is_back() -> None:
+    """Goal: COPIER-4."""
+    world = CopierWorld()
+    world.put(KEY, b"data")
+    item = world.keys[KEY]["null"]
+    await world.sync(KEY)
+    world.remove(KEY)
+    world.memory.faults.full = True
+    with pytest.raises(InDoubt) as doubt:
+        await world.sync(KEY)
+    world.memory.faults.full, world.keys[KEY]["null"] = False, item
+    await world.sync(KEY, distrusted=[doubt.value.name])
+    await world.store.put(doubt.value.name, b"")
+    assert await world.restored() == {KEY: [b"data"]}
+
+
+@run
+async def test_no_removal_is_recorded_for_a_key_that_was_stored_again_meanwhile() -> None:
+    """Goal (BACKUP-1): the removal's time would lie after that of the new object."""
+
+    class Overtaken(CopierWorld):
+        async def gone_us(self, key: bytes, version: str, null: bool) -> int:
+            self.put(key, b"new")
+            return self.now_us + 1
+
+    world = Overtaken()
+    world.put(KEY, b"old")
+    await world.sync(KEY)
+    world.remove(KEY)
+    await world.sync(KEY)
+    assert await world.restored(world.now_us) == {KEY: [b"new"]}

@@ -93,6 +93,13 @@ def test_a_new_journal_counts_only_after_the_accepts_before_it_have_ended() -> N
     assert continuity.covers(epoch, continuity.trusted() - {second})
 
 
+def test_the_next_leader_does_not_take_a_new_journal_for_a_trusted_one() -> None:
+    first, *others = ids(EVERYBODY[:3])
+    continuity = followed(ring_of(EVERYBODY[:3]))
+    continuity.broke(first, Cursor(2, 0), 10.0)
+    assert Continuity(Progress(**continuity.stored())).trusted() == set(others)
+
+
 def test_the_epochs_since_the_last_round_must_be_met_too() -> None:
     before = ring_of(EVERYBODY[:3], 1)
     after = ring_of(EVERYBODY[:3], 3, number=before.number + 1)

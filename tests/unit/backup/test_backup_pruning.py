@@ -1,0 +1,187 @@
+"""Pruning spares what a doubtful clock or a damaged target leaves in doubt (BACKUP-2, BACKUP-5, BACKUP-7)."""
+
+from __future__ import annotations
+
+import asyncio
+from types import SimpleNamespace
+from typing import Any
+from unittest.mock import AsyncMock, patch
+
+import pytest
+
+from peer.backup.leader.comparison import Comparison, Plan
+from peer.backup.options import DEFAULT
+from peer.backup.target import inventory, marks
+from peer.backup.target.folders import Horizon
+from peer.backup.target.marks import Cover, Keep, Marks
+from peer.backup.target.names import LAST_US, Content, Record, parse
+from peer.base.times import DAY_US, SECOND_US
+from tests.support.backup.copier_world import CopierWorld
+
+KEY = b"a"
+
+
+class World(CopierWorld):
+    """Its target keeps a day."""
+
+    def now(self) -> float:
+        return self.now_us / SECOND_US
+
+    async def copy(self, data: bytes, key: bytes = KEY) -> None:
+        self.put(key, data)
+        await self.sync(key)
+
+    def names(self, kind: type) -> list[str]:
+        return sorted(name for name in self.memory.files if isinstance(parse(name), kind))
+
+    async def compare(self, *, cautious_us: int | None = None, is_folder: bool = False) -> None:
+        """A leader's daily comparison, for which all removals are covered."""
+
+        async def nothing() -> Any:
+            for one in ():
+                yield one
+
+        async def each(items: list[Any], act: Any, at_once: int) -> None:
+            for item in items:
+                await act(item)
+
+        self.clocks = SimpleNamespace(cautious_us=lambda: self.now_us if cautious_us is None else cautious_us)
+        replica: Any = SimpleNamespace(env=self, throttle=SimpleNamespace(each=each))
+        target: Any = SimpleNamespace(
+            store=self.store,
+            copier=self.copier,
+            held=False,
+            guard=AsyncMock(),
+            marks=lambda: Marks.read(self.store),
+            area=lambda _: self,
+            catalog=SimpleNamespace(areas=[], buckets=nothing, wants=bool),
+            backup=SimpleNamespace(name="offsite", keep_s=0, machine="nas" * is_folder),
+        )
+        lead = AsyncMock(
+            backlog=SimpleNamespace(orders=list, oldest=tuple, failure=tuple), witnesses=list, mending=False
+        )
+        lead.cover.return_value = Cover(LAST_US)
+        await Comparison(replica, DEFAULT, target, lead, Plan("daily")).run()
+
+
+async def replaced_once() -> World:
+    await (world := World()).found()
+    await marks.claim(world.store, world.now_us)
+    for data in (b"old", b"new"):
+        await world.copy(data)
+    return world
+
+
+@pytest.mark.parametrize("is_folder", [False, True])
+def test_a_leap_of_the_only_clock_prunes_no_folder(is_folder: bool) -> None:
+    """An S3 store has a clock of its own, which confirms the time."""
+
+    async def main() -> None:
+        world = await replaced_once()
+        await (await Marks.read(world.store)).set_keep(world.store, 30 * 86_400)
+        world.now_us += 400 * DAY_US
+        await world.compare(is_folder=is_folder)
+        assert len(world.names(Content)) == (2 if is_folder else 1)
+
+    asyncio.run(main())
+
+
+def test_a_folders_clock_counts_no_further_than_the_cautious_time() -> None:
+    async def main() -> None:
+        await (world := World()).found()
+        pruning = await (await Marks.read(world.store)).pruning(world.store, 10 * DAY_US, 0, one_clock=True)
+        assert pruning.horizon == Horizon(9 * DAY_US, 9 * DAY_US)
+
+    asyncio.run(main())
+
+
+def test_a_content_without_a_record_stays_while_the_cluster_does_not_know_the_time() -> None:
+    async def main() -> None:
+        await (world := World()).found()
+        await world.copy(b"orphan")
+        del world.memory.files[world.names(Record)[0]]
+        world.keys.clear()
+        world.now_us += 30 * DAY_US
+        with patch.object(Comparison, "_note_unrecorded", AsyncMock()):
+            await world.compare(cautious_us=0)
+            assert world.names(Content)
+            await world.compare()
+        assert not world.names(Content)
+
+    asyncio.run(main())
+
+
+def test_a_comparison_renews_the_inventory_before_it_prunes() -> None:
+    """Goal: INVENTORY-4."""
+
+    async def main() -> None:
+        world = await replaced_once()
+        await world.compare()
+        world.now_us += 2 * DAY_US
+        world.memory.log.clear()
+        await world.compare()
+        changes = [change.name for change in world.memory.log]
+        first_pruned = next(at for at, name in enumerate(changes) if parse(name))
+        assert any(name.startswith(inventory.INVENTORIES) for name in changes[:first_pruned])
+
+    asyncio.run(main())
+
+
+def test_a_target_that_has_lost_its_keep_is_not_pruned() -> None:
+    async def main() -> None:
+        world = await replaced_once()
+        del world.memory.files[next(name for name in world.memory.files if "/keep/" in name)]
+        world.now_us += 30 * DAY_US
+        assert await world.prune(keep_s=1) == 0
+
+    asyncio.run(main())
+
+
+def test_a_longer_keep_lasts_from_when_the_shorter_one_arrived_whatever_its_name_says() -> None:
+    keeps = [Keep(0, 0, 86_400), Keep(since_us=1, listed_us=5 * DAY_US, keep_s=1)]
+    found = asyncio.run(World().found())._replace(keeps=keeps)
+    assert found.keep_in_force(5 * DAY_US) == (86_400, 6 * DAY_US)
+
+
+def test_a_content_stays_if_its_record_shows_up_beside_a_real_orphan() -> None:
+    async def main() -> None:
+        world = await replaced_once()
+        _, record = world.names(Record)
+        files = {name: world.memory.files.pop(name) for name in world.names(Record)}
+        world.now_us += 30 * DAY_US
+        listed = await world.folder(KEY)
+        world.memory.files[record] = files[record]
+        pruning = await (await Marks.read(world.store)).pruning(world.store, world.now_us, 0)
+        assert await world.copier.prune(listed, pruning) == 1 and await world.restored() == {KEY: [b"new"]}
+
+    asyncio.run(main())
+
+
+def test_a_content_without_a_record_outlasts_every_removal_in_its_folder() -> None:
+    """The lost record may be that of the version which was removed only now."""
+
+    async def main() -> None:
+        await (world := World()).found()
+        slots = [world.put(KEY, data, null=False) for data in (b"old", b"new")]
+        await world.sync(KEY)
+        record = world.names(Record)[0]
+        world.now_us += 30 * DAY_US
+        world.remove(KEY, slots[0])
+        await world.sync(KEY)
+        del world.memory.files[record]
+        assert await world.prune() == 0
+
+    asyncio.run(main())
+
+
+def test_a_claim_from_the_future_or_a_damaged_one_covers_no_removal() -> None:
+    async def main() -> None:
+        await (world := World()).found()
+        then_us, future_us = world.now_us - 1, world.now_us + DAY_US
+        name = await marks.claim(world.store, then_us, cover=Cover(then_us))
+        await marks.claim(world.store, future_us, cover=Cover(future_us))
+        assert await marks.read_cover(world.store, world.now_us) == Cover(then_us)
+        await world.store.put(name, b"rotten")
+        assert await marks.read_cover(world.store, world.now_us) == Cover()
+
+    asyncio.run(main())
