@@ -182,6 +182,7 @@ def test_a_held_backup_neither_prunes_nor_renews_its_inventory() -> None:
         for size in (1, 2):
             await put(world, 0, size)
             assert await world.until_complete()
+        await asyncio.sleep(15)  # until a claim at the target covers the replacement
         await world._set(world._backup._replace(generation=1))
         await asyncio.sleep(5)
         changes = len(world.target.log)

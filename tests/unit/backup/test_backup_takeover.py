@@ -101,6 +101,7 @@ A = FILES[0]
     [],
     [([], True, [("put", A)]), ([], True, [("delete", A), ("prune", "")]), ([], True, [("put", FILES[1])])],
 )
+@example([], [([], True, [("put", ACCOUNTS[0])]), ([], True, [])])
 @example([("put", A), ("claim", "")], [([], True, [("change", A)]), ([], True, [])])
 @example([], [([("put", ACCOUNTS[0])], True, [("delete", ACCOUNTS[0])])])
 def test_a_takeover_is_allowed_only_with_the_newest_state_and_always_after_mere_additions(
