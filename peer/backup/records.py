@@ -182,6 +182,11 @@ class Restored(NamedTuple):
         return self.has_accounts and not self.complete and SETTLED not in (self.more or ())
 
     @property
+    def skips_completed(self) -> bool:
+        """Whether a further run leaves out the buckets that an earlier one has completed."""
+        return not self.complete and not self.state.is_behind
+
+    @property
     def left(self) -> list[str]:
         """The keys of `.accounts` that it could not bring."""
         return list((self.more or {}).get(LEFT, ()))

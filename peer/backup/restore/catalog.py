@@ -104,7 +104,6 @@ class CatalogRestore:
             take = partial(self._account, begun=begun)
         elif step.step == "bucket":
             restored = await self._table.restored() if note.claimed_us and note.everything else None
-            may_skip = restored is not None and not restored.complete and not restored.state.is_behind
             take = partial(
                 self._buckets.before,
                 into=note.into,
@@ -112,7 +111,7 @@ class CatalogRestore:
                 dry=step.dry,
                 everything=note.everything,
                 close=note.close,
-                claimed_us=note.claimed_us if may_skip else 0,
+                claimed_us=note.claimed_us if restored and restored.skips_completed else 0,
                 tenant=note.tenant,
             )
         else:

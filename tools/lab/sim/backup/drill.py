@@ -66,7 +66,7 @@ class Drill:
 
     async def _restore(self, *, ends: bool) -> None:
         target, state = self._world.target, self._state
-        now = await snapshots.take_snapshot(target, None, state and state.snapshot)
+        now = await snapshots.take_snapshot(target, None, state.snapshot if state else None)
         if state is None or state.snapshot is None:
             self._state, renews = RestoreState(0, snapshot=now), True
         else:
@@ -86,7 +86,7 @@ class Drill:
             self._state = replace(self._state, is_ended=True, is_behind=self._state.is_behind and not renews)
 
     async def judge(self) -> Takeover:
-        copy, noted = MemoryStore(), self._state and self._state.snapshot
+        copy, noted = MemoryStore(), self._state.snapshot if self._state else None
         copy.files = dict(self._world.target.files)
         now = await snapshots.take_snapshot(copy, None, noted)
         change = takeover.change_between(noted, now) if noted else Change.NOT_NOTED
