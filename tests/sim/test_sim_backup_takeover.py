@@ -18,7 +18,7 @@ from peer.backup.target.serials import read_serials
 from peer.backup.target.store import Address
 from peer.base.times import DAY_US
 from tests.support.backup.schedules import ask, put, run
-from tests.support.effort import only, seeds
+from tests.support.effort import seeds
 from tools.lab.sim.backup.controls import SCHEDULED
 from tools.lab.sim.backup.drill import Drill, random_drills
 from tools.lab.sim.backup.target import MemoryStore
@@ -103,7 +103,8 @@ def candidate(place: str, target: MemoryStore, now_us: int) -> Candidate:
         return Candidate(place, *source.latest_claim())
 
 
-@pytest.mark.parametrize("wrong", only(["leader"], ["all"]))
+@pytest.mark.slow
+@pytest.mark.parametrize("wrong", ["leader", "all"])
 def test_a_clock_that_was_far_ahead_at_one_target_loses_nothing_at_either(wrong: str) -> None:
     """Goal (BACKUP-1, BACKUP-2): A is plugged in while the clock is wrong, and B afterwards. A reader chooses the one
     with the newest content, or is warned."""
