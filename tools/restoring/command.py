@@ -251,7 +251,8 @@ class Command(Survey):
         return decisions.exit_code(result, work.tally.exit_code(), is_partial=is_partial)
 
     def _result(self, work: Restore) -> Result:
-        return Result(work.tally.failed, work.damaged, work.unfit, work.doubts + len(self._warnings()))
+        doubts = work.doubts + len(self._warnings())
+        return Result(work.tally.failed, work.damaged, work.unfit, doubts, work.is_refused)
 
     def _warnings(self) -> list[str]:
         of_lag = [*map(doubt_text, self._lag.doubts()), *self._lag.declined] if self._lag else []

@@ -106,11 +106,13 @@ class Result(NamedTuple):
     unfit: int
     """The failures of versions that the cluster does not take as things are."""
     doubts: int
+    is_refused: bool = False
+    """Whether it has restored nothing, because the cluster may allow access that was revoked (TAKEOVER-2)."""
 
     @property
     def is_finished(self) -> bool:
-        """Whether another run would restore nothing more."""
-        return self.failed <= self.damaged + self.unfit
+        """Whether all is restored that can be."""
+        return not self.is_refused and self.failed <= self.damaged + self.unfit
 
 
 def exit_code(result: Result, failure_code: int, *, is_partial: bool) -> int:
@@ -140,6 +142,8 @@ class Backup(Enum):
 
 
 def next_steps(result: Result, *, everything: bool, backup: Backup) -> Sequence[Step]:
+    if result.is_refused:
+        return []
     if not result.is_finished:
         return [Step.REPEAT]
     if result.unfit:

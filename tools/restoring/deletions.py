@@ -131,6 +131,10 @@ def choose(
     if not states:
         return groups[-1] if groups else None, None
     is_in_use = has_objects and states[-1].covers(at_us)
+    if is_in_use and groups and groups[-1].bucket_us != states[-1].created_us and groups[-1].restored:
+        return groups[-1], states[
+            -1
+        ]  # an earlier run has begun to restore it into the new bucket of this name
     bucket_us = groups[-1].bucket_us if groups and not is_in_use else states[-1].created_us
     group = next((group for group in reversed(groups) if group.bucket_us == bucket_us), None)
     own = [state for state in states if state.created_us == bucket_us]

@@ -33,7 +33,7 @@ from ring.levels import CLOSED_LEVEL, SHARES_LEVEL
 from tools.clikit.parallel import Tally, run_parallel
 from tools.clikit.progress import Item, Transfers
 from tools.restoring.history import History
-from tools.restoring.plan import Part, Plan, Scope, belongs_to, label_of, listed, size_of, unrecorded
+from tools.restoring.plan import Part, Plan, Scope, label_of, listed, size_of, unrecorded
 from tools.restoring.pulse import Pulse
 from tools.restoring.removals import Found, key_aside
 from tools.restoring.source import Damaged, Source
@@ -540,7 +540,7 @@ class Restore:
             versions = []
             for found, described in self._described(batch, progress):
                 key = described.key.decode()
-                if key.startswith(scope.name) and belongs_to(described, part.bucket):
+                if key.startswith(scope.name) and part.takes(described):
                     where = {"area": scope.destination, "key": scope.key_for(key), "current": found.current}
                     if found.aside and found.record.content:
                         where["key"] = key_aside(key, found.record.content)

@@ -56,7 +56,7 @@ class Source:
         self.address, self.target_at_us = address, target_at_us
         self._credentials = credentials
         self._store = open_to_read(address, credentials, target_at_us)
-        self._lister = Lister(self._store, _spool())
+        self._lister = Lister(self._store, spool_folder())
         self._cipher = PLAIN
         self.doubts: Sequence[Doubt] = ()
         """About the choice of this target among several."""
@@ -254,7 +254,7 @@ class Source:
             raise _usual(error) from error
 
 
-def _spool() -> Path | None:
+def spool_folder() -> Path | None:
     try:
         return Path(tempfile.gettempdir())
     except FileNotFoundError:  # as in a read-only container

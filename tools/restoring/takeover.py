@@ -15,7 +15,7 @@ from peer.backup.target.snapshots import Snapshot, take_snapshot
 from peer.client.sync import Client
 from tools.restoring.grants import narrowed
 from tools.restoring.plan import Plan
-from tools.restoring.source import Source, _spool
+from tools.restoring.source import Source, spool_folder
 
 
 class Noted(NamedTuple):
@@ -51,7 +51,7 @@ def read_noted(source: Source, client: Client) -> Noted:
 
 
 def snapshot_of(source: Source, earlier: Snapshot | None = None) -> Snapshot:
-    return source.read(lambda store: take_snapshot(store, _spool(), earlier))
+    return source.read(lambda store: take_snapshot(store, spool_folder(), earlier))
 
 
 def has_all_buckets(plan: Plan) -> bool:

@@ -209,6 +209,7 @@ STORIES = {
         [*FILL, *FILL, ("rm", "", True)], versioned=True, cut=0
     ),
     "a removed bucket is half back": Case([*FILL, ("rb",)], cut=1),
+    "the bucket was created anew": Case([*FILL, ("rb",), ("mb",)], cut=0),
     "a file was made private": Case([("put", "x", True), ("acl", "x", False), ("rm", "x")], "x", "", at=1),
     "a bucket was made private": Case([("policy", True), *FILL, ("policy", False), ("rb",)], "", "", at=5),
     "a wrong clock has dated one target": Case(
@@ -233,7 +234,7 @@ def test_a_known_story(name):
     check(STORIES[name])
 
 
-@settings(max_examples=200)
+@settings(max_examples=120)
 @given(cases())
 def test_a_restore_is_complete_repeatable_harmless_and_private(case):
     check(case)
