@@ -67,7 +67,7 @@ class Pace:
 
 class Forecast:
     """The time left for files of mixed sizes. A least-squares fit over all steps says what a file costs beside its
-    bytes, and the recent steps give the speed."""
+    bytes, and the recent steps give the speed. Until sizes have differed, the estimate can be off severalfold."""
 
     def __init__(self) -> None:
         self._last: tuple[float, int, int] | None = None
