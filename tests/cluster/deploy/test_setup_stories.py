@@ -175,3 +175,24 @@ def test_one_command_restarts_a_backup_on_an_empty_disk(site, monkeypatch):
     shutil.rmtree(usb)
     (site.home / "drawer").rename(usb)
     assert refused("is the right disk mounted")
+
+
+@pytest.mark.slow
+def test_one_command_restarts_a_backup_in_an_emptied_bucket(site):
+    other, server = site.machine("store"), site.machine("nas-1")
+    other.setup()
+    other.atoll("mb", "copy")
+    place = f"https://{other.address}:{other.port}/copy"
+    access = (
+        "--backup-credentials-file",
+        other.disk / "root.json",
+        "--backup-ca-file",
+        other.disk / "ca.pem",
+    )
+    server.setup("--backup", place, *access)
+    server.atoll("mb", "photos")
+    store(server, "first")
+    kit = textwrap.fill(take_kit(server), 72)
+    other.atoll("rm", "-r", "copy/", "--yes")
+    assert "ok: the backup main was read" in server.setup("--from", "-", "--backup", place, stdin=kit)
+    assert "first" in server.atoll("backup", "ls", "photos/", "--from", "-", stdin=kit)

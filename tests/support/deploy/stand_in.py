@@ -56,7 +56,7 @@ class Machine:
     def __init__(self, place: Path, address: str, port: int) -> None:
         self.name, self.disk, self.system = place.name, place / "disk", place / "system"
         self.home, self.etc = self.system / "home", self.system / "etc"
-        self._address, self.port = address, port
+        self.address, self.port = address, port
         self._service: subprocess.Popen | None = None
         self._listener: Listener | None = None
         self.disk.mkdir(parents=True)
@@ -69,7 +69,7 @@ class Machine:
         self.home.mkdir(parents=True)
         self.etc.mkdir()
         (self.etc / "atoll.toml").write_text(
-            f'[serve]\nhost = "{self._address}"\nport = {self.port}\nzone = "{self.name}"\n'
+            f'[serve]\nhost = "{self.address}"\nport = {self.port}\nzone = "{self.name}"\n'
             "trial = true\npartition-power = 8\n"
         )
 
@@ -165,7 +165,7 @@ class Machine:
 
     def _start(self) -> None:
         (state := self.system / "state").mkdir(exist_ok=True)
-        self._listener = Listener(f"\0atoll-test-{os.getpid()}-{self.port}-{self._address}")
+        self._listener = Listener(f"\0atoll-test-{os.getpid()}-{self.port}-{self.address}")
         environment = peer_environment() | {
             "ATOLL_CONFIG": str(self.etc / "atoll.toml"),
             "STATE_DIRECTORY": str(state),
