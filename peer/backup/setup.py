@@ -27,8 +27,8 @@ from peer.backup.lineage import CONFIRMED, BackupIsNewer, Lineage
 from peer.backup.reaching import guarded_store, need_allowed
 from peer.backup.records import Backup, Secrets, seal, unseal
 from peer.backup.service import Backups
-from peer.backup.takeover import Change, Owner, change_between, is_restored, owner_of
-from peer.backup.takeover_text import need_takeover, refusal
+from peer.backup.takeover import Change, change_between, is_foreign, is_restored
+from peer.backup.takeover_text import refusal, require_takeover
 from peer.backup.target import marks as target
 from peer.backup.target.ciphers import PLAIN, for_recipient
 from peer.backup.target.marks import Marks
@@ -302,11 +302,10 @@ class Setup:
                 raise _taken(other)
         writer = marks.writer.cluster if marks.writer else None
         has_salt = await self._table.get(_SALT_ROW + marks.marker.id) is not None
-        owner = owner_of(writer, epoch.cluster_id, marks.marker.id, draft.id, has_salt=has_salt)
         warning = ""
-        if owner is Owner.OTHER_CLUSTER:
+        if is_foreign(writer, epoch.cluster_id, marks.marker.id, draft.id, has_written=has_salt):
             warning = await self._need_restore(store, marks.marker.id, draft.address, confirm)
-        elif owner is not Owner.NOBODY:
+        elif writer is not None or draft.id not in ("", marks.marker.id):
             marks.require(draft.id or marks.marker.id, epoch.cluster_id, epoch.generation)
         marks.require_cipher(cipher_of(draft))
         if confirm or not draft.id:
@@ -317,7 +316,7 @@ class Setup:
         """BACKUP-3, TAKEOVER-1. Return a warning, or ""."""
         state = await self._table.restore_state(backup_id)
         noted = state.snapshot if state and is_restored(state) else None
-        warning = need_takeover(
+        warning = require_takeover(
             state, await self._change(store, noted) if noted else Change.NOT_NOTED, address
         )
         if not confirm:

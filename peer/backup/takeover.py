@@ -31,17 +31,6 @@ class RestoreState(Struct, frozen=True):
     """Whether a run has renewed the snapshot, and has not ended."""
 
 
-class Owner(Enum):
-    """Whose backup lies at a target."""
-
-    THIS_CLUSTER = auto()
-    OTHER_BACKUP = auto()
-    """It is not the backup that was added under this name, as when the wrong disk is mounted."""
-    NOBODY = auto()
-    """The target has lost the name of its writer, and this cluster has written it before."""
-    OTHER_CLUSTER = auto()
-
-
 class Change(Enum):
     """How a target differs from the snapshot of a restore."""
 
@@ -92,13 +81,12 @@ class Repeat(Enum):
     STOP = auto()
 
 
-def owner_of(writer: str | None, cluster: str, found_id: str, added_id: str, *, has_salt: bool) -> Owner:
-    """`found_id` is the backup at the target. `added_id` is the one that is being changed, or "" for a new one."""
-    if added_id not in ("", found_id):
-        return Owner.OTHER_BACKUP
-    if writer == cluster:
-        return Owner.THIS_CLUSTER
-    return Owner.NOBODY if writer is None and has_salt else Owner.OTHER_CLUSTER
+def is_foreign(writer: str | None, cluster: str, found_id: str, added_id: str, *, has_written: bool) -> bool:
+    """Whether writing the target would be a takeover. `found_id` is the backup there, and `added_id` the one that is being
+    changed, or "" for a new one. `has_written` counts if the target has lost the name of its writer."""
+    if added_id not in ("", found_id):  # the wrong disk is mounted
+        return False
+    return not has_written if writer is None else writer != cluster
 
 
 def change_between(noted: Snapshot, now: Snapshot) -> Change:
@@ -107,23 +95,25 @@ def change_between(noted: Snapshot, now: Snapshot) -> Change:
         return Change.ACCESS
     if now.pruned_us > max(noted.since_us, noted.pruned_us):
         return Change.UNTRACEABLE
-    if now.latest != noted.latest and now.base != noted.base and not is_mended(noted, now):
+    if now.latest != noted.latest and now.base != noted.base and not changed_without_writer(noted, now):
         return Change.UNTRACEABLE
     if now.removals != noted.removals:
         return Change.REMOVED
     return Change.NONE if now.latest == noted.latest else Change.ADDED
 
 
-def is_mended(noted: Snapshot, now: Snapshot) -> bool:
+def changed_without_writer(noted: Snapshot, now: Snapshot) -> bool:
     """Whether the target has lost files or got them back, while no cluster wrote it."""
     return now.base != noted.base and now.serial == noted.serial
 
 
-def falls_behind(state: RestoreState, renewed: Snapshot) -> bool:
+def invalidates_progress(state: RestoreState, renewed: Snapshot) -> bool:
     """Whether a renewal undoes what earlier runs have achieved: their end, and the buckets that they have completed."""
     if state.is_behind or state.snapshot is None:
         return True
-    return renewed != state.snapshot and (state.is_ended or not is_mended(state.snapshot, renewed))
+    return renewed != state.snapshot and (
+        state.is_ended or not changed_without_writer(state.snapshot, renewed)
+    )
 
 
 def is_restored(state: RestoreState | None) -> bool:

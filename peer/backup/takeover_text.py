@@ -1,4 +1,4 @@
-"""Words the decisions of `takeover`, for peers and commands alike."""
+"""Turns the decisions of `takeover` into refusals and warnings, for peers and commands alike."""
 
 from __future__ import annotations
 
@@ -24,12 +24,13 @@ WARNINGS: Final = {
     Change.NOT_NOTED: f"{_NOT_NOTED}. A takeover records those files as deleted. To get them, {_ANEW}, with --at a time"
     " just before the takeover, while the backup still keeps that",
     Change.SAME_SERIAL: "the backup is too large to compare in time. If the old cluster still ran when the restore began,"
-    " files from its last minute may now count as deleted; `atoll backup ls --at TIME` shows them",
+    " files from its last minute may now count as deleted, which `atoll backup ls --at TIME` shows; and access that was"
+    " revoked in that minute must be revoked again",
 }
 """For a takeover that is UNCERTAIN."""
 
 
-def need_takeover(state: RestoreState | None, change: Change, address: str) -> str:
+def require_takeover(state: RestoreState | None, change: Change, address: str) -> str:
     """Raise Conflict if the takeover is refused. Otherwise return its warning, or ""."""
     takeover = decide_takeover(state, change)
     if takeover is Takeover.OUTDATED and state is not None:

@@ -139,7 +139,7 @@ class Standing:
     def _since(self, then_us: int) -> float:
         return max(0, self.now_us - then_us) / SECOND_US
 
-    def is_relieved_by(self, other: Standing) -> bool:
+    def is_covered_by(self, other: Standing) -> bool:
         """Whether its disk is not mounted and was up to date not long ago, while the other folder has all that it would."""
         mine, theirs = self.report.get("settings"), other.report.get("settings")
         if not (mine and theirs and mine["folder"] and theirs["folder"]):
@@ -353,7 +353,7 @@ def standings(infos: Iterable[Report], machines: Collection[str] = (), stuck: st
     chosen = [max(told[name], key=_weight) for name in sorted(told)]
     for standing in chosen:  # each peer knows only its own disk
         standing.same_disk = any(other.same_disk for other in told[standing.name])
-        standing.stand_in = next((other.name for other in chosen if standing.is_relieved_by(other)), None)
+        standing.stand_in = next((other.name for other in chosen if standing.is_covered_by(other)), None)
     return chosen
 
 

@@ -37,9 +37,18 @@ def choose(candidates: Sequence[Candidate], bucket: str | None = None) -> Choice
         may_have = bucket is None or other.claim is None or _has(other, bucket)
         if may_have and other.future_us:
             doubts.append(Doubt(Kind.OTHER_IN_FUTURE, [other.future_us], [best.place, other.place]))
-        elif may_have and _time_us(other) > _time_us(best) + LATE_US:
-            doubts.append(Doubt(Kind.OTHER_IS_NEWER, [_time_us(other)], [other.place]))
+        elif bucket is None and (_time_us(other) > _time_us(best) + LATE_US or _has_further(other, best)):
+            doubts.append(Doubt(Kind.OTHER_HAS_MORE, names=[other.place]))
     return Choice(best, doubts)
+
+
+def _has_further(other: Candidate, best: Candidate) -> bool:
+    """Whether it may have a bucket that `best` lacks."""
+    if other.claim is None or best.claim is None or _has(best, None):
+        return False
+    if other.claim.buckets:
+        return any(_has(other, name) and not _has(best, name) for name in other.claim.buckets)
+    return bool(best.claim.buckets or set(best.claim.left_out) - set(other.claim.left_out))
 
 
 def _time_us(candidate: Candidate) -> int:

@@ -22,10 +22,10 @@ from tools.clikit.output import Records, clean, count_text, size_text
 from tools.clikit.progress import Steps, Transfers
 from tools.clikit.session import can_ask, confirm, note
 from tools.restoring import decisions
-from tools.restoring.decisions import Backup, Change, Preview, Result, Risks, Step
+from tools.restoring.decisions import Action, Ending, Preview, Result, Risks
 from tools.restoring.deleting import delete_later
 from tools.restoring.doubts import Doubt, Kind, Writer, about_group, with_writer
-from tools.restoring.grants import revived_accounts
+from tools.restoring.grants import revived_access
 from tools.restoring.lag import Lag, missing_renames
 from tools.restoring.plan import Deleted, Part, Plan, at_option, listed, us_of
 from tools.restoring.readers import Names, RevokedAcls, tell_readers, version_is_public
@@ -35,7 +35,7 @@ from tools.restoring.source import Source
 from tools.restoring.survey import BUCKETS_SHOWN as BUCKETS_SHOWN  # released name
 from tools.restoring.survey import Survey, tell
 from tools.restoring.undeleting import Undeletion
-from tools.restoring.wording import doubt_text, preview_lines, question_text
+from tools.restoring.wording import MAX_LISTED, doubt_text, preview_lines, question_text
 
 BRIEF_VERSIONS, BRIEF_BYTES = 100, 100_000_000
 """Up to this much is restored so soon that a warning at the end is enough."""
@@ -57,8 +57,7 @@ class Command(Survey):
     ) -> None:
         """`files`: the options that give `atoll backup add` the keys and authorities of the source. `reading`: those that
         open it here. `advises`: say at the end how to go on with the backup."""
-        self._backup = Backup.SAME_TARGET if source.target_at_us is None else Backup.NEW_TARGET
-        self._backup = self._backup if advises else Backup.NO_ADVICE
+        self._advises = advises
         self.is_finished = False
         """Whether another run would restore nothing more."""
         self._reading = reading
@@ -118,7 +117,7 @@ class Command(Survey):
         is_warned = self._tell_before(client, dry_run)
         trial, preview, refusal = self._preview(client, jobs, dry_run)
         has_new_readers = not refusal and tell_readers(plan, client, self._acls)
-        revived = revived_accounts(plan)
+        revived = listed(list(revived_access(plan)), MAX_LISTED)
         tell(
             [f"warning: revoked or changed since that time, and restored as it was: {revived}"]
             if revived
@@ -244,9 +243,8 @@ class Command(Survey):
         tell(self._lag.ways_back() if self._lag else ())
         tell(self._undeletion.left_out(self._reading) if self._undeletion else ())
         tell(self._remedies(work))
-        backup = self._backup if work.may_take_over else Backup.NO_ADVICE
-        for step in decisions.next_steps(result, everything=self._plan.everything, backup=backup):
-            tell(self._advice(step, work))
+        ending = decisions.ending_of(result, everything=self._plan.everything)
+        tell(self._advice(ending, work))
         is_partial = self._plan.everything or bool(self._only_current)
         return decisions.exit_code(result, work.tally.exit_code(), is_partial=is_partial)
 
@@ -278,26 +276,29 @@ class Command(Survey):
                 f"if something is in the way, remove it, and {self._again()}"
             )
 
-    def _advice(self, step: Step, work: Restore) -> Iterator[str]:
-        match step:
-            case Step.REPEAT:
+    def _advice(self, ending: Ending, work: Restore) -> Iterator[str]:
+        match ending:
+            case Ending.UNFINISHED:
                 yield f"the restore is not finished, for the reasons above; to go on, {self._again()}"
-            case Step.SOME_DO_NOT_FIT:
+            case Ending.SOME_DO_NOT_FIT:
                 is_all = not (work.damaged or work.accounts_left or work.doubts)
                 rest = "; nothing else is left to restore" if is_all else ""
                 yield f"{count_text(work.unfit, 'version')} cannot go there as things are, for the reasons above{rest}"
-            case Step.TARGET_IS_DAMAGED:
+            case Ending.TARGET_IS_DAMAGED:
                 for part in self._plan.parts:
                     if isinstance(part.bucket, AtollError):
                         yield f"the objects of {part.scope.bucket} are not restored; restore them --into a new bucket"
                 yield "all else is restored, but this cluster cannot take a damaged backup over; back up to a new place"
-            case Step.FINISHED:
+            case Ending.FINISHED:
                 yield "the restore is finished; the root key is this cluster's own, and users must sign in again"
-            case Step.ADD_NEW_BACKUP:
-                yield "this cluster has no backup yet; add one at a new place, with a new key of the store"
-            case Step.TAKE_OVER:
-                yield "this cluster has no backup yet; if the old one is gone for good, take its target over:"
-                yield f"  {self._take_over}"
+                yield from self._way_to_a_backup() if self._advises and work.may_take_over else ()
+
+    def _way_to_a_backup(self) -> Iterator[str]:
+        if self._source.target_at_us is not None:
+            yield "this cluster has no backup yet; add one at a new place, with a new key of the store"
+        else:
+            yield "this cluster has no backup yet; if the old one is gone for good, take its target over:"
+            yield f"  {self._take_over}"
 
 
 def _copied_us(backup: BackupInfo) -> int:
@@ -371,14 +372,14 @@ def _compare(
     """Count what the cluster lacks. A dry run prints each version."""
     preview, records = Preview(), Records(steps.write)
     for version, outcome in outcomes:
-        change, why = decisions.change_for(outcome, has_content=version.found.held), outcome.why
+        change, why = decisions.action_for(outcome, has_content=version.found.held), outcome.why
         preview.add(change, version.name, version.size)
         steps.advance(1)
-        if change is Change.REPLACE and version_is_public(version):
+        if change is Action.REPLACE and version_is_public(version):
             acls.note(version.name)  # the cluster may have revoked that after the backup's last copy
-        if change is Change.LOST:
-            change, why = Change.STAYS, "the target has lost its content, or a part of it"
-        if dry_run and change is not Change.THERE:
+        if change is Action.LOST:
+            change, why = Action.STAYS, "the target has lost its content, or a part of it"
+        if dry_run and change is not Action.THERE:
             size = "deleted" if version.found.record.is_marker else size_text(version.size)
             old = "" if version.found.current else "  (old version)"
             old += "  (recovered)" * version.found.recovered

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import NamedTuple
@@ -13,7 +12,7 @@ from tools.clikit.exits import DONE, PARTLY
 MAX_NAMED = 5
 
 
-class Change(Enum):
+class Action(Enum):
     """What a restore does with one version. `--dry-run` prints the values."""
 
     RESTORE = "restore"
@@ -23,15 +22,15 @@ class Change(Enum):
     LOST = "lost"
 
 
-def change_for(answer: EntryResult, *, has_content: bool) -> Change:
+def action_for(answer: EntryResult, *, has_content: bool) -> Action:
     """`answer` is the cluster's to a dry run. `has_content`: the target holds the version's bytes."""
     if answer.wants_content and not has_content:
-        return Change.LOST
+        return Action.LOST
     if answer.outcome == "left":
-        return Change.STAYS
+        return Action.STAYS
     if answer.outcome != "missing":
-        return Change.THERE
-    return Change.REPLACE if answer.replaces else Change.RESTORE
+        return Action.THERE
+    return Action.REPLACE if answer.replaces else Action.RESTORE
 
 
 @dataclass(slots=True)
@@ -46,15 +45,15 @@ class Preview:
     """Those of `restored` that take the place of a newer object."""
     replaced_names: list[str] = field(default_factory=list)
 
-    def add(self, change: Change, name: str, size: int) -> None:
-        if change is Change.THERE:
+    def add(self, change: Action, name: str, size: int) -> None:
+        if change is Action.THERE:
             self.there += 1
-        elif change in (Change.STAYS, Change.LOST):
+        elif change in (Action.STAYS, Action.LOST):
             self.impossible += 1
         else:
             self.restored += 1
             self.size += size
-        if change is Change.REPLACE:
+        if change is Action.REPLACE:
             self.replaced += 1
             self.replaced_names = [*self.replaced_names, name][:MAX_NAMED]
 
@@ -70,24 +69,24 @@ class Risks(NamedTuple):
     deleted: int
     replaced: int
     has_new_readers: bool
-    revives_accounts: bool
+    revives_access: bool
 
 
 class Question(Enum):
     DELETE = auto()
     REPLACE = auto()
     NEW_READERS = auto()
-    ACCOUNTS = auto()
+    OLD_ACCESS = auto()
 
 
 def questions(risks: Risks, *, in_terminal: bool) -> list[Question]:
-    """All risks are told before the first question, because --yes answers all of them. Going back to a time means going
-    back to its accounts, so a script is only warned of these."""
+    """All risks are told before the first question, because --yes answers all of them. Recovery from ransomware means
+    going back to the accounts and policies of a time, so a script is only warned of these."""
     needed = {
         Question.DELETE: risks.deleted > 0,
         Question.REPLACE: risks.replaced > 0,
         Question.NEW_READERS: risks.has_new_readers,
-        Question.ACCOUNTS: risks.revives_accounts and in_terminal,
+        Question.OLD_ACCESS: risks.revives_access and in_terminal,
     }
     return [question for question, is_needed in needed.items() if is_needed]
 
@@ -122,35 +121,24 @@ def exit_code(result: Result, failure_code: int, *, is_partial: bool) -> int:
     return PARTLY if result.doubts else DONE
 
 
-class Step(Enum):
-    """What the user is told at the end."""
+class Ending(Enum):
+    """What the user is told last."""
 
-    REPEAT = auto()
+    NOTHING = auto()
+    UNFINISHED = auto()
     SOME_DO_NOT_FIT = auto()
     TARGET_IS_DAMAGED = auto()
     FINISHED = auto()
-    TAKE_OVER = auto()
-    ADD_NEW_BACKUP = auto()
+    """Only after this may the cluster take the backup over."""
 
 
-class Backup(Enum):
-    """How a cluster that was restored from a target can get a backup again."""
-
-    NO_ADVICE = auto()
-    SAME_TARGET = auto()
-    NEW_TARGET = auto()
-
-
-def next_steps(result: Result, *, everything: bool, backup: Backup) -> Sequence[Step]:
+def ending_of(result: Result, *, everything: bool) -> Ending:
     if result.is_refused:
-        return []
+        return Ending.NOTHING
     if not result.is_finished:
-        return [Step.REPEAT]
+        return Ending.UNFINISHED
     if result.unfit:
-        return [Step.SOME_DO_NOT_FIT]
+        return Ending.SOME_DO_NOT_FIT
     if not everything:
-        return []
-    if result.damaged:
-        return [Step.TARGET_IS_DAMAGED]
-    advice = {Backup.SAME_TARGET: [Step.TAKE_OVER], Backup.NEW_TARGET: [Step.ADD_NEW_BACKUP]}
-    return [Step.FINISHED, *advice.get(backup, ())]
+        return Ending.NOTHING
+    return Ending.TARGET_IS_DAMAGED if result.damaged else Ending.FINISHED

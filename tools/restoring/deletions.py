@@ -37,6 +37,8 @@ class Deletion(NamedTuple):
 
 
 class Fate(Enum):
+    """What has become of a key since its deletion."""
+
     DELETED = auto()
     RESTORED = auto()
     REPLACED = auto()
@@ -124,28 +126,24 @@ def grouped(deletions: Iterable[tuple[Deletion, Fate, int]]) -> list[Group]:
     )
 
 
-def choose(
-    groups: Sequence[Group], states: Sequence[BucketState], at_us: int | None, *, has_objects: bool
-) -> tuple[Group | None, BucketState | None]:
-    """The group to undelete, and the settings for a bucket that is missing. `states`: those of this name up to `at_us`."""
-    if not states:
-        return groups[-1] if groups else None, None
-    is_in_use = has_objects and states[-1].covers(at_us)
-    if is_in_use and groups and groups[-1].bucket_us != states[-1].created_us and groups[-1].restored:
-        return groups[-1], states[
-            -1
-        ]  # an earlier run has begun to restore it into the new bucket of this name
-    bucket_us = groups[-1].bucket_us if groups and not is_in_use else states[-1].created_us
-    group = next((group for group in reversed(groups) if group.bucket_us == bucket_us), None)
-    own = [state for state in states if state.created_us == bucket_us]
-    if not own:  # they are pruned
-        return None, states[-1]
+def choose_group(groups: Sequence[Group], used_bucket_us: int) -> Group | None:
+    """The latest. `used_bucket_us`: that of the present bucket, if it has objects in the place that was named. Those are not
+    mixed with the files of an earlier bucket of its name, unless a run has begun to."""
+    if groups and (not used_bucket_us or groups[-1].restored):
+        return groups[-1]
+    return next((group for group in reversed(groups) if group.bucket_us == used_bucket_us), None)
+
+
+def choose_settings(states: Sequence[BucketState], group: Group | None, used_bucket_us: int) -> BucketState:
+    """Those that a missing bucket gets. `states` are all of its name, oldest first."""
+    bucket_us = used_bucket_us or (group.bucket_us if group else 0)
+    own = [state for state in states if state.created_us == bucket_us] or [states[-1]]
     for before, after in reversed(list(pairwise(own))):
         if before.until_us < after.from_us:  # removed, and created again by a restore
             is_unfinished = group is not None and group.deleted > 0 and group.last_us < after.from_us
             if is_unfinished or "restoring" in own[-1].described.state.get("more", ()):
-                return group, before
-    return group, own[-1]
+                return before
+    return own[-1]
 
 
 def may_be_meant(group: Group, chosen: Group | None, now_us: int) -> bool:

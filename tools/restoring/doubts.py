@@ -24,7 +24,7 @@ class Kind(Enum):
     LEFT_OUT = auto()
     # The choice among the backups of a kit
     OTHER_IN_FUTURE = auto()
-    OTHER_IS_NEWER = auto()
+    OTHER_HAS_MORE = auto()
     # --undelete
     OTHER_DELETIONS = auto()
     # What the cluster that writes the backup knows

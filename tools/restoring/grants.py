@@ -7,10 +7,12 @@ but no share, link, bucket policy or ACL from after the time up to which removal
 from __future__ import annotations
 
 import json
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 from peer.backup.target.names import ACCOUNTS, BUCKETS, folder_of, key_of, prefix_of
 from peer.backup.target.records import Described
+from tools.restoring.deletions import BucketState, Group
 from tools.restoring.history import History
 from tools.restoring.plan import Part, Plan
 from tools.restoring.removals import last_change_us
@@ -18,7 +20,6 @@ from tools.restoring.source import Damaged, Source
 
 Fields = dict[str, Any]
 LINKS = b"4/"
-MAX_REVIVED = 100
 _KINDS = {
     b"1/user": "user",
     b"3/key": "access key",
@@ -64,7 +65,7 @@ class LateGrants:
 
     def _judge_link(self, history: History) -> None:
         for link in _state(self._source, history, None).get("rows", {}).values():
-            if self._changed_rows(history) or link["bucket"] in self._plan.undeleted:
+            if self._changed_rows(history) or link["bucket"] in self._plan.recovered_buckets:
                 key = bytes.fromhex(link["key"]["$hex"]).decode(errors="replace")
                 self.withheld.append(
                     f"a {'share of' if 'to' in _grant(link) else 'link to'} {link['bucket']}/{key}"
@@ -90,7 +91,7 @@ class LateGrants:
         before = _state(
             self._source, self._source.history(folder_of(BUCKETS, name.encode())), self._plan.covered_us
         )
-        if before.get("created_us") != state["created_us"] or name in self._plan.undeleted:
+        if before.get("created_us") != state["created_us"] or name in self._plan.recovered_buckets:
             before = state | {"rights": {}}
         rights = narrowed(before["rights"], state["rights"])
         if rights != state["rights"]:
@@ -112,22 +113,42 @@ def _state(source: Source, history: History, at_us: int | None) -> Fields:
     return {}
 
 
-def revived_accounts(plan: Plan) -> str:
-    """The users, keys, groups, policies and links that a restore of everything to a time gives access that has ended."""
+def revived_access(plan: Plan) -> Iterator[str]:
+    """The accounts, links and buckets whose revoked access a restore of everything to a time brings back."""
     if not plan.everything or plan.at_us is None:
-        return ""
-    names: list[str] = []
+        return
+    for part in plan.parts:
+        if isinstance(bucket := part.bucket, Described):
+            for last, _ in states_to_compare(plan.states_of(part.scope.bucket), bucket, None, plan.at_us):
+                if allows_more(bucket.state, last.state) or bucket.state["tenant"] != last.state["tenant"]:
+                    yield f"the policy, ACL or tenant of bucket {part.scope.bucket}"
     for history in plan.source.histories(prefix_of(ACCOUNTS)):
         key = key_of(history.name)[1]
-        kind = "link or share in" if key.startswith(LINKS) else _KINDS.get(key.partition(b"-")[0])
-        if kind and last_change_us(history) > plan.at_us and len(names) < MAX_REVIVED:
+        kind = "a link or share in" if key.startswith(LINKS) else _KINDS.get(key.partition(b"-")[0])
+        if kind and last_change_us(history) > plan.at_us:
             then, now = (_state(plan.source, history, at_us).get("rows", {}) for at_us in (plan.at_us, None))
-            changed = (row for id, row in then.items() if _access(row) != _access(now.get(id, {})))
-            names += [
-                f"{kind} {row.get('name') or row.get('label') or row.get('bucket') or 'without a label'}"
-                for row in changed
-            ]
-    return ", ".join(names[:MAX_REVIVED]) + " and perhaps more" * (len(names) >= MAX_REVIVED)
+            for row in (row for id, row in then.items() if _access(row) != _access(now.get(id, {}))):
+                yield f"{kind} {row.get('name') or row.get('label') or row.get('bucket') or 'without a label'}"
+
+
+def states_to_compare(
+    states: Sequence[BucketState], restored: Described, undeleted: Group | None, at_us: int | None
+) -> Iterator[tuple[Described, int]]:
+    """The settings that a reader must satisfy besides the restored ones, each with a time for the links (CATALOG-3):
+    those at the deletions that are undone, and the bucket's last ones."""
+    if undeleted:
+        own = [state for state in states if state.created_us == undeleted.bucket_us]
+        for time_us in {undeleted.first_us - 1, undeleted.last_us - 1}:
+            # Not `covers`, because a deletion may be dated after the removal of its bucket.
+            yield from [(state.described, time_us) for state in own if state.from_us <= time_us][-1:]
+    for last in [state for state in states if state.created_us == restored.state["created_us"]][-1:]:
+        if any(last.described.state[name] != restored.state[name] for name in ("rights", "tenant")):
+            yield last.described, at_us or last.from_us
+
+
+def allows_more(bucket: Fields, other: Fields) -> bool:
+    """Whether one state of a bucket allows outsiders something that the other does not."""
+    return bool(narrowed(other["rights"], bucket["rights"]) != bucket["rights"])
 
 
 def narrowed(before: dict[str, str], now: dict[str, str]) -> dict[str, str]:

@@ -49,8 +49,8 @@ class Lag:
             yield Doubt(Kind.OUTRUN, since)
         if plan.is_in_use:
             yield Doubt(Kind.WRITTEN_MEANWHILE, [max(cover.exact_us, self._first_us)])
-        if plan.undeleted:
-            yield Doubt(Kind.BUCKETS_RECOVERED, since, plan.undeleted)
+        if plan.recovered_buckets:
+            yield Doubt(Kind.BUCKETS_RECOVERED, since, plan.recovered_buckets)
         if removed := sum(part.removed for part in self._recovering):
             yield Doubt(Kind.FILES_RECOVERED, since, files=removed)
         if self._grants.withheld:

@@ -169,7 +169,7 @@ class Plan:
         """Buckets that were deleted before the time."""
         self.cover = source.cover()
         self.covered_us = self.cover.covered_us or added_us
-        self.undeleted: list[str] = []
+        self.recovered_buckets: list[str] = []
         """Buckets that come back although they were deleted, by their new names."""
         self.withheld: set[str] = set()
         """The folders of links that are not restored."""
@@ -191,7 +191,7 @@ class Plan:
             if self.at_us is None:
                 self._take_removed(name, folder, counted)
             if folder.slots and not folder.at(self.at_us):
-                if around(partial(spans_of, folder), self.at_us)[0] and name not in self.undeleted:
+                if around(partial(spans_of, folder), self.at_us)[0] and name not in self.recovered_buckets:
                     self.deleted.append(name)
                 continue
             part = self._part(Scope(name), folder.at(self.at_us), counted)
@@ -321,7 +321,7 @@ class Plan:
             scope = Scope(name, into=sibling_of(name, f"recovered-{number}") if number else "")
             if (part := self._part(scope, [record], counted)).amount.versions:
                 self.parts.append(part)
-                self.undeleted.append(scope.destination)
+                self.recovered_buckets.append(scope.destination)
 
     def _part(self, scope: Scope, bucket: list[Record], counted: Callable[[], None]) -> Part:
         described = self.source.describe(bucket)

@@ -14,7 +14,7 @@ from peer.errors import Conflict, Invalid, NotFound
 from ring.levels import SERIALS_LEVEL
 from tools.clikit.output import clean
 from tools.clikit.session import note
-from tools.restoring.grants import narrowed
+from tools.restoring.grants import allows_more, states_to_compare
 from tools.restoring.history import History
 from tools.restoring.plan import Part, Plan, label_of, listed
 from tools.restoring.removals import later_states
@@ -107,35 +107,23 @@ def tell_readers(plan: Plan, client: Client, acls: RevokedAcls) -> bool:
 
 def _at_other_times(plan: Plan, part: Part, client: Client) -> Iterator[Reader]:
     """A reader is also new if it could not read the files when they were deleted, or by the bucket's last settings."""
-    if not isinstance(part.bucket, Described) or (plan.at_us is None and part.undeleted is None):
+    if plan.everything or not isinstance(part.bucket, Described) or not (plan.at_us or part.undeleted):
         return
-    all_states, restored, group = plan.states_of(part.scope.bucket), part.bucket.state, part.undeleted
-    states = [state for state in all_states if state.created_us == part.created_us]
-    others = []
-    if group:
-        # A deletion may be dated after the removal of its bucket.
-        own = [state for state in all_states if state.created_us == group.bucket_us]
-        for at_us in {group.first_us - 1, group.last_us - 1}:
-            others += [(state.described, at_us) for state in own if state.from_us <= at_us][-1:]
-    if states and any(
-        states[-1].described.state.get(name) != restored.get(name) for name in ("rights", "tenant")
-    ):
-        others.append((states[-1].described, plan.at_us or states[-1].from_us))
-    for other, at_us in others:
+    states, restored = plan.states_of(part.scope.bucket), part.bucket.state
+    for other, at_us in states_to_compare(states, part.bucket, part.undeleted, plan.at_us):
         if other.state.get("tenant") != restored.get("tenant"):
-            yield Reader("the users of the tenant that had the bucket then", is_new=not plan.tenant)
-        elif not plan.everything:
+            yield Reader("the users of another tenant than at that time", is_new=not plan.tenant)
+        else:
             yield from _readers(plan, part, client, other, at_us)
-        rights = restored.get("rights", {})
-        if narrowed(other.state.get("rights", {}), rights) != rights and _gets_its_rights(plan, part, client):
+        if allows_more(restored, other.state) and _gets_its_rights(part, client):
             yield Reader("those whom its policy or ACL allows, such as the public", is_new=True)
 
 
-def _gets_its_rights(plan: Plan, part: Part, client: Client) -> bool:
+def _gets_its_rights(part: Part, client: Client) -> bool:
     """A bucket that exists keeps its own, and a copy gets none."""
     assert isinstance(part.bucket, Described)
-    if plan.everything or part.scope.into:
-        return plan.everything
+    if part.scope.into:
+        return False
     (outcome,) = client.restore_step("bucket-done", [entry_of(part.bucket)], dry=True, note={"into": ""})
     return outcome.outcome == "missing"
 

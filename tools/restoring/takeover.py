@@ -7,7 +7,7 @@ from typing import NamedTuple
 import msgspec
 
 from peer.backup.takeover import Change, RestoreState, change_between, is_restored
-from peer.backup.takeover_text import WARNINGS, need_takeover
+from peer.backup.takeover_text import WARNINGS, require_takeover
 from peer.backup.target.marks import Marks
 from peer.backup.target.names import BUCKETS, prefix_of
 from peer.backup.target.records import Described
@@ -37,7 +37,7 @@ def check_takeover(source: Source, client: Client) -> str:
         return WARNINGS[Change.NOT_NOTED]
     earlier = noted.state.snapshot if noted.state and is_restored(noted.state) else None
     change = change_between(earlier, snapshot_of(source, earlier)) if earlier else Change.NOT_NOTED
-    return need_takeover(noted.state, change, str(source.address))
+    return require_takeover(noted.state, change, str(source.address))
 
 
 def read_noted(source: Source, client: Client) -> Noted:

@@ -17,12 +17,14 @@ from tools.restoring.deletions import (
     Deletion,
     Fate,
     Group,
-    choose,
+    choose_group,
+    choose_settings,
     grouped,
     is_stored_again,
     last_deletion,
     may_be_meant,
 )
+from tools.restoring.grants import states_to_compare
 from tools.restoring.plan import Plan, Scope, exactly, sibling_of, when
 
 MAX_COMMANDS = 5
@@ -37,16 +39,19 @@ class Undeletion:
         states = plan.states_of(self._scope.bucket)
         self._states = [state for state in states if plan.at_us is None or state.from_us <= plan.at_us]
         self._bucket_us = self._states[-1].created_us if self._states else 0
-        self._has_namesakes = any(state.created_us != self._bucket_us for state in self._states)
+        self._name_was_reused = any(state.created_us != self._bucket_us for state in self._states)
         groups = grouped(self._deletions())
-        self.group, state = choose(groups, self._states, plan.at_us, has_objects=part.amount.objects > 0)
-        if state:
-            part.bucket, self._bucket_us = state.described, state.created_us
+        is_used = part.amount.objects and self._states and self._states[-1].covers(plan.at_us)
+        used_us = self._bucket_us if is_used else 0
+        self.group = choose_group(groups, used_us)
+        if self._states:
+            settings = choose_settings(self._states, self.group, used_us)
+            part.bucket, self._bucket_us = settings.described, settings.created_us
         part.undeleted = self.group if self.group and self.group.deleted else None
         self._left = [group for group in reversed(groups) if group != self.group and group.deleted]
         self.may_be_meant = [group for group in self._left if may_be_meant(group, self.group, now_us)]
-        self._need_tenant(part.bucket)
         if part.undeleted:
+            self._require_tenant(part.undeleted, part.bucket)
             plan.count(part, counted)
         if self._scope.name and not (part.amount.versions or groups):
             raise NotFound(f"the backup has no object or folder {self._scope}, of any time that it keeps")
@@ -54,7 +59,7 @@ class Undeletion:
     def _deletions(self) -> Iterator[tuple[Deletion, Fate, int]]:
         for page in pages(self._last_deletions()):
             # Names tell most fates. Only records tell whether a new version is a copy, and whose bucket a key was in.
-            wanted = [one.record for one in page if self._has_namesakes or _has_new_version(one)]
+            wanted = [one.record for one in page if self._name_was_reused or _has_new_version(one)]
             wanted += [one.successor for one in page if one.successor and _has_new_version(one)]
             read = zip(wanted, self._plan.source.describe(wanted), strict=True)
             states = {record: one.state for record, one in read if isinstance(one, Described)}
@@ -68,18 +73,12 @@ class Undeletion:
                 yield deletion
             self._counted()
 
-    def _need_tenant(self, bucket: object) -> None:
+    def _require_tenant(self, group: Group, bucket: object) -> None:
         """CATALOG-3. Files that one tenant has deleted were never the next one's."""
-        if (
-            self.group is None
-            or not self.group.deleted
-            or self._plan.tenant
-            or not isinstance(bucket, Described)
-        ):
+        if self._plan.tenant or not isinstance(bucket, Described):
             return
-        for state in self._states:
-            is_then = state.created_us == self.group.bucket_us and state.covers(self.group.first_us - 1)
-            if is_then and state.described.state.get("tenant") != bucket.state.get("tenant"):
+        for other, _ in states_to_compare(self._states, bucket, group, None):
+            if other.state["tenant"] != bucket.state["tenant"]:
                 raise Conflict(
                     f"bucket {self._scope.bucket!r} was given to another tenant after these files were deleted;"
                     " say with --tenant NAME who gets them, and perhaps restore --into a new bucket"

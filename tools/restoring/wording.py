@@ -33,8 +33,8 @@ _DOUBTS = {
         "{name[0]} is read, but {name[1]} is dated {when[0]}, in the future, so it is uncertain which is newer. Check"
         " this machine's clock; to choose, give --from ADDRESS --identity KIT, or to setup --backup ADDRESS"
     ),
-    Kind.OTHER_IS_NEWER: (
-        "{names} has only some buckets, but newer ones, of {when[0]}; restore those by name, with --from KIT"
+    Kind.OTHER_HAS_MORE: (
+        "{names} is not read, but has further or newer buckets; restore those by name, with --from KIT"
     ),
     Kind.OTHER_DELETIONS: "you may have meant other deletions than the latest, of {files}; they are not undone",
     Kind.ROLLED_BACK: "the target has gone back to an earlier state: this cluster had written it up to {when[0]}",
@@ -84,7 +84,7 @@ def question_text(question: Question, risks: Risks) -> str:
         Question.DELETE: f"Delete {count_text(risks.deleted, 'object')}?",
         Question.REPLACE: f"Replace {count_text(risks.replaced, 'object')}?",
         Question.NEW_READERS: "Restore for the new readers?",
-        Question.ACCOUNTS: "Restore these accounts and links as they were?",
+        Question.OLD_ACCESS: "Restore that access as it was?",
     }[question]
 
 

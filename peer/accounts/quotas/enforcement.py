@@ -244,9 +244,9 @@ class Quotas:
                     bucket = await self._buckets.find(name)
                 allowance = await self.of(bucket, user)
                 for one in allowance.limited if allowance else ():
-                    held = (await self._usage.total(await one.labels(False), one.account, tight=True)).held[0]
-                    if not _within(held, one.most, one.limits):
-                        over.add(one.what)
+                    with suppress(Unavailable):
+                        totals = await self._usage.total(await one.labels(False), one.account, tight=True)
+                        over |= set() if _within(totals.held[0], one.most, one.limits) else {one.what}
         return over
 
     async def _of_bucket(self, bucket: Bucket) -> Limits:

@@ -59,7 +59,7 @@ SLICE_S: Final = 0.02
 """A listing lets others run after this long."""
 TOUCHED: Final = 1 << 20
 FINDINGS_MOST: Final = 20
-REPORTED, RAN = "reported", "ran_us"
+REPORTED, PRUNE_TIMES = "reported", "ran_us"
 """In `Progress.more`: hashes of the names of damaged files that checks have reported and cannot copy again, and times
 at which the pruning of a folder began."""
 MAX_REPORTED: Final = 1000
@@ -178,7 +178,7 @@ class Comparison:
         self._reported: set[int] = set((remembered or {}).get(REPORTED, ()))
         self._unmendable: set[int] = set()
         """The damaged files of earlier states that this comparison has met, as in REPORTED."""
-        self._ran_us: list[int] = list((remembered or {}).get(RAN, ()))
+        self._ran_us: list[int] = list((remembered or {}).get(PRUNE_TIMES, ()))
         self._compared = False
         self._copied = Copied(target, now_us)
         if plan.fills:
@@ -285,7 +285,7 @@ class Comparison:
         pruning = await marks.pruning(store, cautious_us, keep_s, one_clock=is_folder, ran_us=self._ran_us)
         if is_folder and all(abs(cautious_us - at) >= keep_s * SECOND_US // 8 for at in self._ran_us[-1:]):
             self._ran_us = [*self._ran_us, cautious_us][-MAX_RAN:]
-            await self._lead.remember({RAN: self._ran_us})
+            await self._lead.remember({PRUNE_TIMES: self._ran_us})
         pruning.spared = self._lead.witnesses
         pruning.room_makers = (
             partial(delete_all, store, [RESERVE]),

@@ -30,7 +30,7 @@ from peer.backup.restore.buckets import BucketsRestore
 from peer.backup.restore.readers import Readers
 from peer.backup.restore.shares import ended_shares
 from peer.backup.restore.steps import Entry, Note, Outcome, Step
-from peer.backup.takeover import Begin, decide_begin, falls_behind
+from peer.backup.takeover import Begin, decide_begin, invalidates_progress
 from peer.base.times import iso_time
 from peer.errors import Conflict, NotFound, invalid_argument
 from peer.objects.callers import OPERATORS
@@ -178,7 +178,7 @@ class CatalogRestore:
             return Outcome("missing") if dry else await self._start(note, salt, before)
         if not dry and (snapshot := note.snapshot):
             await self._table.change_restored(
-                lambda now: now and now.noting(snapshot, is_behind=falls_behind(now.state, snapshot))
+                lambda now: now and now.noting(snapshot, is_behind=invalidates_progress(now.state, snapshot))
             )
         if begin is Begin.RESUME:
             return Outcome("there")

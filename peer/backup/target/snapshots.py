@@ -30,13 +30,13 @@ class Snapshot(Struct, frozen=True):
     """The time of a claim. Whatever is copied after a claim is dated after it."""
     pruned_us: Time = 0
     latest: Text = ""
-    """Of the newest state."""
+    """The digest of the newest state."""
     base: Text = ""
-    """Of the state at `since_us`."""
+    """The digest of the state at `since_us`."""
     removals: Text = ""
-    """Of the versions that were removed since, or got another ACL, lock or tag."""
+    """The digest of the versions that were removed since then, or got another ACL, lock or tag."""
     access: Text = ""
-    """Of the changes since to accounts, links and existing buckets."""
+    """The digest of the changes to accounts, links and existing buckets since then."""
 
 
 async def read_serial(store: Store) -> tuple[str, int]:

@@ -147,7 +147,7 @@ def test_a_plain_backup_has_no_secret_and_the_restore_says_what_users_need(tmp_p
     files = {path: path.read_bytes() for path in Path(target.address).rglob("*") if path.is_file()}
     stored = b"".join(
         gzip.decompress(data) if path.suffix == ".gz" else data for path, data in files.items()
-    ).decode()
+    ).decode(errors="replace")
     assert '"ann"' in stored and not any(one in stored for one in ("argon2", secret, secret.encode().hex()))
 
     with site(tmp_path / "new") as new:

@@ -209,7 +209,7 @@ def test_everything_at_a_time_names_the_access_that_has_ended_since(docs, tmp_pa
     docs.publish(False)
     with site(tmp_path / "new") as new:
         ran = new.atoll(*docs.target.restore, "--at", then)
-    assert ran.returncode == 6 and f"files of {docs.name} to new readers" in ran.stderr, ran.stderr
+    assert f"the policy, ACL or tenant of bucket {docs.name}" in ran.stderr, ran.stderr
     assert f"access key laptop-{docs.name}" in ran.stderr
 
 

@@ -11,7 +11,7 @@ from peer.backup.target.marks import Claim
 from peer.backup.target.names import Content, Gone, Record, Sent
 from peer.backup.target.store import Entry
 from tools.restoring.choice import LATE_US, Candidate, choose
-from tools.restoring.decisions import Backup, Result, Step, exit_code, next_steps
+from tools.restoring.decisions import Ending, Result, ending_of, exit_code
 from tools.restoring.deletions import last_deletion
 from tools.restoring.history import History
 
@@ -63,6 +63,8 @@ def test_no_other_backup_has_a_newer_state_unless_that_is_said(candidates, bucke
     for other in candidates:
         if other is not best and other.claim and (bucket is None or other.claim.buckets != ("b",)):
             assert doubts or max(other.claim.time_us, other.future_us) <= best.claim.time_us + LATE_US
+            has_all = not best.claim.buckets or best.claim.buckets == other.claim.buckets
+            assert doubts or bucket or has_all
 
 
 @given(COUNT, COUNT, COUNT, COUNT, st.booleans(), st.booleans())
@@ -71,5 +73,9 @@ def test_only_a_flawless_restore_succeeds_and_only_a_whole_one_takes_over(
 ):
     result = Result(others + damaged + unfit, damaged, unfit, doubts)
     assert (exit_code(result, 5, is_partial=partial) == 0) == (not any(result))
-    steps = next_steps(result, everything=everything, backup=Backup.SAME_TARGET)
-    assert (Step.TAKE_OVER in steps, Step.REPEAT in steps) == (everything and not result.failed, others > 0)
+    ending = ending_of(result, everything=everything)
+    assert (ending is Ending.FINISHED, ending is Ending.UNFINISHED) == (
+        everything and not result.failed,
+        others > 0,
+    )
+    assert ending_of(result._replace(is_refused=True), everything=everything) is not Ending.FINISHED

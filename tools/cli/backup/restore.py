@@ -143,10 +143,6 @@ def choose_target(kit: Kit, target_at: datetime | None, bucket: str | None = Non
     return name, doubts
 
 
-def newest_target(kit: Kit, target_at: datetime | None) -> str:
-    return choose_target(kit, target_at)[0]
-
-
 @contextmanager
 def _opened(
     place: str, credentials: dict[str, str] | None, private_key: str | None, target_at: datetime | None

@@ -251,16 +251,15 @@ class Run(ExitStack):
                 steps.remove_backup(host, name)
             case (Change.KEEP, name) if name in plan.existing and plan.kit.backups[name].machine:
                 steps.try_backup(host, name, plan.kit.backups[name])
-        if work.backup:
-            steps.add_backup(plan, host, work.backup, takes_over=False)
+        warnings = [steps.add_backup(plan, host, work.backup, takes_over=False)] if work.backup else []
         if state.inherits in plan.kit.backups and not state.drill:
             try:
-                steps.add_backup(plan, host, state.inherits, takes_over=True)
+                warnings.append(steps.add_backup(plan, host, state.inherits, takes_over=True))
             except (Conflict, NotFound) as error:
-                plan.warnings.append(f"the backup is not taken over ({error}); {_NEW_BACKUP}")
-                code = PARTLY
+                warnings.append(f"the backup is not taken over ({error}); {_NEW_BACKUP}")
             state.inherits = ""
-        return code
+        plan.warnings += [warning for warning in warnings if warning and warning not in plan.warnings]
+        return PARTLY if any(warnings) else code
 
     def _last_words(self, host: Host, link: str) -> Iterator[str]:
         yield from (f"warning: {warning}" for warning in self._plan.warnings)

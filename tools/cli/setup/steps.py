@@ -172,17 +172,21 @@ def switch_webhooks(host: Host, verb: str) -> None:
 
 
 @persist
-def add_backup(plan: Plan, host: Host, name: str, *, takes_over: bool) -> None:
+def add_backup(plan: Plan, host: Host, name: str, *, takes_over: bool) -> str:
+    """Returns a warning, or ""."""
     target = plan.kit.backups[name]
     with host.client() as client:
-        if all(backup.name != name for backup in client.backups()):
+        if (backup := next((one for one in client.backups() if one.name == name), None)) is None:
             arguments = msgspec.structs.asdict(target)
             if not takes_over:
                 arguments["buckets"] = [bucket for bucket in target.buckets if _may_name(client, bucket)]
+            if target.buckets and not arguments["buckets"]:  # none would mean all
+                return f"the backup {name} is not added, as all its buckets are gone; see `atoll backup add --help`"
             keep_s = None if takes_over else plan.work.keep_s
-            client.set_backup(
+            backup = client.set_backup(
                 name, **arguments, keep_s=keep_s, plain=not target.encrypt_to, confirm=takes_over
             )
+    return str(backup.raw.get("warning") or "")
 
 
 def _may_name(client: Client, bucket: str) -> bool:
