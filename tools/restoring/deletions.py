@@ -13,7 +13,7 @@ from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from enum import Enum, auto
 from functools import reduce
-from itertools import groupby, pairwise, takewhile
+from itertools import groupby, takewhile
 from operator import attrgetter
 from typing import NamedTuple
 
@@ -138,7 +138,7 @@ def choose_settings(states: Sequence[BucketState], group: Group | None, used_buc
     """Those that a missing bucket gets. `states` are all of its name, oldest first."""
     bucket_us = used_bucket_us or (group.bucket_us if group else 0)
     own = [state for state in states if state.created_us == bucket_us] or [states[-1]]
-    for before, after in reversed(list(pairwise(own))):
+    for before, after in zip(own[-2::-1], own[::-1], strict=False):
         if before.until_us < after.from_us:  # removed, and created again by a restore
             is_unfinished = group is not None and group.deleted > 0 and group.last_us < after.from_us
             if is_unfinished or "restoring" in own[-1].described.state.get("more", ()):

@@ -306,7 +306,7 @@ def test_a_repeated_run_does_not_confirm_a_backup_again(machine):
     """That would end a hold."""
     host = MagicMock()
     client = host.client().__enter__()
-    client.backups.return_value = [SimpleNamespace(name="main")]
+    client.backups.return_value = [SimpleNamespace(name="main", raw={})]
     steps.add_backup(machine.plan(old(), drill=False), host, "main", takes_over=True)
     client.set_backup.assert_not_called()
 
