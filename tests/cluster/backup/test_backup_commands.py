@@ -380,3 +380,11 @@ def test_a_store_with_its_own_authority_needs_the_ca_file(
     backup("add", "offsite", *to, "--to-ca-file", secured.ca_file)
     backup("add", "offsite", *keys)  # the authority stays
     backup("status", "--wait")
+
+
+def test_no_backup_is_added_inside_another(backup: Run, disk: Path) -> None:
+    """BACKUP-2: the outer one would prune its files."""
+    backup("add", "outer", "--to", disk, "--plain")
+    (disk / "inner").mkdir()
+    assert "inside the backup" in backup("add", "inner", "--to", disk / "inner", "--plain", code=6).err
+    assert not files(disk / "inner")

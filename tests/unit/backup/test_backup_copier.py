@@ -18,12 +18,13 @@ from peer.backup.target import marks
 from peer.backup.target.ciphers import PLAIN, for_identities
 from peer.backup.target.folders import Folder, Horizon, folders_in
 from peer.backup.target.names import Content, Record, folder_of, parse
+from peer.backup.target.records import read_content, read_record
 from peer.backup.target.store import Entry, TargetError
 from peer.base.times import DAY_US
 from peer.errors import Corrupt, Unavailable
 from tests.support.backup.copier_world import ODD_KEYS, START_US, CopierWorld
 from tests.support.effort import examples
-from tools.lab.sim.backup.target import File
+from tools.lab.sim.backup.target import BLOCK_BYTES, File
 from tools.restoring.plan import unrecorded
 
 KEY = b"a.jpg"
@@ -531,3 +532,25 @@ async def test_no_removal_is_recorded_for_a_key_that_was_stored_again_meanwhile(
     world.remove(KEY)
     await world.sync(KEY)
     assert await world.restored(world.now_us) == {KEY: [b"new"]}
+
+
+@pytest.mark.parametrize("damage", ["other plain hash", "other bytes", "grown"])
+def test_a_reader_never_gets_the_end_of_a_wrong_content(damage: str) -> None:
+    """Goal (BACKUP-4): so nothing downstream can take it for complete."""
+
+    async def main() -> None:
+        world, blocks = CopierWorld(), []
+        world.put(KEY, b"data")
+        await world.sync(KEY)
+        (record,), (name,) = (await world.folder(KEY)).at(), files_of(world, Content)
+        described = await read_record(world.store, PLAIN, record)
+        if damage == "other plain hash":
+            described = described._replace(hash="0" * 64)
+        else:
+            await world.store.put(name, b"date" if damage == "other bytes" else bytes(3 * BLOCK_BYTES))
+        with pytest.raises(TargetError) as caught:
+            async for block in read_content(world.store, PLAIN, record, described):
+                blocks.append(block)
+        assert caught.value.cause == "damaged" and not blocks
+
+    asyncio.run(main())

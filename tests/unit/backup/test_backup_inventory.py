@@ -19,10 +19,10 @@ from peer.backup.leader.stocktaking import Stocktaking
 from peer.backup.options import DEFAULT
 from peer.backup.target import inventory_check
 from peer.backup.target.folders import folders_in
-from peer.backup.target.inventory import INVENTORIES
+from peer.backup.target.inventory import INVENTORIES, inventories
 from peer.backup.target.inventory_check import InventoryCheck, Loss
 from peer.backup.target.marks import Marks
-from peer.backup.target.names import Gone, folder_of
+from peer.backup.target.names import Gone, folder_of, time_text
 from peer.backup.target.opening import open_store
 from peer.backup.target.store import Address, Entry, Store, TargetError
 from peer.base.times import DAY_US, SECOND_US
@@ -331,3 +331,82 @@ def peak_bytes(count: int) -> int:
 def test_memory_does_not_grow_with_the_keys() -> None:
     with patch.multiple(inventory_check, HASHES_MOST=3001, LINES_KEPT=100):
         assert peak_bytes(12_000) - peak_bytes(3000) < 9000 * 20
+
+
+async def say_pruned(world: World, until_us: int) -> None:
+    """As a version without inventories does, which leaves them stale."""
+    await world.store.put(f".atoll/pruned/{time_text(until_us)}", b"")
+
+
+def records(world: World) -> list[str]:
+    return sorted(name for name in world.memory.files if "_record_" in name)
+
+
+def test_what_is_pruned_during_a_check_is_no_loss() -> None:
+    """Goal: INVENTORY-1."""
+
+    async def main() -> None:
+        await (world := World()).play([(step, b"a") for step in ("put", "put", "wait", "take")])
+        await (check := InventoryCheck(world.store)).open()
+        assert await world.prune() == 2
+        assert not [found async for found in check.run() if isinstance(found, Loss)]
+
+    asyncio.run(main())
+
+
+def test_a_lost_record_is_no_loss_if_the_one_before_it_says_the_same() -> None:
+    async def main() -> None:
+        await (world := World()).play([("put", b"a")])
+        await world.sync(b"a", distrusted=records(world))
+        await world.take()
+        _, second = records(world)
+        del world.memory.files[second]
+        assert await world.losses() == []
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("proof", ["an older record is left", "it is too new", "it was lost before"])
+def test_a_stale_inventory_still_shows_a_loss_that_pruning_cannot_explain(proof: str) -> None:
+    """Goal: INVENTORY-2."""
+
+    async def main() -> None:
+        await (world := World()).play([("put", b"a"), ("put", b"a")])
+        world.ahead_us = -DAY_US if proof == "it is too new" else 0
+        await world.take()
+        if proof == "an older record is left":
+            del world.memory.files[records(world)[-1]]
+        else:
+            world.lose(b"a")
+        if proof == "it was lost before":
+            await world.take()
+        await say_pruned(world, world.wall_us())
+        assert await world.lacking() == {"photos/a@/"}
+
+    asyncio.run(main())
+
+
+def test_no_inventory_is_left_with_a_time_that_the_target_has_not_reached() -> None:
+    """It would not be known to be stale."""
+
+    async def main() -> None:
+        await (world := World()).found()
+        world.ahead_us = DAY_US
+        await world.take()
+        assert (await inventories(world.store))[0].time_us == world.now_us
+        world.now_us, world.ahead_us = world.now_us - DAY_US, 0
+        await world.begin_to_prune()
+        assert (await inventories(world.store))[0].time_us == world.now_us
+
+    asyncio.run(main())
+
+
+def test_the_inventory_after_a_stale_one_vouches_only_from_its_own_time_on() -> None:
+    async def main() -> None:
+        await (world := World()).play([("put", b"a"), ("take", b"")])
+        await say_pruned(world, world.now_us)
+        await world.take()
+        await (check := InventoryCheck(world.store)).open()
+        assert check.since_us == world.now_us
+
+    asyncio.run(main())
