@@ -259,3 +259,19 @@ def test_it_asks_first_if_an_older_peer_among_new_ones_cannot_name_the_readers(
     assert ran.code == 6 and "cannot name" in ran.err, ran.err
     assert restore("ann-files", "--into", "unnamed", "--yes").code == 0
     assert keys(made.ann, "unnamed") == ["in/ann"]
+
+
+@pytest.mark.slow
+def test_a_repeated_restore_of_everything_asks_about_a_link_that_was_made_since(
+    made: Made, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    atoll = Atoll(tmp_path, monkeypatch)
+    with site(tmp_path / "new") as world, world.client() as client:
+        atoll.use_real(world, 0)
+        assert atoll(*made.target.restore, "--yes").code == 0
+        key = client.create_access_key(user="ann")
+        with Client(world.api_url(0), access_key=key.access_key, secret_key=key.secret_key) as ann:
+            ann.delete("ann-files", "in/ann")
+            ann.share("ann-files", prefix="")
+            assert new_readers(atoll(*made.target.restore)) == "whoever has the link to ann-files/"
+            assert not keys(ann, "ann-files")
