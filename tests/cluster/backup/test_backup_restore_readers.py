@@ -12,7 +12,7 @@ import pytest
 
 from peer.client import Client
 from peer.client.methods.people import Grant
-from peer.errors import Invalid, UnknownArgument
+from peer.errors import AtollError, Invalid, UnknownArgument
 from tests.support.backup.drills import Target, claimed_at_target, site, succeed
 from tests.support.cli.runner import Atoll, Ran
 from tests.support.cluster.world import ClusterWorld
@@ -275,3 +275,17 @@ def test_a_repeated_restore_of_everything_asks_about_a_link_that_was_made_since(
             ann.share("ann-files", prefix="")
             assert new_readers(atoll(*made.target.restore)) == "whoever has the link to ann-files/"
             assert not keys(ann, "ann-files")
+
+
+def test_a_bucket_stays_closed_after_a_failure_that_may_pass(
+    made: Made, restore: Restore, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Goal: CATALOG-2."""
+
+    def refuse() -> None:
+        raise AtollError("the target does not answer")
+
+    before_content(monkeypatch, refuse)
+    ran = restore("ann-files", "--into", "halfway")
+    assert ran.code and "closed to clients" in ran.err, ran.err
+    assert restore("ann-files", "--into", "halfway").code == 0 and keys(made.ann, "halfway") == ["in/ann"]
