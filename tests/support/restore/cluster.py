@@ -32,6 +32,7 @@ class Bucket:
     made_for: int = 0
     """While a restore fills it: when the bucket in the backup was created."""
     closed: bool = False
+    tenant: str = ""
     keys: dict[str, list[Version]] = field(default_factory=dict)
 
     def current(self, key):
@@ -95,9 +96,6 @@ class Cluster:
         pass
 
     def backups(self, at_target=False):
-        return []
-
-    def usage(self, everybody=False):
         return []
 
     def ring(self):
@@ -215,7 +213,7 @@ class Area:
             return Page([])
         if self.name != ".buckets":
             return Page([_item(bucket, version) for version in bucket.keys.get(key.decode(), ())])
-        state = {"created_us": bucket.created_us, "versioned": bucket.versioned, "tenant": ""}
+        state = {"created_us": bucket.created_us, "versioned": bucket.versioned, "tenant": bucket.tenant}
         state |= {
             "rights": PUBLIC if bucket.public else {},
             "more": {"restoring": 1} if bucket.closed else {},

@@ -175,6 +175,10 @@ class World:
             self.cluster.touch(BUCKET)
             self._bucket.public = public
 
+    def _hand_over(self):
+        self.cluster.touch(BUCKET)
+        self._bucket.tenant = "another"
+
     def _wait(self, seconds):
         self.clock.true_us += seconds * SECOND_US
 
