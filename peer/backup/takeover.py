@@ -6,6 +6,7 @@ TAKEOVER-1  A restore of everything notes a snapshot of the target before it sen
     cluster may take the target over only if the target has not changed since, and a run with that snapshot has ended.
 TAKEOVER-2  A repeated restore adds and overwrites, but removes nothing and leaves accounts and settings alone. It renews
     the snapshot only if the cluster then equals a fresh restore, and brings no newer files if access may have been revoked.
+TAKEOVER-3  The commands first name the files that the cluster lacks, as after `--at` or a drill's own deletions.
 """
 
 from __future__ import annotations

@@ -34,6 +34,7 @@ from tools.restoring.shares import to_share_again
 from tools.restoring.source import Source
 from tools.restoring.survey import BUCKETS_SHOWN as BUCKETS_SHOWN  # released name
 from tools.restoring.survey import Survey, tell
+from tools.restoring.takeover import read_noted
 from tools.restoring.undeleting import Undeletion
 from tools.restoring.wording import MAX_LISTED, doubt_text, preview_lines, question_text
 
@@ -95,6 +96,8 @@ class Command(Survey):
             self._undeletion = undeletion = Undeletion(plan, time.time_ns() // 1000, counted)
             if files := sum(group.deleted for group in undeletion.may_be_meant):
                 self._doubts.append(Doubt(Kind.OTHER_DELETIONS, files=files))
+            if undeletion.replaced and not plan.parts[0].scope.folder:
+                self._doubts.append(Doubt(Kind.NAME_IN_USE))
             if group := plan.parts[0].undeleted:
                 self._doubt_interruption(group.first_us - 1)
                 self._doubt_interruption(group.last_us - 1)
@@ -119,7 +122,9 @@ class Command(Survey):
         has_new_readers = not refusal and tell_readers(plan, client, self._acls)
         revived = listed(list(revived_access(plan)), MAX_LISTED)
         tell(
-            [f"warning: revoked or changed since that time, and restored as it was: {revived}"]
+            [
+                f"warning: this was revoked or changed since that time, and works again unless you revoke it anew: {revived}"
+            ]
             if revived
             else []
         )
@@ -165,12 +170,19 @@ class Command(Survey):
             return next((one for one in backups if one.to == address or one.to.endswith(f":{address}")), None)
 
         # Asking `at_target` makes the cluster look at the target, so the state is read again after it.
-        if not (self._claims and own() and (at_target := own(at_target=True)) and (backup := own())):
-            return
-        writer = Writer(backup.state, _copied_us(at_target), _copied_us(backup))
-        claims = self._source.claims(None)  # last, so that it has all that was written
-        self._plan.spares_newer = at_us is None and backup.state == "held"
-        self._doubts = with_writer(self._doubts, at_us, writer, claims.last_us if claims else 0)
+        if self._claims and not own():
+            self._doubt_other_backups(client)
+        elif self._claims and (at_target := own(at_target=True)) and (backup := own()):
+            writer = Writer(backup.state, _copied_us(at_target), _copied_us(backup))
+            claims = self._source.claims(None)  # last, so that it has all that was written
+            self._plan.spares_newer = at_us is None and backup.state == "held"
+            self._doubts = with_writer(self._doubts, at_us, writer, claims.last_us if claims else 0)
+
+    def _doubt_other_backups(self, client: Client) -> None:
+        """The target may be a disk of this cluster that is rotated out, or a copy of one."""
+        newer = [one.name for one in client.backups() if _copied_us(one) > self._claimed_us]
+        if self._plan.at_us is None and newer and read_noted(self._source, client).is_writer:
+            self._doubts.append(Doubt(Kind.NOT_WRITTEN, names=newer))
 
     def _tell_lag(self) -> None:
         if self._plan.everything and self._plan.at_us is None:

@@ -97,6 +97,17 @@ def last_deletion(history: History, at_us: int | None) -> Deletion | None:
     return deletion if is_half_back else deletion._replace(successor=current[0])
 
 
+def removed_top(history: History, at_us: int | None) -> Deletion | None:
+    """The newest version, if it was removed for good and an older one has taken its place."""
+    if history.files <= 2 or (current := history.current(at_us)) is None:
+        return None
+    newest = _newest_content(history, at_us)
+    if newest is None or newest.slot == current[0].slot or newest.version < current[0].version:
+        return None
+    until_us = next(span.until_us for span in history.spans() if span.file == newest)
+    return Deletion(until_us, newest, newest.time_us, current[0])
+
+
 def versions_before(history: History, deletion: Deletion) -> Iterator[Found]:
     """UNDELETE-1. Oldest first."""
     for found in versions_at(history, deletion.state_us):
@@ -157,10 +168,7 @@ def may_be_meant(group: Group, chosen: Group | None, now_us: int) -> bool:
 
 def _deletion_before(history: History, at_us: int | None) -> Deletion | None:
     """For a key that has no object at that time."""
-    last_of_slots = (
-        deque(records, maxlen=1)[0] for _, records in groupby(_contents(history, at_us), attrgetter("slot"))
-    )
-    if (newest := max(last_of_slots, key=attrgetter("version"), default=None)) is None:
+    if (newest := _newest_content(history, at_us)) is None:
         return None
     time_us = _deleted_since(history, at_us)
     marker = max((record for record, _ in history.at(time_us)), key=attrgetter("version"), default=None)
@@ -168,6 +176,12 @@ def _deletion_before(history: History, at_us: int | None) -> Deletion | None:
         return Deletion(time_us, hidden[0], time_us - 1)
     # Versions are removed for good one by one, in any order, so the last that went need not be the newest.
     return Deletion(time_us or newest.time_us, newest, newest.time_us)
+
+
+def _newest_content(history: History, at_us: int | None) -> Record | None:
+    """Also if it was removed. Versions that share a slot count in the order in which they were stored."""
+    slots = groupby(_contents(history, at_us), attrgetter("slot"))
+    return max((deque(records, maxlen=1)[0] for _, records in slots), key=attrgetter("version"), default=None)
 
 
 def _deleted_since(history: History, at_us: int | None) -> int:

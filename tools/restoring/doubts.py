@@ -27,9 +27,11 @@ class Kind(Enum):
     OTHER_HAS_MORE = auto()
     # --undelete
     OTHER_DELETIONS = auto()
+    NAME_IN_USE = auto()
     # What the cluster that writes the backup knows
     ROLLED_BACK = auto()
     NOT_CURRENT = auto()
+    NOT_WRITTEN = auto()
     # A backup that was still catching up when it ended (BACKUP-7)
     INEXACT = auto()
     NEVER_EXACT = auto()

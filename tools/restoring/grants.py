@@ -6,6 +6,7 @@ but no share, link, bucket policy or ACL from after the time up to which removal
 
 from __future__ import annotations
 
+import base64
 import json
 from collections.abc import Iterator, Sequence
 from typing import Any
@@ -128,7 +129,7 @@ def revived_access(plan: Plan) -> Iterator[str]:
         if kind and last_change_us(history) > plan.at_us:
             then, now = (_state(plan.source, history, at_us).get("rows", {}) for at_us in (plan.at_us, None))
             for row in (row for id, row in then.items() if _access(row) != _access(now.get(id, {}))):
-                yield f"{kind} {row.get('name') or row.get('label') or row.get('bucket') or 'without a label'}"
+                yield f"{kind} {_name_of(row)}"
 
 
 def states_to_compare(
@@ -180,6 +181,16 @@ def _lifts_denials(before: dict[str, str], now: dict[str, str]) -> bool:
 def _statements(rights: dict[str, str]) -> list[Fields]:
     statements = json.loads(rights.get("policy", "{}")).get("Statement", [])
     return statements if isinstance(statements, list) else [statements]
+
+
+def _name_of(row: Fields) -> str:
+    """For an access key, the id that `atoll key revoke` takes, and its label."""
+    if "number" not in row:
+        return str(row.get("name") or row.get("bucket"))
+    user, number = (bytes.fromhex(row[field]["$hex"]) for field in ("user", "number"))
+    _, is_given, given = number.partition(b"given\0")
+    id = given.decode(errors="replace") if is_given else base64.b32encode(user + number).decode().rstrip("=")
+    return f"{id} ({row['label']})" if row.get("label") else id
 
 
 def _access(row: Fields) -> tuple[Fields, object, object]:

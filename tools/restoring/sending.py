@@ -179,7 +179,7 @@ class Restore:
         self._note(outcome.why)
         self.is_repeated = outcome.outcome == "there"
         if self.is_repeated:
-            self._compare_with_earlier_run()
+            self._compare_with_earlier_run(has_ended=bool(outcome.why))
         elif not dry:
             self._snapshot = snapshot_of(self._source)
         if not dry and not self.is_refused:
@@ -194,7 +194,7 @@ class Restore:
         if dry and self._client.ring().get("format_level", 0) < ALL_ACCOUNTS_LEVEL:
             self._try_accounts()
 
-    def _compare_with_earlier_run(self) -> None:
+    def _compare_with_earlier_run(self, *, has_ended: bool) -> None:
         """TAKEOVER-2"""
         noted = read_noted(self._source, self._client)
         if noted.is_writer:  # the changes are its own
@@ -204,7 +204,9 @@ class Restore:
         change = change_between(state.snapshot, now) if state.snapshot and now else Change.NOT_NOTED
         repeat = decide_repeat(state, change)
         if repeat is not Repeat.RENEW:
-            self._doubt(repeat_doubt(state, change, repeat, str(self._source.address)))
+            # An unfinished restore that an earlier version began must still be able to succeed.
+            tell = self._note if change is Change.NOT_NOTED and not has_ended else self._doubt
+            tell(repeat_doubt(state, change, repeat, str(self._source.address)))
         self.may_take_over = repeat in (Repeat.RENEW, Repeat.RENEW_AND_WARN)
         self.is_refused = repeat is Repeat.STOP
         self._snapshot = now if self.may_take_over else None
@@ -644,7 +646,7 @@ class Restore:
         self._returned += 1
         if self.is_repeated:
             what = name if self._returned <= NAMED_MOST else "more"
-            self._note(f"{what} is restored now; if it was removed since the earlier run, remove it again")
+            self._note(f"{what} is restored now; if somebody had deleted it here on purpose, delete it again")
 
     def _note(self, text: str) -> None:
         if text and (text in self._notes or len(self._notes) < NOTES_MOST):

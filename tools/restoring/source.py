@@ -29,6 +29,7 @@ from tools.restoring.history import History
 
 T = TypeVar("T")
 RECORDS_AT_ONCE = 16
+DAY_US = 86_400_000_000
 SKEW_US = 300_000_000
 """By so much the clocks of two machines may differ before a date counts as in the future."""
 FOLDERS_A_PAGE, FILES_A_PAGE = 100, 1000
@@ -112,8 +113,10 @@ class Source:
         The last serial tells which was written last, whatever the clock showed before."""
         if (claims := self.claims(None)) is None:
             return None, 0
-        written_us = self.read(read_serial)[1] or claims.last_us
-        until_us = min(written_us, time.time_ns() // 1000 + SKEW_US)
+        present_us, serial_us = time.time_ns() // 1000 + SKEW_US, self.read(read_serial)[1]
+        is_misdated = serial_us and claims.last_us > min(present_us, serial_us + DAY_US)
+        written_us = serial_us if is_misdated else claims.last_us
+        until_us = min(written_us, present_us)
         past = claims if claims.last_us <= until_us else self.claims(until_us)
         is_past = past is not None and past.at.time_us <= until_us
         return past.at if past and is_past else None, written_us if written_us > until_us else 0

@@ -2,20 +2,26 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from collections.abc import Iterator
+from typing import Any, NamedTuple
 
 import msgspec
 
 from peer.backup.takeover import Change, RestoreState, change_between, is_restored
 from peer.backup.takeover_text import WARNINGS, require_takeover
 from peer.backup.target.marks import Marks
-from peer.backup.target.names import BUCKETS, prefix_of
+from peer.backup.target.names import BUCKETS, is_area, key_of, prefix_of
 from peer.backup.target.records import Described
 from peer.backup.target.snapshots import Snapshot, take_snapshot
 from peer.client.sync import Client
+from tools.clikit.output import count_text
+from tools.clikit.parallel import pages
+from tools.clikit.progress import Steps
 from tools.restoring.grants import narrowed
 from tools.restoring.plan import Plan
 from tools.restoring.source import Source, spool_folder
+
+MAX_EXAMPLES = 3
 
 
 class Noted(NamedTuple):
@@ -37,7 +43,40 @@ def check_takeover(source: Source, client: Client) -> str:
         return WARNINGS[Change.NOT_NOTED]
     earlier = noted.state.snapshot if noted.state and is_restored(noted.state) else None
     change = change_between(earlier, snapshot_of(source, earlier)) if earlier else Change.NOT_NOTED
-    return require_takeover(noted.state, change, str(source.address))
+    warning = require_takeover(noted.state, change, str(source.address))
+    return ". ".join(filter(None, (warning, lacking_files(source, client))))
+
+
+def lacking_files(source: Source, client: Client) -> str:
+    """The warning that a takeover would record files as deleted or replaced, or "". It reads only names (TAKEOVER-3)."""
+    count, examples = 0, list[str]()
+    with Steps("compared") as steps:
+        for entries in pages(_current_objects(source)):
+            # Of all dry steps, this one tells whether a key's object is a certain version, and needs no record.
+            outcomes = client.restore_step("delete", entries, dry=True)
+            lacking = [
+                one for one, outcome in zip(entries, outcomes, strict=True) if outcome.outcome == "there"
+            ]
+            count += len(lacking)
+            examples = [*examples, *(f"{one['area']}/{one['key']}" for one in lacking)][:MAX_EXAMPLES]
+            steps.advance(len(entries))
+    if not count:
+        return ""
+    return (
+        f"this cluster lacks the backup's newest state of {count_text(count, 'file')}, such as {', '.join(examples)}."
+        " A takeover records those as deleted or replaced, and the backup drops them after its --keep. To get them,"
+        " restore their buckets by name: `atoll backup restore BUCKET --from ...`, after the takeover with --at a time"
+        " before it"
+    )
+
+
+def _current_objects(source: Source) -> Iterator[dict[str, Any]]:
+    """Only its record has the whole of a very long key, so those are left out."""
+    for area in (name for name in source.areas() if is_area(name) and not name.startswith(".")):
+        for history in source.histories(f"{area}/"):
+            _, key, is_whole = key_of(history.name)
+            if is_whole and (current := history.current(None)):
+                yield {"area": area, "key": key.decode(), "version": current[0].version, "state": {}}
 
 
 def read_noted(source: Source, client: Client) -> Noted:

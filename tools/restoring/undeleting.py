@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
+import heapq
 import re
 import shlex
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
-from peer.backup.target.names import Record, folder_of
+from peer.backup.target.names import Record, folder_of, key_of
 from peer.backup.target.records import Described
 from peer.errors import Conflict, NotFound
 from tools.clikit.common_options import cluster_options
 from tools.clikit.output import count_text
 from tools.clikit.parallel import pages
 from tools.restoring.deletions import (
+    MINUTE_US,
     Deletion,
     Fate,
     Group,
@@ -23,9 +25,10 @@ from tools.restoring.deletions import (
     is_stored_again,
     last_deletion,
     may_be_meant,
+    removed_top,
 )
 from tools.restoring.grants import states_to_compare
-from tools.restoring.plan import Plan, Scope, exactly, sibling_of, when
+from tools.restoring.plan import Plan, Scope, exactly, label_of, sibling_of, when
 
 MAX_COMMANDS = 5
 
@@ -40,6 +43,8 @@ class Undeletion:
         self._states = [state for state in states if plan.at_us is None or state.from_us <= plan.at_us]
         self._bucket_us = self._states[-1].created_us if self._states else 0
         self._name_was_reused = any(state.created_us != self._bucket_us for state in self._states)
+        self.replaced: list[Deletion] = []
+        """The latest deleted contents whose names have another object now."""
         groups = grouped(self._deletions())
         is_used = part.amount.objects and self._states and self._states[-1].covers(plan.at_us)
         used_us = self._bucket_us if is_used else 0
@@ -47,6 +52,8 @@ class Undeletion:
         if self._states:
             settings = choose_settings(self._states, self.group, used_us)
             part.bucket, self._bucket_us = settings.described, settings.created_us
+        since_us = self.group.first_us - MINUTE_US if self.group else 0
+        self.replaced = [one for one in self.replaced if one.time_us > max(since_us, plan.first_us)]
         part.undeleted = self.group if self.group and self.group.deleted else None
         self._left = [group for group in reversed(groups) if group != self.group and group.deleted]
         self.may_be_meant = [group for group in self._left if may_be_meant(group, self.group, now_us)]
@@ -65,12 +72,21 @@ class Undeletion:
             states = {record: one.state for record, one in read if isinstance(one, Described)}
             for deletion in page:
                 bucket_us = states.get(deletion.record, {}).get("bucket_created_us", self._bucket_us)
-                yield deletion, _fate(deletion, states), bucket_us
+                if (fate := _fate(deletion, states)) is Fate.REPLACED:
+                    self._note_replaced(deletion)
+                yield deletion, fate, bucket_us
+
+    def _note_replaced(self, deletion: Deletion) -> None:
+        self.replaced = heapq.nlargest(
+            MAX_COMMANDS + 1, [*self.replaced, deletion], key=lambda one: one.time_us
+        )
 
     def _last_deletions(self) -> Iterator[Deletion]:
         for history in self._plan.folders(self._scope):
             if deletion := last_deletion(history, self._plan.at_us):
                 yield deletion
+            elif removal := removed_top(history, self._plan.at_us):
+                self._note_replaced(removal)
             self._counted()
 
     def _require_tenant(self, group: Group, bucket: object) -> None:
@@ -85,7 +101,7 @@ class Undeletion:
                 )
 
     def summary(self) -> Iterator[str]:
-        if group := self.group:
+        if (group := self.group) and group.deleted:
             again = f", and {group.restored:,} that came back since" if group.restored else ""
             yield f"  with {count_text(group.deleted, 'file')} deleted on {when(group.last_us)}{again}"
 
@@ -97,10 +113,35 @@ class Undeletion:
         ]
         for group in (named := reachable[:MAX_COMMANDS]):
             yield f"not restored: {count_text(group.deleted, 'file')} deleted on {when(group.last_us)}; for these, run:"
-            yield f"  {shlex.join(['atoll', 'backup', 'restore', *self._words_for(group), *reading, *cluster_options()])}"
+            yield _restore_command(self._words_for(group), reading)
         if more := sum(group.deleted for group in self._left) - sum(group.deleted for group in named):
             yield f"not restored: {count_text(more, 'file')} deleted at other times; undelete them by name, from this list:"
             yield f"  {shlex.join(['atoll', 'backup', 'ls', '-r', str(self._scope), *reading])}"
+        yield from self._replaced_since(reading)
+
+    def _replaced_since(self, reading: Sequence[str]) -> Iterator[str]:
+        for deletion in self.replaced[:MAX_COMMANDS]:
+            bucket, key, is_whole = key_of(deletion.record.folder)
+            name = key.decode(errors="ignore")
+            name = f"{bucket}/{name if is_whole else name[: name.rfind('/') + 1]}"
+            yield (
+                f"not restored: what {label_of(deletion.record.folder)} was until {when(deletion.time_us)}, as it has"
+                " another content now; for a copy, run:"
+            )
+            at = exactly(max(deletion.state_us, self._plan.first_us))
+            yield _restore_command(
+                [name, "--at", at, "--into", self._spare_bucket(deletion.time_us), *self._tenant], reading
+            )
+        if len(self.replaced) > MAX_COMMANDS:
+            at = exactly(self.group.first_us - 1) if self.group else "TIME"
+            yield f"more deleted files have another content now; to get them all, restore with --at {at} --into a new bucket"
+
+    def _spare_bucket(self, time_us: int) -> str:
+        return sibling_of(self._scope.destination, "deleted-" + re.sub(r"\D", "", exactly(time_us))[:12])
+
+    @property
+    def _tenant(self) -> list[str]:
+        return ["--tenant", self._plan.tenant] if self._plan.tenant else []
 
     def _time_for(self, group: Group) -> int:
         """The --at whose latest group this is. Deletions may be dated after the removal of their bucket."""
@@ -118,11 +159,13 @@ class Undeletion:
         into = f"{scope.destination}/{scope.key_for(name)}" if scope.below else scope.into
         is_foreign = group.bucket_us != self._bucket_us
         if is_foreign or any(is_stored_again(history, time_us) for history in histories):
-            into = sibling_of(scope.destination, "deleted-" + re.sub(r"\D", "", exactly(time_us))[:12])
+            into = self._spare_bucket(time_us)
         words = [f"{scope.bucket}/{name}", "--undelete", "--at", exactly(time_us)]
-        return (
-            words + ["--into", into] * bool(into) + ["--tenant", self._plan.tenant] * bool(self._plan.tenant)
-        )
+        return [*words, *(["--into", into] if into else []), *self._tenant]
+
+
+def _restore_command(words: Sequence[str], reading: Sequence[str]) -> str:
+    return "  " + shlex.join(["atoll", "backup", "restore", *words, *reading, *cluster_options()])
 
 
 def _has_new_version(deletion: Deletion) -> bool:

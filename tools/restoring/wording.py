@@ -39,6 +39,10 @@ _DOUBTS = {
     Kind.OTHER_DELETIONS: "you may have meant other deletions than the latest, of {files}; they are not undone",
     Kind.ROLLED_BACK: "the target has gone back to an earlier state: this cluster had written it up to {when[0]}",
     Kind.NOT_CURRENT: "the backup is {names}, so the target may lack the newest state; see `atoll backup status`",
+    Kind.NOT_WRITTEN: (
+        "this cluster does not write to that place now, and its backup {names} is newer; `atoll backup list` says where"
+    ),
+    Kind.NAME_IN_USE: "the name has another content now, so the deleted one is not restored",
     Kind.INEXACT: _STILL_COPYING + "the last state in which everything fits is {at[0]}",
     Kind.NEVER_EXACT: _STILL_COPYING + "no time is known at which everything fits",
     Kind.DATED_IN_FUTURE: (

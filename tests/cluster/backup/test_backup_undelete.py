@@ -10,6 +10,7 @@ import signal
 import subprocess
 import sys
 from contextlib import ExitStack
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from itertools import count
 from pathlib import Path
@@ -210,7 +211,30 @@ def test_everything_at_a_time_names_the_access_that_has_ended_since(docs, tmp_pa
     with site(tmp_path / "new") as new:
         ran = new.atoll(*docs.target.restore, "--at", then)
     assert f"the policy, ACL or tenant of bucket {docs.name}" in ran.stderr, ran.stderr
-    assert f"access key laptop-{docs.name}" in ran.stderr
+    assert f"access key {key.access_key} (laptop-{docs.name})" in ran.stderr
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("backed", ["folder"], indirect=True)
+def test_a_takeover_names_the_files_that_a_drill_has_deleted(docs, tmp_path, monkeypatch):
+    docs.put(TRIP)
+    succeed(docs.world, "backup", "status", "--wait")
+    target = replace(docs.target, address=str(shutil.copytree(docs.target.address, tmp_path / "copy")))
+    stale = docs.atoll(*target.restore, docs.name)
+    assert stale.code == 7 and "its backup offsite is newer" in stale.err, stale.err
+    with site(tmp_path / "spare") as spare, spare.client() as client:
+        spare.atoll(*target.restore, "--yes")
+        docs.atoll.use_real(spare, 0)
+        client.delete(docs.name, "trip/3")
+        monkeypatch.setattr("tools.clikit.session.can_ask", lambda: True)
+        asked = []
+        monkeypatch.setattr("click.confirm", lambda question, **_: asked.append(question))
+        assert docs.atoll(*target.add, "--confirm").code == 6 and not client.backups()
+        assert f"newest state of 1 file, such as {docs.name}/trip/3" in asked[0]
+        assert (
+            docs.atoll(*target.restore, docs.name).code == 0
+            and client.get(docs.name, "trip/3").read() == b"3"
+        )
 
 
 @pytest.mark.parametrize("whose", only(["bucket"], ["tenant"]))

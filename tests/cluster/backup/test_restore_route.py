@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 from blake3 import blake3
 
+from peer.api.operators.restore import OVER_QUOTA
 from peer.base.etag import etag_of
 from peer.client import Client
 from peer.client.methods.restoring import EntryResult
@@ -58,9 +59,10 @@ def test_an_s3_client_finds_all_that_a_version_had(cluster: ClusterWorld, bucket
     marker = one | {"version": NEWER, "size": None, "hash": None, "current": True}
     marker["state"] = {"modified_us": THEN_US + 1, "marker": True, "batch": "label"}
     with cluster.client() as client:
-        wanted = [EntryResult("missing", wants_content=True), EntryResult("restored")]
+        restored = EntryResult("restored", OVER_QUOTA.format("bucket"))
+        wanted = [EntryResult("missing", wants_content=True), restored]
         assert client.restore_step("version", [one, marker]) == wanted
-        assert [send(client, one), send(client, one)] == [EntryResult("restored"), EntryResult("there")]
+        assert [send(client, one), send(client, one)] == [restored, EntryResult("there")]
         wait_until(lambda: [one.bytes for one in client.usage() if one.name == bucket] == [len(CONTENT)])
     listed = s3.list_object_versions(Bucket=bucket)
     assert [(it["VersionId"], it["IsLatest"]) for it in listed["DeleteMarkers"]] == [(NEWER, True)]

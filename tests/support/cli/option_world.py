@@ -121,21 +121,21 @@ HANDED_TO: dict[str, dict[str, Any]] = {
         "tools.importing.users.UserImport.run": [],
     },
     "backup restore": {
-        "_source": SimpleNamespace(close=int, open=print, address="/disk"), **IDENTITIES,
+        "open_source": SimpleNamespace(close=int, open=print, address="/disk"), **IDENTITIES,
         "tools.restoring.mending.mend": 0,
         "tools.restoring.command.Command": SimpleNamespace(
             look=print, run=lambda client, *given: print(given, client.backups())
         ),
     },
     **{name: {
-        "tools.cli.backup.restore._source": SimpleNamespace(close=int), **IDENTITIES,
+        "tools.cli.backup.restore.open_source": SimpleNamespace(close=int), **IDENTITIES,
         "tools.restoring.browsing.Browsing": SimpleNamespace(buckets=print, objects=lambda *given, **how: print(given, how)),
         "tools.restoring.fetching.Fetching": SimpleNamespace(
             choose=lambda *given: SimpleNamespace(folder=given), folder=print
         ),
     } for name in ("backup ls", "backup get")},
     "backup check": {
-        "tools.cli.backup.restore._source": SimpleNamespace(close=int), **IDENTITIES,
+        "tools.cli.backup.restore.open_source": SimpleNamespace(close=int), **IDENTITIES,
         "tools.restoring.proof.Proof": SimpleNamespace(run=print),
     },
     "recover export": {"Export": nullcontext(SimpleNamespace(objects=list, problems=[], peers=1))},

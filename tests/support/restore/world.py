@@ -175,6 +175,10 @@ class World:
             self.cluster.touch(BUCKET)
             self._bucket.public = public
 
+    def _purge_top(self, key):
+        self.cluster.touch(BUCKET, key)
+        self._bucket.keys[key].pop()
+
     def _hand_over(self):
         self.cluster.touch(BUCKET)
         self._bucket.tenant = "another"
@@ -253,7 +257,7 @@ def commands_in_memory():
     kit = Kit(KIT, backups={name: Target(f"nas:/{name}") for name in "ab"})
     loop = asyncio.new_event_loop()
     replaced = {
-        "tools.cli.backup.restore._source": functools.partial(_Source, loop),
+        "tools.cli.backup.restore.open_source": functools.partial(_Source, loop),
         "tools.cli.backup.restore._is_kit": lambda place: place == "KIT",
         "tools.cli.backup.restore.connect": lambda: _RUNNING["world"].cluster,
         "tools.cli.setup.kit.read": lambda _: kit,

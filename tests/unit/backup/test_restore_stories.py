@@ -101,6 +101,21 @@ def test_the_command_for_earlier_deletions_undoes_no_later_change():
     assert {"w/a", "w/b"} <= {key for _, key in story.cluster.objects()}
 
 
+@pytest.mark.parametrize(
+    ("steps", "versioned"),
+    [([("rm", "x"), X], False), ([("rm", "x"), X], True), ([("purge_top", "x")], True)],
+)
+def test_a_deleted_content_whose_name_is_in_use_is_offered_as_a_copy(steps, versioned):
+    story = Story(X, X, versioned=versioned)
+    deleted = story.cluster.objects()["docs", "x"].data
+    story.go_on(*steps)
+    present = story.cluster.objects()["docs", "x"]
+    assert story.restore("docs/x", "--undelete").code == 7
+    ran = story.undelete()
+    assert ran.code == 0 and story.atoll(*shlex.split(re.search(r"(?m)^  atoll (.*)", ran.said)[1])).code == 0
+    assert {version.data for version in story.cluster.objects().values()} == {deleted, present.data}
+
+
 def test_a_group_that_pruning_has_reached_is_not_called_complete():
     story = Story(*FILL, ("rm", "w/a"), ("wait", 50), ("rm", "w/b"), ("wait", 30 * 86_400 - 25))
     story.disks["/a"]._is_folder = False  # so that the long wait counts in full

@@ -8,7 +8,7 @@ import socket
 import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
@@ -20,7 +20,7 @@ from peer.client.sync import Client
 from peer.errors import AtollError, Invalid, NotFound
 from tools.cli.backup import text as backup_text
 from tools.cli.backup.reading import get, ls
-from tools.cli.backup.restore import opened, reads_target, restore
+from tools.cli.backup.restore import open_source, opened, reads_target, restore
 from tools.cli.setup.kit import RENEW
 from tools.clikit import candidates
 from tools.clikit.common_options import DAY_S, LIFETIME, Seconds, confirms, connects, current, lists
@@ -162,6 +162,8 @@ def add(
         for old in client.backups() if buckets else ():
             if old.name == name and (danger := backup_text.narrowing(_told(old), buckets)):
                 confirm_or_warn(clean(danger))
+        if confirmed and to and all(old.name != name for old in client.backups()):
+            _confirm_takeover(client, to, credentials)
         made = client.set_backup(
             name, to and _place(client, to), credentials=credentials, encrypt_to=encrypt_to, plain=plain,
             buckets=buckets or ([] if every else None), keep_s=None if keep is None else round(keep),
@@ -183,6 +185,27 @@ def add(
             note(VERSIONS)
         if plain:
             note("a plain backup leaves out encrypted buckets, and the passwords and keys of accounts")
+
+
+def _confirm_takeover(client: Client, to: str, credentials: dict[str, str] | None) -> None:
+    from tools.restoring.takeover import lacking_files, read_noted
+
+    try:
+        with closing(open_source(to, credentials, None)) as source:
+            noted = read_noted(source, client)
+            danger = (
+                ""
+                if noted.is_writer or (noted.is_known and not noted.state)
+                else lacking_files(source, client)
+            )
+    except AtollError as error:
+        danger = (
+            "files that this cluster lacks will count as deleted in the backup; this command cannot tell whether there are"
+            f" any ({error})"
+        )
+        danger = "" if error.code == "NoBackupThere" else danger
+    if danger:
+        confirm_or_warn(clean(danger))
 
 
 def _warnings(made: BackupInfo, keep_s: float | None) -> Iterator[str]:

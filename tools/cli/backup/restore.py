@@ -150,7 +150,7 @@ def _opened(
     from peer.backup.target.ciphers import for_identities
 
     identities = None if private_key is None else for_identities(private_key)
-    with terminable(), closing(_source(place, credentials, target_at)) as source:
+    with terminable(), closing(open_source(place, credentials, target_at)) as source:
         yield source, identities
 
 
@@ -254,7 +254,7 @@ def utf8_name(name: str) -> str:
     return name
 
 
-def _source(place: str, credentials: dict[str, str] | None, target_at: datetime | None) -> Source:
+def open_source(place: str, credentials: dict[str, str] | None, target_at: datetime | None) -> Source:
     from peer.backup.target.store import Address, Credentials
     from tools.restoring.plan import us_of
     from tools.restoring.source import Source

@@ -251,15 +251,18 @@ class Run(ExitStack):
                 steps.remove_backup(host, name)
             case (Change.KEEP, name) if name in plan.existing and plan.kit.backups[name].machine:
                 steps.try_backup(host, name, plan.kit.backups[name])
-        warnings = [steps.add_backup(plan, host, work.backup, takes_over=False)] if work.backup else []
+        if work.backup and (warning := steps.add_backup(plan, host, work.backup, takes_over=False)):
+            plan.warnings.append(warning)
+            code = PARTLY
         if state.inherits in plan.kit.backups and not state.drill:
             try:
-                warnings.append(steps.add_backup(plan, host, state.inherits, takes_over=True))
+                warning = steps.add_backup(plan, host, state.inherits, takes_over=True)
+                plan.warnings += [warning] if warning and warning not in "".join(plan.warnings) else []
             except (Conflict, NotFound) as error:
-                warnings.append(f"the backup is not taken over ({error}); {_NEW_BACKUP}")
+                plan.warnings.append(f"the backup is not taken over ({error}); {_NEW_BACKUP}")
+                code = PARTLY
             state.inherits = ""
-        plan.warnings += [warning for warning in warnings if warning and warning not in plan.warnings]
-        return PARTLY if any(warnings) else code
+        return code
 
     def _last_words(self, host: Host, link: str) -> Iterator[str]:
         yield from (f"warning: {warning}" for warning in self._plan.warnings)
