@@ -233,7 +233,7 @@ def test_recovery_from_ransomware_that_goes_on_is_warned_of_once(drill: Drill) -
     drill.client.put("docs", "a", b"pay us")
     drill.back_up()
     drill.restore(*at)
-    assert drill.check() == ""
+    assert "newest state of 1 file" in drill.check()
     drill.client.put("docs", "c", b"pay us")
     drill.back_up()
     assert "without --at. To give them up, repeat" in drill.take_over(code=6)

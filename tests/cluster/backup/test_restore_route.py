@@ -60,7 +60,7 @@ def test_an_s3_client_finds_all_that_a_version_had(cluster: ClusterWorld, bucket
     marker["state"] = {"modified_us": THEN_US + 1, "marker": True, "batch": "label"}
     with cluster.client() as client:
         restored = EntryResult("restored", OVER_QUOTA.format("bucket"))
-        wanted = [EntryResult("missing", wants_content=True), restored]
+        wanted = [EntryResult("missing", wants_content=True), EntryResult("restored")]
         assert client.restore_step("version", [one, marker]) == wanted
         assert [send(client, one), send(client, one)] == [restored, EntryResult("there")]
         wait_until(lambda: [one.bytes for one in client.usage() if one.name == bucket] == [len(CONTENT)])
