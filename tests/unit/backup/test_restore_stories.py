@@ -149,7 +149,7 @@ def test_files_are_not_undeleted_for_the_bucket_s_next_tenant():
 @pytest.mark.parametrize(
     "steps",
     [
-        [("put", "x", True), NOW, X],
+        [("put", "x", True), NOW, X, ("rm", "x")],
         [("put", "x", True), NOW, ("acl", "x", False), ("put", "x", True)],
         [("put", "x", True), NOW, AWAY, ("acl", "x", False)],
         [("policy", True), X, NOW, ("policy", False), ("rb",), ("mb",), ("policy", True)],
