@@ -22,6 +22,8 @@ class Candidate(NamedTuple):
     """Its last claim that is not dated in the future."""
     future_us: int = 0
     """The date of a further claim that may have been written later; 0 if there is none."""
+    writer: str = ""
+    """The cluster that writes it. After a takeover, a later claim does not mean that it has all that the others have."""
 
 
 class Choice(NamedTuple):
@@ -37,6 +39,8 @@ def choose(candidates: Sequence[Candidate], bucket: str | None = None) -> Choice
         may_have = bucket is None or other.claim is None or _has(other, bucket)
         if may_have and other.future_us:
             doubts.append(Doubt(Kind.OTHER_IN_FUTURE, [other.future_us], [best.place, other.place]))
+        elif may_have and other.writer != best.writer:
+            doubts.append(Doubt(Kind.OTHER_WRITER, names=[best.place, other.place]))
         elif bucket is None and (_time_us(other) > _time_us(best) + LATE_US or _has_further(other, best)):
             doubts.append(Doubt(Kind.OTHER_HAS_MORE, names=[other.place]))
     return Choice(best, doubts)

@@ -309,6 +309,7 @@ class Command(Survey):
         if self._source.target_at_us is not None:
             yield "this cluster has no backup yet; add one at a new place, with a new key of the store"
         else:
+            yield "to end a drill of `atoll setup`, run it with --no-drill, in place of the command below"
             yield "this cluster has no backup yet; if the old one is gone for good, take its target over:"
             yield f"  {self._take_over}"
 

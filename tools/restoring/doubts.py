@@ -25,6 +25,7 @@ class Kind(Enum):
     # The choice among the backups of a kit
     OTHER_IN_FUTURE = auto()
     OTHER_HAS_MORE = auto()
+    OTHER_WRITER = auto()
     # --undelete
     OTHER_DELETIONS = auto()
     NAME_IN_USE = auto()

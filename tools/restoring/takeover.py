@@ -17,9 +17,11 @@ from peer.client.sync import Client
 from tools.clikit.output import count_text
 from tools.clikit.parallel import pages
 from tools.clikit.progress import Steps
-from tools.restoring.grants import narrowed
-from tools.restoring.plan import Plan
+from tools.restoring.grants import narrowed, revived_access
+from tools.restoring.plan import Plan, listed, when
+from tools.restoring.removals import last_change_us
 from tools.restoring.source import Source, spool_folder
+from tools.restoring.wording import MAX_LISTED
 
 MAX_EXAMPLES = 3
 
@@ -44,7 +46,24 @@ def check_takeover(source: Source, client: Client) -> str:
     earlier = noted.state.snapshot if noted.state and is_restored(noted.state) else None
     change = change_between(earlier, snapshot_of(source, earlier)) if earlier else Change.NOT_NOTED
     warning = require_takeover(noted.state, change, str(source.address))
-    return ". ".join(filter(None, (warning, lacking_files(source, client))))
+    return "; ".join(filter(None, (warning, _revived(source, noted.state), lacking_files(source, client))))
+
+
+def has_newer(other: Source, source: Source) -> bool:
+    """Whether another target of the same cluster has a change after the last claim of this one."""
+    claim, _ = source.latest_claim()
+    histories = (one for area in other.areas() if is_area(area) for one in other.histories(f"{area}/"))
+    return any(last_change_us(history) > (claim.time_us if claim else 0) for history in histories)
+
+
+def _revived(source: Source, state: RestoreState | None) -> str:
+    if state is None or not state.at_us:
+        return ""
+    plan = Plan(source, state.at_us, None)
+    plan.take_everything(lambda: None)
+    revived = listed(list(revived_access(plan)), MAX_LISTED)
+    more = f", so this works here although it was revoked or changed since: {revived}" if revived else ""
+    return f"this cluster has the state of {when(state.at_us)}{more}"
 
 
 def lacking_files(source: Source, client: Client) -> str:

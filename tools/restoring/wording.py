@@ -33,6 +33,10 @@ _DOUBTS = {
         "{name[0]} is read, but {name[1]} is dated {when[0]}, in the future, so it is uncertain which is newer. Check"
         " this machine's clock; to choose, give --from ADDRESS --identity KIT, or to setup --backup ADDRESS"
     ),
+    Kind.OTHER_WRITER: (
+        "{name[0]} is read, but another cluster wrote {name[1]}, which may have changes that the first never got; to choose,"
+        " give --from ADDRESS --identity KIT, or to setup --backup ADDRESS"
+    ),
     Kind.OTHER_HAS_MORE: (
         "{names} is not read, but has further or newer buckets; restore those by name, with --from KIT"
     ),

@@ -124,6 +124,43 @@ def test_the_advice_on_an_outdated_drill_leads_to_the_newest_files(site):
 
 
 @pytest.mark.slow
+def test_a_drill_does_not_end_while_another_disk_has_later_changes(site):
+    server, kit, folder = found(site)
+    (other := site.home / "usb2").mkdir()
+    server.setup("--from", "-", "--backup", other / "atoll", stdin=kit)
+    kit = take_kit(server, "atoll-kit-2")
+    server.atoll("backup", "status", "--wait")
+    other.rename(site.home / "drawer")
+    store(server, "later")
+    server.power_off()
+    (site.home / "drawer").rename(other)
+    spare = site.machine("spare")
+    spare.setup("--from", "-", "--drill", "--backup", other / "atoll", stdin=kit)
+    code, said = spare.attempt("setup", "--from", "-", "--no-drill", "--yes", stdin=kit)
+    assert code and f"on empty disks, with --backup {folder}" in said, said
+    spare.power_off()
+    (heir := site.machine("heir")).setup("--from", "-", "--no-drill", "--backup", folder, stdin=kit)
+    assert names(heir) == {"first", "later"}
+
+
+@pytest.mark.slow
+def test_the_end_of_a_drill_to_a_time_names_what_it_lacks_and_revives(site):
+    server, kit, _ = found(site)
+    with server.client() as client:
+        client.create_user("ann")
+        key = client.create_access_key(user="ann").access_key
+        store(server, "second")
+        then = client.backups()[0].copied_up_to.isoformat()
+        client.revoke_access_key(key)
+    store(server, "later")
+    server.power_off()
+    spare = site.machine("spare")
+    spare.attempt("setup", spare.disk, "--from", "-", "--drill", "--at", then, "--yes", stdin=kit)
+    code, said = spare.attempt("setup", "--from", "-", "--no-drill", stdin=kit)
+    assert code == 6 and key in said and "such as photos/later" in said, said
+
+
+@pytest.mark.slow
 def test_an_outdated_drill_can_be_kept_with_a_new_backup(site):
     server, kit, _ = found(site)
     spare = site.machine("spare")

@@ -85,6 +85,7 @@ LISTS = {
 } | {name: [RECORD] for name in ("users", "tenants", "keys", "targets", "shares", "uploads")}  # fmt: skip
 BACKUP = dict.fromkeys(Backup.__annotations__, 0) | dict.fromkeys(("copied_up_to", "as_of"), LONG_AGO) | {
     "name": "box", "to": "/disk", "state": "complete", "buckets": [], "left_out": [],
+    "notes": [],
     "check": dict.fromkeys(BackupCheck.__annotations__, 0) | {"asked": LONG_AGO, "ended": LONG_AGO},
 }  # fmt: skip
 MOVE = (

@@ -222,6 +222,7 @@ class Edges:
                 "observe_cluster": self._cluster,
                 "observe_place": self._look,
                 "check_takeover": self._check_takeover,
+                "has_newer": lambda *_: False,
                 "choose_target": lambda kit, _: (self._newest(kit), []),
                 "opened_target": self._opened,
                 "Command": self._restore,

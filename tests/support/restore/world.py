@@ -23,6 +23,7 @@ from peer.base.times import DAY_US, SECOND_US
 from tests.support.cli.runner import _streams
 from tests.support.restore.cluster import Area, Bucket, Cluster
 from tests.support.restore.reference import BUCKET, Diary
+from tools.cli.backup import commands  # noqa: F401  (before anything is replaced)
 from tools.cli.root import run
 from tools.cli.setup.kit import KIT, Kit, Target
 from tools.clikit.parallel import JobResult
@@ -264,8 +265,10 @@ def commands_in_memory():
         "tools.cli.setup.kit.read_input": lambda _: kit.text(),
         "tools.restoring.sending.run_parallel": _in_turn,
         "tools.restoring.sending.Pulse": lambda *_: SimpleNamespace(start=int, hurry=int, end=int),
-        "tools.clikit.session.can_ask": lambda: True,
+        # In this order: a module that is imported after the last would keep the replacement.
+        "tools.restoring.command.can_ask": lambda: True,
         "tools.restoring.lag.can_ask": lambda: True,
+        "tools.clikit.session.can_ask": lambda: True,
         "click.confirm": lambda question, **_: _RUNNING["answer"](question),
         "time.time_ns": lambda: _RUNNING["world"].clock.true_us * 1000,
     }

@@ -67,6 +67,13 @@ def test_no_other_backup_has_a_newer_state_unless_that_is_said(candidates, bucke
             assert doubts or bucket or has_all
 
 
+def test_a_backup_that_was_taken_over_does_not_pass_for_the_newest():
+    taken, left = (
+        Candidate(name, Claim(time_us, (), ()), writer=name) for name, time_us in (("new", 2), ("old", 1))
+    )
+    assert choose([taken, left]).doubts and not choose([taken, left._replace(writer="new")]).doubts
+
+
 @given(COUNT, COUNT, COUNT, COUNT, st.booleans(), st.booleans())
 def test_only_a_flawless_restore_succeeds_and_only_a_whole_one_takes_over(
     others, damaged, unfit, doubts, partial, everything

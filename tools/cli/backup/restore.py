@@ -131,8 +131,10 @@ def choose_target(kit: Kit, target_at: datetime | None, bucket: str | None = Non
     for name, target in kit.backups.items():
         try:
             with opened_target(kit, target, target_at) as (source, identities):
-                source.open(identities)
-                candidates[name] = Candidate(target.place, *source.latest_claim())
+                writer = source.open(identities).writer
+                candidates[name] = Candidate(
+                    target.place, *source.latest_claim(), writer.cluster if writer else ""
+                )
         except AtollError as error:
             note(f"warning: the backup {name} may be newer, but cannot be read: {error}")
     if not candidates:
@@ -267,7 +269,7 @@ def open_source(place: str, credentials: dict[str, str] | None, target_at: datet
                 raise Invalid(
                     f"a folder is read where this command runs; run this on {machine}, with --from {place}"
                 )
-        elif re.fullmatch(r"[a-z0-9-]+", place):
+        elif re.fullmatch(r"[\w.-]+", place):
             raise Invalid(
                 f"there is no folder {place}; --from takes a kit, or a backup's address, which `atoll backup list` shows"
             )

@@ -34,7 +34,7 @@ _HOW: Final = {
 """,
     INVITATION: "# Secret. On the new machine: sudo atoll setup DISK... --from THIS-FILE\n",
 }
-_DRILL: Final = "# This is the kit of a drill. It does not open your real cluster, so keep the real kit.\n"
+_DRILL: Final = "# This is the kit of a drill. It has your real keys, too, but cannot replace the real kit, so keep that.\n"
 _TYPOGRAPHY: Final = str.maketrans("\u201c\u201d\u201e\u00a0", '""" ')
 
 

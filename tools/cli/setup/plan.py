@@ -347,8 +347,9 @@ class Plan:
         unread = {*state.unread, *named} - {target.place for target in self.kit.backups.values()}
         if inheritance is not Inheritance.NOTHING and unread:
             self.warnings.append(
-                f"this drill has not read the backup at {', '.join(sorted(unread))}, which may have newer files;"
-                f" to get the newest, restore anew on empty disks, with the old kit: {words.AFTER_A_FIRE}"
+                f"this drill has not read the backup at {', '.join(sorted(unread))}, which may have newer files,"
+                " and revoked keys that still work here; to get those changes, restore anew on empty disks, with the old"
+                f" kit: {words.AFTER_A_FIRE} --backup {min(unread)}"
             )
         return inheritance
 

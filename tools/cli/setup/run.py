@@ -25,7 +25,8 @@ from tools.clikit.exits import DONE, PARTLY
 from tools.clikit.local_peer import local_client
 from tools.clikit.output import clean_lines, note, size_text
 from tools.restoring.command import Command
-from tools.restoring.takeover import check_takeover
+from tools.restoring.source import Source
+from tools.restoring.takeover import check_takeover, has_newer
 
 JOBS = 8
 ASK_S = 10.0
@@ -77,6 +78,7 @@ class Run(ExitStack):
                 local_client(plan.host.peer, PATIENCE_S) as client,
             ):
                 source.open(identities)
+                self._refuse_newer_backup(source, target.place)
                 plan.warnings.extend(filter(None, [check_takeover(source, client)]))
         except AtollError as error:
             if inheritance is Inheritance.CHECK:
@@ -86,6 +88,16 @@ class Run(ExitStack):
             )
             plan.leave_inherited()
             self._codes.append(PARTLY)
+
+    def _refuse_newer_backup(self, source: Source, place: str) -> None:
+        """With disks in rotation, the last changes may be only on one that the drill has not read."""
+        kit = self._plan.base
+        for target in (target for target in kit.backups.values() if target.place != place):
+            is_newer = False
+            with suppress(AtollError), opened_target(kit, target, None) as (other, _):  # else the plan warns
+                is_newer = has_newer(other, source)
+            if is_newer:
+                raise words.newer_backup(target.place)
 
     def _decide_kit(self) -> None:
         self._plan.decide_kit()

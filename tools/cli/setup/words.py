@@ -27,7 +27,8 @@ _START_ANEW = f"If all its disks are lost for good, put its files aside first: {
 _REFUSALS: Mapping[Refusal, tuple[type[AtollError], str]] = {
     Refusal.DISK_OF_OTHER_CLUSTER: (
         Conflict,
-        "{disk} belongs to another cluster than this {given}; give that cluster's, or use empty disks",
+        "{disk} belongs to another cluster than this {given}; give that cluster's, or use empty disks. A drill"
+        " has a kit of its own",
     ),
     Refusal.KEYS_OF_OTHER_CLUSTER: (Conflict, "{etc} has the keys of another cluster. " + _START_ANEW),
     Refusal.NO_DISKS_GIVEN: (
@@ -117,16 +118,23 @@ def error(refusal: Refusal, facts: Facts, state: State, place: str = "") -> Atol
     )
 
 
+def newer_backup(place: str) -> AtollError:
+    return Conflict(
+        f"the backup at {place} has later changes than the one that this drill has read. To get them, restore anew on"
+        f" empty disks, with --backup {place}",
+        code="OtherBackupIsNewer",
+    )
+
+
 def takeover_refusal(why: AtollError, place: str, state: State) -> AtollError:
     """Adds the commands for the ways that `why` names."""
     again = ["sudo", "atoll", "backup", "restore", "--from", place, "--identity", "KIT"]
     again += ["--at", state.at.isoformat()] if state.at else []
-    ways = "If the backup has moved, add --backup PLACE."
-    if why.code == "OtherWriter":
-        ways = (
-            f"Where that says to repeat the restore: {shlex.join(again)}; then run this command again."
-            f"\nFor a new cluster on this machine: {PUT_ASIDE}; then, with empty disks: {AFTER_A_FIRE}"
-        )
+    anew = f"For a new cluster on this machine: {PUT_ASIDE}; then, with empty disks: {AFTER_A_FIRE}"
+    ways = {
+        "OtherWriter": f"Only if that says to repeat the restore: {shlex.join(again)}; then run this command again.\n{anew}",
+        "OtherBackupIsNewer": anew,
+    }.get(why.code, "If the backup has moved, add --backup PLACE.")
     text = f"this remains a drill: {why}\n{ways}\nTo keep this cluster without that backup, add --backup NEW-PLACE."
     return Conflict(text) if isinstance(why, Conflict) else Invalid(text)
 
@@ -145,9 +153,9 @@ def gap_text(gap: Gap, kit: Kit) -> str:
 _FATES: Mapping[Fate, str] = {
     Fate.NEW: "\nThe recovery kit is {}. Without it, a lost system disk or a fire can cost you all data."
     "\nPut it into a password manager, and then delete it from this machine.",
-    Fate.NEW_OF_DRILL: "\nThe kit of this drill is {}. It replaces no other kit, but it opens your backup, too."
+    Fate.NEW_OF_DRILL: "\nThe kit of this drill is {}. It replaces no other kit, but has your real keys, too."
     "\nStore it elsewhere for as long as you keep the drill, and then take it off this machine.",
-    Fate.OF_REAL_CLUSTER: "Keep {}: only that opens your real cluster. Keep it away from this machine.",
+    Fate.OF_REAL_CLUSTER: "Keep {}: only that sets your real cluster up again. Keep it away from this machine.",
     Fate.NAMES_OTHER_BACKUP: "Also keep {}, away from this machine: it names a backup that the new kit does not.",
     Fate.KEEP: "Keep {}, but not on this machine: move it into a password manager.",
     Fate.REPLACED: "The new kit replaces {}, which you can delete.",
