@@ -125,7 +125,7 @@ def revived_access(plan: Plan) -> Iterator[str]:
                     yield f"the policy, ACL or tenant of bucket {part.scope.bucket}"
     for history in plan.source.histories(prefix_of(ACCOUNTS)):
         key = key_of(history.name)[1]
-        kind = "a link or share in" if key.startswith(LINKS) else _KINDS.get(key.partition(b"-")[0])
+        kind = "a link or share to" if key.startswith(LINKS) else _KINDS.get(key.partition(b"-")[0])
         if kind and last_change_us(history) > plan.at_us:
             then, now = (_state(plan.source, history, at_us).get("rows", {}) for at_us in (plan.at_us, None))
             for row in (row for id, row in then.items() if _access(row) != _access(now.get(id, {}))):
@@ -185,8 +185,10 @@ def _statements(rights: dict[str, str]) -> list[Fields]:
 
 def _name_of(row: Fields) -> str:
     """For an access key, the id that `atoll key revoke` takes, and its label."""
+    if "bucket" in row:
+        return f"{row['bucket']}/{bytes.fromhex(row['key']['$hex']).decode(errors='replace')} (see `atoll share list`)"
     if "number" not in row:
-        return str(row.get("name") or row.get("bucket"))
+        return str(row.get("name"))
     user, number = (bytes.fromhex(row[field]["$hex"]) for field in ("user", "number"))
     _, is_given, given = number.partition(b"given\0")
     id = given.decode(errors="replace") if is_given else base64.b32encode(user + number).decode().rstrip("=")

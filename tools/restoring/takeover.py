@@ -85,7 +85,7 @@ def lacking_files(source: Source, client: Client) -> str:
         f"this cluster lacks the backup's newest state of {count_text(count, 'file')}, such as {', '.join(examples)}."
         " A takeover records those as deleted or replaced, and the backup drops them after its --keep. To get them,"
         " restore their buckets by name: `atoll backup restore BUCKET --from ...`, after the takeover with --at a time"
-        " before it"
+        " before it. Files that have a new version here are counted, too"
     )
 
 

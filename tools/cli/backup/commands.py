@@ -162,7 +162,8 @@ def add(
         for old in client.backups() if buckets else ():
             if old.name == name and (danger := backup_text.narrowing(_told(old), buckets)):
                 confirm_or_warn(clean(danger))
-        if confirmed and to and all(old.name != name for old in client.backups()):
+        can_read = to and (credentials or "://" not in to)
+        if confirmed and to and can_read and all(old.name != name for old in client.backups()):
             _confirm_takeover(client, to, credentials)
         made = client.set_backup(
             name, to and _place(client, to), credentials=credentials, encrypt_to=encrypt_to, plain=plain,
@@ -188,16 +189,20 @@ def add(
 
 
 def _confirm_takeover(client: Client, to: str, credentials: dict[str, str] | None) -> None:
+    from tools.restoring.plan import when
     from tools.restoring.takeover import lacking_files, read_noted
 
     try:
         with closing(open_source(to, credentials, None)) as source:
             noted = read_noted(source, client)
-            danger = (
-                ""
-                if noted.is_writer or (noted.is_known and not noted.state)
-                else lacking_files(source, client)
-            )
+            if noted.is_writer or (noted.is_known and not noted.state):
+                return
+            dangers = [lacking_files(source, client)]
+            if noted.state and noted.state.at_us:
+                dangers.append(
+                    f"this cluster has the keys, links and policies of {when(noted.state.at_us)}, also revoked ones"
+                )
+            danger = "; ".join(filter(None, dangers))
     except AtollError as error:
         danger = (
             "files that this cluster lacks will count as deleted in the backup; this command cannot tell whether there are"
