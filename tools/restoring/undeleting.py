@@ -28,7 +28,7 @@ from tools.restoring.deletions import (
     removed_top,
 )
 from tools.restoring.grants import states_to_compare
-from tools.restoring.plan import Plan, Scope, exactly, label_of, sibling_of, when
+from tools.restoring.plan import Part, Plan, Scope, exactly, label_of, sibling_of, when
 
 MAX_COMMANDS = 5
 
@@ -46,22 +46,27 @@ class Undeletion:
         self.replaced: list[Deletion] = []
         """The latest deleted contents whose names have another object now."""
         groups = grouped(self._deletions())
-        is_used = part.amount.objects and self._states and self._states[-1].covers(plan.at_us)
-        used_us = self._bucket_us if is_used else 0
-        self.group = choose_group(groups, used_us)
-        if self._states:
-            settings = choose_settings(self._states, self.group, used_us)
-            part.bucket, self._bucket_us = settings.described, settings.created_us
+        self.group = self._choose(part, groups)
         since_us = self.group.first_us - MINUTE_US if self.group else 0
         self.replaced = [one for one in self.replaced if one.time_us > max(since_us, plan.first_us)]
-        part.undeleted = self.group if self.group and self.group.deleted else None
         self._left = [group for group in reversed(groups) if group != self.group and group.deleted]
         self.may_be_meant = [group for group in self._left if may_be_meant(group, self.group, now_us)]
-        if part.undeleted:
-            self._require_tenant(part.undeleted, part.bucket)
+        if self.group and self.group.deleted:
+            self._require_tenant(self.group, part.bucket)
+            part.undeleted = self.group
             plan.count(part, counted)
         if self._scope.name and not (part.amount.versions or groups):
             raise NotFound(f"the backup has no object or folder {self._scope}, of any time that it keeps")
+
+    def _choose(self, part: Part, groups: Sequence[Group]) -> Group | None:
+        """Also gives the part the settings of the group's bucket."""
+        is_used = part.amount.objects and self._states and self._states[-1].covers(self._plan.at_us)
+        used_us = self._bucket_us if is_used else 0
+        group = choose_group(groups, used_us)
+        if self._states:
+            settings = choose_settings(self._states, group, used_us)
+            part.bucket, self._bucket_us = settings.described, settings.created_us
+        return group
 
     def _deletions(self) -> Iterator[tuple[Deletion, Fate, int]]:
         for page in pages(self._last_deletions()):
