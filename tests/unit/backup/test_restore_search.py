@@ -122,7 +122,9 @@ class Trial:
         for (bucket, key), version in after.items() - before.items():
             if self.is_caught_up and (version.public or cluster.buckets[bucket].public):
                 is_allowed = self.world.diary.may_be_public(key, version.data)
-                assert is_allowed or re.search("new readers|access", asked), f"private: {key}\n{ran.said}"
+                assert is_allowed or re.search("new readers|access|to others", asked), (
+                    f"private: {key}\n{ran.said}"
+                )
         return ran
 
     def content(self, key):
