@@ -209,15 +209,18 @@ class Shadows:
     def __init__(self) -> None:
         self._above: list[str] = []
 
-    def check(self, key: str) -> None:
-        """Raise Unmappable if an earlier key would have to be a folder for this one. Otherwise remember the key for
-        later calls."""
+    def above(self, key: str) -> list[str]:
+        """The earlier keys that would have to be folders for this one, the shortest first."""
         while self._above and not key.startswith(self._above[-1]):
             self._above.pop()
-        for above in self._above:
-            if key.startswith(above + "/"):
-                raise Unmappable(f"its folder would have the same name as the object {above!r}")
+        files = [above for above in self._above if key.startswith(above + "/")]
         self._above.append(key)
+        return files
+
+    def check(self, key: str) -> None:
+        """Raise Unmappable if an earlier key would have to be a folder for this one."""
+        if files := self.above(key):
+            raise Unmappable(f"its folder would have the same name as the object {files[0]!r}")
 
 
 class LocalTree:

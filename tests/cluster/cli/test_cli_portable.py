@@ -201,6 +201,25 @@ def test_removing_a_file_does_not_delete_the_key_that_the_disk_confused_with_it(
     assert not os.listdir("in")
 
 
+@pytest.mark.parametrize(
+    ("held", "kept"),
+    [
+        ((), {"d", "d/e", "d/e/f", "d/g"}),
+        (("d",), {"d", "d/e", "d/e/f", "d/g"}),
+        (("d/h",), {"d", "d/e", "d/e/f", "d/h"}),
+    ],
+)
+def test_removing_a_file_or_folder_does_not_delete_the_other_of_the_same_name(
+    atoll: Atoll, cluster: FakeCluster, held: tuple[str, ...], kept: set[str]
+) -> None:
+    put(atoll, "d", "d.txt", "d/e", "d/e/f", "d/g", "e/d")
+    for name in ("stays", *held):
+        Path("in", name).parent.mkdir(exist_ok=True)
+        Path("in", name).touch()
+    ran = atoll("sync", "--delete", "./in", "box")
+    assert (ran.code, set(cluster.buckets["box"])) == (7, {"stays", *kept})
+
+
 def test_a_file_that_fails_after_its_download_is_not_counted(
     atoll: Atoll, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -157,7 +157,6 @@ class Up(_IntoBucket[Path]):
 
     def __init__(self, client: Client, origin: Path, destination: Below, links: str) -> None:
         super().__init__(client, origin, destination, links)
-        self._stored: dict[str, bool] = {}
         self._refusal = lru_cache(1024)(refusal)
         self._folds: dict[int, bool] = {}
 
@@ -182,11 +181,11 @@ class Up(_IntoBucket[Path]):
             return why
         if old.name.endswith("/") and old.size:
             return "it has content, but the name of a folder"
-        twins = [name for name in _paths_to(old.name)[:-1] if os.path.isfile(self.origin / name)]
-        if not old.name.endswith("/") and os.path.isdir(self.origin / old.name):
-            twins.append(f"{old.name}/")
-        for twin in filter(self._was_stored, twins):
-            return f"the bucket also has {twin!r}, and no folder can hold both"
+        for path in _paths_to(old.name):
+            # Below a folder that is still there, a missing file was removed.
+            if path in self._shadowing and (path == old.name or not os.path.isdir(self.origin / path)):
+                twin = f"{path}/" if path == old.name else path
+                return f"the bucket also has {twin!r}, and no folder can hold both"
         return self._disk_refusal(old)
 
     def _disk_refusal(self, old: Entry) -> str | None:
@@ -213,13 +212,15 @@ class Up(_IntoBucket[Path]):
     def _look_alikes(self) -> dict[str, set[str]]:
         return look_alikes(entry.name for entry in self.target())
 
-    def _was_stored(self, name: str) -> bool:
-        """Whether the target had this object, or this folder, before the run stored anything."""
-        if name not in self._stored:
-            key = self.destination.prefix + name
-            first = next(self._client.list(self.destination.bucket, key, page_limit=1), None)
-            self._stored[name] = isinstance(first, ObjectInfo) and (name.endswith("/") or first.key == key)
-        return self._stored[name]
+    @cached_property
+    def _shadowing(self) -> set[str]:
+        """The names that were both an object and a folder in the bucket before the run stored anything. A local folder
+        has held at most one of the two, and nothing says which once it is gone."""
+        place, shadows = self.destination, Shadows()
+        objects = (
+            info for info in self._client.list(place.bucket, place.prefix) if isinstance(info, ObjectInfo)
+        )
+        return {name for info in objects for name in shadows.above(info.key[len(place.prefix) :])}
 
     def adopt(self, new: Entry, old: Entry) -> None:
         """Copy the object `old` onto itself with the time of the file `new` in its metadata. The next run then need not
