@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import lru_cache, partial
 from typing import Any, NamedTuple
 
 import msgspec
@@ -10,10 +11,12 @@ import msgspec
 from peer.backup.takeover import Change, RestoreState, change_between, is_restored
 from peer.backup.takeover_text import WARNINGS, require_takeover
 from peer.backup.target.marks import Marks
-from peer.backup.target.names import BUCKETS, is_area, key_of, prefix_of
+from peer.backup.target.names import BUCKETS, folder_of, is_area, key_of, prefix_of
 from peer.backup.target.records import Described
 from peer.backup.target.snapshots import Snapshot, take_snapshot
+from peer.client.model import ObjectInfo
 from peer.client.sync import Client
+from peer.errors import NotFound
 from tools.clikit.output import count_text
 from tools.clikit.parallel import pages
 from tools.clikit.progress import Steps
@@ -70,7 +73,7 @@ def lacking_files(source: Source, client: Client) -> str:
     """The warning that a takeover would record files as deleted or replaced, or "". It reads only names (TAKEOVER-3)."""
     count, examples = 0, list[str]()
     with Steps("compared") as steps:
-        for entries in pages(_current_objects(source)):
+        for entries in pages(_current_objects(source, client)):
             # Of all dry steps, this one tells whether a key's object is a certain version, and needs no record.
             outcomes = client.restore_step("delete", entries, dry=True)
             lacking = [
@@ -89,13 +92,28 @@ def lacking_files(source: Source, client: Client) -> str:
     )
 
 
-def _current_objects(source: Source) -> Iterator[dict[str, Any]]:
-    """Only its record has the whole of a very long key, so those are left out."""
+def _current_objects(source: Source, client: Client) -> Iterator[dict[str, Any]]:
+    """The name of a very long key holds only its beginning, and its record may be encrypted. So the cluster's keys with
+    that beginning supply the rest. If none fits, the beginning stands for the lacking file."""
+    long_keys = lru_cache(1)(partial(_long_keys, client))
     for area in (name for name in source.areas() if is_area(name) and not name.startswith(".")):
         for history in source.histories(f"{area}/"):
-            _, key, is_whole = key_of(history.name)
-            if is_whole and (current := history.current(None)):
-                yield {"area": area, "key": key.decode(), "version": current[0].version, "state": {}}
+            if current := history.current(None):
+                _, beginning, is_whole = key_of(history.name)
+                key = beginning.decode(errors="ignore")
+                if not is_whole:
+                    key = long_keys(area, key).get(history.name, f"{key}...")
+                yield {"area": area, "key": key, "version": current[0].version, "state": {}}
+
+
+def _long_keys(client: Client, bucket: str, prefix: str) -> dict[str, str]:
+    """The cluster's keys with this prefix that a target shortens, by their folders there."""
+    try:
+        keys = (info.key for info in client.list(bucket, prefix) if isinstance(info, ObjectInfo))
+        folders = ((folder_of(bucket, key.encode()), key) for key in keys)
+        return {folder: key for folder, key in folders if not key_of(folder)[2]}
+    except NotFound:
+        return {}
 
 
 def read_noted(source: Source, client: Client) -> Noted:

@@ -278,3 +278,17 @@ def test_a_restore_by_an_earlier_version_gets_warnings(drill: Drill, tmp_path: P
     with site(tmp_path / "third") as third:
         succeed(third, *drill.target.restore, "--at", before)
         assert files(third)["c"] == b"new"
+
+
+@slow
+def test_a_takeover_names_lacking_files_with_very_long_keys(drill: Drill) -> None:
+    gone, changed, same = ("\u00e9" * 400 + end for end in "123")
+    for key in (gone, changed, same):
+        drill.client.put("docs", key, b"old")
+    drill.back_up()
+    drill.restore()
+    assert not drill.check()
+    with drill.spare.client() as client:
+        client.delete("docs", gone)
+        client.put("docs", changed, b"practice")
+    assert "newest state of 2 files" in drill.check()
