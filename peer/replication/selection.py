@@ -29,6 +29,8 @@ So silence counts instead: the owner has completed none of this peer's transfers
 that is slow or has a slow link, but makes progress, gets the transfer's whole deadline.
 """
 LOOK_AGAIN_S = 0.5
+FAR_S = 0.005
+"""A member with a longer round trip is *far*: behind an internet line, which may be slow, and not on the LAN."""
 
 
 # --- which to ask first
@@ -46,6 +48,11 @@ class Preference:
         """Members, this peer possibly among them, that report a slow or read-only disk or a blocked event loop. They
         are asked after the other members, and before those that are late or believed dead."""
         self._near: frozenset[str] = frozenset()
+        self.round_trip_s: Callable[[str], float] = lambda member: 0.0
+        """The last known round trip to a member on an idle line; 0 if there is none. It is called for every request."""
+
+    def is_far(self, member: str) -> bool:
+        return self.round_trip_s(member) > FAR_S
 
     def ring_changed(self, members: Collection[Member]) -> None:
         """Note which members are in this peer's zone, which under `atoll serve` is its machine."""
