@@ -38,6 +38,7 @@ class Server:
         rights = "--cap-add=SYS_ADMIN", "--systemd=always", "--network=home", f"--ip={self.address}"
         mounts = (f"--volume={volume}" for volume in volumes)
         self.engine.run(self.name, {}, *rights, *mounts, f"--hostname={self.name}", image, "sh", "-c", _BOOT)
+        site.pin_bridge_address()
         self._await_systemd()
         self.sh("id ann || useradd -m ann; echo 'ann ALL=NOPASSWD: ALL' > /etc/sudoers.d/ann")
         lines = (f"none /mnt/{folder} ext4 defaults,nofail 0 0\n" for folder in disks)
@@ -116,6 +117,13 @@ class Site:
         first.sh("cd /clone; umask 077; sudo make install", user="ann")
         engine.podman("commit", first.name, INSTALLED)
         first.destroy()
+
+    def pin_bridge_address(self) -> None:
+        """A bridge takes the lowest MAC address of its ports, so it changes when a machine comes or goes, and the others
+        cannot reach this process until their ARP entries expire. Podman makes the bridge anew for each first machine."""
+        bridge = self.engine.podman("network", "inspect", "--format={{.NetworkInterface}}", "home")
+        command = [*self.engine.inside, "ip", "link", "set", bridge, "address", "02:00:0a:4d:00:01"]
+        subprocess.run(command, env=self.engine.environment, check=True)
 
     def disk(self, name: str) -> Path:
         """It is mounted only where the engine runs, and is made at its first use."""
