@@ -21,6 +21,7 @@ filetimes            a file's own time, in the metadata of its object
 labels               the storage classes that are kept as labels
 shapes               types that the API's requests and answers share
 pace, backoff        how long work still takes; pauses that grow
+roundtrips           how far away each member is
 words                names, counts, sizes and durations in sentences
 uncoded              the words of other programs and released peers that stand for a code
 remedies             what an operator can do about each health code

@@ -17,6 +17,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from gossip.record import Record
+from peer.base.roundtrips import RoundTrips
 
 Address = tuple[str, int]
 """Host name or IP address, and the peer port."""
@@ -36,6 +37,8 @@ class AddressBook:
         """Set when there is something new to write to disk. The task that writes it clears it."""
         self.seeds: tuple[Address, ...] = ()
         """The addresses that the last `--join` named."""
+        self.round_trips = RoundTrips(self.changed.set)
+        """They are stored with the addresses, because a member may be away when this peer starts."""
         self._here: Address | None = None
         self._former: dict[Address, None] = {}  # the latest one at the end
         self._ring: dict[str, Address] = {}
@@ -48,6 +51,7 @@ class AddressBook:
         among them. Sets `changed`."""
         self._ring = dict(members)
         self._stated = {member: stated for member, stated in self._stated.items() if member in members}
+        self.round_trips.keep_only(members)
         self.changed.set()
 
     def heard(self, record: Record) -> None:
@@ -111,7 +115,8 @@ class AddressBook:
         """The book as JSON values, for `restore`; without the addresses given to `ring`."""
         members = {member: [*address, *life] for member, (life, address) in self._stated.items()}
         places = {"seeds": self.seeds, "former": self._former, "here": [self._here] if self._here else ()}
-        return {"members": members} | {name: [list(one) for one in some] for name, some in places.items()}
+        kept = {"members": members, "round_trips_s": dict(self.round_trips.known_s)}
+        return kept | {name: [list(one) for one in some] for name, some in places.items()}
 
     def restore(self, kept: Mapping[str, Any]) -> None:
         """Load what `kept` returned in an earlier start. Raises ValueError, TypeError or KeyError for anything else;
@@ -123,5 +128,8 @@ class AddressBook:
         seeds, former, here = (
             [(str(host), int(port)) for host, port in kept[name]] for name in ("seeds", "former", "here")
         )
+        self.round_trips.known_s = {
+            str(member): float(time_s) for member, time_s in dict(kept.get("round_trips_s", {})).items()
+        }
         self.seeds, self._former, self._stated = tuple(seeds), dict.fromkeys(former), stated
         self._here = here[0] if here else None

@@ -14,6 +14,7 @@ from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass
 
 from peer.base.backoff import Backoff
+from peer.base.roundtrips import FAR_S
 from peer.replication.env import Cancellable, Env
 from ring.members import Member
 
@@ -29,8 +30,6 @@ So silence counts instead: the owner has completed none of this peer's transfers
 that is slow or has a slow link, but makes progress, gets the transfer's whole deadline.
 """
 LOOK_AGAIN_S = 0.5
-FAR_S = 0.005
-"""A member with a longer round trip is *far*: behind an internet line, which may be slow, and not on the LAN."""
 
 
 # --- which to ask first

@@ -18,7 +18,7 @@ from peer.errors import AtollError, Invalid, ProtocolError, Refused, Unavailable
 from peer.rpc import frames
 from peer.rpc.hello import Hello, Keys, Session
 from peer.rpc.noise import TAG_BYTES
-from peer.rpc.sockets import connect, receive_exactly, unreachable
+from peer.rpc.sockets import Measured, connect, receive_exactly, tell_round_trip, unreachable
 from peer.rpc.stats import Stats
 
 MAX_EXCHANGE_BYTES: Final = 4 << 20  # the state of some ten thousand members
@@ -38,12 +38,14 @@ class Exchange:
         handler: Callable[[bytes], Awaitable[bytes]],
         *,
         stats: Stats | None = None,
+        measured: Measured | None = None,
     ) -> None:
         """`hello()` returns this peer's hello."""
         self.stats = stats or Stats()
         self._hello = hello
         self._keys = keys
         self._handler = handler
+        self._measured = measured
         self._serving: set[asyncio.Task[None]] = set()
         self._closing = False
 
@@ -66,7 +68,9 @@ class Exchange:
                 )
                 with sock:
                     await _write(sock, session, payload)
-                    return await _read(sock, session)
+                    answer = await _read(sock, session)
+                    tell_round_trip(sock, session, self._measured)
+                    return answer
         except TimeoutError:
             raise Unavailable(f"the peer at {where} did not answer within {deadline_s:g} s") from None
         except EOFError:
@@ -95,6 +99,7 @@ class Exchange:
                     await _write(sock, session, await self._handler(payload))
                     self.stats.exchanges_served += 1
                     await asyncio.get_running_loop().sock_recv(sock, 1)  # the caller closes first
+                    tell_round_trip(sock, session, self._measured)
             except ProtocolError as e:
                 self.stats.malformed += 1
                 log.warning("a gossip exchange with %s failed: %s", session.where, e)

@@ -26,7 +26,7 @@ from peer.errors import AtollError, ProtocolError, Refused, Unavailable
 from peer.rpc.frames import again
 from peer.rpc.hello import OUTDATED, Hello, Keys, Session, outdated
 from peer.rpc.link import Done, Handle, Link, Message, Waiter, fail, finish
-from peer.rpc.sockets import NotListening, connect
+from peer.rpc.sockets import Measured, NotListening, connect, tell_round_trip
 from peer.rpc.stats import Stats
 
 SWEEP_INTERVAL_S: Final = 0.05  # deadlines are checked this often
@@ -68,6 +68,7 @@ class Peers:
         *,
         stats: Stats | None = None,
         jitter: Callable[[], float] = random.random,
+        measured: Measured | None = None,
     ) -> None:
         """`hello()` returns this peer's hello. `jitter()`, from 0 to 1, varies the
         back-off."""
@@ -77,6 +78,7 @@ class Peers:
         self._keys = keys
         self._address_of = address_of
         self._jitter = jitter
+        self._measured = measured
         self._loop = asyncio.get_running_loop()
         self._routes: dict[str, _Route] = {}
         self._links: set[Link] = set()
@@ -237,6 +239,7 @@ class Peers:
         """Make a link of an open connection. `address` is the one that was dialled; None for an inbound connection. The
         link is returned closed if this peer is shutting down or the other one is outdated. Raises Unavailable if the
         connection has broken."""
+        tell_round_trip(sock, session, self._measured)
         link = Link(session, self, self._loop, address)
         try:
             await self._loop.connect_accepted_socket(lambda: link, sock)

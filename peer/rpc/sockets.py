@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
+import struct
 from collections.abc import Callable, Sequence
 
 from peer.base import system
@@ -20,6 +21,12 @@ UNACKED_MS = 15_000  # unacknowledged bytes end the connection after this time: 
 UNIX_BUFFER_BYTES = 2 << 20  # Linux doubles it
 RECEIVE_BYTES = 256 << 10  # the most that one call asks for: Python allocates that much
 
+_MIN_RTT = struct.Struct("=148xI")  # tcpi_min_rtt of `struct tcp_info`, in microseconds
+_NOT_MEASURED = 0xFFFF_FFFF
+
+Measured = Callable[[str, int, float], None]
+"""Takes a member, its boot, and a round trip to it in seconds."""
+
 
 def tune(sock: socket.socket) -> None:
     """Switch off the Nagle delay, and detect a machine that has vanished within about 20 s. Let a Unix socket hold a chunk,
@@ -33,6 +40,16 @@ def tune(sock: socket.socket) -> None:
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, KEEPALIVE_INTERVAL_S)
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, KEEPALIVE_COUNT)
     sock.setsockopt(socket.IPPROTO_TCP, system.TCP_USER_TIMEOUT, UNACKED_MS)
+
+
+def tell_round_trip(sock: socket.socket, session: Session, measured: Measured | None) -> None:
+    """Pass on the shortest round trip that the kernel has seen on a connection with a member, if there is one."""
+    try:
+        (least_us,) = _MIN_RTT.unpack(sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _MIN_RTT.size))
+    except (OSError, struct.error):  # not TCP, or a kernel that does not tell
+        return
+    if measured is not None and session.theirs.member_id and 0 < least_us < _NOT_MEASURED:
+        measured(session.theirs.member_id, session.theirs.boot, least_us / 1e6)
 
 
 class Unreachable(Unavailable):

@@ -204,8 +204,14 @@ class Assembly:
         self.timekeeper = Timekeeper(self.replica, self.rows, system.boot_id())
         self.stats = Stats()
         hello, address_of = self.network.hello, self.network.address_of
+        self.replica.preference.round_trip_s = self.book.round_trips.of
         self.peers = Peers(
-            hello, self.cluster_keys.accepted, partial(answer, self.replica), address_of, stats=self.stats
+            hello,
+            self.cluster_keys.accepted,
+            partial(answer, self.replica),
+            address_of,
+            stats=self.stats,
+            measured=self.book.round_trips.measured,
         )
         self.network.connect(self.replica, self.peers)
         self.replica.serve(messages.Join, self._on_join, votes=False)
@@ -297,7 +303,11 @@ class Assembly:
         service = BulkService(self._loop, self.replica, self.store, self.files, self.serve_pool)
         self.bulk_server = BulkServer(service.handle, self.replica_pool, stats=self.stats, lend=service.lend)
         self.exchange = Exchange(
-            self.network.hello, self.cluster_keys.accepted, self.network.on_exchange, stats=self.stats
+            self.network.hello,
+            self.cluster_keys.accepted,
+            self.network.on_exchange,
+            stats=self.stats,
+            measured=self.book.round_trips.measured,
         )
         services: dict[str, Service] = {
             "calls": self.peers,

@@ -77,6 +77,8 @@ class Changes:
         self.on_any()
         if view.state == "alive":
             self._peers.heard_of(view.id)
+        elif view.state != "suspect":
+            self._book.round_trips.away(view.id)
         self._healing.heard(view.id, view.state, view.boot)
         tag = view.epoch[0] << 40 | view.epoch[1]
         if tag > self._replica.tag:
