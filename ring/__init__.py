@@ -14,6 +14,7 @@ Start at `placement`, whose docstring states the rules. It rests on `shares` (wh
 - `seats`      the second table: which member holds which fragment of a partition's chunks
 - `levels`     the table of format levels: what each allows, and what a peer needs for it
 - `epoch`      the record a ring change decides: members, table, seats, voters; its versioned encoding
+- `zones`      which copies suffice to acknowledge a chunk, and which members are its fallbacks
 - `space`      how much a ring holds, which losses it survives, and the best code for it
 - `room`       whether members have the room for their shares
 - `expansion`  which new disks give a ring room again

@@ -85,8 +85,8 @@ class Hints:
 
     Two callbacks are assigned later, by objects that need the hints themselves:
 
-    on_chunk_delivered(reference)   by `Chunks`: called when a target has a chunk that was kept here for it
-    on_kept()                       by `Handoff`: called after each attempt to write the queued hints
+    on_chunk_delivered(target, reference)   by `Chunks`: called when a target has a chunk that was kept here for it
+    on_kept()                               by `Handoff`: called after each attempt to write the queued hints
     """
 
     def __init__(self, env: Env, rows: RowStore, capacity_bytes: int) -> None:
@@ -94,7 +94,7 @@ class Hints:
         self._env = env
         self._rows = rows
         self._bytes_most = capacity_bytes // BYTES_PART
-        self.on_chunk_delivered: Callable[[bytes], None] = lambda reference: None
+        self.on_chunk_delivered: Callable[[str, bytes], None] = lambda target, reference: None
         self.kept: dict[str, Kept] = {}
         self.counts = {"kept": 0, "dropped": 0, "delivered": 0}
         self.dropped_at_s: float | None = None  # when the last one was dropped
@@ -369,7 +369,7 @@ class Hints:
                 for key, value in gone:
                     item = key[TARGET_BYTES:]
                     if size_in(item, value) and not self._named_by_another(item):
-                        self.on_chunk_delivered(item[1:])
+                        self.on_chunk_delivered(key[:TARGET_BYTES].hex(), item[1:])
             done(error)
 
         writes: list[Write] = [("hints", key, None) for key, _ in gone]

@@ -17,11 +17,10 @@ MSG-4  In a new generation (after an operator's override) a peer answers for no 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
-from itertools import islice
 from typing import Any
 
 from peer.base.lanes import Cold, Lane
@@ -51,6 +50,7 @@ from ring.circle import Circle
 from ring.epoch import Epoch
 from ring.hashing import partition_of
 from ring.levels import CONFIRM_WIRE, RANGE_WIRE, SEEKS_LEVEL
+from ring.zones import fallbacks_among
 
 _MERGED = b"merged"
 _UNCLEAN, _ANSWERS = 1, 2
@@ -96,12 +96,12 @@ class Replica:
         self.notes = meta.Notes(env, rows)
         self.preference = Preference(env, me, net.may_be_alive)
         self.prefer = self.preference.order
-        self.is_prompt = self.preference.is_prompt
+        self.is_prompt, self.is_far = self.preference.is_prompt, self.preference.is_far
         self._owned = b""
         self._owners: list[Owners] = []
         self._circle: Circle | None = None
         self._fallbacks: dict[int, tuple[str, ...]] = {}
-        self._everybody: frozenset[str] = frozenset()
+        self._zones: dict[str, str] = {}
         self._waiting = 0
         self._listed = 0  # fetches for listings
         self.strays: dict[str, str] = {}
@@ -234,7 +234,7 @@ class Replica:
     def is_member(self) -> bool:
         """Whether this peer is a member of the ring that it knows; in a joint epoch, an old or a new one. If not, it
         coordinates no changes."""
-        return self.me in self._everybody
+        return self.me in self._zones
 
     def owners_of_row(self, row_key: bytes) -> Owners:
         """The owners of a row. Raises Unavailable before this peer has joined a cluster."""
@@ -291,21 +291,23 @@ class Replica:
         delete any rows from an earlier time as owner (PROGRESS-1)."""
         return self._owned[partition] == _UNCLEAN
 
+    @property
+    def zones(self) -> Mapping[str, str]:
+        """The zone of each member, old and new ones; for a stray, the machine on which it runs."""
+        return self._zones | self.strays if self.strays else self._zones
+
     def fallbacks(self, partition: int) -> tuple[str, ...]:
-        """The members that keep chunks for owners out of reach: those that follow the owners on the ring's circle, at
-        most as many as there are owners. Members that own no partition are left out. May be empty."""
+        """The members that keep chunks for owners out of reach (`fallbacks_among`). Members that own no partition, such
+        as leaving ones, are left out. May be empty."""
         known = self._fallbacks.get(partition)
         if known is None:
             epoch = self.epoch
-            owners = epoch.table.owners(partition)
-            others: Iterator[str] = iter(())
-            if len(epoch.members) > len(owners):
+            owners, held = epoch.table.owners(partition), epoch.table.partitions_of
+            others = [member.id for member in epoch.members if member.id not in owners and held(member.id)]
+            if others:
                 self._circle = self._circle or Circle(epoch.members)
-                walk = self._circle.walk(partition, epoch.partition_power)
-                held = epoch.table.partitions_of
-                # A member that is leaving holds no partition.
-                others = (member for member in walk if member not in owners and held(member))
-            known = self._fallbacks[partition] = tuple(islice(others, len(owners)))
+                others = self._circle.order(others, partition, epoch.partition_power)
+            known = self._fallbacks[partition] = fallbacks_among(others, owners, self._zones)
         return known
 
     async def catch_up(self, tag: int) -> None:
@@ -554,8 +556,8 @@ class Replica:
             self.acceptor.index.keep()
         self._circle = None
         self._fallbacks = {}
-        self._everybody = frozenset(member.id for member in epoch.everybody)
-        self.identity.ring_changed(self._everybody)
+        self._zones = {member.id: member.zone for member in epoch.everybody}
+        self.identity.ring_changed(frozenset(self._zones))
         self.preference.ring_changed(epoch.everybody)
         self.attempts.ring_changed(epoch, self.epochs.tag)
         self.progress.load(self.epochs.tag)

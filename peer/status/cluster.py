@@ -36,6 +36,7 @@ from ring.changes import staying
 from ring.epoch import Epoch
 from ring.eviction import sees_majority
 from ring.members import DRAINING, Member
+from ring.zones import Quorum
 
 DISK_FULL = "the disk is below its free-space floor"
 DISK_READ_ONLY = "the disk is read-only"
@@ -357,7 +358,7 @@ class ClusterView:
         return answers.of_drill(judged, snapshot.paused) if snapshot.is_drill else judged
 
     def _refused(self, snapshot: Snapshot) -> answers.Refused:
-        """A row needs a majority of its owners. For a chunk, fallbacks may stand in for them."""
+        """A row needs a majority of its owners. For a chunk, fallbacks may stand in for them (SPREAD-1)."""
         if not (stuck := snapshot.full | snapshot.read_only | snapshot.hanging):
             return "none"
         rowless = [
@@ -368,11 +369,13 @@ class ClusterView:
             return "all" if counts["unavailable"] == counts["total"] else "partitions"
         table, unable = snapshot.epoch.table, stuck | snapshot.non_voting
         spent = unable | {one.id for one in snapshot.living if snapshot.healing(one.id).get("hints_full")}
+        zone_of = {member.id: member.zone for member in snapshot.epoch.everybody}
         for partition in range(table.partitions):
             able = set(table.owners(partition)) - unable
-            if 2 * len(able) <= table.width:
-                able |= set(self._replica.fallbacks(partition)) - spent
-            if 2 * len(able) <= table.width:
+            if 2 * len(able) > table.width:
+                continue
+            able |= set(self._replica.fallbacks(partition)) - spent
+            if not Quorum.of(snapshot.epoch, partition, zone_of).is_possible(able):
                 return "chunks"
         return "none"
 

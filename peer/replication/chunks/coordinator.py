@@ -1,10 +1,10 @@
 """The coordinator of chunks: immutable bytes named by their BLAKE3 hash, on the N owners of that name.
 
 A put is acknowledged when a majority of the N copies is durable, each on a different peer: an owner, or a fallback that
-stands in for an owner that is out of reach or late (`put`). Each peer commits the chunk together with a **reference**,
-which names the attempt at a put that stored the chunk. The message ADD_REF adds a reference without sending the bytes,
-if the peer holds them durably. So equal chunks are stored, and sent, once. A get compares the bytes with the name,
-or a range with the sums of its blocks, before a caller sees them (P5).
+stands in for an owner that is out of reach or late (`put`), in enough zones (SPREAD-1). Each peer commits the chunk with a
+**reference**, which names the attempt at a put that stored the chunk. The message ADD_REF adds a reference without sending
+the bytes, if the peer holds them durably. So equal chunks are stored, and sent, once. A get compares the bytes with the
+name, or a range with the sums of its blocks, before a caller sees them (P5).
 
 While the epoch has a code, large chunks are stored as fragments instead, if enough holders take them (`fragments`).
 
@@ -76,6 +76,8 @@ class Chunks:
         """Called with (chunk name, member that has it) when this peer's own copy proves to be missing or damaged."""
         self.on_bad_fragment: Callable[[bytes, str], None] = lambda name, source: None
         """As `on_bad_copy`, for the fragment of this peer's seat. The member is a holder that has its own."""
+        self.on_spare_copy: Callable[[bytes], None] = lambda key: None
+        """Called with the key of a chunk that was kept for an owner, and may go if all owners have it (SPREAD-2)."""
         self.peek: Callable[[Extent, bytes, Buffer, range | None], bool] = lambda *_: False
         """Reads and verifies a small copy, or a small range of one, if that needs no disk. Returns whether it did."""
         self.fragments = Fragments(self._shared, pool.chunk_bytes, self._repair)
@@ -227,18 +229,19 @@ class Chunks:
         with await self.get(name, length) as lease:
             return bytes(lease.data)
 
-    async def pull(self, name: bytes, also: Sequence[str] = ()) -> Lease:
+    async def pull(self, name: bytes, also: Sequence[str] = (), sources: list[str] | None = None) -> Lease:
         """Fetch a chunk that this peer lacks, for a repair, into a buffer for replicas. Nothing is stored here.
 
         The other owners are asked in turn, then former owners, fallbacks and the members in `also`. This peer's own
         store is tried only in the final search of all members (CHUNK-4). Errors and read repair are those of `get`.
-        Repairs do not hedge: no client is waiting, and a second request would add load.
+        Repairs do not hedge: no client is waiting, and a second request would add load. The members that sent the bytes
+        are added to `sources`.
         """
         if self._may_be_fragments(0):
             await self.store.warm([name], lane=Lane.BACKGROUND)
-            return await self.fragments.read(name, self._replica_pool, None, also).run()
+            return await self.fragments.read(name, self._replica_pool, None, also).run(sources=sources)
         places = [member for member in self._places(name, also) if member != self._me]
-        return await self._copy(name, places, self._replica_pool, None)
+        return await self._copy(name, places, self._replica_pool, None, sources=sources)
 
     def _may_be_fragments(self, length: int) -> bool:
         """Whether a chunk of this length, 0 if it is unknown, is likely enough to be fragments to look for them first."""
@@ -254,18 +257,22 @@ class Chunks:
         pool: BufferPool,
         hedge_s: float | None,
         wanted: range | None = None,
+        sources: list[str] | None = None,
     ) -> Lease:
         """Read a copy, as `Get`. If members say that they have none, search: this peer's epoch may be outdated."""
         get = Get(self._shared, name, places, pool, hedge_s, wanted=wanted)
         try:
-            return await get.run(self._repair_after)
+            lease = await get.run(self._repair_after)
+            if sources is not None:
+                sources.append(get.source)
+            return lease
         except Corrupt:
             if self._ring.epoch.format_level < CODES_LEVEL:
                 raise
         except Unavailable:
             if not self._ring.epoch.has_fragments or not any(has_none(why) for _, why in get.failures):
                 raise
-        return await self.fragments.read(name, pool, hedge_s).after(get).run()
+        return await self.fragments.read(name, pool, hedge_s).after(get).run(sources=sources)
 
     def _places(self, name: bytes, also: Sequence[str] = ()) -> list[str]:
         """The members to ask for a chunk, each once, in this order: owners, former owners, fallbacks, `also`."""
@@ -317,8 +324,16 @@ class Chunks:
 
         self.store.fragments.settled(fragment_name(seating.k, seating.own, name), repair)
 
-    def _drop_delivered(self, reference: bytes) -> None:
+    def _drop_delivered(self, target: str, reference: bytes) -> None:
         """Delete a reference that was kept here for an owner which now has it, and the chunk if it has no other
-        reference. Does nothing if this peer has become an owner itself."""
-        if self._me not in self.owners_of(reference[2:NAME_END]):
+        reference. Does nothing if this peer has become an owner itself.
+
+        SPREAD-2  If the chunk may need this zone, the copy stays until all owners have said that they hold one.
+        """
+        name = reference[2:NAME_END]
+        if self._me in self.owners_of(name):
+            return
+        if self._shared.quorum(name).replaces(target, self._me):
             self.store.drop_delivered(reference)
+        else:
+            self.on_spare_copy(reference[:NAME_END])

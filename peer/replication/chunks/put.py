@@ -2,8 +2,8 @@
 
 Each owner has a **slot**, which is named by the owner's member id. A slot is filled when the owner holds the chunk
 durably, or when a fallback keeps it for the owner, with a durable hint (CHUNK-6). No peer fills two slots. The put
-succeeds when a majority of the slots is filled. For each slot that stays empty this peer keeps a hint, so that the
-owner fetches the chunk later.
+succeeds when it has a **quorum**: a majority of the slots is filled, by members in enough zones (SPREAD-1). For each slot
+that stays empty this peer keeps a hint, so that the owner fetches the chunk later.
 
 An owner that may hold the bytes already is first asked to add a reference (ADD_REF), and gets the bytes only if it
 lacks them. They are stored in this peer's own `ChunkStore`, or sent to another peer: in a message if they are few, else
@@ -15,6 +15,7 @@ In a `window`, a slot counts as filled when its bytes are written. The put then 
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from contextlib import nullcontext
 from functools import partial
 
@@ -30,6 +31,7 @@ from peer.replication.chunks.timings import (
     CALL_S,
     DEGRADED_FALLBACK_S,
     FALLBACK_S,
+    OTHER_ZONE_S,
     SEND_S,
     SILENT_STRAGGLE_S,
     STALLED_S,
@@ -56,25 +58,26 @@ class Put:
         self._copy = b""  # a copy of the bytes, if they are sent in messages
         self._owners = owners = shared.owners_of(name)
         self._fallbacks: list[str] = []  # not asked yet
-        self._need = need = shared.majority(name)
-        self._filled: set[str] = set()  # slots
+        self._quorum = shared.quorum(name)
+        self._took: dict[str, str] = {}  # member that has the chunk -> slot
+        self._has_quorum = False
         self._pending = dict(zip(owners, owners, strict=True))  # member that has not answered yet -> slot
         self._needs_buffer = set(owners)  # those of them for which the lease is held
         self._running: list[Cancellable] = []
         self._failures: list[tuple[str, AtollError]] = []
         self._future = shared.env.future()
-        self._held_back = False  # this peer stores its own copy only if it is needed for the majority
+        self._held_back = False  # this peer stores its own copy only if it is needed for the quorum
         self._cut = False
         self._began_s = shared.env.now()
         self._receipts = receipts
         self._receipt: Receipt | None = None
         if receipts is not None:
             records = dict.fromkeys(self._owners, name)
-            self._receipt = Receipt(name, shared.ring.tag, records, lambda slots: len(slots) >= need)
+            self._receipt = Receipt(name, shared.ring.tag, records, self._quorum.is_met)
 
     async def run(self, lease: Lease | None = None) -> None:
-        """Take over `lease`, and return once a majority of the slots is filled; other transfers continue for a moment.
-        Without a majority, raises Full if any owner or fallback had no room, else Unavailable."""
+        """Take over `lease`, and return once there is a quorum; other transfers continue for a moment.
+        Without a quorum, raises Full if any owner or fallback had no room, else Unavailable."""
         with lease or nullcontext():
             if lease is not None:
                 self._lease, self._length = lease, lease.length
@@ -90,13 +93,13 @@ class Put:
         timers: list[Cancellable] = []
         if self._fallbacks:
             timers.append(Patience(shared.load, FALLBACK_S, self._pending.keys, self._replace_late))
+            if self._quorum.zones > 1:
+                timers.append(shared.env.call_later(OTHER_ZONE_S, self._replace_silent_zones))
             if not shared.ring.degraded.isdisjoint(self._owners):
                 timers.append(shared.env.call_later(DEGRADED_FALLBACK_S, self._replace_degraded))
         if self._held_back:
             timers.append(shared.env.call_later(FALLBACK_S, lambda: self._own_copy(wanted=True)))
-        watch = Watchdog(
-            shared.heard, lambda: self._pending, lambda: max(1, self._need - len(self._filled)), self._give_up
-        )
+        watch = Watchdog(shared.heard, lambda: self._pending, self._slots_lacking, self._give_up)
         try:
             if await self._future:
                 return
@@ -115,7 +118,12 @@ class Put:
         if any(isinstance(error, Full) for _, error in self._failures):
             raise Full("too many owners of this chunk have a full disk; free space or add a peer")
         why = summary_of(self._failures)
+        if self._quorum.zones > 1 and len(set(self._took.values())) >= self._quorum.slots:
+            raise Unavailable(f"too few machines stored the bytes ({why}); try again")
         raise Unavailable(f"no majority of the owners stored the bytes ({why}); try again")
+
+    def _slots_lacking(self) -> int:
+        return max(1, self._quorum.slots - len(set(self._took.values())))
 
     @property
     def newest(self) -> int:
@@ -126,14 +134,18 @@ class Put:
 
     def _begin(self, silent: set[str]) -> None:
         """Ask each owner to take the chunk. One that seems out of reach counts as failed at once, so that a fallback is
-        asked; it is still tried if there are bytes to send and the chunk has no fallbacks. This peer's own copy is held
-        back if the peer is degraded and the other owners suffice (`_can_be_spared`)."""
+        asked; it is still tried if there are bytes to send and no fallback, or none in a zone that is needed. This peer's
+        own copy is held back if it can be spared."""
         shared, ring = self._shared, self._shared.ring
         name, _, _ = self._reference
         ask_first = self._lease is None or shared.me not in self._owners or shared.holds(shared.store, name)
-        can_pass = bool(self._fallbacks) or self._lease is None
+        passed = {owner for owner in self._owners if owner in silent or not ring.may_be_alive(owner)}
+        if passed and self._lease is not None:
+            rest = {*self._owners, *filter(self._seems_reachable, self._fallbacks)} - passed
+            if not (self._fallbacks and self._quorum.is_spread(rest)):
+                passed.clear()
         for owner in self._owners:
-            if can_pass and (owner in silent or not ring.may_be_alive(owner)):
+            if owner in passed:
                 self._answered(owner, Unavailable("it does not answer"))
             elif owner == shared.me and self._can_be_spared(owner):
                 self._held_back = True
@@ -233,39 +245,47 @@ class Put:
             self._release_for(member)  # last, so that a fallback can take its place
 
     def _count(self, member: str, error: AtollError | None) -> None:
-        """Note that a member has taken the chunk (`error` None), or has not. End the put once a majority of
-        the slots is filled, or can no longer be. With a majority, keep hints for the slots that stay empty.
-
-        After a failure, ask a fallback if the slot is empty, no other member is being asked for it, and the put has not
-        failed. If no fallback can be asked, store this peer's held-back copy if the majority needs it.
-        """
+        """Note that a member has taken the chunk (`error` None), or has not."""
         slot = self._pending.pop(member)
         if error is None:
-            self._shared.heard.note(member)
-            self._shared.stragglers.prompt(member)
-            self._shared.load.stored(member, self._length)
-            if not self._filled and member == slot:
-                self._shared.load.prompt_holders_took(self._shared.env.now() - self._began_s)
-            self._filled.add(slot)
-            if len(self._filled) == self._need and not self._future.done():
-                self._future.set_result(True)
-                if self._failures:
-                    self._hint(*sorted(set(self._owners).difference(self._pending.values())))
-                self._own_copy(wanted=False)
+            self._count_copy(member, slot)
             return
         self._failures.append((member, error))
         if member == slot:
             self._shared.counts["missed"] += 1
-        given_up = self._future.done() and len(self._filled) < self._need
-        if given_up or slot in self._filled or slot in self._pending.values() or self._ask_fallback(slot):
+        if self._has_quorum or not self._future.done():
+            self._make_up_for(slot)
+
+    def _count_copy(self, member: str, slot: str) -> None:
+        """End the put if it has a quorum now, and keep hints for the slots that stay empty."""
+        self._shared.heard.note(member)
+        self._shared.stragglers.prompt(member)
+        self._shared.load.stored(member, self._length)
+        if not self._took and member == slot:
+            self._shared.load.prompt_holders_took(self._shared.env.now() - self._began_s)
+        self._took[member] = slot
+        if not self._future.done() and self._quorum.is_met(self._took):
+            self._has_quorum = True
+            self._future.set_result(True)
+            if self._failures:
+                self._hint(*sorted(set(self._owners).difference(self._pending.values())))
+            self._own_copy(wanted=False)
+
+    def _make_up_for(self, slot: str) -> None:
+        """A member has failed. Ask a fallback, unless others cover its slot and enough zones. If there is none, store
+        this peer's held-back copy if the quorum needs it, and end the put if it can no longer succeed."""
+        expected = self._took | self._pending
+        if (slot in expected.values() and self._quorum.is_spread(expected)) or self._ask_fallback(
+            slot, expected
+        ):
             return
-        if len(self._filled) >= self._need:
+        if self._has_quorum:
             self._hint(slot)
             return
-        others = (self._filled | set(self._pending.values())) - {self._shared.me}
-        if self._held_back and len(others) < self._need:
+        expected.pop(self._shared.me, None)
+        if self._held_back and not self._quorum.is_met(expected):
             self._own_copy(wanted=True)
-        if len(self._filled | set(self._pending.values())) < self._need and not self._future.done():
+        if not self._quorum.is_met(self._took | self._pending) and not self._future.done():
             self._future.set_result(False)
 
     def _hint(self, *slots: str) -> None:
@@ -273,7 +293,7 @@ class Put:
         be dropped (HINT-3)."""
         store, (name, attempt, back) = self._shared.store, self._reference
         for slot in slots:
-            if slot not in self._filled and self._receipt is None:  # CONFIRM-5
+            if slot not in self._took.values() and self._receipt is None:  # CONFIRM-5
                 store.hints.missed_chunk(slot, store.key_of(name) + attempt, back)
 
     def _give_up(self) -> None:
@@ -284,16 +304,17 @@ class Put:
 
     # --- fallbacks
 
-    def _ask_fallback(self, slot: str) -> bool:
-        """Ask another fallback, if possible one that is alive and not degraded, to keep the copy of the owner `slot`.
-        Return False if there is none, the put's transfers were cancelled, or the bytes are no longer available."""
-        able = self._fallbacks
+    def _ask_fallback(self, slot: str, expected: Collection[str]) -> bool:
+        """Ask another fallback to keep the copy of the owner `slot`. If the `expected` members are in too few zones, it
+        must be in another. Return False if there is none, the put's transfers were cancelled, or the bytes are gone."""
+        able, quorum = self._fallbacks, self._quorum
         if self._lease is None or not self._lease.held:  # the copy for messages may be left
-            able = [member for member in self._fallbacks if self._copy and member != self._shared.me]
+            able = [member for member in able if self._copy and member != self._shared.me]
+        if len(zones := quorum.zones_of(expected)) < quorum.zones:
+            able = [member for member in able if quorum.zone_of[member] not in zones]
         if not able or self._cut:
             return False
-        ring = self._shared.ring
-        member = min(able, key=lambda one: (not ring.may_be_alive(one), one in ring.degraded))
+        member = min(able, key=partial(self._rank, slot))
         self._fallbacks.remove(member)
         self._pending[member] = slot
         self._needs_buffer.add(member)
@@ -301,12 +322,42 @@ class Put:
         self._add_ref(member)
         return True
 
+    def _rank(self, slot: str, fallback: str) -> tuple[bool, ...]:
+        """Among sound fallbacks, one in the owner's zone keeps the copies apart, and a near one spares the uplink."""
+        ring, zone_of = self._shared.ring, self._quorum.zone_of
+        is_elsewhere = zone_of[fallback] != zone_of[slot]
+        return (
+            not self._seems_reachable(fallback),
+            fallback in ring.degraded,
+            is_elsewhere,
+            ring.is_far(fallback),
+        )
+
+    def _seems_reachable(self, member: str) -> bool:
+        return self._shared.ring.may_be_alive(member) and member not in self._shared.stragglers
+
     def _replace_late(self) -> None:
-        """Called after FALLBACK_S: unless the put has ended, ask a fallback for each empty slot that waits for an
-        answer, while fallbacks are left."""
-        if not self._future.done():
-            for slot in sorted(set(self._pending.values()) - self._filled):
-                self._ask_fallback(slot)
+        """Called after FALLBACK_S: unless the put has ended, ask a fallback for each slot that waits for an answer, if it
+        is empty or a zone is lacking."""
+        late = dict(self._pending)
+        for slot in sorted(set(late.values())):
+            expected = {*self._took, *self._pending.keys() - late}
+            is_covered = slot in self._took.values() and self._quorum.is_spread(expected)
+            if not is_covered and not self._future.done():
+                self._ask_fallback(slot, expected)
+
+    def _replace_silent_zones(self) -> None:
+        """Called after OTHER_ZONE_S: if a needed zone is silent, its fallbacks included, try one in another zone."""
+        heard, quorum = self._shared.heard, self._quorum
+        silent = {one for one in self._pending if heard.silent_s(one, self._began_s) >= FALLBACK_S}
+        if (
+            silent
+            and not self._future.done()
+            and not quorum.is_spread({*self._took, *self._pending} - silent)
+        ):
+            zones = quorum.zones_of(silent)
+            self._fallbacks = [one for one in self._fallbacks if quorum.zone_of[one] not in zones]
+            self._replace_late()
 
     def _replace_degraded(self) -> None:
         """Called after DEGRADED_FALLBACK_S: unless the put has ended, ask a fallback for each degraded owner that has
@@ -315,8 +366,8 @@ class Put:
         if self._future.done() or degraded.issuperset(self._fallbacks):
             return
         for member, slot in list(self._pending.items()):
-            if member == slot and member in degraded and slot not in self._filled:
-                self._ask_fallback(slot)
+            if member == slot and member in degraded and slot not in self._took.values():
+                self._ask_fallback(slot, {*self._took, *self._pending.keys() - degraded})
 
     # --- this peer's own copy, if its disk is slow
 
@@ -326,7 +377,7 @@ class Put:
         clients."""
         ring = self._shared.ring
         prompt = [o for o in self._owners if o != me and ring.may_be_alive(o) and o not in ring.degraded]
-        return me in ring.degraded and len(prompt) >= self._need
+        return me in ring.degraded and self._quorum.is_possible(prompt)
 
     def _own_copy(self, *, wanted: bool) -> None:
         """Decide about this peer's own copy, if it was held back. `wanted`: store it now; else leave it to a fallback

@@ -21,8 +21,8 @@ class Receipt:
     tag: int
     records: Mapping[str, bytes]
     """By slot: the name of its copy or fragment."""
-    enough: Callable[[Collection[str]], bool]
-    """Whether these slots suffice to acknowledge the chunk."""
+    enough: Callable[[Mapping[str, str]], bool]
+    """Whether these members, each with its slot, suffice to acknowledge the chunk."""
     k: int = 1
     """How many slots suffice to read it."""
     deferred: set[str] = field(default_factory=set)
@@ -31,15 +31,13 @@ class Receipt:
     """Member that has not answered the put -> slot."""
     written: dict[str, str] = field(default_factory=dict)
     """Member that may still confirm -> slot."""
-    durable: set[str] = field(default_factory=set)
+    durable: dict[str, str] = field(default_factory=dict)
+    """Member -> slot."""
     hinted: set[str] = field(default_factory=set)
     on_change: Callable[[], None] = lambda: None
 
     def took(self, member: str, slot: str) -> None:
-        if member in self.deferred:
-            self.written[member] = slot
-        else:
-            self.durable.add(slot)
+        (self.written if member in self.deferred else self.durable)[member] = slot
 
     def waits_for(self, pending: Mapping[str, str]) -> None:
         """The put calls this after each answer."""
@@ -47,9 +45,9 @@ class Receipt:
         self.on_change()
 
     @property
-    def possible(self) -> set[str]:
-        """The slots that are durable or may become so."""
-        return {*self.durable, *self.written.values(), *self.pending.values()}
+    def possible(self) -> dict[str, str]:
+        """The slots of the members at which the chunk is durable or may become so."""
+        return {**self.durable, **self.written, **self.pending}
 
 
 class Confirmation:
@@ -121,12 +119,12 @@ class Confirmation:
             for receipt, write in zip(receipts, writes, strict=True):
                 slot = receipt.written.pop(member)
                 if write in confirmed:
-                    receipt.durable.add(slot)
+                    receipt.durable[member] = slot
         self._advance()
 
     def _hint(self, receipt: Receipt) -> None:
         store = self._shared.store
-        empty = receipt.records.keys() - receipt.possible - receipt.hinted
+        empty = receipt.records.keys() - receipt.possible.values() - receipt.hinted
         if empty and receipt.enough(receipt.durable):
             receipt.hinted |= empty
             missed = store.hints.missed_chunk if receipt.k == 1 else store.hints.missed_fragment

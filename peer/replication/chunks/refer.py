@@ -6,7 +6,6 @@ kept for it, as in a put. Chunks that no majority of their owners holds are left
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Sequence
 from functools import partial
 
@@ -28,8 +27,8 @@ class Refer:
         self._shared = shared
         self._attempt = attempt
         self._back = back
-        self._need = {name: shared.majority(name) for name in names}
-        self._filled: Counter[bytes] = Counter()
+        self._quorums = {name: shared.quorum(name) for name in names}
+        self._took: dict[bytes, list[str]] = {name: [] for name in names}
         self._lacking: list[tuple[str, bytes]] = []  # (owner, chunk): references that were not added
         self._pending = 0
         self._future = shared.env.future()
@@ -38,7 +37,7 @@ class Refer:
         """Return once a majority of each chunk's owners has the reference, or all owners have answered or failed.
         Owners believed dead are not asked. The result lists the chunks that have no such majority."""
         wanted: dict[str, list[bytes]] = {}
-        for name in self._need:
+        for name in self._quorums:
             for owner in self._shared.owners_of(name):
                 wanted.setdefault(owner, []).append(name)
         ring = self._shared.ring
@@ -58,16 +57,18 @@ class Refer:
         added = reply.items if isinstance(reply, Items) and len(reply.items) == len(names) else None
         for name, here in zip(names, added or [False] * len(names), strict=True):
             if here:
-                self._filled[name] += 1
+                self._took[name].append(owner)
             else:
                 self._lacking.append((owner, name))
         self._pending -= 1
         if not self._future.done():
-            left = [name for name, need in self._need.items() if self._filled[name] < need]
+            left = [
+                name for name, quorum in self._quorums.items() if not quorum.is_possible(self._took[name])
+            ]
             if left and self._pending:
                 return
             for name in left:
-                del self._need[name]
+                del self._quorums[name]
             self._future.set_result(left)
         self._hint()
 
@@ -75,6 +76,6 @@ class Refer:
         """Keep a hint for each owner that lacks a chunk which a majority has."""
         store = self._shared.store
         for owner, name in self._lacking:
-            if name in self._need:
+            if name in self._quorums:
                 store.hints.missed_chunk(owner, store.key_of(name) + self._attempt, self._back)
         self._lacking.clear()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, Protocol
 
 from peer.base.buffers import Buffer, BufferPool
@@ -23,6 +23,7 @@ from peer.replication.messages import BUSY, IS_FULL, OK, READ_ONLY, WORDS, Handl
 from peer.replication.record import Array
 from peer.replication.selection import SILENT_S, LastHeard, Lateness
 from ring.hashing import partition_of
+from ring.zones import Quorum
 
 OWN_WRITES = 8
 """Half of the buffers that uploads may hold."""
@@ -37,6 +38,13 @@ class ChunkRing(Cluster, Protocol):
 
     def is_prompt(self, member: str) -> bool:
         """As `Preference.is_prompt`."""
+
+    def is_far(self, member: str) -> bool:
+        """As `Preference.is_far`."""
+
+    @property
+    def zones(self) -> Mapping[str, str]:
+        """The zone of each member."""
 
     def fallbacks(self, partition: int) -> tuple[str, ...]:
         """The members that keep the partition's chunks for owners out of reach. May be empty."""
@@ -151,14 +159,16 @@ class Shared:
         epoch = self.ring.epoch
         return epoch.table.owners(partition_of(name, epoch.partition_power))
 
-    def majority(self, name: bytes) -> int:
-        """How many copies of a chunk must have a reference. Fragments that have it do not count (FRAG-2)."""
-        return len(self.owners_of(name)) // 2 + 1
+    def quorum(self, name: bytes) -> Quorum:
+        """Which copies of a chunk must have a reference. Fragments that have it do not count (FRAG-2)."""
+        epoch = self.ring.epoch
+        return Quorum.of(epoch, partition_of(name, epoch.partition_power), self.ring.zones)
 
     def need_majority_without(self, silent: Collection[str], name: bytes) -> None:
-        """Raise Unavailable if the other owners and fallbacks are too few for a majority of a chunk's copies."""
-        owners = self.owners_of(name)
-        if silent and 2 * len({*owners, *self.fallbacks_of(name)}.difference(silent)) <= len(owners):
+        """Raise Unavailable if the other owners and fallbacks are too few for the `quorum` of a chunk's copies."""
+        if silent and not self.quorum(name).is_possible(
+            {*self.owners_of(name), *self.fallbacks_of(name)}.difference(silent)
+        ):
             raise Unavailable(
                 f"too few peers stored the bytes ({summary_of(silent_ones(silent))}); try again"
             )

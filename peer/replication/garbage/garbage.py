@@ -154,6 +154,7 @@ class Garbage(Worker):
         self._again: dict[tuple[str, bytes], None] = {}  # doubted rows, for the next pass
         self._dropping = 0  # calls of `_drop` that have not ended well
         self._store.on_write = self._store.fragments.on_write = self._written
+        chunks.on_spare_copy = self._check_now
         self._stored = position != (0, b"")  # whether the stored position is within a pass
         self._forgotten = 0
         self._gives_away = False
@@ -216,6 +217,10 @@ class Garbage(Worker):
         self._orphans_in(store).add(chunk, grace_s if read else 0.0)
         if not read:
             self.wake()
+
+    def _check_now(self, chunk: bytes) -> None:
+        self.orphans.add(chunk, 0.0)
+        self.wake()
 
     @property
     def _is_leaving(self) -> bool:

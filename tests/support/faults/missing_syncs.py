@@ -24,7 +24,9 @@ def leave_out(sync: str) -> None:
         ),
         "data": patch.object(ChunkFiles, "_fdatasync", lambda *_: None),
         "directory": patch.object(segmentdir, "sync_directory", lambda _: None),
-        "window": patch.object(Receipt, "took", lambda self, member, slot: self.durable.add(slot)),
+        "window": patch.object(
+            Receipt, "took", lambda self, member, slot: self.durable.update({member: slot})
+        ),
     }
     replaced[sync].start()
     if sync == "window":

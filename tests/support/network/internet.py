@@ -29,7 +29,7 @@ def _run(line: str) -> None:
 
 
 class Internet:
-    """A context manager, which raises NotAllowed if the namespaces cannot be made. The network of home n is 10.(n+1).0.0/16."""
+    """A context manager, which raises NotAllowed if the namespaces cannot be made. Home n has 10.(n+1).0.0/16."""
 
     def __init__(self, homes: int = 3, *, mbit: float = 20, round_trip_s: float = 0.04) -> None:
         self.homes, self._mbit, self._round_trip_s = range(homes), mbit, round_trip_s

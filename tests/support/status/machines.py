@@ -138,7 +138,8 @@ class Machines:
         return Owners(*(table.owners(partition) for table in tables if table is not None))
 
     def fallbacks(self, partition: int) -> tuple[str, ...]:
-        replica: Any = SimpleNamespace(epoch=self.epoch, _fallbacks={}, _circle=None)
+        zones = {member.id: member.zone for member in self.epoch.everybody}
+        replica: Any = SimpleNamespace(epoch=self.epoch, _fallbacks={}, _circle=None, _zones=zones)
         return Replica.fallbacks(replica, partition)
 
     def serve(self, *_: object, **__: object) -> None:

@@ -424,7 +424,7 @@ def test_a_peer_outside_the_ring_cannot_write_and_its_attempts_count_as_over() -
         with a.peer.replica.attempts.one() as attempt:
             await peers[1].put(SMALL, b"\xee" * 8 + attempt[8:])
             await until(lambda: not any(one.holds(SMALL) for one in peers), 60)
-        a.peer.replica._everybody -= {a.peer.id}
+        del a.peer.replica._zones[a.peer.id]
         error = await error_of(a.peer.put(b"value"))
         assert error.code == "ServiceUnavailable" and world.holding(b"value") == 0
 

@@ -322,7 +322,9 @@ _UNCHECKED = (
     Replaced(ChunkStore, "referenced", lambda *_: False),
     wrapped(ChunkStore, "_remove", _remove_unmarked),
 )
-_WRITTEN_IS_DURABLE = Replaced(Receipt, "took", lambda self, member, slot: self.durable.add(slot))
+_WRITTEN_IS_DURABLE = Replaced(
+    Receipt, "took", lambda self, member, slot: self.durable.update({member: slot})
+)
 _K_ONLY = Replaced(Seating, "enough", lambda self, indexes: len(indexes) >= self.k)
 
 

@@ -1,0 +1,85 @@
+"""Which copies suffice to acknowledge a chunk, and which members stand in for its owners.
+
+SPREAD-1  A chunk's copies are acknowledged only if they fill a majority of the slots, and lie in as many zones as any
+    majority of the owners would. So a fallback never weakens what the table promises about the loss of zones.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from functools import lru_cache
+from itertools import accumulate
+from typing import NamedTuple
+
+from ring.epoch import Epoch
+
+FALLBACKS_PER_ZONE = 2
+"""The first may be full, or at its limit of hints."""
+
+
+class Quorum(NamedTuple):
+    """What SPREAD-1 asks of one partition's copies."""
+
+    slots: int
+    zones: int
+    zone_of: Mapping[str, str]
+
+    @classmethod
+    def of(cls, epoch: Epoch, partition: int, zone_of: Mapping[str, str]) -> Quorum:
+        """A joint epoch may be aborted, so its old owners count as far as the new ones' zones allow."""
+        zones = tuple([zone_of[owner] for owner in epoch.table.owners(partition)])
+        needed = zones_needed(zones)
+        if epoch.previous is not None and epoch.previous_members:
+            before = zones_needed(tuple(zone_of[owner] for owner in epoch.previous.owners(partition)))
+            needed = min(max(needed, before), len(set(zones)))
+        return cls(len(zones) // 2 + 1, needed, zone_of)
+
+    def zones_of(self, members: Iterable[str]) -> set[str]:
+        return {self.zone_of[member] for member in members}
+
+    def is_spread(self, members: Iterable[str]) -> bool:
+        """Whether these members are in enough zones."""
+        return len(self.zones_of(members)) >= self.zones
+
+    def is_possible(self, members: Collection[str]) -> bool:
+        """Whether these members suffice if each fills another slot."""
+        return len(members) >= self.slots and self.is_spread(members)
+
+    def is_met(self, copies: Mapping[str, str]) -> bool:
+        """`copies` has the slot of each member that holds one."""
+        return len(set(copies.values())) >= self.slots and self.is_spread(copies)
+
+    def replaces(self, owner: str, fallback: str) -> bool:
+        """Whether the quorum surely holds when the owner has the copy instead of its fallback, wherever the others are."""
+        zone_of = self.zone_of
+        is_alone = len(set(zone_of.values())) == len(zone_of)  # then each slot is filled in another zone
+        return self.zones == 1 or is_alone or zone_of.get(owner) == zone_of.get(fallback)
+
+
+@lru_cache(maxsize=1024)
+def zones_needed(zones: tuple[str, ...]) -> int:
+    """The fewest zones that hold a majority of some owners, given the zone of each."""
+    held = accumulate(count for _, count in Counter(zones).most_common())
+    return next(number for number, count in enumerate(held, 1) if 2 * count > len(zones))
+
+
+def fallbacks_among(
+    others: Iterable[str], owners: Sequence[str], zone_of: Mapping[str, str]
+) -> tuple[str, ...]:
+    """Choose among the `others`, which come in the order of the circle: the first ones, as many as there are owners.
+    All of those may be in one zone. So where zones count, add the first ones of each owner's zone and of one more zone."""
+    zones = tuple(zone_of[owner] for owner in owners)
+    room = dict.fromkeys(zones, FALLBACKS_PER_ZONE) if zones_needed(zones) > 1 else {}
+    has_spare_zone = not room
+    chosen: list[str] = []
+    for member in others:
+        zone = zone_of[member]
+        if zone not in room and not has_spare_zone:
+            room[zone], has_spare_zone = FALLBACKS_PER_ZONE, True
+        if len(chosen) < len(owners) or room.get(zone, 0) > 0:
+            chosen.append(member)
+            room[zone] = room.get(zone, 0) - 1
+        elif has_spare_zone and max(room.values(), default=0) <= 0:
+            break
+    return tuple(chosen)
