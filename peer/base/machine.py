@@ -104,6 +104,8 @@ class Board:
         """By slot: how many previews are being made."""
         self.others_alert = mmap.mmap(-1, 1)
         """One byte: whether peers of other machines name all receivers of this machine's alerts."""
+        self.booked_s = memoryview(mmap.mmap(-1, 16)).cast("d")
+        """`Bandwidth.booked_s` of all peers."""
         self.id = secrets.token_hex(8)
         self.secret = secrets.token_bytes(32)
         """Known only to the processes of this machine, until the supervisor ends."""

@@ -15,6 +15,7 @@ from collections.abc import Awaitable, Callable, Iterable
 from typing import TypeVar
 
 from peer.errors import AtollError
+from peer.jobs.bandwidth import Bandwidth
 from peer.jobs.env import Env
 
 T = TypeVar("T")
@@ -73,6 +74,7 @@ class Throttle:
     ) -> None:
         self._env = env
         self.bytes_per_s = bytes_per_s
+        self.bandwidth = Bandwidth(env)
         self.busy = busy
         self.disk_waits: Callable[[], bool] = lambda: False
         """Whether reads have lately waited as for a hard disk."""

@@ -14,6 +14,8 @@ WORK-5  While nothing changes and nothing is due, no worker but scrub writes, or
     disk can spin down.
 WORK-6  `start` is answered by a pass that begins after it. One that is under way may be past what the caller wants done,
     so another follows it at once, and only one, however many starts came.
+WORK-7  The workers of a machine together keep to the operator's limit on bytes between machines (`bandwidth`). A step
+    may then wait for long, but holds nothing that clients need.
 """
 
 from __future__ import annotations
@@ -104,6 +106,8 @@ class Worker(ABC):
     """Items a second at most; None: no limit."""
     paused = False
     """For a worker whose tasks go on between its steps."""
+    uses_bandwidth = False
+    """Whether the limit between machines can slow it (WORK-7)."""
 
     def __init__(self, env: Env) -> None:
         self.env = env
@@ -141,6 +145,10 @@ class Worker(ABC):
     def queue_s(self) -> float | None:
         """How long the queue will last, by how fast it has shrunk between calls; None while that is not known."""
         return self.pace.left_s(self.env.now(), 0 if self.paused else self.queue())
+
+    def forget_pace(self) -> None:
+        """Begin the estimate anew, because the speed so far says nothing about the rest."""
+        self.pace = Pace()
 
     def note_progress(self) -> None:
         """Keep the estimate current, so that there is one when somebody asks for the first time."""
@@ -336,7 +344,8 @@ class Workers:
         state = "paused" if worker.name in self._paused else self._states[worker.name]
         part, pass_s = worker.passing() or (None, 0.0)
         works = state == "busy" or (state == "idle" and part is not None)
-        slowed_by = (worker.slowed_by() or self._throttle.slowed_by()) if works else ""
+        limited = self._throttle.bandwidth.slowed_by() if worker.uses_bandwidth else ""
+        slowed_by = (worker.slowed_by() or limited or self._throttle.slowed_by()) if works else ""
         queue, queue_s = worker.queue(), worker.queue_s()
         return Status(
             worker.name, state, queue, worker.oldest_s(), worker.done, worker.rate(), worker.bytes,
@@ -378,6 +387,11 @@ class Workers:
         """Have all workers that are not paused try again at once, because what failed may succeed now."""
         for worker in self._all.values():
             worker.wake()
+
+    def bandwidth_changed(self) -> None:
+        for worker in self._all.values():
+            if worker.uses_bandwidth:
+                worker.forget_pace()
 
     async def _keep_paused(self, paused: set[str]) -> None:
         """Make these the paused workers, once that is durable. Raises as `Notes.keep`."""

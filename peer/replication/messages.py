@@ -26,6 +26,7 @@ BOOTS, KEYS = 20, 21
 ADD_REF, STORE_CHUNK, ADD_REFS = 30, 31, 32
 ADD_FRAGMENT_REFS, LOCATE, CODED, CONFIRM, READ_RANGE = 33, 34, 35, 36, 37
 INFO, WORKERS, LOG, HOLDS, HISTORY, METRICS = 40, 41, 42, 43, 44, 45
+RATE = 48
 CLOCK = 49
 COPY_DIGESTS, COPY_LEAVES, COPY_LIST, COPY_FETCH = 50, 51, 52, 53
 HINTS, HINTED, HINT_KEEP, REPAIR = 60, 61, 62, 63
@@ -668,6 +669,17 @@ class Workers(Request[Items[WorkerReport]], code=WORKERS):
     verb: Annotated[str, f.text]
     workers: Annotated[Sequence[str], f.many(f.text)]
     value: Annotated[float, f.number]
+
+
+class RateOk(Record, code=OK):
+    version: int  # of the replier's limit
+
+
+class Rate(Request[RateOk], code=RATE, grows=True):
+    """Sets the limit between machines, unless the replier has a higher version."""
+
+    version: f.Count
+    bytes_per_s: f.Count
 
 
 class Log(Request[Items[Array]], code=LOG):

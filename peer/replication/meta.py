@@ -40,6 +40,7 @@ _WHAT = {
     b"merged": "the generation whose rows it has merged",
     b"workers/paused": "the paused workers",
     b"workers/rates": "the rates set for workers",
+    b"workers/bandwidth": "the limit on repair between machines",
     b"epochs/": "the history of the ring",
     b"tables/": "the tables of earlier epochs",
     b"joint/": "how far a change of the ring has come",

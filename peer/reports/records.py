@@ -861,6 +861,10 @@ class Workers(TypedDict):
     workers: list[Worker]
     failed: list[Failure]
     kinds: NotRequired[list[Work]]
+    bytes_per_s: NotRequired[Count]
+    """The limit on each machine's background traffic with other machines. Absent if there is none."""
+    unlimited: NotRequired[list[str]]
+    """The peers that answered, and do not obey that limit."""
 
 
 # --- the log and the last hour

@@ -43,6 +43,8 @@ class HealingReport(TypedDict, total=False):
     """About how many partitions have chunks that it has still to fetch."""
     moving_s: float | None
     """About how long `merging` and `fetching` still take; None while that is not known."""
+    bytes_per_s: int
+    """The limit between machines that it obeys; 0 for none."""
     compared_s: float | None
     """Age of the last comparison with all living members; None while one was never compared."""
     hints: dict[str, int]

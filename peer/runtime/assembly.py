@@ -201,6 +201,8 @@ class Assembly:
         self.replica.throttle.disk_waits = lambda: (
             self.vitals.rows.waited_for or self.vitals.segments.waited_for
         )
+        if self._shared is not None:
+            self.replica.throttle.bandwidth.booked_s = self._shared.board.booked_s
         self.timekeeper = Timekeeper(self.replica, self.rows, system.boot_id())
         self.stats = Stats()
         hello, address_of = self.network.hello, self.network.address_of
@@ -235,6 +237,7 @@ class Assembly:
             stats=self.stats,
             siblings=self._siblings,
         )
+        self.bulk.is_far = self.replica.is_far
         self.store = ChunkStore(self.env, self.rows, self.disk, self.replica, self.replica_pool, hints)
         siblings = tuple if self._shared is None else self._shared.board.members
         replica = self.replica
@@ -302,6 +305,7 @@ class Assembly:
         """Build the listener for other peers, and its services. It does not listen yet."""
         service = BulkService(self._loop, self.replica, self.store, self.files, self.serve_pool)
         self.bulk_server = BulkServer(service.handle, self.replica_pool, stats=self.stats, lend=service.lend)
+        self.bulk_server.is_far = self.replica.is_far
         self.exchange = Exchange(
             self.network.hello,
             self.cluster_keys.accepted,
@@ -340,7 +344,7 @@ class Assembly:
         )  # fmt: skip
         self.about = partial(about, self.sources)
         self.cluster = ClusterView(self.replica, lambda: self.running.membership, self.about, __version__)
-        self.workers = WorkersView(self.replica, self.healing.workers, self.cluster)
+        self.workers = WorkersView(self.replica, self.healing.workers, self.cluster, self.healing.rate_limit)
         self.cluster_journal = ClusterJournal(self.replica, self.journal, self.cluster.lives)
         self.history = History(self.replica, self.cluster)
         self.events = Events(self.cluster, self.workers, self.cluster_journal, self.history)

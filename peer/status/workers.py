@@ -10,10 +10,11 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import cast
 
-from peer.errors import AtollError, NotFound
+from peer.errors import AtollError, NotFound, Unavailable
 from peer.jobs.workers import Workers
 from peer.replication import messages
 from peer.replication.env import Reply, answer_later
+from peer.replication.healing.ratelimit import RateLimit, is_too_old
 from peer.replication.messages import Failed, Items
 from peer.replication.quorum import Poll
 from peer.replication.replica import Replica
@@ -32,11 +33,12 @@ ALL = "all"
 class WorkersView:
     """Answers /v1/cluster/workers, and executes commands that other peers forward."""
 
-    def __init__(self, replica: Replica, workers: Workers, peers: ClusterView) -> None:
+    def __init__(self, replica: Replica, workers: Workers, peers: ClusterView, rate_limit: RateLimit) -> None:
         """Register with `replica` as the handler of WORKERS messages. `workers` are this peer's own."""
         self._replica = replica
         self._workers = workers
         self._peers = peers
+        self._rate_limit = rate_limit
         replica.serve(messages.Workers, self._on_command, votes=False)
 
     async def listed(self) -> records.Workers:
@@ -54,7 +56,32 @@ class WorkersView:
             for one in self._members()
             if one.id not in infos
         ]
-        return judged({"workers": workers, "failed": failed})
+        answer = judged({"workers": workers, "failed": failed})
+        if limit := self._replica.throttle.bandwidth.bytes_per_s:
+            obeyed = {member: info.get("healing", {}).get("bytes_per_s") for member, info in infos.items()}
+            unlimited = [one.name for one in self._members() if obeyed.get(one.id, limit) != limit]
+            answer.update({"bytes_per_s": limit, "unlimited": unlimited})
+        return answer
+
+    async def limit_bandwidth(self, bytes_per_s: int) -> records.Workers:
+        """Set the cluster's limit between machines; 0 lifts it. `failed` names the members that do not obey yet."""
+        members = self._members()
+        poll = await self._rate_limit.set(bytes_per_s, [member.id for member in members])
+        why = {member: "it did not answer, and learns the limit when it is back" for member, _ in poll.silent}
+        for refuser, reply in poll.refusals:
+            if not is_too_old(reply):
+                why[refuser] = reply.text if isinstance(reply, Failed) else "it refused the command"
+            elif bytes_per_s:
+                why[refuser] = "it is too old to obey the limit; upgrade it"
+        failed: list[records.Failure] = [
+            {"node": one.name, "message": why[one.id]} for one in members if one.id in why
+        ]
+        if not poll.oks:
+            raise Unavailable(f"no peer has stored the limit ({poll.summary()}); try again")
+        answer = judged({"workers": [], "failed": failed})
+        if bytes_per_s:
+            answer["bytes_per_s"] = bytes_per_s
+        return answer
 
     async def command(self, verb: str, worker: str, node: str | None, value: float) -> records.Workers:
         """Send a command (VERBS) for one worker, or for ALL, to one node, or to all members if `node` is None. `value`

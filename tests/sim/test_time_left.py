@@ -26,7 +26,7 @@ def test_the_first_who_asks_is_told_the_true_end(
         other, peer = cluster.peers[-1], cluster.cluster.add() if event == "growth" else cluster.peers[1]
         fetched_s: dict[tuple[int, int], float] = {}
 
-        async def slowly(self: Copies, number: int, member: str, partitions: list[int]) -> Pulled:
+        async def slowly(self: Copies, number: int, member: str, partitions: list[int], *_: object) -> Pulled:
             if number != REGISTERS and peer.serving and self is cluster.replica(peer).copies:
                 for partition in partitions:
                     had = before.table.owners(partition) if number == CHUNKS else before.holders(partition)

@@ -15,8 +15,9 @@ from peer.api.context import Call
 from peer.api.declare import Answer, HandlerT, Later, route
 from peer.api.operators.cluster import NodeName
 from peer.base.shapes import about
-from peer.base.words import size_text
+from peer.base.words import bandwidth_text, size_text
 from peer.errors import AtollError, Unavailable, invalid_argument
+from peer.jobs.bandwidth import MAX_BYTES_PER_S, MIN_BYTES_PER_S
 from peer.reports.records import RingChange, Workers
 from peer.status.timeline.journal import ADMIN, INFO, WARNING
 from peer.status.workers import ALL, VERBS
@@ -144,10 +145,20 @@ async def command_workers(
     per_second: Annotated[
         float | None, Meta(ge=0), about("With throttle: items a second, 0 for no limit.")
     ] = None,
+    bytes_per_s: Annotated[
+        int | None,
+        Meta(ge=0, le=MAX_BYTES_PER_S),
+        about(
+            "With all/throttle, alone: the bytes a second that each machine's workers move to or from other machines;"
+            f" at least {MIN_BYTES_PER_S}, or 0 for no limit. The answer lists no workers."
+        ),
+    ] = None,
 ) -> Workers:
     """Pause, resume, start or throttle workers; durable on every peer that answers."""
     if verb != "throttle":
         call.only("node")
+    elif bytes_per_s is not None:
+        return await _limit_bandwidth(call, worker, bytes_per_s)
     elif per_second is None:
         raise invalid_argument("per_second is a number of items, 0 for no limit")
     which = "all workers" if worker == ALL else f"the worker {worker[:80]}"
@@ -157,6 +168,17 @@ async def command_workers(
     call.audit_detail = f"{which} on {'all peers' if node is None else _named(call, node)}{rate}"
     with noted(call, verb):
         return await call.context.workers.command(verb, worker, node, per_second or 0.0)
+
+
+async def _limit_bandwidth(call: Call, worker: str, bytes_per_s: int) -> Workers:
+    call.only("bytes_per_s")
+    if worker != ALL or 0 < bytes_per_s < MIN_BYTES_PER_S:
+        raise invalid_argument(f"bytes_per_s is for the worker `all`, and is 0 or at least {MIN_BYTES_PER_S}")
+    call.audit_detail = (
+        f"traffic between machines to {bandwidth_text(bytes_per_s) if bytes_per_s else 'no limit'}"
+    )
+    with noted(call, "throttle"):
+        return await call.context.workers.limit_bandwidth(bytes_per_s)
 
 
 async def _without_body(

@@ -174,12 +174,19 @@ class ClusterOperations:
 
     @Operation
     def command_workers(
-        self, verb: str, worker: str = "all", *, node: str | None = None, per_second: float | None = None
+        self,
+        verb: str,
+        worker: str = "all",
+        *,
+        node: str | None = None,
+        per_second: float | None = None,
+        bytes_per_s: int | None = None,
     ) -> Call[dict[str, Any]]:
         """Control background workers, on every peer or only on `node`. `worker`: the name of one, or "all". `verb` is
         "pause", "resume", "start" or "throttle", which limits them to `per_second` items a second (0: no limit).
+        With `bytes_per_s` instead, it limits what all workers of each machine move to or from other machines (0: no limit).
         `failed` in the result names the peers that did not answer or could not execute the command. Raises NotFound."""
-        query = wire.query({"node": node, "per_second": per_second})
+        query = wire.query({"node": node, "per_second": per_second, "bytes_per_s": bytes_per_s})
         path = f"/v1/cluster/workers/{quote(worker, safe='')}/{quote(verb, safe='')}{query}"
         return send("POST", path, f"{verb} {worker}", None, dict[str, Any])
 

@@ -33,12 +33,21 @@ from peer.replication.messages import CopyLeavesOk, CopyListOk, Items, R, Reques
 from peer.replication.quorum import Send, ask
 from peer.replication.record import Array
 
-ASK_S = 5.0  # deadline of one request
+ASK_S, FAR_ASK_S = 5.0, 30.0
+"""The deadline of one request; and of one to a far member, whose answer shares a slow line with chunks."""
 PARTITIONS_MOST = 512  # in one COPY_DIGESTS message
 PARTITIONS_AT_ONCE = 4  # compared in parallel
 LIST_MOST = 1_000  # rows read for one COPY_LIST answer
+LIST_BYTES_MOST = 128 * 1024  # of their keys
 LOOKS_MOST, LOOK_AGAIN_S = 8, 0.25  # at the leaves of a partition that changes
 FETCH_KEYS_MOST = 256  # in one COPY_FETCH message
+SLOW_FETCH_BYTES = 32 * 1024
+"""The intended size of a far member's answer to COPY_FETCH. Clients' messages wait behind it: 50 ms at 5 Mbit/s."""
+SLOW_FETCH_CHUNKS = 16
+"""References in such an answer. Their chunks must be fetched before their objects may be gone."""
+SETTLE_CROSSINGS = 3
+"""How often a row's bytes travel when it is settled: it is read from one other owner, and written to two."""
+PAUSED_S = 1.0
 
 
 class CopyFailed(Unavailable):
@@ -61,6 +70,7 @@ class Pulled:
     missing: int = 0
     bytes: int = 0
     unconfirmed: Unconfirmed = field(default_factory=Unconfirmed, compare=False)
+    is_paused: Callable[[], bool] = field(default=lambda: False, compare=False)
 
 
 class Dataset(Protocol):
@@ -101,6 +111,10 @@ def _lacking(dataset: Dataset, listed: Sequence[tuple[bytes, bytes | None]]) -> 
     return [key for key, version in listed if version is not None and dataset.lacks(key, version)]
 
 
+def _size(rows: Sequence[Sequence[object]]) -> int:
+    return sum(len(part) for row in rows for part in row if isinstance(part, bytes))
+
+
 class Copies:
     """Copying on one peer: answers the comparisons of other peers, and pulls from them. In its methods, `number`
     identifies a dataset, and `tag` is that of the epoch in which a pull began."""
@@ -112,6 +126,8 @@ class Copies:
         self._send = send
         self._datasets: dict[int, Dataset] = {}
         self._throttle = throttle
+        self.is_far: Callable[[str], bool] = lambda member: False
+        self._slow_keys = 2  # how many registers make SLOW_FETCH_BYTES, by the last answer
         self.on_pulled: Callable[[int, int], None] = lambda number, partition: None
         """Called when a pull has completed a partition, and missed no chunk meanwhile."""
 
@@ -190,7 +206,11 @@ class Copies:
         empty although more follow."""
         dataset, wanted = self._datasets[number], set(leaves)
         rows, following = scan_ranges(dataset.listed, dataset.ranges(partition), after, LIST_MOST)
-        return [row for row in rows if leaf_of(row[0]) in wanted], following
+        rows, size = [row for row in rows if leaf_of(row[0]) in wanted], 0
+        for at, (key, _) in enumerate(rows):
+            if (size := size + len(key)) > LIST_BYTES_MOST:
+                return rows[:at], key
+        return rows, following
 
     def on_fetch(self, message: messages.CopyFetch, reply: Reply[Items[Array]]) -> None:
         """A long answer is cut off, but not before its first row."""
@@ -206,10 +226,17 @@ class Copies:
         await pulled.unconfirmed.confirm()
         return pulled
 
-    async def pull_unconfirmed(self, number: int, member: str, partitions: Sequence[int]) -> Pulled:
-        """As `pull`, but the caller must confirm the result (COPY-5)."""
+    async def pull_unconfirmed(
+        self,
+        number: int,
+        member: str,
+        partitions: Sequence[int],
+        is_paused: Callable[[], bool] = lambda: False,
+    ) -> Pulled:
+        """As `pull`, but the caller must confirm the result (COPY-5). On a slow line a pull can take hours, so there it
+        waits between two pages while `is_paused`."""
         dataset = self._datasets[number]
-        pulled = Pulled(len(partitions))
+        pulled = Pulled(len(partitions), is_paused=is_paused)
         tag = self._ring.tag
         for at in range(0, len(partitions), PARTITIONS_MOST):
             some = list(partitions[at : at + PARTITIONS_MOST])
@@ -282,22 +309,44 @@ class Copies:
         COPY-3). Adds to `pulled`. Raises as `pull`. Rows copied by then stay."""
         dataset = self._datasets[number]
         while keys:
+            while pulled.is_paused() and self._is_slow(member):
+                await self._env.sleep(PAUSED_S)
             found = await self.rows(number, member, tag, keys)
-            for key in await dataset.apply(found, pulled):
+            refused = await dataset.apply(found, pulled)
+            for key in refused:
                 pulled.settled += 1
                 await dataset.settle(key, pulled)  # COPY-2, COPY-3
+            await self._pay(member, SETTLE_CROSSINGS * _size([row for row in found if row[0] in refused]))
             keys = keys[len(found) :]
 
     async def rows(self, number: int, member: str, tag: int, keys: Sequence[bytes]) -> list[Any]:
         """Request the rows of these keys from `member`. The result has the format of `Dataset.fetch`. It may be cut
         off, but has at least one row: ask again for the remaining keys. Raises Unavailable, also if the ring has
         changed since the epoch `tag` (COPY-4)."""
-        found = (await self._ask(member, messages.CopyFetch(tag, number, keys[:FETCH_KEYS_MOST]))).items
+        keys = keys[: self._keys_at_once(number, member)]
+        found = (await self._ask(member, messages.CopyFetch(tag, number, keys))).items
         if not found:
             raise Unavailable(f"{member} sent none of the rows it listed; trying again")
+        size = _size(found)
+        if number == messages.REGISTERS:  # it grows slowly, as small rows may be followed by large ones
+            fitting = max(1, SLOW_FETCH_BYTES * len(found) // size)
+            self._slow_keys = min(fitting, max(self._slow_keys, 2 * len(found)))
+        await self._pay(member, size + sum(map(len, keys)))
         if self._ring.tag != tag:
             raise Unavailable("the ring changed while rows were copied; trying again")
         return list(found)
+
+    def _is_slow(self, member: str) -> bool:
+        return self.is_far(member) or self._throttle.bandwidth.bytes_per_s > 0
+
+    def _keys_at_once(self, number: int, member: str) -> int:
+        if number != messages.REGISTERS:  # the chunks may come from other members
+            return SLOW_FETCH_CHUNKS if self._is_slow(member) else FETCH_KEYS_MOST
+        return min(self._slow_keys, FETCH_KEYS_MOST) if self.is_far(member) else FETCH_KEYS_MOST
+
+    async def _pay(self, member: str, size: int) -> None:
+        if size:
+            await self._throttle.bandwidth.pay(size, [member], rows=True)
 
     async def roots(self, number: int, member: str, tag: int, partitions: Sequence[int]) -> list[bytes]:
         """Request another owner's digest roots of these partitions; PARTITIONS_MOST at most. Raises CopyFailed."""
@@ -312,11 +361,14 @@ class Copies:
     ) -> tuple[list[tuple[bytes, bytes | None]], bytes | None]:
         """Request a page of another owner's rows, as `page` returns it. Raises CopyFailed."""
         page = await self._ask(member, messages.CopyList(tag, number, partition, list(leaves), after))
+        await self._pay(member, _size(page.versions))
         return page.versions, page.next_key
 
     async def _ask(self, member: str, message: Request[R]) -> R:
         """As `ask`, but raises CopyFailed."""
         try:
-            return await ask(self._env, self._send, member, message, ASK_S)
+            return await ask(
+                self._env, self._send, member, message, FAR_ASK_S if self.is_far(member) else ASK_S
+            )
         except Unavailable as error:
             raise CopyFailed(member, str(error)) from None

@@ -18,7 +18,7 @@ from peer.replication.value import decode_row
 
 FETCH_BYTES_MOST = 256 * 1024
 """The most bytes of rows in one answer. Four partitions are copied at once, and at 0.5 MB/s all four answers must
-arrive within `sync.ASK_S`."""
+arrive within `reconcile.ASK_S`. Far members are asked for less."""
 SETTLE_S, SETTLE_TRIES = 1.0, 20  # how long, and in how many steps, to wait for this owner's accept
 _READ_ONLY = "this peer's disk is read-only; it cannot store missed writes"
 

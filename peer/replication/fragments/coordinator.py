@@ -216,10 +216,17 @@ class Fragments:
         return bool(took)
 
     async def rebuild(
-        self, fragment: bytes, attempt: bytes, back: bytes, also: Sequence[str], keep: Keep
+        self,
+        fragment: bytes,
+        attempt: bytes,
+        back: bytes,
+        also: Sequence[str],
+        keep: Keep,
+        sources: list[str] | None = None,
     ) -> int:
         """Pass a fragment to `keep`, unless it arrives meanwhile: copied if a member has it, else computed. Return the
-        bytes that were read. Raises Corrupt if the chunk is lost, Unavailable, or what `keep` raises."""
+        bytes that were read, and add the members that sent them to `sources`. Raises Corrupt if the chunk is lost,
+        Unavailable, or what `keep` raises."""
         shared, (k, index, name) = self._shared, split_fragment(fragment)
         survey = Survey(shared, name)
         survey.ask(filter(shared.ring.may_be_alive, survey.everybody()))
@@ -228,11 +235,13 @@ class Fragments:
             is_it = source[1:] == (k, index) and source.member != shared.me
             is_needed = is_it and not self._store.holds_or_awaits(fragment)
             if is_needed and (size := await self._copy_here(fragment, source, keep)):
+                if sources is not None:
+                    sources.append(source.member)
                 return size
         if self._store.holds_or_awaits(fragment):  # a former holder has sent it meanwhile
             return 0
         with (
-            await self.read(name, self._pool, None, also).run(survey=survey) as lease,
+            await self.read(name, self._pool, None, also).run(survey=survey, sources=sources) as lease,
             Encoded(shared, name, k, attempt, back) as encoded,
         ):
             await encoded.compute(lease, [index], index)

@@ -138,9 +138,16 @@ class Read:
         self._silent |= {member: why for member, why in get.failures if not has_none(why)}
         return self
 
-    async def run(self, length: int = 0, wanted: range | None = None, survey: Survey | None = None) -> Lease:
+    async def run(
+        self,
+        length: int = 0,
+        wanted: range | None = None,
+        survey: Survey | None = None,
+        sources: list[str] | None = None,
+    ) -> Lease:
         """Return a lease on the verified chunk, or on its `wanted` bytes, which need the `length`. Raises Corrupt if
-        the chunk is lost (FRAG-6) or has another length, else Unavailable. `survey`: one that has begun."""
+        the chunk is lost (FRAG-6) or has another length, else Unavailable. `survey`: one that has begun. The members
+        that a search has read from are added to `sources`."""
         shared = self._shared
         self._length, self._part = length, partial_range(shared, length, wanted)
         with self._held:
@@ -151,6 +158,8 @@ class Read:
                 return self._lease.hand_on()
             if not self._lease.held:
                 await self._search(survey)
+                if sources is not None:
+                    sources += [source.member for source in self.used]
             if self.used[0].k > 1:
                 self._repair_holders()
             elif not shared.ring.epoch.coded(self._lease.length):

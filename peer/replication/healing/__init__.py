@@ -6,6 +6,7 @@ handle what a comparison of owners does not show.
 antientropy     compares with the other owners, and fetches every copy that is missing here
 chunksync       how it fetches a missing chunk
 fragmentsync    the same among the holders of fragments
+ratelimit       keeps the limit on its bytes between machines equal on all peers
 countdown       how long that fetching still takes
 coder/          brings copies and fragments into the form that the epoch asks for
 handoff         delivers hints: fetches what this peer missed while it was away

@@ -86,6 +86,7 @@ class AntiEntropy(Worker):
     """
 
     name = "anti-entropy"
+    uses_bandwidth = True
     every_s = 1.0
 
     def __init__(
@@ -225,6 +226,10 @@ class AntiEntropy(Worker):
             return None if any(task.gained or self._alive(task.member) for task in moves) else 0.0
         return super().queue_s()
 
+    def forget_pace(self) -> None:
+        super().forget_pace()
+        self._countdown.forget_pace()
+
     def _count_down(self, epoch: Epoch) -> None:
         """Set the countdown in a new epoch, or when this peer has fallen behind. It counts the first kind of task of
         which there are any; fragments before copies, as they have most of the bytes."""
@@ -305,7 +310,8 @@ class AntiEntropy(Worker):
         task: _Task | None = first
         while task is not None:
             self._doing.append(task)
-            pulls.append(await self._copies.pull_unconfirmed(task.dataset, task.member, task.partitions))
+            pull = self._copies.pull_unconfirmed
+            pulls.append(await pull(task.dataset, task.member, task.partitions, lambda: self.paused))
             may_go_on = self.env.now() < end_s and self._epoch() is epoch and not self.paused
             task = self._next_like(first) if may_go_on and any(one.unconfirmed for one in pulls) else None
 

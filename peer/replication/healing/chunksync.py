@@ -265,10 +265,12 @@ class ChunkDataset:
             coming = self._coming[name] = self._env.future()
             try:
                 async with self._turns:
-                    read_bytes = await self._fetch_bytes(name, attempt, back, also, keep)
+                    sources: list[str] = []
+                    read_bytes = await self._fetch_bytes(name, attempt, back, also, keep, sources)
                     pulled.bytes += read_bytes
                     # Only clients need protection from the k fragments that are read for one.
                     await self._throttle.spend(read_bytes if self._throttle.busy() else kept_bytes)
+                    await self._throttle.bandwidth.pay(read_bytes, sources)
             finally:
                 del self._coming[name]
                 coming.set_result(None)
@@ -297,10 +299,11 @@ class ChunkDataset:
         return any(name.endswith(chunk) for name in self._coming)
 
     async def _fetch_bytes(
-        self, name: bytes, attempt: bytes, back: bytes, also: Sequence[str], keep: Keep
+        self, name: bytes, attempt: bytes, back: bytes, also: Sequence[str], keep: Keep, sources: list[str]
     ) -> int:
-        """Pass the bytes to `keep`, unless they have arrived in another way. Return how many were read."""
-        with await self._chunks.pull(name, also) as lease:
+        """Pass the bytes to `keep`, unless they have arrived in another way. Return how many were read, and add the
+        members that sent them to `sources`."""
+        with await self._chunks.pull(name, also, sources) as lease:
             size = lease.length
             await keep(lease, b"")
         return size

@@ -28,6 +28,9 @@ class Countdown:
             self._dataset, self._placement = dataset, placement
             self.partitions, self._pace = partitions, Pace()
 
+    def forget_pace(self) -> None:
+        self._pace = Pace()
+
     def pulled(self, dataset: int, partition: int) -> None:
         if dataset == self._dataset:
             self.partitions.discard(partition)

@@ -80,10 +80,10 @@ class FragmentDataset(ChunkDataset):
                     self._digests.drop(partition)
 
     async def _fetch_bytes(
-        self, name: bytes, attempt: bytes, back: bytes, also: Sequence[str], keep: Keep
+        self, name: bytes, attempt: bytes, back: bytes, also: Sequence[str], keep: Keep, sources: list[str]
     ) -> int:
         try:
-            return await self._chunks.fragments.rebuild(name, attempt, back, also, keep)
+            return await self._chunks.fragments.rebuild(name, attempt, back, also, keep, sources)
         except Corrupt:
             self._note_missing(name)
             await self.is_missed(name[-NAME_BYTES:], attempt, back)

@@ -48,6 +48,7 @@ class Handoff(Worker):
     others."""
 
     name = "hints"
+    uses_bandwidth = True
     every_s = 1.0
     per_second = 2000.0
 
@@ -344,6 +345,7 @@ class Handoff(Worker):
             if size_in(item, value) and any(map(self._replica.may_be_alive, self._chunks.fallbacks_of(name))):
                 with await self._chunks.get(name) as lease:
                     await self._chunks.put(lease, attempt, back)
+                await self._replica.throttle.bandwidth.pay(size_in(item, value), [target])
                 return
             value = chunk_value(0, back)
         others = [m for m in self._replica.epoch.table.member_ids if m not in (target, self._replica.me)]

@@ -29,6 +29,7 @@ class Recovery(Worker):
     holders know of; misplaced ones are left to the coders."""
 
     name = "recovery"
+    uses_bandwidth = True
     every_s = 5.0
 
     def __init__(self, replica: Replica) -> None:

@@ -25,6 +25,7 @@ from peer.replication.healing.fragmentsync import FragmentDataset, fellow_holder
 from peer.replication.healing.handoff import Handoff
 from peer.replication.healing.indexing import Indexing
 from peer.replication.healing.mirror import Mirror
+from peer.replication.healing.ratelimit import RateLimit
 from peer.replication.healing.recovery import Recovery
 from peer.replication.healing.release import Release
 from peer.replication.healing.scrub import EVERY_S, Scrub
@@ -73,6 +74,7 @@ class Healing:
         self._storage = storage
         self._reached: dict[str, int] = {}  # living members -> their boot when they were last reached
         self.workers = Workers(env, replica.notes, replica.throttle)
+        self.rate_limit = RateLimit(replica, self.workers.bandwidth_changed)
         self.departure = Departure(replica, on_removed)
 
         self.attempts = AttemptStates(env, replica, replica.registers, replica.acceptor.stored, naming)
@@ -124,6 +126,7 @@ class Healing:
         self.workers.expect(self.transition, *self._after_adoption)
 
         chunks.on_bad_copy, chunks.on_bad_fragment = self._bad_copy, self._bad_fragment
+        replica.copies.is_far = replica.preference.is_far
         replica.copies.on_pulled = self.anti_entropy.pulled
         self.scrub.on_pass = self._scrubbed
         self._serve()
@@ -176,6 +179,7 @@ class Healing:
         )
         for worker in (self.recovery, self.transition, self.anti_entropy):
             worker.wake()
+        self.rate_limit.tell_all()
         self.handoff.ring_changed()
         self.coder.ring_changed()
         self.garbage.ring_changed()
@@ -190,6 +194,7 @@ class Healing:
             self._reached.pop(member, None)
         elif self._reached.get(member) != boot:
             self._reached[member] = boot
+            self.rate_limit.tell(member)
             self.handoff.returned(member)
             self.anti_entropy.returned(member)
 
@@ -303,6 +308,7 @@ class Healing:
             "objects": digests.rows,
             "counted": digests.known,
             "outlook": self.eviction.outlook(),
+            "bytes_per_s": self._replica.throttle.bandwidth.bytes_per_s,
             "workers": [status.to_map() for status in self.workers.statuses()],
         }
         movers = {

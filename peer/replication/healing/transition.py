@@ -71,6 +71,7 @@ class Transition(Worker):
     """
 
     name = "transition"
+    uses_bandwidth = True
 
     def __init__(
         self, replica: Replica, rows: RowStore, to_fetch: Callable[[Collection[str]], int],

@@ -105,6 +105,7 @@ VALID: dict[int, list[Any]] = {
     m.METRICS: [0],
     m.CLOCK: [0, True],
     m.WORKERS: [0, "pause", ["scrub"], 0],
+    m.RATE: [0, 1, 1_000_000],
     m.HOLDS: [0, [NAME]],
     m.LOG: [0, 0, 0, 10],
     m.HISTORY: [0, 178_000_000],

@@ -496,7 +496,9 @@ def test_a_command_to_workers_says_why_it_failed_on_a_peer(reply: Any, message: 
     peers = Peers()
     peers.replica.send = lambda member, _, deadline_s, done: done(reply if member == "two" else (OK, []))
     workers: Any = SimpleNamespace(known=["scrub"])
-    told = asyncio.run(WorkersView(peers.replica, workers, peers.view).command("pause", "scrub", None, 0.0))
+    told = asyncio.run(
+        WorkersView(peers.replica, workers, peers.view, workers).command("pause", "scrub", None, 0.0)
+    )
     assert told["failed"] == [{"node": "two", "message": message}]
 
 

@@ -5,15 +5,18 @@ from __future__ import annotations
 import shlex
 import sys
 from collections.abc import Iterator
+from contextlib import suppress
 from itertools import chain
 from typing import Any
 
 import click
 
-from peer.base.words import rate_text, seconds_text
+from peer.base.words import bandwidth_text, listed, rate_text, seconds_text
 from peer.client.model import parse_time
 from peer.client.sync import Client
+from peer.errors import Invalid
 from tools.cli.cluster.text import coding, judged, redundancy
+from tools.clikit.bandwidth import parse_bandwidth
 from tools.clikit.candidates import peers
 from tools.clikit.common_options import connects, current, lists
 from tools.clikit.damaged import each_damaged
@@ -66,13 +69,30 @@ def repair_status() -> int:
     if whole := cluster and f"{redundancy(cluster)} {coding(cluster)}".strip():
         write(clean(whole))
         write("")
+    if cluster and answer.get("bytes_per_s"):
+        write(clean(_limit_text(answer)))
+        write("")
     return _show(answer)
+
+
+def _limit_text(answer: dict[str, Any]) -> str:
+    if not (limit := answer.get("bytes_per_s")):
+        return "Repair between machines has no limit."
+    but = f", except on {listed(answer['unlimited'])}" if answer.get("unlimited") else ""
+    return (
+        f"Each machine repairs with at most {bandwidth_text(limit)} from and to other machines{but}."
+        " `atoll repair throttle 0MB` lifts that."
+    )
 
 
 def _show(answer: dict[str, Any]) -> int:
     """Print the workers, and the errors of peers that failed. Returns the exit code: PARTLY if there are any, else
     0."""
     emit(answer.get("workers", []), COLUMNS, lambda row: f"{row['node'].get('name')}/{row.get('worker')}")
+    return _note_failures(answer)
+
+
+def _note_failures(answer: dict[str, Any]) -> int:
     failed = answer.get("failed", [])
     for one in failed:
         note(f"{clean(str(one.get('node')))}: {clean(str(one.get('message')))}")
@@ -155,14 +175,51 @@ def repair_resume(worker: str, node: str | None) -> int:
 
 
 @repair.command("throttle")
-@click.argument("worker")
-@click.argument("per_second", type=click.FloatRange(min=0, max=1e9))
+@click.argument("worker", metavar="[WORKER]")
+@click.argument("limit", metavar="LIMIT", required=False)
 @_NODE
 @lists
 @connects
-def repair_throttle(worker: str, per_second: float, node: str | None) -> int:
-    """Limit a worker to this many items per second, also after restarts. 0 removes the limit."""
-    return _command("throttle", worker, node, per_second)
+def repair_throttle(worker: str, limit: str | None, node: str | None) -> int:
+    """Limit repair's traffic between machines, or a worker's items per second, also after restarts.
+
+    A LIMIT with a unit, such as 1MB, 500kB or 8Mbit, is what all workers of each machine together may move to or from
+    other machines in a second. It holds for the whole cluster, new disks included, and never for clients. 0MB lifts it,
+    and `atoll repair status` shows it.
+
+    A WORKER and a bare number limit that worker to so many items per second. 0 removes that limit.
+    """
+    if limit is not None:
+        with suppress(ValueError):
+            if 0 <= float(limit) <= 1e9:
+                return _command("throttle", worker, node, float(limit))
+    elif not (worker[:1].isdigit() and worker[-1].isalpha()):
+        raise click.UsageError(
+            "give a rate, as in `throttle 1MB`, or a worker and a number, as in `throttle scrub 100`"
+        )
+    worker, rate = ("all", worker) if limit is None else (worker, limit)
+    try:
+        bytes_per_s = parse_bandwidth(rate)
+    except Invalid as error:
+        raise click.UsageError(str(error)) from None
+    if worker != "all" or node is not None:
+        raise click.UsageError(
+            f"a rate holds for all workers and peers: atoll repair throttle {shlex.quote(rate)}"
+        )
+    return _limit_bandwidth(bytes_per_s)
+
+
+def _limit_bandwidth(bytes_per_s: int) -> int:
+    with connect() as client:
+        try:
+            answer = client.command_workers("throttle", bytes_per_s=bytes_per_s)
+        except Invalid as error:  # the request is valid
+            raise Invalid(f"this peer is too old to limit bytes; upgrade all peers ({error})") from error
+    if current().output == "table":
+        write(_limit_text(answer))
+    else:
+        emit([{"bytes_per_s": bytes_per_s}], (), lambda row: str(row["bytes_per_s"]))
+    return _note_failures(answer)
 
 
 def _command(verb: str, worker: str, node: str | None, per_second: float | None = None) -> int:

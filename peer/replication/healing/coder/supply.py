@@ -156,25 +156,35 @@ class Supply:
             raise own
         self._note(form, parcel, [parcel.key[3]] * took, failures, parcel.length)
         self.counts["forwarded"] += took
+        await self._pay(form, parcel, [parcel.key[3]] * took, parcel.length)
         return True
 
     async def _convert(self, form: Form, parcel: Parcel, wanted: set[int], *, by_coder: bool) -> None:
         """Get the whole chunk, and send these places their bytes. Those that have refused lately come first."""
         lease, sources = await self._chunks.fragments.whole(parcel.name)
+        sent: list[int] = []
         with lease:
             self.counts["decoded"] += parcel.k > 1 or sources != [self._replica.me]
             self.counts["copied" if form.k == 1 else "encoded"] += 1
-            each = form.bytes_each(lease.length)
-            await self._replica.throttle.spend(max(lease.length, each * len(wanted)))
+            length, each = lease.length, form.bytes_each(lease.length)
+            await self._replica.throttle.spend(max(length, each * len(wanted)))
             doubtful = {at for at in wanted if self._turns.is_doubtful(self._taker(form, parcel, at))}
             for indexes in filter(None, (doubtful, wanted - doubtful)):
                 if self._replica.tag != form.tag or any(self._is_refused(form, parcel, at) for at in wanted):
-                    return
+                    break
                 failures: Failures = {}
                 took = await form.send(
                     lease, parcel.references[0], indexes, by_coder, failures, parcel.unconfirmed
                 )
                 self._note(form, parcel, took, failures, each)
+                sent += took
+        await self._replica.throttle.bandwidth.pay(length, sources)
+        await self._pay(form, parcel, sent, each)
+
+    async def _pay(self, form: Form, parcel: Parcel, indexes: Sequence[int], each: int) -> None:
+        """Wait for the limit between machines, after `each` bytes were sent to these places."""
+        members = [self._taker(form, parcel, index)[0] for index in indexes]
+        await self._replica.throttle.bandwidth.pay(each * len(members), members)
 
     async def _is_endangered(self, form: Form, parcel: Parcel) -> bool:
         if parcel.k == 1:

@@ -52,6 +52,7 @@ class Coder(Worker):
     """
 
     name = "coder"
+    uses_bandwidth = True
     every_s = 86_400.0  # it is woken
 
     def __init__(

@@ -394,7 +394,7 @@ def test_the_count_to_fetch_falls_with_each_comparison_and_includes_the_running_
         seen: list[int] = []
         pull = d.replica.copies.pull_unconfirmed
 
-        async def watched(side: int, member: str, partitions: Sequence[int]) -> Pulled:
+        async def watched(side: int, member: str, partitions: Sequence[int], *_: object) -> Pulled:
             seen.append(worker.fetching)
             assert worker.to_fetch([]), "what is gained comes first, so a former owner is needed to the end"
             return await pull(side, member, partitions)

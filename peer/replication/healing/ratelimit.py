@@ -1,0 +1,103 @@
+"""Keeps the cluster's limit between machines (`peer.jobs.bandwidth`) equal on all peers.
+
+Each peer stores the limit with a version, and tells it to every member that starts, joins or returns. The highest version
+wins. It is no register, because it must be known without a majority. Until a limit is first set, nothing is sent.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from functools import partial
+
+from peer.errors import AtollError
+from peer.replication import messages
+from peer.replication.env import Reply, answer_later
+from peer.replication.messages import Failed, RateOk
+from peer.replication.quorum import Poll, answer_of
+from peer.replication.replica import Replica
+
+ASK_S = RETRY_S = 5.0
+_KEY = b"workers/bandwidth"
+
+
+def is_too_old(answer: object) -> bool:
+    return isinstance(answer, Failed) and answer.code == "NotImplemented"
+
+
+class RateLimit:
+    """`on_change` is called when another limit is in force."""
+
+    def __init__(self, replica: Replica, on_change: Callable[[], None]) -> None:
+        self._replica = replica
+        self._on_change = on_change
+        self._bandwidth = replica.throttle.bandwidth
+        self._bandwidth.is_remote = self._is_remote
+        self._version, self._bandwidth.bytes_per_s = replica.notes.load(_KEY, (0, 0))
+        self._storing = asyncio.Lock()
+        self._telling: set[str] = set()
+        replica.serve(messages.Rate, self._on_rate, votes=False)
+
+    def _is_remote(self, member: str) -> bool:
+        """Under `atoll serve` a zone is a machine."""
+        zones = {one.id: one.zone for one in self._replica.epoch.everybody}
+        return zones.get(member) != zones.get(self._replica.me)
+
+    def _message(self) -> messages.Rate:
+        return messages.Rate(0, self._version, self._bandwidth.bytes_per_s)
+
+    async def set(self, bytes_per_s: int, members: Sequence[str]) -> Poll[RateOk]:
+        """Send a new limit to these members, and return their answers. Those that store it tell the others later."""
+        env, send = self._replica.env, self._replica.send
+        version = max(self._version + 1, env.wall_us())
+        poll = Poll(env, send, messages.Rate(0, version, bytes_per_s), members, ASK_S)
+        await poll.run()
+        if (
+            newest := max((reply.version for _, reply in poll.oks), default=0)
+        ) > version:  # a clock was ahead
+            poll = Poll(env, send, messages.Rate(0, newest + 1, bytes_per_s), members, ASK_S)
+            await poll.run()
+        return poll
+
+    def tell(self, member: str) -> None:
+        """Have a member learn the limit, if one was ever set."""
+        if self._version and member != self._replica.me and member not in self._telling:
+            self._telling.add(member)
+            self._replica.env.spawn(self._tell(member), "tell the limit")
+
+    async def _tell(self, member: str) -> None:
+        replica = self._replica
+        try:
+            while self._may_listen(member):
+                answer = await answer_of(replica.env, replica.send, member, self._message(), ASK_S)
+                if is_too_old(answer) or (isinstance(answer, RateOk) and answer.version >= self._version):
+                    return
+                await replica.env.sleep(RETRY_S)
+        finally:
+            self._telling.remove(member)
+
+    def _may_listen(self, member: str) -> bool:
+        epoch = self._replica.epochs.current
+        return epoch is not None and epoch.member(member) is not None and self._replica.may_be_alive(member)
+
+    def tell_all(self) -> None:
+        epoch = self._replica.epochs.current
+        for member in epoch.members if epoch else ():
+            self.tell(member.id)
+
+    def _on_rate(self, message: messages.Rate, reply: Reply[RateOk]) -> None:
+        answer_later(self._replica.env, partial(self._adopt, message), reply, "a new limit")
+
+    async def _adopt(self, message: messages.Rate, reply: Reply[RateOk]) -> None:
+        async with self._storing:
+            if (message.version, message.bytes_per_s) > (self._version, self._bandwidth.bytes_per_s):
+                try:
+                    await self._replica.notes.keep(_KEY, (message.version, message.bytes_per_s))
+                except AtollError as error:
+                    return reply(Failed(error.code, str(error)))
+                self._version = message.version
+                if message.bytes_per_s != self._bandwidth.bytes_per_s:
+                    self._bandwidth.change(message.bytes_per_s)
+                    self._on_change()
+                self.tell_all()  # the sender may fail before it has reached all
+        return reply(RateOk(self._version))

@@ -1,0 +1,25 @@
+"""Reads a bandwidth as people type it."""
+
+from __future__ import annotations
+
+import re
+
+from peer.errors import Invalid
+from peer.jobs.bandwidth import MAX_BYTES_PER_S, MIN_BYTES_PER_S
+
+_RATE = re.compile(r"(\d{1,15}\.?\d*|\.\d+) ?([kmg]i?|)(bit|byte|b)s?(/s|ps)?", re.IGNORECASE | re.ASCII)
+
+
+def parse_bandwidth(text: str) -> int:
+    """Bytes a second, from `1.5MB`, `500kb/s`, `1MiB`, `8Mbit` or `8Mbps`. Raises Invalid."""
+    if not (found := _RATE.fullmatch(text)):
+        raise Invalid(f"{text!r} is neither a number of items, nor a rate such as 1MB, 500kB or 8Mbit")
+    number, prefix, unit, per = found.groups()
+    in_bits = unit.lower() == "bit" or (unit == "b" and (per or "").lower() == "ps")
+    if unit == "b" and not in_bits and prefix[:1].isupper():
+        raise Invalid(f"{text!r} may mean bytes or bits; write {number}{prefix}B or {number}{prefix}bit")
+    factor = (1024 if prefix[1:] else 1000) ** " kmg".index(prefix[:1].lower())
+    rate = float(number) * factor / (8 if in_bits else 1)
+    if rate and not MIN_BYTES_PER_S <= rate <= MAX_BYTES_PER_S:
+        raise Invalid(f"{text!r} is not between 10kB and 1000GB a second; 0MB lifts the limit")
+    return round(rate)
