@@ -131,6 +131,7 @@ class Objects:
         self.settings = Settings(replica, self.buckets)
         self.rights = Rights(replica, self.buckets, self.settings)
         self.uploads = Uploads(replica.env, replica, chunks, pool, inline_max, work, budget)
+        chunks.report_progress(self.uploads.queues.note_moving)
         self.chunks = chunks
         self.pool = pool
         self._env = replica.env

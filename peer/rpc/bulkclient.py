@@ -9,12 +9,15 @@ wakes the thread, and the thread reports the failure. Connections are kept for e
     BULK-2  At most `per_member` transfers with one peer and `threads` in all run at a time, so a peer that hangs cannot
         occupy every thread; from the first fragment on, FRAGMENT_THREADS in all. The number of waiting transfers is
         bounded; beyond it a call fails at once.
-    BULK-3  While bytes of a transfer move, `on_progress` is called with the member's id every PROGRESS_S.
+    BULK-3  While bytes of a transfer move, `on_progress` is called with the member's id every PROGRESS_S. For a far
+        member it is called every TICK_S, also between two round trips, and while its transfers wait behind moving ones.
     BULK-4  A transfer fails when none of its bytes has moved for `silence_s`. While it waits for a thread, bytes of any
         other transfer with the same peer count as its own. The whole may take up to LONGEST_S, so that a very slow link
         does not occupy a buffer for ever.
     BULK-5  Reads do not queue behind writes: beyond the bounds of BULK-2, a read starts if fewer than SPARE_PER_MEMBER
         reads run with its peer. SPARE_THREADS are kept for that.
+    BULK-6  A large payload for a far member waits until the line to its machine has room (`lines`), and behind no
+        transfer that has stalled, unless that is with the same member. At most FAR_READS reads run with a far member.
 """
 
 from __future__ import annotations
@@ -35,8 +38,9 @@ from peer.base.failures import caught
 from peer.base.requestid import CURRENT
 from peer.errors import AtollError, ProtocolError, Unavailable
 from peer.rpc import frames
-from peer.rpc.bulksocket import FRAGMENT_KINDS, LONGEST_S, BulkSocket, limit_io
+from peer.rpc.bulksocket import FRAGMENT_KINDS, LONGEST_S, BulkSocket, Flow, flow_of, limit_io
 from peer.rpc.hello import Hello, Keys, dial
+from peer.rpc.lines import Line
 from peer.rpc.resolver import resolve_blocking
 from peer.rpc.siblings import Siblings
 from peer.rpc.sockets import hung_up, run_steps_blocking, tune, unreachable
@@ -48,6 +52,10 @@ PER_MEMBER: Final = 4
 SPARE_THREADS: Final = 8
 SPARE_PER_MEMBER: Final = 2
 SEALS: Final = 6  # sealed payloads being sent at once
+FAR_SEALS: Final = 4  # of which so many may be large ones for far members
+FAR_READS: Final = 2
+UNPACED_BYTES: Final = 256 << 10
+MAX_GAP_S: Final = 3.0  # between two signs of a far transfer that counts as moving
 OPENED: Final = 2  # payloads being decrypted at once
 MAX_WAITING: Final = 512
 MAX_WAITING_PER_MEMBER: Final = 128
@@ -68,7 +76,8 @@ class Job:
 
     __slots__ = (
         "cancelled", "connection", "deadline", "dialling", "done", "expired", "header",
-        "into", "moved", "payload", "request_id", "route", "silence_s", "started", "until",
+        "into", "is_far", "line", "moved", "moves_until", "payload", "request_id", "route", "silence_s", "started",
+        "unsent", "until",
     )  # fmt: skip
 
     def __init__(
@@ -87,7 +96,11 @@ class Job:
         self.deadline = now + silence_s
         self.done = done
         self.connection: BulkSocket | None = None
-        self.moved = 0  # bytes moved on its connection, as of the last `has_moved`
+        self.moved = Flow()  # on its connection, as of the last `has_moved`
+        self.moves_until = 0.0  # it has stalled if nothing moves until then
+        self.unsent = 0 if payload is None else len(payload)  # about so many bytes are not acknowledged yet
+        self.is_far = False
+        self.line: Line | None = None  # if it is paced (BULK-6)
         self.dialling: socket.socket | None = None
         self.started = False  # set under the lock: the worker uses `payload` and `into`
         self.expired = False  # set under the lock: the loop has given the transfer up
@@ -102,14 +115,26 @@ class Job:
         (BULK-4)."""
         self.deadline = min(max(self.deadline, now + self.silence_s), self.until)
 
-    def has_moved(self, now: float) -> bool:
+    def has_moved(self, now: float, flow: Flow) -> bool:
         """Return whether bytes of this transfer have moved since the last call, and if so extend its deadline."""
-        connection = self.connection
-        if not self.started or connection is None or (moved := connection.moved()) <= self.moved:
+        sent, received = flow.acknowledged - self.moved.acknowledged, flow.received - self.moved.received
+        if self.is_far and self.payload is None and self.started:
+            sent = 0  # the kernel of a frozen peer acknowledges a request, too
+        if sent <= 0 and received <= 0:
             return False
-        self.moved = moved
+        self.moved, self.unsent = flow, max(0, self.unsent - max(0, sent))
+        self.expect_bytes(now)
         self.extend(now)
+        if self.line is not None:
+            self.line.carried(max(0, sent), now)
         return True
+
+    def expect_bytes(self, now: float) -> None:
+        self.moves_until = now + min(2 * self.moved.round_trip_s, MAX_GAP_S)
+
+    def has_stalled(self, now: float) -> bool:
+        """Not true of a payload that has arrived, and waits for the disk."""
+        return now > self.moves_until + 2 * TICK_S and (self.payload is None or self.unsent > 0)
 
 
 class Route:
@@ -177,7 +202,9 @@ class BulkClient:
         self._trimmed = 0.0
         self._checked = 0.0
         self._closing = False
+        self._lines: dict[str, Line] = {}  # by host
         self.on_progress: Callable[[str], None] = lambda member_id: None
+        self.is_far: Callable[[str], bool] = lambda member_id: False
 
     # -- on the loop
 
@@ -201,6 +228,9 @@ class BulkClient:
         route = self._members.get(member_id) or self._members.setdefault(member_id, Route(member_id))
         now = self._loop.time()
         job = Job(route, header, payload, into, now, silence_s, done, CURRENT.get())
+        job.is_far = self.is_far(member_id)
+        if job.is_far and job.unsent > UNPACED_BYTES and (address := self._address_of(member_id)):
+            job.line = self._lines.setdefault(address[0], Line())
         self.stats.bulk_calls += 1
         if job.is_fragment:
             self._most_threads = max(self._most_threads, FRAGMENT_THREADS)
@@ -234,17 +264,31 @@ class BulkClient:
             self._loop.call_soon(self._tell, done, error, job.request_id)
 
     def _advance(self) -> None:
-        """Start waiting transfers, the oldest first, as far as BULK-2 and BULK-5 allow."""
+        """Start waiting transfers, the oldest first, as far as BULK-2, BULK-5 and BULK-6 allow."""
         skipped: list[Job] = []
         while self._waiting:
             job, spare = self._waiting.popleft(), len(self._spare)
-            if job.route.active < self._per_member and len(self._running) - spare < self._most_threads:
+            if job.is_far and not self._line_takes(job):
+                skipped.append(job)
+            elif job.route.active < self._per_member and len(self._running) - spare < self._most_threads:
                 self._start(job)
             elif job.payload is None and job.route.reads < SPARE_PER_MEMBER and spare < SPARE_THREADS:
                 self._start(job, spare=True)
             else:
                 skipped.append(job)
         self._waiting.extendleft(reversed(skipped))
+
+    def _line_takes(self, job: Job) -> bool:
+        """BULK-6."""
+        if job.line is None:
+            return job.payload is not None or job.route.reads < FAR_READS
+        now = self._loop.time()
+        paced = [one for one in self._running if one.line is not None]
+        if not job.is_fragment and sum(not one.is_fragment for one in paced) >= FAR_SEALS:
+            return False
+        ahead = (one for one in paced if one.line is job.line)
+        in_flight = sum(one.unsent for one in ahead if one.route is job.route or not one.has_stalled(now))
+        return job.line.has_room(in_flight, now)
 
     def _start(self, job: Job, *, spare: bool = False) -> None:
         """Give a transfer to a worker thread, with an idle connection if there is one. Fail it if the peer's address is
@@ -257,7 +301,8 @@ class BulkClient:
                 connection.close()
             else:
                 job.connection = connection
-                job.moved = connection.moved()
+                job.moved = connection.flow()
+        job.expect_bytes(self._loop.time())
         address = self._address_of(route.id)
         if address is None:
             if job.connection is not None:
@@ -291,6 +336,8 @@ class BulkClient:
         self._spare.discard(job)
         now = self._loop.time()
         if connection is not None:
+            if job.line is not None:
+                job.line.carried(job.unsent, now)
             self.stats.bulk_bytes_out += connection.sent
             self.stats.bulk_bytes_in += connection.received
             connection.sent = connection.received = 0
@@ -343,7 +390,12 @@ class BulkClient:
         now = self._loop.time()
         if now - self._checked >= PROGRESS_S:
             self._checked = now
-            self._check_progress(now)
+            self._note_progress(
+                {job.route for job in self._running if not job.is_far and self._has_moved(job, now)}, now
+            )
+        if far := [job for job in self._running if job.is_far]:
+            self._note_progress(self._moving_routes(far, now), now)
+            self._advance()
         late = [job for job in self._waiting if job.deadline <= now]
         self.stats.bulk_timed_out += len(late)
         self._fail_waiting(
@@ -360,16 +412,31 @@ class BulkClient:
                 del self._members[route.id]
         if self._members:
             self._watch(IDLE_S / 4)
+        else:
+            self._lines.clear()
         if now - self._trimmed > IDLE_S / 4:
             self._trimmed = now
             self.seals.trim()
             self._opened.trim()
             self.fragments.trim()
 
-    def _check_progress(self, now: float) -> None:
-        """Extend the deadlines of transfers that have moved bytes, and of those that wait for the same members
-        (BULK-4). Call `on_progress` for each of these members (BULK-3)."""
-        for route in {job.route for job in self._running if job.has_moved(now)}:
+    def _has_moved(self, job: Job, now: float) -> bool:
+        if job.started:
+            return (connection := job.connection) is not None and job.has_moved(now, connection.flow())
+        with self._lock:  # a handshake over a full line takes seconds
+            return job.is_far and job.dialling is not None and job.has_moved(now, flow_of(job.dialling))
+
+    def _moving_routes(self, far: list[Job], now: float) -> set[Route]:
+        """The far members that make progress (BULK-3), given their running transfers."""
+        moving = {job.route for job in far if self._has_moved(job, now) or now < job.moves_until}
+        if moving:
+            stalled = {job.route for job in far if job.has_stalled(now)}
+            moving |= {job.route for job in self._waiting if job.is_far} - stalled
+        return moving
+
+    def _note_progress(self, routes: set[Route], now: float) -> None:
+        """Extend the deadlines of the transfers that wait for these members (BULK-4), and call `on_progress` (BULK-3)."""
+        for route in routes:
             self._extend_waiting(route, now)
             self.on_progress(route.id)
 

@@ -37,6 +37,7 @@ IDLE_S: Final = 60.0  # longer than clients keep an idle connection
 STALL_S: Final = 15.0  # a transfer is given up when none of its bytes has moved for this long
 BUFFER_WAIT_S: Final = 5.0
 SEALS: Final = 4  # sealed answers being sent at once
+FAR_SEALS: Final = 12  # likewise to far peers, whose slow lines must not keep buffers from other readers
 OPENED: Final = 2  # payloads being decrypted at once
 TRIM_S: Final = 5.0
 JOIN_S: Final = 5.0
@@ -57,6 +58,8 @@ class BulkServer:
         """`buffers` lends the memory for received payloads. The pools for sealing and decrypting are this server's own."""
         self.stats = stats or Stats()
         self.seals = BufferPool(SEALS, name="seal", chunk_bytes=buffers.chunk_bytes)
+        self._far_seals = BufferPool(FAR_SEALS, name="far seal", chunk_bytes=buffers.chunk_bytes)
+        self.is_far: Callable[[str], bool] = lambda member_id: False
         self._opened = BufferPool(OPENED, name="opened", chunk_bytes=buffers.chunk_bytes)
         self._handler = handler
         self._lend = lend
@@ -98,6 +101,7 @@ class BulkServer:
         again = bool(self._open) and not self._closing
         self._trimmer = asyncio.get_running_loop().call_later(TRIM_S, self._trim) if again else None
         self.seals.trim()
+        self._far_seals.trim()
         self._opened.trim()
 
     def _serve(self, connection: BulkSocket) -> None:
@@ -152,8 +156,12 @@ class BulkServer:
                 connection.receive_payload(lease.buffer, size, self._opened)
                 lease.select(size)
             reply, payload = self._answer(connection.peer_id, header, lease)
-        with payload or nullcontext():
-            connection.send(reply, None if payload is None else payload.data, self.seals)
+        if payload is None:
+            connection.send(reply, None, self.seals)
+            return
+        with payload:
+            seals = self._far_seals if self.is_far(connection.peer_id) else self.seals
+            connection.send(reply, payload.data, seals, on_sealed=payload.release)
 
     def _serve_file(self, connection: BulkSocket, lend: Lender, header: list[Any]) -> None:
         with lend(connection.peer_id, header) as (reply, part):

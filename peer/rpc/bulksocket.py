@@ -11,7 +11,7 @@ buffer, and swaps the memory of the two.
 
 Time is bounded by SO_RCVTIMEO and SO_SNDTIMEO, because `settimeout` would make the socket non-blocking and end
 MSG_WAITALL early. Any thread may `shut` the connection, which wakes the thread that is blocked in it. Any thread may
-ask the kernel how many bytes have moved (`moved`), because the blocking calls return only at the end of a transfer.
+ask the kernel how many bytes have moved (`flow`), because the blocking calls return only at the end of a transfer.
 """
 
 from __future__ import annotations
@@ -22,7 +22,8 @@ import socket
 import struct
 import threading
 import time
-from typing import Any, Final
+from collections.abc import Callable
+from typing import Any, Final, NamedTuple
 
 import msgpack
 
@@ -44,8 +45,25 @@ STEP_BYTES: Final = 512 << 10
 SEAL_WAIT_S: Final = 60.0
 OPEN_WAIT_S: Final = 60.0  # far longer than one decryption, for which a buffer is lent
 _TIMEVAL: Final = struct.Struct("ll")
-_MOVED: Final = struct.Struct("=120x2Q")
-"""Reads tcpi_bytes_acked and tcpi_bytes_received from Linux' struct tcp_info (since Linux 4.1)."""
+_FLOW: Final = struct.Struct("=68xI48x2Q")
+"""Reads tcpi_rtt, tcpi_bytes_acked and tcpi_bytes_received from Linux' struct tcp_info (since Linux 4.1)."""
+
+
+class Flow(NamedTuple):
+    """What has moved over a connection, in bytes, and its present round trip, queues included."""
+
+    acknowledged: int = 0
+    received: int = 0
+    round_trip_s: float = 0.0
+
+
+def flow_of(sock: socket.socket) -> Flow:
+    """All zeros if the socket is closed, or not TCP."""
+    try:
+        round_trip_us, *moved = _FLOW.unpack(sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _FLOW.size))
+    except (OSError, struct.error):
+        return Flow()
+    return Flow(moved[0], moved[1], round_trip_us / 1e6)
 
 
 def limit_io(sock: socket.socket, timeout_s: float) -> None:
@@ -100,17 +118,12 @@ class BulkSocket:
             limit_io(self._sock, limit_s)
             self._limit_s = limit_s
 
-    def moved(self) -> int:
-        """Bytes sent over this connection that the other machine has acknowledged, plus bytes received; 0 if it is
-        closed. From any thread. The kernel counts none for a private connection, so its completed calls count."""
+    def flow(self) -> Flow:
+        """From any thread. The kernel counts no bytes for a private connection, so its completed calls count."""
         if self.is_private:
-            return self.sent + self.received
+            return Flow(self.sent, self.received)
         with self._lock:
-            try:
-                told = self._sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _MOVED.size)
-            except OSError:  # it was closed
-                return 0
-        return sum(_MOVED.unpack(told)) if len(told) == _MOVED.size else 0
+            return flow_of(self._sock)
 
     def shut(self) -> None:
         """Shut the connection down in both directions, which wakes a thread that is blocked in it. From any thread."""
@@ -133,10 +146,18 @@ class BulkSocket:
             pass
         return True
 
-    def send(self, body: object, payload: memoryview | None, seals: BufferPool, request_id: str = "") -> None:
+    def send(
+        self,
+        body: object,
+        payload: memoryview | None,
+        seals: BufferPool,
+        request_id: str = "",
+        on_sealed: Callable[[], None] = lambda: None,
+    ) -> None:
         """Send one transfer: `body` in its header, then `payload`, if any. `request_id` goes along if the other side
-        reads such ids. `seals` lends the memory for the sealed payload while it is being sent. Raises Invalid if the
-        transfer is too large or cannot be packed, Unavailable if `seals` has no free buffer in time."""
+        reads such ids. `seals` lends the memory for the sealed payload while it is being sent; `payload` is not used
+        after `on_sealed`. Raises Invalid if the transfer is too large or cannot be packed, Unavailable if `seals` has no
+        free buffer in time."""
         size = 0 if payload is None else len(payload)
         try:
             carries = request_id and self._session.takes_request_ids
@@ -155,6 +176,7 @@ class BulkSocket:
             return
         with seals.take_blocking(min(self._limit_s, SEAL_WAIT_S)) as seal:
             n = self._session.send.seal_into(payload, seal.buffer.record)
+            on_sealed()
             with seal.buffer.record[:n] as sealed:
                 self._send_both(head, sealed)
 
@@ -250,7 +272,7 @@ class BulkSocket:
         self.received += size + TAG_BYTES
 
     def _receive_plain(self, view: memoryview) -> None:
-        """A reply is received in steps, so that `moved` shows the progress of a sibling's slow disk (BULK-4)."""
+        """A reply is received in steps, so that `flow` shows the progress of a sibling's slow disk (BULK-4)."""
         step = STEP_BYTES if self._session.dialled else len(view)
         for start in range(0, len(view), step):
             with view[start : start + step] as part:

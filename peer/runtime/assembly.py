@@ -281,6 +281,7 @@ class Assembly:
         self.healing = Healing(
             self.replica, self.chunks, storage, NAMING, self.network.is_known_alive, self._end, options
         )
+        self.healing.eviction.host_of = lambda member: (address_of(member) or ("",))[0]
 
     def _on_epoch(self, epoch: Epoch) -> None:
         self.cluster_keys.follow(epoch)

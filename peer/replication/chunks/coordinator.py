@@ -103,12 +103,16 @@ class Chunks:
         `attempt` identifies the put of an object for which the chunk is stored. `back` is the row key of the head that
         will name the attempt. Both are stored in the chunk's reference.
 
-        The buffer may stay in use after the return. Bulk
-        transfers to other peers are cancelled within about a second after the majority was reached; a write to this
-        peer's own disk is not. For each owner that did not take the chunk a hint is kept, within the limits of HINT-3.
+        The buffer may stay in use after the return. Bulk transfers to other peers are cancelled soon after the majority
+        was reached (`patience`); a write to this peer's own disk is not. For each owner that did not take the chunk a hint
+        is kept, within the limits of HINT-3.
         Raises Unavailable or Full; copies that were made are then garbage, which is collected later.
         """
         return await self.write(lease, attempt, back, None)
+
+    def report_progress(self, to: Callable[[], None]) -> None:
+        """Have `to` called some times a second while bytes move between this peer and others."""
+        self._shared.on_progress = to
 
     def window(self, attempt: bytes, back: bytes) -> Window:
         """Begin to store several chunks with this reference, which become durable together."""

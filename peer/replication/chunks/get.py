@@ -18,6 +18,7 @@ from peer.errors import AtollError, Corrupt, Lost, NotFound, Unavailable
 from peer.replication.chunks.headers import GetChunk, LendChunk
 from peer.replication.chunks.ranges import fetch_range
 from peer.replication.chunks.shared import Shared, Transferred, error_of, has_none, silent_ones, summary_of
+from peer.replication.chunks.timings import MOVING_S
 from peer.replication.env import Cancellable
 from peer.replication.selection import Watchdog
 
@@ -207,9 +208,13 @@ class Get:
 
     def _hedge(self, late: str) -> None:
         """Report the member `late` as late, and ask the next one as well. Does nothing if none is left, or the get has
-        ended."""
+        ended; and waits while bytes come from a far member."""
         self._timer = None
-        if not self._future.done() and self._places:
+        if self._future.done() or not self._places:
+            return
+        if late in self._pending and self._shared.load.is_moving(late):
+            self._timer = self._shared.env.call_later(MOVING_S, lambda: self._hedge(late))
+        else:
             self._shared.counts["hedges"] += 1
             self._shared.ring.was_late(late)
             self._shared.env.spawn(self._next(), "hedged read of a chunk")

@@ -6,6 +6,8 @@ BUSY-1  A holder is busy while the prompt holders of recent puts took a comparab
     rate of a sound hard disk. One that is believed dead, silent for QUIET_S, or degraded unlike most, is never busy.
 BUSY-2  Among the peers of one machine, times and rates are not compared. The backlog gathers at whichever disk flushes, and
     rates fall when CPU is short. No link lies between them that could be slow, and a slow disk reports itself as degraded.
+BUSY-3  A far holder is waited for while its bytes move, however slowly: a fallback or a second try would share the same
+    line. But only a few acknowledged puts keep their buffers for that, so that the slowest line does not pace the others.
 """
 
 from __future__ import annotations
@@ -13,7 +15,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterable
 
-from peer.replication.chunks.timings import FADE_S, LOOK_S, QUIET_S
+from peer.replication.chunks.timings import EARLY_S, FADE_S, LOOK_S, MOVING_S, QUIET_S
 from peer.replication.chunks.timings import MAX_BUSY_S as MAX_WAIT_S
 from peer.replication.env import Env
 from peer.replication.selection import LastHeard
@@ -21,6 +23,7 @@ from peer.replication.selection import LastHeard
 COMPARABLE = 4
 """A busy holder takes up to this many times as long as the prompt ones."""
 SOUND_BYTES_PER_S = 40e6
+MAX_LINGERING = 4
 
 
 class Load:
@@ -33,11 +36,15 @@ class Load:
         is_sound: Callable[[str], bool],
         senders: int,
         is_local: Callable[[str], bool] = lambda member: False,
+        is_far: Callable[[str], bool] = lambda member: False,
+        max_lingering: int = MAX_LINGERING,
     ) -> None:
         """`senders`: how many peers this machine has. They get like shares of the clients, and so of a holder's rate.
         `is_local`: whether BUSY-2 applies to a member."""
         self.env = env
-        self._is_local = is_local
+        self._is_local, self._is_far = is_local, is_far
+        self.may_linger = max_lingering
+        """How many more acknowledged puts may wait for far holders (BUSY-3)."""
         self._heard, self._is_sound, self._senders = heard, is_sound, senders
         self._peak = 0.0, env.now()  # the time that prompt holders took, and when
         self._rates: dict[str, tuple[float, float]] = {}  # bytes in about the last second, and when
@@ -64,6 +71,14 @@ class Load:
         keeps_pace = self._rate(member) * self._senders >= SOUND_BYTES_PER_S
         return keeps_pace or waited_s < COMPARABLE * self._faded(*self._peak, FADE_S)
 
+    def is_moving(self, member: str, within_s: float = MOVING_S) -> bool:
+        """Whether the member is far and sound, and has made progress within this time."""
+        return (
+            self._is_far(member)
+            and self._heard.silent_s(member, -math.inf) < within_s
+            and self._is_sound(member)
+        )
+
     def _rate(self, member: str) -> float:
         return self._faded(*self._rates[member], 1.0) if member in self._rates else 0.0
 
@@ -72,20 +87,37 @@ class Load:
 
 
 class Patience:
-    """A timer that calls `pass_by` after `least_s`, or later, once none of the `pending` members is busy."""
+    """A timer that calls `pass_by` after `least_s`, or later, once none of the `pending` members is busy or moving."""
 
     def __init__(
         self, load: Load, least_s: float, pending: Callable[[], Iterable[str]], pass_by: Callable[[], object]
     ) -> None:
         self._load, self._pending, self._pass_by = load, pending, pass_by
-        self._since_s = load.env.now()
+        self._since_s, self._silence_s = load.env.now(), least_s - EARLY_S
         self._timer = load.env.call_later(least_s, self._look)
 
     def _look(self) -> None:
-        if any(self._load.is_busy(member, self._since_s) for member in self._pending()):
+        if self._waits_for_line() or any(
+            self._load.is_busy(member, self._since_s) for member in self._pending()
+        ):
             self._timer = self._load.env.call_later(LOOK_S, self._look)
         else:
             self._pass_by()
 
+    def _waits_for_line(self) -> bool:
+        return any(self._load.is_moving(member, self._silence_s) for member in self._pending())
+
     def cancel(self) -> None:
         self._timer.cancel()
+
+
+class Lingering(Patience):
+    """The patience of a put that has ended (BUSY-3). It is never cancelled."""
+
+    _has_place = False
+
+    def _waits_for_line(self) -> bool:
+        places = self._load.may_linger + self._has_place
+        self._has_place = places > 0 and super()._waits_for_line()
+        self._load.may_linger = places - self._has_place
+        return self._has_place

@@ -23,7 +23,7 @@ from peer.base.buffers import Lease
 from peer.errors import AtollError, Full, NotFound, Unavailable
 from peer.replication import messages
 from peer.replication.chunks.headers import PutChunk, WriteChunk
-from peer.replication.chunks.patience import Patience
+from peer.replication.chunks.patience import Lingering, Patience
 from peer.replication.chunks.receipts import Receipt
 from peer.replication.chunks.shared import Shared, Transferred, error_of, newest_tag, silent_ones, summary_of
 from peer.replication.chunks.store import SMALL_BYTES, Ended
@@ -40,7 +40,11 @@ from peer.replication.chunks.timings import (
 from peer.replication.env import Cancellable
 from peer.replication.messages import Ack, Answer, Missing
 from peer.replication.quorum import call
+from peer.replication.record import Array
 from peer.replication.selection import Watchdog
+
+MAX_FAR_MESSAGE_BYTES = 64 << 10
+"""Of chunks, to one far member at a time. On a slow line more would delay the votes that share their connection."""
 
 
 class Put:
@@ -112,7 +116,7 @@ class Put:
                 if silent.issuperset(self._pending):
                     shared.env.call_later(SILENT_STRAGGLE_S, self._cut_stragglers)
                 else:
-                    Patience(shared.load, STRAGGLE_S, self._pending.keys, self._cut_stragglers)
+                    Lingering(shared.load, STRAGGLE_S, self._pending.keys, self._cut_stragglers)
                 if self._lease is not None and self._lease.held:
                     self._lease = self._lease.hand_on()  # to the stragglers, until they are cut
         if any(isinstance(error, Full) for _, error in self._failures):
@@ -179,10 +183,17 @@ class Put:
             self._answered(member, NotFound("it does not hold the chunk"))
         elif member == self._shared.me:
             self._store(member, lease)
-        elif self._length <= SMALL_BYTES:
+        elif self._length <= SMALL_BYTES and (not lease.held or self._has_room_for_message(member)):
             self._message(member, lease)
         else:
             self._transfer(member, lease)
+
+    def _has_room_for_message(self, member: str) -> bool:
+        shared = self._shared
+        return (
+            not shared.ring.is_far(member)
+            or shared.asked_bytes[member] + self._length <= MAX_FAR_MESSAGE_BYTES
+        )
 
     def _defer(self, member: str) -> bool:
         """Decide whether a member that gets the bytes shall answer when they are written."""
@@ -219,7 +230,14 @@ class Put:
             self._copy = bytes(lease.data)
         ring, instead_of = self._shared.ring, self._for_owner(member)
         message = messages.StoreChunk(ring.tag, *self._reference, self._copy, instead_of, self._defer(member))
-        ring.send(member, message, CALL_S, lambda reply: self._answered(member, error_of(reply)))
+        asked, size = self._shared.asked_bytes, self._length if ring.is_far(member) else 0
+
+        def replied(reply: Array | AtollError) -> None:
+            asked[member] -= size
+            self._answered(member, error_of(reply))
+
+        asked[member] += size
+        ring.send(member, message, CALL_S, replied)
         self._release_for(member)
 
     def _transfer(self, member: str, lease: Lease) -> None:

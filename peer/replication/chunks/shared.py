@@ -14,7 +14,7 @@ from peer.errors import AtollError, Corrupt, Full, NotFound, ReadOnly, Refused, 
 from peer.replication import messages
 from peer.replication.chunks.headers import Header
 from peer.replication.chunks.ownwrites import OwnWrites
-from peer.replication.chunks.patience import Load
+from peer.replication.chunks.patience import MAX_LINGERING, Load
 from peer.replication.chunks.spread import Spread
 from peer.replication.chunks.store import ChunkStore, OtherEpoch
 from peer.replication.env import Cancellable, Cluster, Done, Env, Work, here
@@ -106,7 +106,9 @@ class Shared:
         self.bulk = bulk
         self.heard = LastHeard(env)
         """When each member last made progress: it completed a put or a get, or bytes of a transfer moved."""
-        bulk.on_progress = self.heard.note
+        self.on_progress: Callable[[], None] = lambda: None
+        """Called while bytes of any transfer move."""
+        bulk.on_progress = self._note_progress
         self.stragglers = Lateness(env)
         """Owners that were silent until their put was over. For a while later puts use fallbacks instead, or cut their
         transfers sooner."""
@@ -115,7 +117,10 @@ class Shared:
         self.late_holders = Lateness(env)
         """Holders for which a get needed a hedge. For a while ranges are decoded without them."""
         self.work = work
-        self.load = Load(env, self.heard, self._is_sound, budget.peers, self._is_local)
+        lingering = budget.scaled(MAX_LINGERING)
+        self.load = Load(
+            env, self.heard, self._is_sound, budget.peers, self._is_local, ring.is_far, lingering
+        )
         self.own_writes = OwnWrites(budget.scaled(OWN_WRITES))
         bound, size = budget.scaled(PARITY_BUFFERS), parity_buffer_bytes(chunk_bytes)
         self.parity_pool = BufferPool(bound, name="parity", chunk_bytes=size)
@@ -124,13 +129,17 @@ class Shared:
         self.siblings: Callable[[], Collection[str]] = tuple
         """The ids of the peers that run under the same `atoll serve`."""
         self.asked_bytes: Counter[str] = Counter()
-        """By sibling: the sizes of the READ_RANGE that it has not answered."""
+        """By member: the sizes of a sibling's READ_RANGE, or of a far member's STORE_CHUNK, that it has not answered."""
         self.spread = Spread(lambda member: member in (self.me, *self.siblings()) and ring.is_prompt(member))
         self.counts = {
             "puts": 0, "gets": 0, "hedges": 0, "corrupt": 0, "missed": 0, "remote_gets": 0, "fallbacks": 0,
             "read_repairs": 0, "sibling_gets": 0, "coded_puts": 0, "puts_as_copies": 0, "remote_fragments": 0,
             "sibling_fragments": 0, "decoded": 0, "searches": 0, "confirmed": 0, "unconfirmed": 0,
         }  # fmt: skip
+
+    def _note_progress(self, member: str) -> None:
+        self.heard.note(member)
+        self.on_progress()
 
     def _is_sound(self, member: str) -> bool:
         """If most members are degraded, as by a bus that their disks share, nothing is gained by passing one by."""

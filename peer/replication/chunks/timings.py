@@ -29,6 +29,13 @@ LOOK_S, QUIET_S, MAX_BUSY_S = 0.25, 3.0, 8.0
 FADE_S = 10.0
 """The time constant with which the duration of earlier puts is forgotten."""
 
+# --- a far member (BUSY-3)
+
+EARLY_S = 0.5
+"""Its timers count silence, less this much: the kernel of a frozen peer still takes the first bytes."""
+MOVING_S = 0.125
+"""A get asks nobody else while its bytes have moved within this time."""
+
 # --- the receiver
 
 TAKE_S, COMMIT_S = 5.0, 10.0
@@ -48,6 +55,7 @@ assert DEGRADED_FALLBACK_S < FALLBACK_S < QUIET_S < SILENT_S - LOOK_S, "a fallba
 assert FALLBACK_S < OTHER_ZONE_S < SILENT_S - LOOK_S, "so can a second one"
 assert SILENT_S < CALL_S < SEND_S, "silence ends a put before the deadline of a request does"
 assert SILENT_STRAGGLE_S < STALLED_S < STRAGGLE_S, "only the longer wait suffices to show a stall"
+assert MOVING_S < EARLY_S < min(STRAGGLE_S, BEHIND_S), "some silence is left to count"
 assert max(BEHIND_S, STRAGGLE_S, QUIET_S) < MAX_BUSY_S, "a busy holder gets more time than a silent one"
 assert TAKE_S <= CALL_S and 2 * COMMIT_S < SEND_S, "a receiver waits no longer than its sender"
 assert GATHER_S < FLUSH_AFTER_S, "CONFIRM does not wait until the peers flush by themselves"

@@ -22,6 +22,7 @@ from peer.errors import AtollError, Corrupt, NotFound
 from peer.replication.chunks.get import READ_S, TAKE_S
 from peer.replication.chunks.headers import GetFragment, LendFragment
 from peer.replication.chunks.shared import Shared, Transferred, error_of, silent_ones
+from peer.replication.chunks.timings import MOVING_S
 from peer.replication.env import Cancellable, Signal, here
 from peer.replication.fragments.memory import data_place, parity_place
 from peer.replication.fragments.names import fragment_name
@@ -285,9 +286,10 @@ class Gather:
     def _hedge(self) -> None:
         shared = self._shared
         assert self._hedge_s is not None
-        self._timer = shared.env.call_later(self._hedge_s, self._hedge)
-        if self._untried():
-            for index in sorted(self._running.keys() - self._late):
+        moving = {index for index, source in self._running.items() if shared.load.is_moving(source.member)}
+        self._timer = shared.env.call_later(MOVING_S if moving else self._hedge_s, self._hedge)
+        if self._untried() and (not moving or self._running.keys() - moving):
+            for index in sorted(self._running.keys() - self._late - moving):
                 self._late.add(index)
                 shared.counts["hedges"] += 1
                 shared.ring.was_late(self._running[index].member)

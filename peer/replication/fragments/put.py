@@ -17,7 +17,7 @@ from peer.errors import AtollError, Full, ReadOnly, Unavailable
 from peer.replication import messages
 from peer.replication.chunks.get import TAKE_S
 from peer.replication.chunks.headers import Header, PutFragment, WriteFragment
-from peer.replication.chunks.patience import Patience
+from peer.replication.chunks.patience import Lingering, Patience
 from peer.replication.chunks.shared import Shared, Transferred, error_of
 from peer.replication.chunks.store import SMALL_BYTES, Ended, OtherEpoch
 from peer.replication.chunks.timings import BEHIND_S, CALL_S, SEND_S, STALLED_S, STRAGGLE_S
@@ -311,7 +311,7 @@ class FragmentPut:
         while self._lacking:
             self._answered(self._lacking.pop(), Unavailable("the put has ended"))
         if self._pending and self._outcome:
-            Patience(self._shared.load, STRAGGLE_S, self._pending_members, self._cut)
+            Lingering(self._shared.load, STRAGGLE_S, self._pending_members, self._cut)
         elif self._pending:
             self._cut()
 

@@ -14,6 +14,7 @@ from peer.errors import AtollError, NotFound
 from peer.replication.chunks.get import HEDGE_READ_S, READ_S, TAKE_S
 from peer.replication.chunks.ranges import cut, fetch_range
 from peer.replication.chunks.shared import Shared
+from peer.replication.chunks.timings import MOVING_S
 from peer.replication.env import Cancellable, Signal
 from peer.replication.fragments.get import Source
 from peer.replication.fragments.names import fragment_name
@@ -105,7 +106,13 @@ class Spans:
 
     def _give_up(self) -> None:
         shared = self._shared
-        self.late = sorted({source.member for source in self._pending})
+        if self._over:
+            return
+        self.late = sorted(
+            {source.member for source in self._pending if not shared.load.is_moving(source.member)}
+        )
+        if self._pending and not self.late:
+            shared.env.call_later(MOVING_S, self._give_up)
         for member in self.late:
             shared.counts["hedges"] += 1
             shared.ring.was_late(member)

@@ -212,7 +212,7 @@ def test_a_slow_disk_of_a_sibling_shows_progress(
         monkeypatch.setattr(os, "sendfile", slowly)
         async with peers(a, b):
             transfer = asyncio.create_task(a.transfer(b.id, LEND, 0, into=Buffer(), silence_s=120))
-            await until(lambda: any(job.moved > STEP_BYTES for job in a.bulk._running))
+            await until(lambda: any(job.moved.received > STEP_BYTES for job in a.bulk._running))
             b.gate.set()
             await transfer
 

@@ -9,12 +9,14 @@ import ssl
 import subprocess
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import pytest
 
 from tests.support.network.certificates import new_authority
+from tests.support.network.internet import Internet
 from tests.support.ports import free_base
 from tests.support.s3.comparison import Account
 from tests.support.s3.programs import found
@@ -171,6 +173,38 @@ def garage(home: Path, database: str = "lmdb") -> Iterator[Account]:
         _run(home, *program, "layout", "apply", "--version", "1")
         _run(home, *program, "key", "import", "--yes", "-n", "old", key.access, key.secret)
         _run(home, *program, "key", "allow", "--create-bucket", "old")
+        yield key
+
+
+@contextmanager
+def garage_in_homes(directory: Path, net: Internet) -> Iterator[Account]:
+    """Start a node in each home, with a copy on each and fsync; yield a key at the first."""
+    secret, nodes = secrets.token_hex(32), []
+    key = Account(
+        f"http://{net.lan_address(0)}:3900", f"GK{secrets.token_hex(12)}", secrets.token_hex(32), "garage"
+    )
+    with ExitStack() as running:
+        for number in reversed(net.homes):
+            (home := directory / str(number)).mkdir(parents=True)
+            (home / "garage.toml").write_text(
+                f'metadata_dir = "{home}/meta"\ndata_dir = "{home}/data"\nreplication_factor = {len(net.homes)}\n'
+                f'metadata_fsync = true\ndata_fsync = true\nrpc_secret = "{secret}"\nrpc_bind_addr = "0.0.0.0:3901"\n'
+                f'rpc_public_addr = "{net.address(number)}:3901"\n'
+                '[s3_api]\ns3_region = "garage"\napi_bind_addr = "0.0.0.0:3900"\n'
+            )
+            program = (*net.within(number), _program("garage"), "-c", home / "garage.toml")
+            its_key = replace(key, url=f"http://{net.lan_address(number)}:3900")
+            running.enter_context(_serving(home, its_key, *program, "server"))
+            nodes.append(_run(home, *program, "node", "id", "-q").strip())
+        for zone, node in enumerate(nodes):
+            if node != nodes[-1]:
+                _run(home, *program, "node", "connect", node)
+            _run(
+                home, *program, "layout", "assign", "-z", f"home-{zone}", "-c", "10G", node.partition("@")[0]
+            )
+        _run(home, *program, "layout", "apply", "--version", "1")
+        _run(home, *program, "key", "import", "--yes", "-n", "home", key.access, key.secret)
+        _run(home, *program, "key", "allow", "--create-bucket", "home")
         yield key
 
 
