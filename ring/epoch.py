@@ -21,7 +21,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
 from itertools import pairwise
@@ -90,7 +90,7 @@ class Epoch:
     """Whether a member may hold fragments that are misplaced, or lack those of seats that it has gained (SEAT-5)."""
     key_record: bytes = field(default=b"", repr=False)
     """Which cluster key is in use, and the former ones, sealed with it. Empty until the key is first replaced."""
-    _zones: dict[str | None, str] = field(init=False, repr=False, compare=False, default_factory=dict)
+    _zones: dict[str, str] = field(init=False, repr=False, compare=False, default_factory=dict)
     """The zone of each of `members`, if there are seats."""
     _encoded: list[bytes] = field(init=False, repr=False, compare=False, default_factory=list)
     """The result of `encode`, kept because it is sent to every member that asks for the epoch."""
@@ -206,26 +206,34 @@ class Epoch:
             return False
         return seats.rows[partition][index] == member
 
-    def enough(self, partition: int, indexes: Collection[int]) -> bool:
+    def enough(
+        self, partition: int, indexes: Collection[int], machines: Mapping[str, str] | None = None
+    ) -> bool:
         """Whether the fragments in these seats suffice to acknowledge a chunk (FRAG-2): k + f, of which k remain without
-        any one zone. The zones do not count if there is only one, or if even all k + m fragments would fail that.
-        A holder that a joint epoch removes counts for nothing."""
+        any one zone, and without as many zones as a majority of the owners can spare. A loss of zones does not count if
+        even all k + m fragments would fail it. A holder that a joint epoch removes counts for nothing.
+
+        `machines` has the zone of each member, if the ring's may be wrong.
+        """
         seats = self.seats
         if seats is None:
             return False
         k, row = seats.code.k, seats.rows[partition]
-        least = k + max(1, tolerated_losses(max(self.replicas, (self.previous or self.table).replicas)))
-        if len(indexes) < least:
+        f = max(1, tolerated_losses(max(self.replicas, (self.previous or self.table).replicas)))
+        if len(indexes) < k + f:
             return False
-        zone_of = self._zones
-        zones = [zone_of[one] for index, one in enumerate(row) if index in indexes and one in zone_of]
-        if len(zones) < least:
+        zone_of = machines or self._zones
+        seated = {index: zone_of[one] for index, one in enumerate(row) if one and one in self._zones}
+        zones, whole = [seated[index] for index in seated if index in indexes], list(seated.values())
+        if len(zones) < k + f:
             return False
-        if len(zones) - max(map(zones.count, zones)) >= k:
+        spared = min(f, (len(set(zone_of.values())) - 1) // 2) if f > 1 else 1
+        if any(_left(zones, lost) < k <= _left(whole, lost) for lost in range(2, spared + 1)):
+            return False
+        if _left(zones, 1) >= k:
             return True
-        zones = [zone_of[one] for one in row if one in zone_of]
-        outside = len(zones) - max(map(zones.count, zones))
-        return outside == 0 or (outside < k and len(zones) == len(row))
+        outside = _left(whole, 1)
+        return outside == 0 or (outside < k and len(whole) == len(row))
 
     def voters(self) -> tuple[str, ...]:
         """The ids of the members that decide the next epoch, sorted: see `choose_voters`. From MACHINES_LEVEL on:
@@ -329,6 +337,11 @@ def _decode(data: bytes) -> Epoch:
         unsettled=len(last) > 2 and last[2],
         key_record=last[3] if len(last) > 3 else b"",
     )
+
+
+def _left(zones: list[str], lost: int) -> int:
+    """How many fragments, given the zone of each, remain without the `lost` zones that have the most."""
+    return sum(sorted(map(zones.count, set(zones)))[:-lost])
 
 
 def _unpack_seats(packed: Any) -> Seats:

@@ -17,11 +17,12 @@ from ring.hashing import partition_of
 class Seating:
     """The seats of a chunk in the epoch that is in force now, which must have a code. It does not follow later epochs."""
 
-    __slots__ = ("_epoch", "_partition", "_shared", "holders", "k", "name", "own", "row", "tag")
+    __slots__ = ("_epoch", "_partition", "_shared", "_zones", "holders", "k", "name", "own", "row", "tag")
 
     def __init__(self, shared: Shared, name: bytes) -> None:
         self._shared = shared
         self._epoch = epoch = shared.ring.epoch
+        self._zones = shared.ring.zones
         assert epoch.seats is not None
         self._partition = partition_of(name, epoch.partition_power)
         self.name, self.tag, self.k = name, shared.ring.tag, epoch.seats.code.k
@@ -37,7 +38,7 @@ class Seating:
 
     def enough(self, indexes: Collection[int]) -> bool:
         """Whether the fragments of these `holders` suffice to acknowledge a reference (FRAG-2)."""
-        return self._epoch.enough(self._partition, indexes)
+        return self._epoch.enough(self._partition, indexes, self._zones)
 
     def receipt(self) -> Receipt:
         """An empty receipt for a put to these seats."""
