@@ -98,6 +98,8 @@ class SimPeer(ReplicaMachine):
 
     def _opened(self, env: SimEnv, rows: SimRows, replica: Replica) -> None:
         self.refused = ""
+        if self.network.lines is not None:
+            replica.preference.round_trip_s = partial(self.network.lines.round_trip_s, self.id)
         self.cluster.on_start(self)
         self.run.story.event(self.name, f"starts, boot {replica.identity.boot}")
 
@@ -303,10 +305,14 @@ class SimPeer(ReplicaMachine):
 class Cluster:
     """All machines of one run. It begins with `peers` machines that do not run yet; `found` starts them."""
 
-    def __init__(self, run: Run, peers: int, chunk_bytes: int = 4 << 20, disks: int = 1) -> None:
+    def __init__(
+        self, run: Run, peers: int, chunk_bytes: int = 4 << 20, disks: int = 1, shape: Sequence[int] = ()
+    ) -> None:
         """Create the network and the machines. `chunk_bytes` is the chunk size of the ring that `found` makes. With
-        `disks`, each of `peers` is a zone of so many."""
-        self.disks = disks
+        `disks`, each of `peers` is a zone of so many. `shape`, the size of each zone, replaces both."""
+        shape = shape or [disks] * peers
+        self.disks = max(shape, default=disks)
+        self.replicas = REPLICAS  # with which it is founded
         self.run = run
         self.loop, self.story, self.failures = run.loop, run.story, run.problems
         self.chunk_bytes = chunk_bytes
@@ -318,9 +324,11 @@ class Cluster:
         self.coding = False  # whether an erasure code may be set
         self.least_parity = REPLICAS - 1  # the fewest losses that a whole chunk was meant to survive so far
         self.names: dict[str, str] = {}
+        self.zones: dict[str, str] = {}
         self.peers: list[SimPeer] = []
-        for _ in range(peers * disks):
-            self.add()
+        for number, size in enumerate(shape, 1):
+            for _ in range(size):
+                self.add(f"zone-{number}")
         self.counts: Counter[str] = Counter()
         self.on_start: Callable[[SimPeer], None] = lambda peer: None
         """Called for each new process, once its replica exists and before anything runs."""
@@ -332,7 +340,7 @@ class Cluster:
     def add(self, zone: str = "") -> SimPeer:
         """Add a machine with an empty disk. By default each `disks` in a row share a zone."""
         peer = SimPeer(self, len(self.names) + 1, zone or f"zone-{len(self.names) // self.disks + 1}")
-        self.names[peer.id] = peer.name
+        self.names[peer.id], self.zones[peer.id] = peer.name, peer.member.zone
         self.peers.append(peer)
         return peer
 
@@ -397,7 +405,7 @@ class Cluster:
         at first, for up to BAD_START_S. Returns when all peers serve and the epoch is final."""
         if self.network.rng.random() < 0.7:
             self.network.weather = Weather(loss=0.15, duplicate=0.1, straggle=0.2, straggle_s=0.5)
-        epoch = founding_epoch(self.peers[0].member)
+        epoch = founding_epoch(self.peers[0].member, replicas=self.replicas)
         self.peers[0].start(replace(epoch, chunk_bytes=self.chunk_bytes, format_level=self.level))
         for peer in self.peers[1:]:
             peer.start()

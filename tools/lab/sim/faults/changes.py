@@ -216,14 +216,14 @@ class RingFaults(Striking):
         await self.until(lambda: self.cluster.whole, PATIENCE_S)
 
     def _may_spare(self, peer: SimPeer) -> bool:
-        """Whether the peer is a serving member, and at least REPLICAS active members remain without it. Always False in
-        a cluster that began with fewer than REPLICAS."""
+        """Whether the peer is a serving member, and enough active members for all replicas remain without it.
+        Always False in a cluster that began with fewer than REPLICAS."""
         newest = self.cluster.newest()
         known = newest.member(peer.id) if newest is not None else None
         if newest is None or known is None or not self._large or not peer.serving:
             return False
         left = sum(member.state == ACTIVE and member.id != peer.id for member in newest.members)
-        return left >= REPLICAS
+        return left >= self.cluster.replicas
 
     def _owns_nothing(self, peer: SimPeer) -> bool:
         """Whether the newest epoch is final and this peer owns no partition in it."""

@@ -18,7 +18,7 @@ from ring.levels import READS
 from tools.lab.sim.cluster.first_ring import REPLICAS
 from tools.lab.sim.cluster.peers import Cluster, SimPeer, links_between
 from tools.lab.sim.faults.codes import CODE_FAULTS, CodeFaults
-from tools.lab.sim.faults.zones import MACHINE_FAULTS
+from tools.lab.sim.faults.zones import LINE_FAULTS, MACHINE_FAULTS
 from tools.lab.sim.machine.disk import DiskTraits
 from tools.lab.sim.machine.network import Weather
 
@@ -89,6 +89,7 @@ class Nemesis(CodeFaults):
         drawn = {k: w for k, w in self.climate.weights.items() if not (alone and k in BETWEEN_PEERS)}
         drawn |= AWAY if self.cluster.evict_after_s and "peer removed" in drawn else {}
         drawn |= MACHINE_FAULTS if self.cluster.disks > 1 else {}
+        drawn |= LINE_FAULTS if self.cluster.network.lines else {}
         drawn |= CODE_FAULTS if self.cluster.coding else {}
         kinds, weights = list(drawn), list(drawn.values())
         actions = {kind: getattr(self, kind.replace(" ", "_").replace("-", "_")) for kind in kinds}

@@ -22,6 +22,9 @@ MACHINE_FAULTS = {
     "machine removed": 8,
 }
 """Additional faults where machines have several peers."""
+LINE_FAULTS = {"line reconnects": 5}
+"""Additional faults where machines are behind internet lines."""
+RECONNECT_S = 30.0
 
 
 class MachineFaults(RingFaults):
@@ -40,11 +43,17 @@ class MachineFaults(RingFaults):
             self.revive(peer)
 
     async def machine_cut_off(self) -> None:
+        await self._cut_off("machine cut off", 0.1 + self.short_s(8))
+
+    async def line_reconnects(self) -> None:
+        await self._cut_off("line reconnects", RECONNECT_S)
+
+    async def _cut_off(self, fault: str, for_s: float) -> None:
         peers, network = self._machine(), self.cluster.network
         cut = links_between(peers, self.cluster.peers)
-        self.note("machine cut off", None, peers[0].member.zone)
+        self.note(fault, None, peers[0].member.zone)
         network.cut |= cut
-        await asyncio.sleep(0.1 + self.short_s(8))
+        await asyncio.sleep(for_s)
         network.cut -= cut
 
     async def machine_joins(self) -> None:
@@ -124,4 +133,4 @@ class MachineFaults(RingFaults):
         ):
             return []
         left = sum(one.state == ACTIVE and one.zone != peers[0].member.zone for one in newest.members)
-        return peers if left >= REPLICAS else []
+        return peers if left >= self.cluster.replicas else []

@@ -3,6 +3,6 @@
 Modules:
     machines              the one simulated machine: start, pause, crash, disk and clock
     loop, env             time; one process, which can pause, die and have a wrong clock
-    network, disk         messages between peers; metadata rows
+    network, lines, disk  messages between peers; slow uplinks of machines; metadata rows
     run, result, story    the base of every world; its result; its events in words
 """

@@ -20,6 +20,7 @@ from peer.errors import AtollError, Unavailable
 from peer.rpc.frames import MAX_MESSAGE_BYTES
 from peer.rpc.hello import WIRE_LEVEL
 from tools.lab.sim.machine.env import SimEnv, Timer
+from tools.lab.sim.machine.lines import Lines
 from tools.lab.sim.machine.loop import VirtualLoop
 from tools.lab.sim.machine.story import Story
 
@@ -75,6 +76,7 @@ class SimNetwork:
         self.rng = rng
         self.story = story
         self.weather = Weather()
+        self.lines: Lines | None = None  # None: all machines are on one LAN
         # Share of the calls to a dead peer that fail at once; the others wait for their deadline.
         self.noticed = 0.8
         self.nodes: dict[str, tuple[SimEnv, Handler]] = {}
@@ -171,6 +173,8 @@ class SimNetwork:
             copies = 2
         for _ in range(copies):
             delay_s = weather.delay_s * (0.5 + rng.random())
+            if self.lines is not None:
+                delay_s += self.lines.delay_s(sender, target, len(data))
             if weather.straggle and rng.random() < weather.straggle:
                 story.fault("reordering", sender, "", quiet=True)
                 delay_s += weather.straggle_s * rng.random() ** 3

@@ -6,7 +6,8 @@ Modules:
     expiry, notified                     the worker that lets objects expire; the target of notifications
     clients, uploads, version_clients    what all clients share; puts in parts; a bucket that keeps versions
     ending                               after all faults, owners and holders have exactly what heads name
-    margins, wholeness                   with a code: never less redundancy than promised (P2); "whole" only if it is so (P7)
+    margins, wholeness                   never less redundancy than promised (P2); status promises only what is so (P7)
     windowschedules                      directed runs with faults between writes and their confirmation
+    zoneschedules                        directed runs with fallbacks on machines of several disks
     codeschedules, controls              directed runs with a code; the negative controls
 """

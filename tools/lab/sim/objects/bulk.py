@@ -7,6 +7,7 @@ from functools import partial
 from typing import Annotated, Any, NamedTuple
 
 from peer.base.buffers import Buffer, BufferPool, Lease
+from peer.base.etag import DEFAULT_CHUNK_BYTES
 from peer.errors import AtollError, NotFound, ProtocolError, Unavailable
 from peer.replication import fields
 from peer.replication.chunks.headers import UNCONFIRMED, GetFragment, GetRange, PutChunk, PutFragment, decode
@@ -67,8 +68,41 @@ class Transfer:
         self.end(Unavailable("the transfer was cut off"))
 
 
+class Crossing:
+    """The bytes of a transfer on a slow line (`lines.Flow`). They stand still while an end is paused or cut off."""
+
+    def __init__(
+        self, peer: SimPeer, member: str, size: int, silence_s: float, transfer: Transfer,
+        moved: Callable[[], None], crossed: Callable[[], None],
+    ) -> None:  # fmt: skip
+        """`peer` has called `member`; both must run. `size` is scaled, so that a whole chunk weighs as a real one."""
+        self._network, self._pair = peer.network, (peer.id, member)
+        self._env, self._other = (peer.network.nodes[one][0] for one in self._pair)
+        self._left_bytes = DEFAULT_CHUNK_BYTES * min(1.0, size / peer.cluster.chunk_bytes)
+        self._silence_s, self._moved_s = silence_s, self._env.now()
+        self._transfer, self._moved, self._crossed = transfer, moved, crossed
+
+    def is_moving(self) -> bool:
+        is_halted = any(env.dead or env.paused for env in (self._env, self._other))
+        return not (self._transfer.ended or is_halted) and self._network.connects(*self._pair, ())
+
+    def advance(self, share_bytes: float) -> bool:
+        if share_bytes:
+            self._left_bytes -= share_bytes
+            self._moved_s = self._env.now()
+            self._env.post(self._moved)
+        if self._left_bytes <= 0:
+            self._env.post(self._crossed)
+        elif self._other.dead or self._env.now() - self._moved_s > self._silence_s:  # BULK-4
+            self._env.post(partial(self._transfer.end, Unavailable("the transfer broke")))
+        else:
+            return not (self._transfer.ended or self._env.dead)
+        return False
+
+
 class SimBulk:
-    """Both ends of a peer's bulk transfers. A transfer is one message, so its bytes arrive all at once or not at all."""
+    """Both ends of a peer's bulk transfers. A transfer is one message, so its bytes arrive all at once or not at all. On
+    a slow line, a `Crossing` precedes the message that sends bytes, or follows the answer that brings some."""
 
     def __init__(self, peer: SimPeer, pool: BufferPool) -> None:
         """Link to the network as the peer's present process, which must run. `pool` has the buffers for serving."""
@@ -92,8 +126,22 @@ class SimBulk:
         silence_s: float, done: Callable[[Any], None],
     ) -> Transfer:  # fmt: skip
         """Send `header` and `payload`, and receive into `into`; with None the bytes are dropped. `silence_s` is the
-        deadline of the whole call. `done` gets (reply, bytes received) or an AtollError."""
+        deadline of the message. `done` gets (reply, bytes received) or an AtollError."""
         transfer = Transfer(done)
+
+        def cross(sender: str, size: int, crossed: Callable[[], None]) -> None:
+            me, network = self._peer.id, self._peer.network
+            if not (
+                size
+                and network.lines
+                and network.lines.separate(me, member_id)
+                and member_id in network.nodes
+            ):
+                return crossed()
+            moved = partial(self.on_progress, member_id)
+            return network.lines.begin(
+                sender, Crossing(self._peer, member_id, size, silence_s, transfer, moved, crossed)
+            )
 
         def send() -> None:
             if isinstance(header, GetRange):
@@ -104,7 +152,11 @@ class SimBulk:
                 return  # the payload's buffer may be another's by now
             else:
                 message = (BULK_PUT, header[1], header, bytes(payload))
-            self._link.call(member_id, message, silence_s, arrived)
+            self._link.call(member_id, message, silence_s, answered)
+
+        def answered(reply: Any) -> None:
+            has_bytes = payload is None and not isinstance(reply, AtollError) and reply[0] == OK
+            cross(member_id, len(reply[-1]) if has_bytes else 0, partial(arrived, reply))
 
         def arrived(reply: Any) -> None:
             """End the transfer with the reply. The bytes are copied into `into` only if the transfer was not cancelled."""
@@ -118,7 +170,7 @@ class SimBulk:
             room[: len(data)] = data
             return transfer.end((tuple(reply[:-1]), len(data)))
 
-        self._env.call_later(0.0002, send)
+        self._env.call_later(0.0002, partial(cross, self._peer.id, len(payload or b""), send))
         return transfer
 
     def serve(

@@ -38,11 +38,12 @@ from peer.replication.messages import ACCEPT, AddFragmentRefs, R
 from peer.replication.quorum import Poll
 from peer.replication.replica import Replica
 from peer.replication.value import REMOVING
+from ring import zones
 from ring.code import tolerated_losses
 from tools.lab.sim.cluster.peers import SimPeer, links_between
 from tools.lab.sim.control import Control, Replaced, answering, built_with, by_name, wrapped
 from tools.lab.sim.judges import linear
-from tools.lab.sim.objects import codeschedules, whole_peer, windowschedules
+from tools.lab.sim.objects import codeschedules, whole_peer, windowschedules, zoneschedules
 from tools.lab.sim.objects.world import ObjectOptions, ObjectWorld, Schedule, run_object_seed
 
 Real = Callable[..., Any]
@@ -279,8 +280,10 @@ def _without_zones(self: Seating, indexes: set[int]) -> bool:
     return len(indexes) >= self.k + tolerated_losses(self._epoch.replicas)
 
 
-def _less_own_fragments(majority: Real, self: Shared, name: bytes) -> Any:
-    return max(1, majority(self, name) - len(self.store.fragments_of(name)))
+def _less_own_fragments(quorum_of: Real, self: Shared, name: bytes) -> Any:
+    quorum = quorum_of(self, name)
+    slots = max(1, quorum.slots - len(self.store.fragments_of(name)))
+    return quorum._replace(slots=slots, zones=min(slots, quorum.zones))
 
 
 def _any_seat(add_refs: Real, self: Holder, message: AddFragmentRefs, reply: Any) -> None:
@@ -412,6 +415,14 @@ OBJECT_CONTROLS = by_name(
         "copies_only_written", "a put is acknowledged before its copies are synced", windowschedules.put_across,
         _WRITTEN_IS_DURABLE, calm_s=60.0,
     ),
+    _control(
+        "copies_no_zones", "a put is acknowledged with all its copies on one machine", zoneschedules.room_on_one_machine,
+        Replaced(zones, "zones_needed", lambda _: 1), homes=((2, 1, 1), 3), calm_s=60.0,
+    ),
+    _control(
+        "fallback_any_zone", "a fallback deletes the only copy outside of one machine", zoneschedules.fallbacks_crosswise,
+        Replaced(zones.Quorum, "replaces", lambda *_: True), homes=((2, 2, 1), 3), calm_s=90.0,
+    ),
     _coded(
         "fragments_only_written", "a put is acknowledged before its fragments are synced", windowschedules.put_across,
         _WRITTEN_IS_DURABLE, peers=4, calm_s=60.0,
@@ -429,7 +440,7 @@ OBJECT_CONTROLS = by_name(
     ),
     _coded(
         "fragments_add_up", "a copy and a fragment on one disk count as two", codeschedules.only_one_has_room,
-        wrapped(Shared, "majority", _less_own_fragments),
+        wrapped(Shared, "quorum", _less_own_fragments),
     ),
     _coded(
         "fragments_any_seat", "holders confirm fragments that they lack", codeschedules.every_index_changes,

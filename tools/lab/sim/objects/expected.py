@@ -6,6 +6,7 @@ from tools.lab.sim import batch
 from tools.lab.sim.batch import Totals
 from tools.lab.sim.faults.codes import CODE_FAULTS
 from tools.lab.sim.faults.nemesis import CHUNK_FAULTS
+from tools.lab.sim.faults.zones import LINE_FAULTS
 from tools.lab.sim.objects.world import LEFT_OUT
 
 ENOUGH_OBJECT_SEEDS = 300  # from here on, a zero is a failure
@@ -21,6 +22,11 @@ EXPECTED_FAULTS = (
     "code: another m",
     "seats vacant",
     "machine removed",
+    *LINE_FAULTS,
+    "slow lines",
+    "long queues",
+    "lossy lines",
+    "unmeasured lines",
 )
 EXPECTED_SAFEGUARDS = {
     **batch.COMMON_SAFEGUARDS,
@@ -66,6 +72,7 @@ CODE_SAFEGUARDS = {
     "coder copied": "a coder made copies of fragments",
     "fragments quarantined": "a damaged fragment stopped counting",
     "said whole": "status said that every object is whole, and the disks were compared with that",
+    "said a machine may fail": "status said that a machine may fail, and the disks were compared with that",
 }
 
 

@@ -1,4 +1,4 @@
-"""Judges, in runs with a code, that peers never have less redundancy than they promise (FRAG-1, FRAG-2, FRAG-4, FRAG-7).
+"""Judges that peers never have less redundancy than they promise (FRAG-1, FRAG-2, FRAG-4, FRAG-7, SPREAD-1, SPREAD-2).
 
 Waiting until a read fails would need a fault at just the wrong moment. So the disks are examined whenever a reference is
 acknowledged, bytes with references are deleted, or a member leaves. What faults have destroyed still counts here: it is
@@ -18,6 +18,7 @@ from peer.replication.chunks.store import ChunkStore
 from peer.replication.chunks.window import Window
 from peer.replication.fragments.names import COPY
 from peer.replication.garbage.attempts import ATTEMPT_BYTES
+from peer.status.tolerance.seatmap import SeatMap
 from ring.code import tolerated_losses
 from ring.epoch import Epoch
 from tools.lab.sim.cluster.first_ring import PARTITION_POWER, REPLICAS
@@ -37,6 +38,8 @@ class Margins:
         self._disks: dict[int, tuple[SimPeer, SimDisk]] = {}  # all that ever ran, by their identity
         self._left: set[SimPeer] = set()  # those that left the ring of their own accord
         self._dead: set[bytes] = set()  # attempts of which a reference was dropped
+        self._is_delivering = False
+        self._promised: dict[tuple[int, int], int] = {}  # by the order of an epoch
         self.acknowledged: dict[Reference, tuple[SimPeer, int, float]] = {}
         """By whom, in which of its starts, and when."""
 
@@ -49,7 +52,9 @@ class Margins:
         wrapped.window = partial(self._window, peer, chunks.window)
         for store in (chunks.store, chunks.store.fragments):
             wrapped = store
-            wrapped.drop = partial(self._drop, store.drop)
+            wrapped.drop = partial(self._drop, peer, store.drop)
+            wrapped.drop_delivered = partial(self._deliver, store.drop_delivered)
+            wrapped._remove = partial(self._delete, peer, store, wrapped._remove)
             wrapped.remove = partial(self._remove, peer, store, store.remove)
 
     def leaves(self, peer: SimPeer) -> None:
@@ -61,7 +66,7 @@ class Margins:
         ):
             rest = [(other.name, form) for other, form in self.beside(one) if other not in self._left]
             if not survives(rest, tolerated_losses(REPLICAS)):
-                return self._broken(f"{peer.name} left the ring with a fragment that is needed", one)
+                return self.broken(f"{peer.name} left the ring with a fragment that is needed", one)
         return None
 
     def beside(self, reference: Reference) -> list[tuple[SimPeer, Form]]:
@@ -78,6 +83,19 @@ class Margins:
                 if key.endswith(name + attempt)
             ]
         return found
+
+    def survives_machines(self, reference: Reference, losses: int) -> bool:
+        held = self.beside(reference)
+        return survives([(peer.member.zone, form) for peer, form in held if peer not in self._left], losses)
+
+    def _promised_by(self, peer: SimPeer) -> int:
+        """How many machines may fail according to status, in the peer's epoch and while no member lacks anything."""
+        epoch = peer.live_replica.epoch
+        if epoch.order not in self._promised:
+            seatmap = SeatMap(epoch, peer.live_replica.owners_of)
+            spreads = [seatmap.heads, seatmap.spread] if epoch.seats else [seatmap.heads]
+            self._promised[epoch.order] = max(0, min(spread.margin().machines for spread in spreads))
+        return self._promised[epoch.order]
 
     def is_dead(self, attempt: bytes) -> bool:
         return attempt in self._dead
@@ -118,12 +136,14 @@ class Margins:
             self.acknowledged[name, attempt] = peer, peer.starts, self._cluster.loop.time()
             if attempt not in self._dead:
                 self._judge_acknowledged((name, attempt), epoch if is_same else None)
+                if is_same and not self.survives_machines((name, attempt), losses := self._promised_by(peer)):
+                    self.broken(f"{losses} machines may fail, but not for a new chunk", (name, attempt))
 
     def _judge_acknowledged(self, reference: Reference, epoch: Epoch | None) -> None:
         """`epoch` is None if it has changed meanwhile."""
         held = self.beside(reference)
         if not survives([(peer.name, form) for peer, form in held], tolerated_losses(REPLICAS)):
-            return self._broken(
+            return self.broken(
                 "a chunk was acknowledged that would not survive the loss of a peer", reference
             )
         if epoch is None or epoch.seats is None or any(form == COPY for _, form in held):
@@ -132,14 +152,46 @@ class Margins:
         row = epoch.seats.holders(chunk_partition(chunk_key(reference[0], PARTITION_POWER)))
         seated = [(zones.get(one or "", ""), (epoch.seats.code.k, at)) for at, one in enumerate(row)]
         if None not in row and survives(seated, 1) and not survives([(p.member.zone, f) for p, f in held], 1):
-            return self._broken(
+            return self.broken(
                 "a chunk was acknowledged that would not survive the loss of a zone", reference
             )
         return None
 
-    def _drop(self, drop: Callable[..., None], keys: Sequence[bytes], done: Callable[..., None]) -> None:
-        self._dead.update(key[-ATTEMPT_BYTES:] for key in keys)
-        drop(keys, done)
+    def _deliver(self, drop_delivered: Callable[[bytes], None], key: bytes) -> None:
+        """A fallback drops a reference that lives on."""
+        self._is_delivering = True
+        drop_delivered(key)
+        self._is_delivering = False
+
+    def _drop(
+        self, peer: SimPeer, drop: Callable[..., None], keys: Sequence[bytes], done: Callable[..., None]
+    ) -> None:
+        if not self._is_delivering:
+            self._dead.update(key[-ATTEMPT_BYTES:] for key in keys)
+        drop(keys, self._judging(peer, keys, done))
+
+    def _delete(self, peer: SimPeer, store: ChunkStore, delete: Callable[..., None], *arguments: Any) -> None:
+        *others, writes, done = arguments
+        keys = [key for table, key, _ in writes if table == store.tables.refs]
+        delete(*others, writes, self._judging(peer, keys, done))
+
+    def _judging(
+        self, peer: SimPeer, keys: Sequence[bytes], done: Callable[..., None]
+    ) -> Callable[..., None]:
+        """Wrap the `done` of a deletion of these references. It must not cost a chunk a machine that may fail."""
+        living = self._living((split_key(key[:-ATTEMPT_BYTES])[0], key[-ATTEMPT_BYTES:]) for key in keys)
+        losses = self._promised_by(peer) if living else 0
+        safe = [one for one in living if self.survives_machines(one, losses)]
+
+        def judge(result: object) -> None:
+            for one in self._living(safe):
+                if not self.survives_machines(one, losses):
+                    self.broken(
+                        f"{losses} machines may fail, but not since {peer.name} deleted its copy", one
+                    )
+            done(result)
+
+        return judge
 
     def _remove(
         self, peer: SimPeer, store: ChunkStore, remove: Callable[..., None], chunk: bytes,
@@ -153,14 +205,16 @@ class Margins:
                 if not survives(
                     [(other.name, form) for other, form in self.beside(one)], self._cluster.least_parity
                 ):
-                    self._broken(f"{peer.name} deleted bytes before a complete set had their reference", one)
+                    self.broken(f"{peer.name} deleted bytes before a complete set had their reference", one)
             done(size)
 
         remove(chunk, removed, *more, **named)
 
-    def _broken(self, what: str, reference: Reference) -> None:
+    def broken(self, what: str, reference: Reference) -> None:
         held = self.beside(reference)
-        left = ", ".join(f"{peer.name} {'a copy' if form == COPY else form}" for peer, form in held)
+        left = ", ".join(
+            f"{peer.name} ({peer.member.zone}) {'a copy' if form == COPY else form}" for peer, form in held
+        )
         self._cluster.failures.append(
             f"P2 broken at {self._cluster.loop.time():.3f}: {what}; chunk {reference[0].hex()[:8]} is on {left or 'none'}"
         )

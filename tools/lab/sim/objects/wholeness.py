@@ -1,4 +1,4 @@
-"""Judges, in runs with a code, that `status` says "whole" only if it is so (P7).
+"""Judges that `status` says "whole" of coded data, and that a machine may fail, only if it is so (P7).
 
 The real judges of `peer.status` get every running peer's report. What they cannot know is not held against them: damage
 that no read or scrub has met, and the hints that a coordinator had only in memory when it crashed.
@@ -7,7 +7,7 @@ that no read or scrub has met, and the hints that a coordinator had only in memo
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import cast
 
 from peer.membership.service import MemberView
@@ -18,10 +18,11 @@ from peer.reports.report import Report
 from peer.status.members import Snapshot
 from peer.status.verdict.health import Partitions
 from peer.status.verdict.redundancy import Redundancy
+from ring.epoch import Epoch
 from tools.lab.sim.cluster.holdings import places
 from tools.lab.sim.cluster.peers import Cluster, SimPeer
 from tools.lab.sim.faults.survival import named_attempts
-from tools.lab.sim.objects.margins import Margins
+from tools.lab.sim.objects.margins import Margins, Reference
 from tools.lab.sim.objects.whole_peer import Store
 
 LOOK_EVERY_S = 1.0
@@ -40,7 +41,7 @@ class Wholeness:
             self.look()
 
     def look(self) -> None:
-        """Add a failure if a peer with the newest epoch would say "whole" although a fragment is missing."""
+        """Add a failure if a peer with the newest epoch would promise more than the disks have."""
         cluster, epoch = self._cluster, self._cluster.newest()
         up = {
             peer: peer.replica
@@ -50,17 +51,34 @@ class Wholeness:
         judge = next(
             (replica for replica in up.values() if replica.epoch == epoch and replica.is_member), None
         )
-        if epoch is None or epoch.seats is None or judge is None or not self._says_whole(judge, up):
+        if judge is None:
             return
+        snapshot, partitions = self._snapshot(judge, up), Partitions(judge.owners_of)
+        coded = partitions.coded(snapshot)
+        if snapshot.epoch.seats is not None and Redundancy(snapshot, coded).to_map()["whole"]:
+            self._judge_whole(snapshot.epoch, up)
+        heads = snapshot.reach.margin(partitions.spread(snapshot.epoch), snapshot.lacking)
+        if (machines := (coded.margin(heads) if coded else heads).machines) > 0:
+            self._judge_machines(machines)
+
+    def _named(self) -> list[Reference]:
+        named, margins = named_attempts(self._cluster.peers), self._margins
+        return [one for one in margins.acknowledged if one[1] in named and not margins.is_dead(one[1])]
+
+    def _judge_machines(self, machines: int) -> None:
+        cluster = self._cluster
+        cluster.story.safeguards["said a machine may fail"] += 1
+        for reference in self._named():
+            if not self._margins.survives_machines(reference, machines):
+                self._margins.broken(f"status says that {machines} machines may fail", reference)
+                return
+
+    def _judge_whole(self, epoch: Epoch, up: Collection[SimPeer]) -> None:
+        cluster = self._cluster
         cluster.story.safeguards["said whole"] += 1
-        named, before_s = named_attempts(cluster.peers), cluster.loop.time() - STRAGGLE_S
-        for (name, attempt), (by, start, at_s) in self._margins.acknowledged.items():
-            if (
-                attempt not in named
-                or at_s > before_s
-                or not (by in up and by.starts == start)
-                or self._margins.is_dead(attempt)
-            ):
+        for name, attempt in self._named():
+            by, start, at_s = self._margins.acknowledged[name, attempt]
+            if at_s > cluster.loop.time() - STRAGGLE_S or not (by in up and by.starts == start):
                 continue
             held = {(peer.id, form) for peer, form in self._margins.beside((name, attempt))}
             partition = chunk_partition(chunk_key(name, epoch.partition_power))
@@ -72,7 +90,7 @@ class Wholeness:
                 )
                 return
 
-    def _says_whole(self, judge: Replica, up: Mapping[SimPeer, Replica]) -> bool:
+    def _snapshot(self, judge: Replica, up: Mapping[SimPeer, Replica]) -> Snapshot:
         epoch = judge.epoch
         infos = {
             peer.id: _report(self._stores[peer.name], replica)
@@ -80,9 +98,7 @@ class Wholeness:
             if epoch.member(peer.id) is not None
         }
         views = {peer.id: _view(peer, replica) for peer, replica in up.items()}
-        snapshot = Snapshot(epoch, judge.me, views, infos, infos.keys(), (), {})
-        coded = Partitions(judge.owners_of).coded(snapshot)
-        return Redundancy(snapshot, coded).to_map()["whole"]
+        return Snapshot(epoch, judge.me, views, infos, infos.keys(), (), {})
 
 
 def _report(store: Store, replica: Replica) -> Report:

@@ -15,12 +15,16 @@ from collections import Counter
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field, replace
 from functools import partial
+from unittest.mock import patch
 
+from peer.base.etag import DEFAULT_CHUNK_BYTES
 from peer.errors import AtollError, NotFound
 from peer.objects.callers import as_system
 from peer.objects.conditions import Conditions
 from peer.objects.lifecycle.rules import SETTING, Lifecycle
 from peer.objects.notifications import RULES, stored
+from peer.replication.chunks import put as chunk_put
+from peer.replication.chunks.store import SMALL_BYTES
 from tools.lab.sim.cluster.belief import Belief
 from tools.lab.sim.cluster.first_ring import REPLICAS
 from tools.lab.sim.cluster.peers import Cluster, SimPeer
@@ -28,6 +32,7 @@ from tools.lab.sim.faults.nemesis import CHUNK_FAULTS, CLOCK_FAULTS, FAULTS, Cli
 from tools.lab.sim.faults.survival import Survival
 from tools.lab.sim.judges import linear
 from tools.lab.sim.judges.linear import Op
+from tools.lab.sim.machine.lines import LONG_QUEUE_S, Lines
 from tools.lab.sim.machine.loop import VirtualLoop
 from tools.lab.sim.machine.result import Result
 from tools.lab.sim.machine.run import end_watchers
@@ -45,6 +50,11 @@ PEERS = range(3, 13)
 MACHINES = range(2, 5)
 CODED_SHAPES = ((3, 1), (4, 1), (5, 1), (6, 1), (8, 1), (2, 2), (3, 2), (3, 2), (4, 2), (3, 3))
 """(machines, peers on each) of runs with a code."""
+HOMES = (
+    ((2, 2, 2), 3), ((2, 2, 2), 3), ((2, 2, 2, 2), 3), ((4, 1, 1), 3), ((2, 1, 1), 3),
+    ((4, 1, 1), 5), ((2, 2, 2), 5), ((2, 2, 1, 1, 1), 5),
+)  # fmt: skip
+"""(peers on each machine, replicas) of runs on slow lines."""
 CALM_S = 600.0
 DAY_S = 5.0
 SERVING_S = 120.0
@@ -85,6 +95,9 @@ class ObjectOptions(StoreOptions):
     disks: int = 1  # peers on each machine; `peers` then counts machines
     coding: float = 0.5
     """The share of seeds in which an erasure code is set and changed. A schedule has one only with 1."""
+    lines: float = 0.25
+    """The share of seeds in which the machines are behind slow lines. With `peers` or a schedule, only 1 counts."""
+    homes: tuple[tuple[int, ...], int] | None = None  # as in HOMES; instead of `peers` and `disks`
 
 
 class ObjectWorld(ObjectRun):
@@ -102,16 +115,9 @@ class ObjectWorld(ObjectRun):
         self.options: ObjectOptions = options
         limit_s = options.faulty_s + options.calm_s + 300
         super().__init__(seed, VirtualLoop(limit_s, max_turns=20_000_000 + int(2000 * limit_s)), story)
-        peers = options.peers or self.stream("size").choice(PEERS if options.disks == 1 else MACHINES)
-        coding = _drawn(f"coding {seed}") < options.coding and (
-            options.schedule is None or options.coding == 1
-        )
-        disks = options.disks
-        if coding and options.peers is None and disks == 1:
-            peers, disks = self.stream("shape").choice(CODED_SHAPES)
-        self.cluster = Cluster(self, peers, CHUNK_BYTES, disks)
-        self.cluster.coding = coding and peers * disks >= REPLICAS
-        self.margins = Margins(self.cluster) if self.cluster.coding else None
+        cluster = self.cluster = self._new_cluster()
+        is_judged = cluster.coding or cluster.disks > 1 or cluster.network.lines
+        self.margins = Margins(cluster) if is_judged and len(cluster.peers) >= REPLICAS else None
         self.cluster.evict_after_s = _evict_after_s(seed, options)
         self.cluster.on_removed = self._on_removed
         self.cluster.on_start = self._on_start
@@ -131,6 +137,30 @@ class ObjectWorld(ObjectRun):
             self.versions = VersionClients(self, max(2, options.keys // 2), switched=switched)
         self.counts: Counter[str] = Counter()
         self.stopping = False
+
+    def _new_cluster(self) -> Cluster:
+        options, seed = self.options, self.seed
+        peers = options.peers or self.stream("size").choice(PEERS if options.disks == 1 else MACHINES)
+        is_drawn = options.schedule is None
+        coding = _drawn(f"coding {seed}") < options.coding and (is_drawn or options.coding == 1)
+        is_slow = options.lines == 1 or (
+            is_drawn and not options.peers and _drawn(f"lines {seed}") < options.lines
+        )
+        disks, homes = options.disks, options.homes
+        if options.peers is None and disks == 1 and is_slow:
+            homes = homes or self.stream("shape").choice(HOMES)
+        elif options.peers is None and disks == 1 and coding:
+            peers, disks = self.stream("shape").choice(CODED_SHAPES)
+        shape, replicas = homes or ((), REPLICAS)
+        cluster = Cluster(self, peers, CHUNK_BYTES, disks, shape)
+        cluster.replicas, cluster.coding = replicas, coding and len(cluster.peers) >= REPLICAS
+        if is_slow:
+            lines = cluster.network.lines = Lines(self.loop, self.stream("lines"), cluster.zones)
+            self.story.faults.update({
+                "slow lines": 1, "long queues": int(lines.queue_s == LONG_QUEUE_S), "lossy lines": int(lines.loss > 0),
+                "unmeasured lines": int(not lines.is_measured),
+            })  # fmt: skip
+        return cluster
 
     def _on_start(self, peer: SimPeer) -> None:
         """A peer has started: create its `Store`. The counters of its former one are added to the totals."""
@@ -162,7 +192,11 @@ class ObjectWorld(ObjectRun):
     def run(self) -> Result:
         """Run the simulation and check its history. Crashed, Deadlock, Stuck and failed assertions are returned in
         `problems`; any other error is raised."""
-        with as_system():
+        # On slow lines, copies go by bulk transfer if they would at their real size.
+        small_bytes = (
+            SMALL_BYTES * CHUNK_BYTES // DEFAULT_CHUNK_BYTES if self.cluster.network.lines else SMALL_BYTES
+        )
+        with as_system(), patch.object(chunk_put, "SMALL_BYTES", small_bytes):
             self.simulate(self._main())
         for peer in self.cluster.peers:
             self._collect(peer)
