@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import NamedTuple, Protocol
 
@@ -63,6 +64,7 @@ class Host(Protocol):
     awareness: Awareness
     stats: Stats
     leaving: bool
+    queue_s: Callable[[str], float]
 
     def send(self, address: Address, *messages: bytes) -> None:
         """Queue one datagram with these encoded messages, for the caller to send. News fill the room that is left."""

@@ -7,7 +7,8 @@ One probe, by the awake clock (`timers.py`):
     + probe_timeout       no answer: ask three others to ping it, and probe it over TCP
     + probe_interval      still no answer: accuse it
 
-The time until the accusation is longer while this member's own health is bad (`awareness`).
+The time until the accusation is longer while this member's own health is bad (`awareness`), and for a member behind a
+line with long queues (`Swim.queue_s`).
 
 Without TCP and at a loss of p per datagram, a probe of a healthy member fails with probability
 (1 - (1-p)^2) * (1 - (1-p)^4)^3, because a direct probe takes two datagrams, and one through a relay takes four.
@@ -108,6 +109,7 @@ class Prober:
     def _remaining_s(self, probe: Probe) -> float:
         """Seconds until the probe fails. The interval is longer while this member's own health is bad."""
         interval = self._host.awareness.stretch(self._host.config.probe_interval_s)
+        interval += self._host.queue_s(probe.target.id)
         return max(0.0, probe.started + interval - self._host.timers.now)
 
     def _fail(self, _: object) -> None:
@@ -174,7 +176,8 @@ class Prober:
             return
         relay.nacked = True
         host.send(relay.asker, encode(Nack(relay.sequence)))
-        host.timers.at(host.timers.now + host.config.probe_interval_s, self._relay_waits, sequence)
+        wait_s = host.config.probe_interval_s + host.queue_s(relay.target)
+        host.timers.at(host.timers.now + wait_s, self._relay_waits, sequence)
 
     def _next_sequence(self) -> int:
         """Advance the sequence number and return it. It wraps to 0 after SEQUENCE_MAX."""

@@ -15,7 +15,7 @@ Sources: Das, Gupta, Motivala: SWIM, DSN 2002. Dadgar, Phillips, Currey: Lifegua
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 
 from gossip.awareness import Awareness
@@ -62,6 +62,8 @@ class Swim:
         self.awareness = Awareness(config.awareness_max)
         self.stats = Stats()
         self.leaving = False
+        self.queue_s: Callable[[str], float] = lambda member: 0.0
+        """What queues may add to a round trip to a member. It has so much longer to answer a probe, and to refute."""
         # Another process has this member's id and a later boot: one of the two runs on a copied data directory.
         self.superseded = False
         self.outbox: list[Send | Exchange] = []
@@ -291,7 +293,9 @@ class Swim:
         if state == SUSPECT:
             size = len(self.members)
             wanted = self.config.confirmations_wanted(size)
-            member.suspicion = Suspicion(accuser, now, *self.config.suspicion_s(size), wanted)
+            shortest_s, longest_s = self.config.suspicion_s(size)
+            more_s = self.queue_s(member.id)
+            member.suspicion = Suspicion(accuser, now, shortest_s + more_s, longest_s + more_s, wanted)
             self._set_due(member, min(member.suspicion.deadline, now + self.config.reminder_s(size)))
         elif state != ALIVE:
             self._set_due(member, now + self.config.gossip_to_dead_s)

@@ -1,8 +1,8 @@
 """The round trip to each member on an idle line.
 
 Connections that are opened anyway supply the samples, as the kernel timed them, so a busy process adds nothing. A queue
-can only add time, so the least of the recent samples counts. A member that restarted or was away may have moved: its next
-sample replaces all earlier ones.
+can only add time, so the least of the recent samples counts. An uplink can be full for days, so the time of a far member
+only falls. But a member that restarted or was away may have moved: its next sample replaces all earlier ones.
 """
 
 from __future__ import annotations
@@ -13,6 +13,8 @@ from typing import Final
 
 FAR_S: Final = 0.005
 """A member with a longer round trip is *far*: behind an internet line, which may be slow, and not on the LAN."""
+QUEUE_S: Final = 2.0
+"""What queues may add to a round trip to a far member: a second in the uplink at each end."""
 SAMPLES: Final = 32
 """With six peers, those of about five minutes."""
 
@@ -30,12 +32,16 @@ class RoundTrips:
         """0 if it is not known. From any thread."""
         return self.known_s.get(member, 0.0)
 
+    def queue_s(self, member: str) -> float:
+        """How much longer than on a LAN to wait for one round trip."""
+        return QUEUE_S if self.of(member) > FAR_S else 0.0
+
     def measured(self, member: str, boot: int, round_trip_s: float) -> None:
         if member not in self._samples or self._samples[member][0] != boot:
             self._samples[member] = boot, deque(maxlen=SAMPLES)
         samples = self._samples[member][1]
-        samples.append(round_trip_s)
         before_s = self.of(member)
+        samples.append(min(round_trip_s, before_s) if samples and before_s > FAR_S else round_trip_s)
         now_s = self.known_s[member] = min(samples)
         if (before_s > FAR_S) != (now_s > FAR_S) or FAR_S < now_s < before_s / 2:
             self._on_change()

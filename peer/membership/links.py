@@ -24,6 +24,8 @@ from peer.jobs.loops import supervised
 EVERY_S: Final = 1.0
 PROBE_S: Final = 3.0
 """As long as a call waits for a connection."""
+PROBE_TRIPS: Final = 6
+"""The round trips of a probe, with two to spare for lost packets."""
 PROBE_TURNS: Final = 5
 """A handshake in every turn would double the CPU time of an idle peer."""
 MAX_PROBES: Final = 32
@@ -46,14 +48,20 @@ class _Link:
 
 
 class Links:
-    """`probe(member, deadline_s)` returns whether the member answered. `send(member, number)` sends it one datagram."""
+    """`probe(member, deadline_s)` returns whether the member answered. `send(member, number)` sends it one datagram.
+    `queue_s(member)` is what queues may add to a round trip."""
 
     def __init__(
-        self, probe: Callable[[str, float], Awaitable[bool]], send: Callable[[str, int], None], rng: Rng
+        self,
+        probe: Callable[[str, float], Awaitable[bool]],
+        send: Callable[[str, int], None],
+        rng: Rng,
+        queue_s: Callable[[str], float] = lambda member: 0.0,
     ) -> None:
         self._probe = probe
         self._send = send
         self._rng = rng
+        self._queue_s = queue_s
         self._links: dict[str, _Link] = {}
 
     def unreached(self) -> dict[str, float]:
@@ -117,10 +125,10 @@ class Links:
         link.probing = True
         try:
             while self._links.get(member) is link:
-                began_s = now()
-                if await self._probe(member, PROBE_S):
+                began_s, deadline_s = now(), PROBE_S + PROBE_TRIPS * self._queue_s(member)
+                if await self._probe(member, deadline_s):
                     break
-                took_s = min(now() - began_s, PROBE_S)  # more was a pause of this process
+                took_s = min(now() - began_s, deadline_s)  # more was a pause of this process
                 link.failing_s += max(took_s, EVERY_S)
                 await asyncio.sleep(max(0.0, EVERY_S - took_s))
         finally:

@@ -139,7 +139,7 @@ class Membership:
         self._on_superseded = on_superseded
         self._swim = self._new_swim(me)
         self._datagrams = Datagrams(Keyring(transport.keys, transport.cluster_id, os.urandom), self._received)
-        self.links = Links(self._probe, self._send_numbered, rng)
+        self.links = Links(self._probe, self._send_numbered, rng, self._book.round_trips.queue_s)
         self._timer: asyncio.TimerHandle | None = None
         self._timer_at = float("inf")
         self._tasks: set[asyncio.Task[None]] = set()
@@ -151,7 +151,9 @@ class Membership:
 
     def _new_swim(self, me: Record) -> Swim:
         """Make a gossip state machine for `me` that knows no other member, and whose clock starts now."""
-        return Swim(me, self._cluster_id, self._config, self._rng, time.monotonic())
+        swim = Swim(me, self._cluster_id, self._config, self._rng, time.monotonic())
+        swim.queue_s = self._book.round_trips.queue_s
+        return swim
 
     def use_keys(self, keys: Sequence[bytes]) -> None:
         """Replace `Transport.keys`."""

@@ -12,10 +12,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass
+from typing import Any
 
 from peer.base.backoff import Backoff
-from peer.base.roundtrips import FAR_S
-from peer.replication.env import Cancellable, Env
+from peer.base.roundtrips import FAR_S, QUEUE_S
+from peer.replication.env import Cancellable, Done, Env
+from peer.replication.quorum import Send
 from ring.members import Member
 
 AVOIDED = Backoff(1.0, 8.0)
@@ -30,6 +32,8 @@ So silence counts instead: the owner has completed none of this peer's transfers
 that is slow or has a slow link, but makes progress, gets the transfer's whole deadline.
 """
 LOOK_AGAIN_S = 0.5
+SIMILAR = 1.5
+"""Round trips that differ by less than this factor count as equal."""
 
 
 # --- which to ask first
@@ -53,6 +57,15 @@ class Preference:
     def is_far(self, member: str) -> bool:
         return self.round_trip_s(member) > FAR_S
 
+    def patient(self, send: Send) -> Send:
+        """A `send` that gives far members time for two round trips through full queues. It is for polls, in which a late
+        answer would count as a fault, and no other member can answer instead."""
+
+        def send_patiently(member: str, message: tuple[Any, ...], deadline_s: float, done: Done) -> None:
+            send(member, message, deadline_s + 2 * QUEUE_S * self.is_far(member), done)
+
+        return send_patiently
+
     def ring_changed(self, members: Collection[Member]) -> None:
         """Note which members are in this peer's zone, which under `atoll serve` is its machine."""
         zone = next((member.zone for member in members if member.id == self._me), None)
@@ -60,12 +73,13 @@ class Preference:
 
     def order(self, owners: Iterable[str]) -> list[str]:
         """The owners in the order in which to ask them: this peer, members that are alive and prompt (those of its
-        zone first), degraded ones, then those that were late or are believed dead. If this peer is degraded, it is the
-        first of the degraded ones. A call may begin the trial of a late member (`Lateness.avoided`)."""
+        zone first, then the nearest), degraded ones, then those that were late or are believed dead. If this peer is
+        degraded, it is the first of the degraded ones. A call may begin the trial of a late member (`Lateness.avoided`)."""
         first: list[str] = []
         degraded: list[str] = []
         last: list[str] = []
         near = 0  # how many of `first` are in this zone
+        any_far = False
         for owner in owners:
             if owner == self._me:
                 (degraded if owner in self.degraded else first).insert(0, owner)
@@ -79,6 +93,9 @@ class Preference:
                 near += 1
             else:
                 first.append(owner)
+                any_far = any_far or self.round_trip_s(owner) > FAR_S
+        if any_far:
+            first[near:] = by_distance(first[near:], self.round_trip_s)
         return first + degraded + last if degraded or last else first
 
     def is_prompt(self, member: str) -> bool:
@@ -93,6 +110,18 @@ class Preference:
         """Forget which members were late. Call it after this peer itself was suspended, because the members may have
         answered in time."""
         self._lateness.reset()
+
+
+def by_distance(members: list[str], round_trip_s: Callable[[str], float]) -> list[str]:
+    """The nearest first. Members at similar distances keep their order, so that reads spread over their uplinks."""
+    times_s = {member: round_trip_s(member) for member in members}
+    ranks: dict[str, float] = {}
+    limit_s = FAR_S
+    for member in sorted(members, key=times_s.__getitem__):
+        if times_s[member] > limit_s:
+            limit_s = SIMILAR * times_s[member] + FAR_S
+        ranks[member] = limit_s
+    return sorted(members, key=ranks.__getitem__)
 
 
 # --- which to avoid

@@ -31,8 +31,8 @@ log = logging.getLogger(__name__)
 EVERY_S: Final = 10.0
 STARTING_EVERY_S: Final = 0.5
 ASK_S: Final = 1.0
-LATE_S: Final = 2 * ASK_S
-"""A later answer, as after a pause of this process, is no reading."""
+LATE_S: Final = 3.0
+"""A later answer, as after a pause of this process, is no reading. Full queues take less, and AGREE_S is more."""
 PATIENCE_S: Final = 60.0
 FORGET_S: Final = 3600.0
 """A reading counts for so long, so that the restart of a machine leaves no other alone."""
@@ -100,7 +100,8 @@ class Timekeeper:
         own = zones.pop(self._replica.me, None)
         asked = self._chosen(zones)
         message = messages.Clock(0, self._note_step() or not (self._readings or self._clocks.known))
-        send = partial(self._send, {member for member in asked if zones[member] == own})
+        siblings_asked = {member for member in asked if zones[member] == own}
+        send = self._replica.preference.patient(partial(self._send, siblings_asked))
         complete = not asked or await Poll(self._env, send, message, asked, ASK_S).run()
         self._older &= zones.keys()
         self._readings = {

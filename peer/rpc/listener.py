@@ -22,7 +22,7 @@ from peer.errors import AtollError, Refused, StartupError
 from peer.jobs.loops import supervised
 from peer.rpc.hello import Hello, Keys, Session, WrongKeyError, answer
 from peer.rpc.siblings import Siblings
-from peer.rpc.sockets import run_steps, tune
+from peer.rpc.sockets import allow_for_line, run_steps, tune
 from peer.rpc.stats import Stats
 
 STRANGER_TIMEOUT_S: Final = 5.0
@@ -133,8 +133,9 @@ class Listener:
         """Run handshake and hello. None if the connection was refused or failed; a timeout is counted, and a refusal or
         a protocol error is counted and logged."""
         try:
-            async with asyncio.timeout(STRANGER_TIMEOUT_S):
+            async with asyncio.timeout(STRANGER_TIMEOUT_S) as timeout:
                 tune(sock)
+                allow_for_line(timeout, sock)
                 session = await run_steps(sock, answer(self._keys(), self._hello, self._refusal_of, where))
                 return session if session.key in self._keys() else None  # it may have been replaced meanwhile
         except TimeoutError:

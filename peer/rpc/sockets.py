@@ -9,6 +9,7 @@ from collections.abc import Callable, Sequence
 
 from peer.base import system
 from peer.base.addresses import address_text
+from peer.base.roundtrips import QUEUE_S
 from peer.errors import AtollError, ProtocolError, Refused, Unavailable
 from peer.rpc.hello import Hello, Session, Steps, dial
 from peer.rpc.resolver import resolve
@@ -20,6 +21,8 @@ UNACKED_MS = 15_000  # unacknowledged bytes end the connection after this time: 
 
 UNIX_BUFFER_BYTES = 2 << 20  # Linux doubles it
 RECEIVE_BYTES = 256 << 10  # the most that one call asks for: Python allocates that much
+
+HANDSHAKE_TRIPS = 4  # with one to spare for a lost packet
 
 _MIN_RTT = struct.Struct("=148xI")  # tcpi_min_rtt of `struct tcp_info`, in microseconds
 _NOT_MEASURED = 0xFFFF_FFFF
@@ -42,14 +45,24 @@ def tune(sock: socket.socket) -> None:
     sock.setsockopt(socket.IPPROTO_TCP, system.TCP_USER_TIMEOUT, UNACKED_MS)
 
 
-def tell_round_trip(sock: socket.socket, session: Session, measured: Measured | None) -> None:
-    """Pass on the shortest round trip that the kernel has seen on a connection with a member, if there is one."""
+def _round_trip_s(sock: socket.socket) -> float:
+    """The shortest round trip that the kernel has seen on a connection; 0 if it has none."""
     try:
         (least_us,) = _MIN_RTT.unpack(sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _MIN_RTT.size))
     except (OSError, struct.error):  # not TCP, or a kernel that does not tell
-        return
-    if measured is not None and session.theirs.member_id and 0 < least_us < _NOT_MEASURED:
-        measured(session.theirs.member_id, session.theirs.boot, least_us / 1e6)
+        return 0.0
+    return 0.0 if least_us == _NOT_MEASURED else float(least_us) / 1e6
+
+
+def tell_round_trip(sock: socket.socket, session: Session, measured: Measured | None) -> None:
+    if measured is not None and session.theirs.member_id and (time_s := _round_trip_s(sock)):
+        measured(session.theirs.member_id, session.theirs.boot, time_s)
+
+
+def allow_for_line(timeout: asyncio.Timeout, sock: socket.socket) -> None:
+    """Extend the time for a handshake by its round trips, each as long as that which opened the connection."""
+    if (when := timeout.when()) is not None and not timeout.expired():
+        timeout.reschedule(when + HANDSHAKE_TRIPS * min(_round_trip_s(sock), QUEUE_S))
 
 
 class Unreachable(Unavailable):
@@ -143,28 +156,30 @@ async def connect(
     """Dial `address`, and open a connection of `kind` (`hello.KINDS`) to the member `wanted`, or to any if it is "".
     The caller must close the socket. Names are resolved at each call. If a key is refused, the next of `keys` is tried.
 
-    Raises Refused, ProtocolError or Unavailable. `timeout_s` covers look-up, connection and handshake.
+    Raises Refused, ProtocolError or Unavailable. `timeout_s` covers look-up, connection and handshake, to which a slow
+    line adds its round trips.
     """
     where = address_text(*address)
 
-    async def open_with(key: bytes) -> tuple[socket.socket, Session]:
+    async def open_with(key: bytes, timeout: asyncio.Timeout) -> tuple[socket.socket, Session]:
         sock = await _connect(address, where)
         try:
             tune(sock)
+            allow_for_line(timeout, sock)
             return sock, await run_steps(sock, dial(key, hello(), kind, wanted, where))
         except BaseException:
             sock.close()
             raise
 
     try:
-        async with asyncio.timeout(timeout_s):
+        async with asyncio.timeout(timeout_s) as timeout:
             for key in keys[:-1]:
                 try:
-                    return await open_with(key)
+                    return await open_with(key, timeout)
                 except Refused as e:
                     if e.code != "WrongKey":
                         raise
-            return await open_with(keys[-1])
+            return await open_with(keys[-1], timeout)
     except AtollError:
         raise
     except TimeoutError:

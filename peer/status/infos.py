@@ -9,13 +9,14 @@ from typing import Any
 from peer.errors import Unavailable
 from peer.replication.env import Done, Reply
 from peer.replication.messages import Answer, Info, InfoOk, Refusal, refusal_in
-from peer.replication.quorum import Poll, ask, call
+from peer.replication.quorum import Poll, Send, ask, call
 from peer.replication.replica import Replica
 from peer.reports.report import Report
 from peer.status.tolerance.reach import cut_from
 
 EVERY_S = 0.25
 DEADLINE_S = 1.0
+"""A far member has longer (`Preference.patient`)."""
 ROUND_TRIP_S = 1.0
 """The clock in an answer that took longer is ignored: its time may be off by half of the round trip."""
 
@@ -41,6 +42,10 @@ class Infos:
         self.silent: frozenset[str] = frozenset()
         self.offsets: dict[str, float] = {}
 
+    @property
+    def _ask(self) -> Send:
+        return self._replica.preference.patient(self._replica.send)
+
     def of(self, member: str) -> Report:
         """The last answer of a member; {} if it never answered. For this peer itself, a new report; that raises
         Unavailable before it has a ring."""
@@ -57,7 +62,7 @@ class Infos:
         if not message.about:
             reply(InfoOk(self._own()))
         elif self._lives(message.about):
-            call(self._replica.send, message.about, Info(0), DEADLINE_S, pass_on)
+            call(self._ask, message.about, Info(0), DEADLINE_S, pass_on)
         else:
             reply(Unavailable("that member is not alive"))
 
@@ -67,7 +72,7 @@ class Infos:
         if member == self._replica.me:
             return self._own()
         try:
-            reply = await ask(self._replica.env, self._replica.send, member, Info(0), 2 * DEADLINE_S)
+            reply = await ask(self._replica.env, self._ask, member, Info(0), 2 * DEADLINE_S)
         except Unavailable:
             return None
         self._told[member] = reply.report
@@ -120,7 +125,7 @@ class Infos:
             return {}
 
         def send(member: str, message: tuple[Any, ...], deadline_s: float, done: Done) -> None:
-            self._replica.send(relays[member], Info(0, member), deadline_s, done)
+            self._ask(relays[member], Info(0, member), deadline_s, done)
 
         poll = Poll(self._replica.env, send, Info(0), list(relays), DEADLINE_S)
         await poll.run()
@@ -150,7 +155,7 @@ class Infos:
                     self.offsets[member] = offset
             done(reply)
 
-        call(self._replica.send, member, Info.of(message), deadline_s, got)
+        call(self._ask, member, Info.of(message), deadline_s, got)
 
 
 def offset_s(theirs_us: int, sent_us: int, round_trip_s: float) -> float | None:

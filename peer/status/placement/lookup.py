@@ -41,6 +41,7 @@ class Lookup:
     def __init__(self, replica: Replica, objects: Objects, snapshot: Callable[[], Snapshot]) -> None:
         """`snapshot()` returns what this peer knows about the members now."""
         self._replica = replica
+        self._send = replica.preference.patient(replica.send)
         self._objects = objects
         self._snapshot = snapshot
         replica.serve_reading(messages.Holds, self._on_holds, Lane.LISTING, votes=False)
@@ -96,7 +97,7 @@ class Lookup:
         bucket's configuration."""
         living = [owner for owner in owners if self._replica.may_be_alive(owner)]
         message = messages.Ballot(self._replica.tag, row, gate)
-        poll = Poll(self._replica.env, self._replica.send, message, living, ASK_S)
+        poll = Poll(self._replica.env, self._send, message, living, ASK_S)
         await poll.run()
         ballots = {member: reply.ballot for member, reply in poll.oks}
         newest = max(ballots.values(), default=NONE)
@@ -164,7 +165,7 @@ class Lookup:
                     wanted.setdefault(member, []).append(name)
         polls = []
         for member, asked in wanted.items():
-            poll = Poll(self._replica.env, self._replica.send, messages.Holds(0, asked), [member], ASK_S)
+            poll = Poll(self._replica.env, self._send, messages.Holds(0, asked), [member], ASK_S)
             polls.append((asked, poll, poll.run()))
         held: dict[tuple[str, bytes], bool] = {}
         for asked, poll, ended in polls:
@@ -184,7 +185,7 @@ class Lookup:
                 if epoch.seats is not None and not epoch.unsettled:
                     members = epoch.holders(partition_of(name, epoch.partition_power))
                 asked = [one for one in members if one not in silent and replica.may_be_alive(one)]
-                poll = Poll(replica.env, replica.send, messages.Locate(replica.tag, name), asked, ASK_S)
+                poll = Poll(replica.env, self._send, messages.Locate(replica.tag, name), asked, ASK_S)
                 polls.append((name, asked, poll, poll.run()))
             for name, asked, poll, ended in polls:
                 await ended

@@ -121,6 +121,7 @@ class History:
     def __init__(self, replica: Replica, cluster: ClusterView) -> None:
         """Also sets the replica's handler for the message HISTORY. No samples are taken before `watch` runs."""
         self._replica = replica
+        self._send = replica.preference.patient(replica.send)
         self._cluster = cluster
         self._hour = Hour()
         self._told = 0
@@ -199,7 +200,7 @@ class History:
     async def _asked(self, members: Collection[str], after: int, last: int) -> list[Sample]:
         """Ask these members for their samples with `after` < slot <= `last`. Return one for each slot (HIST-3), oldest
         first. Members that do not answer are skipped."""
-        poll = Poll(self._replica.env, self._replica.send, messages.History(0, after), sorted(members), ASK_S)
+        poll = Poll(self._replica.env, self._send, messages.History(0, after), sorted(members), ASK_S)
         if members:
             await poll.run()
         found: dict[int, Sample] = {}

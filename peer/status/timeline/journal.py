@@ -127,6 +127,7 @@ class ClusterJournal:
         """`journal` is this peer's own. `lives(member)` returns whether a member's state in gossip is "alive" or
         "suspect"."""
         self._replica = replica
+        self._send = replica.preference.patient(replica.send)
         self._lives = lives
         self._journal = journal
         self._seen: dict[str, Mark] = {}
@@ -200,7 +201,7 @@ class ClusterJournal:
         polls = {}
         for mark in set(marks.values()):
             some = [member for member, one in marks.items() if one == mark]
-            poll = Poll(self._replica.env, self._replica.send, messages.Log(0, *mark, limit), some, ASK_S)
+            poll = Poll(self._replica.env, self._send, messages.Log(0, *mark, limit), some, ASK_S)
             polls[mark] = poll, poll.run()
         told: dict[str, list[Entry]] = {}
         failed: dict[str, str] = {}

@@ -15,6 +15,7 @@ from peer.replication.agreement.epochs import tag_of
 from peer.replication.messages import OK
 from peer.replication.quorum import Owners
 from peer.replication.replica import Replica
+from peer.replication.selection import Preference
 from peer.status.cluster import ClusterView
 from ring.code import CODES_LEVEL, LEAST_BYTES, Code
 from ring.epoch import Epoch
@@ -83,6 +84,7 @@ class Machines:
         self.env, self.is_member, self._now_s = self, True, 0.0
         self.identity = SimpleNamespace(confirmed=True, boot=1)
         self.epochs = SimpleNamespace(current=self.epoch, fenced=False)
+        self.preference = Preference(self, self.me, lambda member: True)  # type: ignore[arg-type]
         self.view = ClusterView(self, lambda: self, lambda: self._report(self.me), "1")  # type: ignore[arg-type]
 
     def member(self, name: str) -> Member:

@@ -14,6 +14,7 @@ from peer.errors import NotFound, Unavailable
 from peer.metrics.cluster import families
 from peer.replication.messages import FAILED, INFO, OK, STALE
 from peer.replication.quorum import Owners
+from peer.replication.selection import Preference
 from peer.status.cluster import ClusterView
 from peer.status.endpoints import Endpoints
 from peer.status.infos import offset_s
@@ -50,7 +51,7 @@ class Peers:
         replica: Any = SimpleNamespace(
             me="one", epoch=epoch, owners_of=lambda partition: OWNERS, epochs=SimpleNamespace(current=epoch, fenced=False),
             identity=SimpleNamespace(confirmed=True, boot=1), is_member=True, serve=lambda *_, **__: None,
-            send=self._send, env=self,
+            send=self._send, env=self, preference=Preference(self, "", bool),
         )  # fmt: skip
         self.replica = replica
         self.view = ClusterView(

@@ -12,6 +12,7 @@ from peer.base.durations import REQUEST_S, quantile_s
 from peer.errors import Unavailable
 from peer.http.accounting import AllPorts, Requests
 from peer.replication.messages import HISTORY, decode
+from peer.replication.selection import Preference
 from peer.status.timeline.history import EVERY_S, KEEPERS, KEPT, SETTLED_S, History, Hour, Sample, samples_in
 
 CLASSES = len(REQUEST_S) + 1
@@ -57,7 +58,9 @@ class World:
         """Start or restart a peer."""
         self.dead.discard(one)
         self.peers[one] = Peer()
-        replica: Any = SimpleNamespace(me=one, env=self, send=self._send)
+        replica: Any = SimpleNamespace(
+            me=one, env=self, send=self._send, preference=Preference(self, "", bool)
+        )
         replica.serve = lambda record, handler, votes: self.handlers.update({one: handler})
         self.views[one] = History(replica, self)  # type: ignore[arg-type]
 

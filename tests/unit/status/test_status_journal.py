@@ -11,6 +11,7 @@ import pytest
 
 from peer.errors import Unavailable
 from peer.replication.messages import OK, STALE, Log, decode
+from peer.replication.selection import Preference
 from peer.status.timeline.health_journal import HealthJournal
 from peer.status.timeline.journal import (
     ADMIN,
@@ -214,7 +215,12 @@ class World:
         epoch = SimpleNamespace(members=members, everybody=members)
         self.handler: Callable[..., None] = lambda *_: None
         replica: Any = SimpleNamespace(
-            epoch=epoch, send=self._send, env=self, serve=self._serve, me=self.ids[0]
+            epoch=epoch,
+            send=self._send,
+            env=self,
+            preference=Preference(self, "", bool),
+            serve=self._serve,
+            me=self.ids[0],
         )
         self.mad: dict[str, Any] = {}
         self.replica = replica
