@@ -85,3 +85,8 @@ def size_text(size: float) -> str:
     while size >= 999.5 and unit < len(_UNITS) - 1:
         size, unit = size / 1000, unit + 1
     return f"{size:.1f} {_UNITS[unit]}" if unit and size < 9.95 else f"{round(size)} {_UNITS[unit]}"
+
+
+def round_trip_text(seconds: float) -> str:
+    """As in "40 ms" or "0.3 ms"."""
+    return f"{1000 * seconds:.0f} ms" if seconds >= 0.001 else f"{max(0.1, 1000 * seconds):.1f} ms"

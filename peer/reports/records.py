@@ -568,6 +568,21 @@ class AlertSummary(TypedDict):
     last_sent: Time | None
 
 
+class RoundTrip(TypedDict):
+    machines: list[str]
+    """The two ends."""
+    round_trip_s: Amount
+    """On an idle line. For a machine that is down, the last one known."""
+
+
+class RoundTrips(TypedDict):
+    each: list[RoundTrip]
+    """Of more than 45 pairs, the longest."""
+    far: bool
+    """Whether one is over 5 ms."""
+    message: str
+
+
 class ClusterFacts(Health):
     cluster_id: Annotated[str, Meta(pattern="^[0-9a-f]{32}$")]
     time: Time
@@ -584,6 +599,8 @@ class ClusterFacts(Health):
     nodes: list[Node]
     machines: NotRequired[Machines]
     """Present if peers run under `atoll serve`, or if there are several zones and one has several peers."""
+    round_trips: NotRequired[RoundTrips]
+    """Between machines. Absent while none is known."""
     room: NotRequired[Room]
     """Absent until a peer has told its free space, and while the cluster is unavailable."""
     joining: NotRequired[list[str]]
@@ -602,6 +619,8 @@ class ClusterFacts(Health):
 
 class Cluster(ClusterFacts):
     summary: Summary
+    outside_vpn: NotRequired[bool]
+    """The peers' addresses are on a VPN, and this request has come another way. The client should keep to its own."""
 
 
 # --- the ring

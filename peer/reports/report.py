@@ -45,6 +45,8 @@ class HealingReport(TypedDict, total=False):
     """About how long `merging` and `fetching` still take; None while that is not known."""
     bytes_per_s: int
     """The limit between machines that it obeys; 0 for none."""
+    repaired: int
+    """A count that grows whenever it stores something that it lacked, or ends a step of catching up."""
     compared_s: float | None
     """Age of the last comparison with all living members; None while one was never compared."""
     hints: dict[str, int]
@@ -191,6 +193,8 @@ class Report(TypedDict, total=False):
     """By living member, for how many seconds it has failed to connect to it."""
     lossy: dict[str, float]
     """By living member, the part of that member's packets that do not arrive, if it is large."""
+    round_trips_s: dict[str, float]
+    """The round trip on an idle line to one member of each zone; of many, the longest."""
     forgetful: list[str]
     """Members that lost their databases and asked to be admitted anew."""
     rolled_back: list[str]

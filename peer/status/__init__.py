@@ -11,6 +11,7 @@ backups          how each backup stands, and the warnings about it
 precautions      notes about a missing backup or alert
 restores         what status says of an unfinished restore
 reasons          a sentence for each fault of a peer
+distances        the round trips between machines
 endpoints        where clients reach the members
 workers          background workers of all peers, and commands to them
 

@@ -15,7 +15,7 @@ from peer.replication.replica import Replica
 from peer.reports import records
 from peer.reports.advice import advice
 from peer.reports.report import Report
-from peer.status import precautions, restores, standing
+from peer.status import distances, precautions, restores, standing
 from peer.status.capacity import room, shortage
 from peer.status.infos import Infos
 from peer.status.members import Snapshot, flags_of, in_order
@@ -341,6 +341,8 @@ class ClusterView:
             facts["joining"] = joining
         if leaving := machines.leaving(snapshot):
             facts["leaving"] = leaving
+        if round_trips := distances.between_machines(snapshot):
+            facts["round_trips"] = round_trips
         if snapshot.backups:
             facts["backups"] = [one.summary() for one in snapshot.backups]
         if alerts := precautions.alerts(snapshot):

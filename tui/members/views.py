@@ -46,8 +46,9 @@ class Views(Page):
         self._only = False
 
     def compose(self) -> ComposeResult:
-        """Yield the summary, the legend, the matrix and the details of the pair under the cursor."""
+        """Yield the summary, the round trips, the legend, the matrix and the details of the pair under the cursor."""
         yield Static(id="views-summary")
+        yield Static(id="views-round-trips")
         yield Static(id="views-legend")
         yield Matrix(id="views-matrix")
         yield Static(id="views-pair")
@@ -61,7 +62,9 @@ class Views(Page):
 
     def show(self, state: State) -> None:
         """Draw what the peers believe of each other and where they differ, unless nothing has changed."""
-        seen = (state.changed.get("views"), state.stale, self._only, self.filter)
+        round_trips = state.cluster.told.get("round_trips") if state.cluster is not None else None
+        times = clean(round_trips["message"], unicode=self.unicode) if round_trips else ""
+        seen = (state.changed.get("views"), state.stale, self._only, self.filter, times)
         if seen == self._seen:
             return
         if state.views is not None and seen[0] != (self._seen[0] if self._seen else None):
@@ -76,6 +79,9 @@ class Views(Page):
         if self._only:
             text.append("\ndifferences only (d shows all)", style="bold")
         self.query_one("#views-summary", Static).update(text)
+        line = self.query_one("#views-round-trips", Static)
+        line.update(Text(times))
+        line.display = bool(times)
         self.query_one(Matrix).show(self._shown(), dim=state.stale)
         self._draw_pair()
 

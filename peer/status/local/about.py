@@ -15,6 +15,7 @@ from peer.membership.service import MemberView
 from peer.replication.agreement.epochs import tag_of
 from peer.reports.records import Certificate, Doubt, Pool, Process
 from peer.reports.report import DiskReport, MachineReport, Report
+from peer.status import distances
 from peer.status.capacity.room import file_system
 from peer.status.local.arrivals import ARRIVALS
 from peer.status.local.interface import interface_of
@@ -60,6 +61,7 @@ def about(sources: Sources) -> Report:
         "called_at": {member: sources.address_of(member) for member in doubts},
         "unreached": running.membership.links.unreached() if running.membership is not None else {},
         "lossy": running.membership.links.lossy() if running.membership is not None else {},
+        "round_trips_s": distances.to_report(replica.epoch.members, replica.preference.round_trip_s, doubts),
         "forgetful": sorted(running.forgetful),
         "rolled_back": sorted(replica.identity.old_copies),
         "given_up": running.given_up,

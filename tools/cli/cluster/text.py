@@ -51,6 +51,12 @@ def scrubbed(cluster: Cluster) -> str:
     return f"Last scrub: {f'ended {time_text(parse_time(ended))}' if ended else 'not every peer has finished one yet'}."
 
 
+def round_trips(cluster: Cluster) -> str:
+    """The round trips between machines; "" unless some are far apart."""
+    told = cluster.get("round_trips")
+    return told["message"] if told and told["far"] else ""
+
+
 def redundancy(cluster: Cluster) -> str:
     """The sentence that says whether all objects have all replicas; "" if the peer does not report it."""
     return cluster["redundancy"]["message"] if "redundancy" in cluster else ""
@@ -158,7 +164,7 @@ def summary(cluster: Cluster) -> Iterator[str]:
     }
     later -= {one["remedy"] for one in short["remedies"][:1]}
     yield from (f"To do: {line}" for line in short["advice"] if line not in later)
-    yield from filter(None, [space(cluster), scrubbed(cluster)])
+    yield from filter(None, [space(cluster), scrubbed(cluster), round_trips(cluster)])
     yield from (f"backup {one['name']}: {one['message']}" for one in cluster.get("backups", ()))
     yield f"{verdict(cluster)}, seen by {cluster['peer']['name']}"
     if (whole := redundancy(cluster)) and not short["title"]:
@@ -182,7 +188,7 @@ def everything(cluster: Cluster) -> Iterator[str]:
         yield coding(cluster)
     if room := space(cluster):
         yield f"{room[0].upper()}{room[1:]}."
-    yield from filter(None, [scrubbed(cluster)])
+    yield from filter(None, [scrubbed(cluster), round_trips(cluster)])
     yield from (f"Backup {one['name']}: {one['message']}." for one in cluster.get("backups", ()))
     yield from (f"Reason: {coded(one)}" for one in cluster["reasons"])
     yield from (f"Warning: {coded(one)}" for one in cluster["warnings"])

@@ -33,6 +33,7 @@ const GROUPED_MOST = 8;
 /** The machines; none if the cluster is not judged by machine, or the peer that answers is older.
  * @returns {Peer[]} */
 const machines = () => states.value.cluster?.machines?.each ?? [];
+const roundTrips = () => states.value.cluster?.round_trips?.message ?? "";
 /** The machines that can be drained or removed as a whole. */
 function wholes() {
   const all = everybody();
@@ -253,6 +254,7 @@ function allPeers() {
     h("header", { class: "heading" }, h("div", {}, h("h1", {}, "Peers"), h("p", { class: "soft" }, summed)), find),
     showFor(h("div", {}), by_machine, (by) => table(FULL, shown, lit, head, by)),
     h("p", { class: "soft", hidden: () => !words.value || shown().length > 0 }, "No peer matches."),
+    h("p", { class: "soft", hidden: () => !roundTrips() }, roundTrips),
     more(),
   ];
 }
