@@ -2,6 +2,7 @@
 
 teller      decides what is sent when, and by which peer: a pure state machine
 faults      which faults are told, and the words of a message
+progress    whether a repair advances
 receivers   the mail addresses and webhooks
 formats     what each chat service gets
 service     looks at the cluster, and carries out what the tellers decide

@@ -49,6 +49,18 @@ OF_REASONS: Final = frozenset(
     }
 )
 """These are news also in a cluster that is degraded already."""
+OF_REPAIRS: Final = frozenset(
+    {
+        "catching_up",
+        "changes_missed",
+        "hints_dropped",
+        "ring_changing",
+        "chunks_moving",
+        "fragments_moving",
+        "leaving",
+    }
+)
+"""Reasons that end by themselves, unless the work stalls."""
 SPACE: Final = {"filling": FILLING, "nearly_full": NEARLY_FULL}
 SLACK: Final = 0.03
 """A disk must get so much emptier before its fault ends."""
@@ -62,11 +74,15 @@ class Message(NamedTuple):
     over: Sequence[str] = ()
 
 
-def faults_in(cluster: Cluster, snapshot: Snapshot, told: Collection[str]) -> set[str]:
-    """The present faults. One of `told` stays while the peers that would know are out of reach."""
+def faults_in(
+    cluster: Cluster, snapshot: Snapshot, told: Collection[str], *, advances: bool = False
+) -> set[str]:
+    """The present faults. One of `told` stays while the peers that would know are out of reach. A repair that `advances`
+    is no new fault, but does not end one either."""
     down = {node["name"] for node in cluster["nodes"] if node["standing"]["down"]}
     found = {f"down {name}" for name in down}
-    if cluster["verdict"] != "healthy":
+    mends = advances and OF_REPAIRS.issuperset(one["code"] for one in cluster["reasons"])
+    if cluster["verdict"] != "healthy" and (not mends or "degraded" in told):
         found |= {"degraded", cluster["verdict"]}
     conditions = (*cluster["reasons"], *cluster["warnings"])
     found |= {f"disk {one['machine']}" for one in conditions if one["code"] in OF_DISKS}

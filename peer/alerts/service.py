@@ -9,6 +9,7 @@ from contextlib import suppress
 from typing import Final, NoReturn
 
 from peer.alerts.faults import Message, faults_in, message_of
+from peer.alerts.progress import Progress
 from peer.alerts.receivers import Receiver
 from peer.alerts.teller import TIMES, News, Stance, Teller, Times, Told
 from peer.base.machine import Board
@@ -43,6 +44,7 @@ class Alerts:
         self._kept: dict[str, Told] = {}
         self._keeping: asyncio.Task[None] | None = None
         self._members = 1
+        self._progress = Progress(times.hold_s)
 
     def report(self) -> dict[str, AlertReport]:
         """By the id of each receiver, this peer's stance."""
@@ -68,12 +70,13 @@ class Alerts:
         await self._cluster.infos(anew=True)
         snapshot, now_s = self._cluster.snapshot(), self._env.now()
         cluster, self._members = self._cluster.overview_of(snapshot), len(snapshot.epoch.members)
+        advances = self._progress.advances(snapshot, now_s)
         for receiver in self.receivers:
             teller, stances = self._tellers[receiver.id], _stances(snapshot, receiver)
             for stance in stances.values():
                 teller.learn(stance.told, now_s)
             living = {member: stance for member, stance in stances.items() if snapshot.lives(member)}
-            faults = faults_in(cluster, snapshot, teller.stance.told.faults)
+            faults = faults_in(cluster, snapshot, teller.stance.told.faults, advances=advances)
             if news := teller.look(faults, living, now_s, self._env.wall_us()):
                 self._env.spawn(self._send(receiver, news, cluster, snapshot), "alert")
         if self._board is not None:

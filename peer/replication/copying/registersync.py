@@ -47,6 +47,8 @@ class RegisterDataset:
         self._acceptor = acceptor
         self._settle_row = settle_row
         self._plain = plain
+        self.copied = 0
+        """How many fetched rows it has stored."""
         self.void_promises = False
         """Whether rows are stored even if their ballots are below promises. True while the rows of a new generation are
         merged (`healing.recovery`). No peer votes then, so no row can be settled, and none has to be."""
@@ -113,6 +115,7 @@ class RegisterDataset:
             status = (await merged)[0]
             if status == OK:
                 pulled.rows += 1
+                self.copied += 1
             elif status in NO_ROOM:
                 no_room.add(status)
             else:

@@ -119,6 +119,8 @@ class AntiEntropy(Worker):
         self._countdown = Countdown()
         self._counted_in: Epoch | None = None
         self._was_behind = False
+        self.caught_up = 0
+        """How many tasks it has finished after an absence or a change of the ring. Regular passes do not count."""
         self.detail = {"compared": 0, "differed": 0, "settled": 0, "passes": 0, "fetching": 0}
 
     # --- what happened
@@ -330,6 +332,7 @@ class AntiEntropy(Worker):
         self.last_error = ""
         self._failures.pop(task.member, None)
         self._count(pulled)
+        self.caught_up += not pulled.missing and (task.former or task.gained or task.member in self._unsure)
         # former owners must stay in the ring until everything is fetched
         if task.dataset == FRAGMENTS and task.gained and pulled.missing:
             # The member is not to blame, and its other tasks must not starve.

@@ -61,6 +61,8 @@ class ChunkDataset:
         self._missing: dict[bytes, float] = {}  # chunks that no member could send -> when they were requested
         self.are_coded: Callable[[Sequence[tuple[bytes, bytes, bytes]]], Awaitable[list[bool]]] | None = None
         """For each (name, attempt, back pointer): whether all holders have their fragment with this reference."""
+        self.fetched = 0
+        """How many chunks it has fetched or rebuilt."""
         self.restoring = 0
         """How many references, which heads name, are about to be stored or are not durable yet."""
         store.on_reference, store.on_change, store.before_drop = self._added, self._changed, self._dropping
@@ -260,6 +262,7 @@ class ChunkDataset:
             store.write(lease, name, attempt, back, written.set_result, outcome.set_result, sum=total)
             if refusal := await written:
                 raise refusal
+            self.fetched += 1
 
         if not store.holds_or_awaits(name):
             coming = self._coming[name] = self._env.future()
