@@ -25,6 +25,9 @@ EVICT-7  No member is removed if those that would take over its share lack the r
 EVICT-8  No member is removed if a chunk may need its fragments (SEAT-4): while a partition has fewer than k living
     holders; while a living member lacks chunks that it cannot rebuild; in an unsettled epoch, while more than one member
     is dead, unless they are in one zone whose loss the seats survive.
+EVICT-9  Unless an operator has set the time, a whole machine is given FAR_AFTER_S if any two members are far apart. Then it
+    is far from some member, so its neighbours on a LAN wait as long as the others. A machine that returns gives its
+    dead disks the usual time, from then on.
 """
 
 from __future__ import annotations
@@ -43,6 +46,9 @@ from ring.table import Table
 
 EVICT_AFTER_S = 900.0
 """The default time after which a dead member is removed."""
+
+FAR_AFTER_S = 86_400.0
+"""The default for a whole machine behind an internet line (EVICT-9)."""
 
 STALLED_S = 60.0
 """Dead joiners are given up after this time, if partitions lack a majority of their new owners without them (EVICT-4)."""
@@ -122,23 +128,23 @@ class Prospect:
 
 def prospects(
     epoch: Epoch, dead_s: Mapping[str, float], evict_after_s: float = EVICT_AFTER_S,
-    known_obstacles: Mapping[str, str] | None = None,
+    known_obstacles: Mapping[str, str] | None = None, far: Collection[str] = (),
 ) -> list[Prospect]:  # fmt: skip
     """For each dead member of the epoch, when its removal is due or what prevents it; the longest dead first. `dead_s`
     is the result of `Sightings.dead_s`. With `evict_after_s` 0 no member is removed. `known_obstacles` is the result of
-    `obstacles` for these members, if the caller has it already."""
+    `obstacles` for these members, if the caller has it already. Those in `far` are given FAR_AFTER_S (EVICT-9)."""
     if known_obstacles is None:
         known_obstacles = obstacles(epoch, dead_s.keys())
     found = []
     living = {one.zone for one in epoch.members if one.id not in dead_s} if dead_s else ()
     in_living = {one.id for one in epoch.members if one.id in dead_s and one.zone in living}
     for group in _groups(epoch, known_obstacles):
-        after_s = evict_after_s
-        if group <= epoch.joining and _without_majority(epoch.table, dead_s.keys()):
-            after_s = min(after_s, STALLED_S)
+        stalls = group <= epoch.joining and _without_majority(epoch.table, dead_s.keys())
         last_s = min((dead_s[member] for member in group if not known_obstacles[member]), default=0.0)
         for member in group:
             why_not = known_obstacles[member] if evict_after_s > 0 else "automatic removal is off"
+            after_s = FAR_AFTER_S if member in far else evict_after_s
+            after_s = min(after_s, STALLED_S) if stalls else after_s
             left_s = after_s - last_s
             if member in in_living:
                 left_s = min(left_s, 2 * after_s - dead_s[member])
@@ -148,6 +154,13 @@ def prospects(
                 else Prospect(member, dead_s[member], max(0.0, left_s), overdue_s=max(0.0, -left_s))
             )
     return sorted(found, key=lambda one: (-one.dead_s, one.member))
+
+
+def of_dead_machines(epoch: Epoch, dead: Collection[str], host_of: Callable[[str], str]) -> set[str]:
+    """The dead members of whose machine no member lives. Several machines may share a zone."""
+    machine_of = {one.id: (one.zone, host_of(one.id)) for one in epoch.everybody}
+    living = {machine for member, machine in machine_of.items() if member not in dead}
+    return {member for member, machine in machine_of.items() if machine not in living}
 
 
 def next_to_go(epoch: Epoch, known: Iterable[Prospect]) -> list[Prospect]:

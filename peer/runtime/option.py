@@ -10,6 +10,7 @@ from typing import NamedTuple, TypeVar
 from peer.errors import Invalid
 
 T = TypeVar("T")
+AUTO = "auto"
 
 
 class Option(NamedTuple):
@@ -35,6 +36,10 @@ class Option(NamedTuple):
     @property
     def unit(self) -> str:
         return {"TIME": "s", "SIZE": " bytes"}.get(self.metavar, "")
+
+    def value(self, given: str) -> float | None:
+        """As `amount`; None for AUTO, if that is the default."""
+        return None if given == self.default == AUTO else self.amount(given)
 
     def amount(self, given: str) -> float:
         """The seconds, bytes or count in a text. Raises Invalid."""
@@ -78,6 +83,10 @@ def count(flag: str, help: str, default: int, *bounds: int, remembered: bool = T
 
 def time(flag: str, help: str, default: str, least: str, most: str) -> float:
     return declare(parse_time(default), Option(flag, "TIME", help, float, default, (least, most)))
+
+
+def time_or_auto(flag: str, help: str, least: str, most: str) -> float | None:
+    return declare(None, Option(flag, "TIME", help, float, AUTO, (least, most)))
 
 
 def size(flag: str, help: str, default: str, *bounds: str, remembered: bool = True) -> int:

@@ -181,10 +181,9 @@ class PeerConfig:
     erase_after_s: float = option.time(
         "--erase-after", "Then erase deleted data from the disk within this time.", "6h", "100ms", "365d"
     )
-    evict_after_s: float = option.time(
+    evict_after_s: float | None = option.time_or_auto(
         "--evict-after",
-        "Remove a peer that was dead for this time, if that is safe; 0: never.",
-        "15m",
+        "Remove a peer that was dead for this time, if that is safe; 0: never; auto: 15m, or 1d for a far machine.",
         "0s",
         "365d",
     )
@@ -299,7 +298,7 @@ class PeerConfig:
     def to_json(self) -> dict[str, Any]:
         """The options that a restart needs, for DIR/peer.json, with absolute paths."""
         kept = {item.name: getattr(self, item.name) for item in fields(self) if item.name in REMEMBERED}
-        return {_DEFAULTS: 2} | {
+        return {_DEFAULTS: 3} | {
             name: str(value.absolute()) if isinstance(value, Path) else value for name, value in kept.items()
         }
 
@@ -307,6 +306,8 @@ class PeerConfig:
 _DEFAULTS = "defaults"
 _FORMER_DEFAULTS = {"scrub_every_s": 86_400.0, "scrub_bytes_per_s": 20 << 20}
 """Up to 0.8.0 a peer wrote these to DIR/peer.json although nobody had chosen them, and no key _DEFAULTS."""
+_FORMER_EVICT_AFTER_S = 900.0
+"""The same up to 0.25.0, with _DEFAULTS 2."""
 OPTIONS: dict[str, Option] = {item.name: item.metadata[Option] for item in fields(PeerConfig)}
 _KINDS = {name: declared.kind for name, declared in OPTIONS.items() if declared.remembered}
 REMEMBERED = frozenset(_KINDS)
@@ -347,6 +348,8 @@ def remembered(data: Path) -> dict[str, Any]:
     found = {name: value for name, value in kept.items() if name in REMEMBERED and value is not None}
     if _DEFAULTS not in kept:
         found = {name: value for name, value in found.items() if value != _FORMER_DEFAULTS.get(name)}
+    if kept.get(_DEFAULTS, 2) == 2 and found.get("evict_after_s") == _FORMER_EVICT_AFTER_S:
+        del found["evict_after_s"]
     for name, value in found.items():
         if not _is_kind(value, _KINDS[name]):
             shown = "not valid" if name in SECRET_URLS else ascii(value)[:80]
@@ -499,7 +502,7 @@ def _limit_problems(config: PeerConfig) -> Iterator[str]:
     """Which options are out of their bounds. NaN always is."""
     for name, (flag, least, most, unit) in _BOUNDS.items():
         value = getattr(config, name)
-        if value is None and not OPTIONS[name].default:
+        if value is None and OPTIONS[name].default in ("", option.AUTO):
             continue
         if not (isinstance(value, int | float) and least <= value <= most):
             yield f"{flag} {value}{unit}: between {least:g} and {most:.10g}{unit}"

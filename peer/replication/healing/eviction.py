@@ -18,6 +18,7 @@ import logging
 from collections.abc import Callable
 from typing import Any
 
+from peer.base.roundtrips import FAR_S
 from peer.errors import AtollError
 from peer.jobs.workers import Worker
 from peer.replication import messages
@@ -28,6 +29,7 @@ from peer.replication.replica import Replica
 from ring.epoch import Epoch
 from ring.eviction import (
     EVICT_AFTER_S,
+    FAR_AFTER_S,
     PAUSE_S,
     STALLED_S,
     Prospect,
@@ -36,6 +38,7 @@ from ring.eviction import (
     is_changing,
     next_to_go,
     obstacles,
+    of_dead_machines,
     prospects,
     turn_s,
 )
@@ -50,16 +53,22 @@ MEASURE_S = 60.0  # how often the size of the data is asked for while a member i
 
 class Eviction(Worker):
     """One peer's part in automatic removal. `seen(member)` says whether gossip has heard of the member and believes it
-    alive or suspect. `after_s` is how long a member must have been dead; with 0 none is removed."""
+    alive or suspect. `after_s` is how long a member must have been dead; with 0 none is removed. With None it
+    depends on the distance (EVICT-9)."""
 
     name = "eviction"
     every_s = LOOK_S
 
-    def __init__(self, replica: Replica, seen: Callable[[str], bool], after_s: float = EVICT_AFTER_S) -> None:
+    def __init__(self, replica: Replica, seen: Callable[[str], bool], after_s: float | None = None) -> None:
         super().__init__(replica.env)
         self._replica = replica
         self._seen = seen
-        self._after_s = after_s
+        self._send = replica.preference.patient(replica.send)
+        self._after_s = EVICT_AFTER_S if after_s is None else after_s
+        self._minds_distance = after_s is None
+        self.host_of: Callable[[str], str] = lambda member: ""
+        self._far: set[str] = set()  # the dead members that are given a day
+        self._others_see_far = False
         self._sightings = Sightings(replica.me)
         self._prospects: list[Prospect] = []
         self._sizes = Sizes()
@@ -95,7 +104,11 @@ class Eviction(Worker):
             return f"({for_s}), and not removed automatically: {one.why_not}"
         if one.due:
             return f"({for_s}), and about to be removed"
-        return f"({for_s}); it is removed after {duration_text(one.dead_s + one.left_s)}"
+        after_s = one.dead_s + one.left_s
+        why = (
+            ", since machines are far apart" if one.member in self._far and after_s > FAR_AFTER_S / 2 else ""
+        )
+        return f"({for_s}); it is removed after {duration_text(after_s)}{why}"
 
     # --- Worker
 
@@ -118,6 +131,7 @@ class Eviction(Worker):
         now = self.env.now()
         self._looked_s = now
         self._sightings.update(epoch, self._seen, now)
+        self._note_far(epoch)
         dead_s = self._sightings.dead_s()
         if dead_s and self._after_s and now >= self._measure_s:
             self._measure_s = now + MEASURE_S
@@ -126,7 +140,7 @@ class Eviction(Worker):
             self._judged, self._obstacles = judged, obstacles(epoch, dead_s.keys(), *self._sizes)
         stalls = len(dead_s) == 1 and self._failed.issuperset(dead_s) and is_changing(epoch)
         after_s = min(self._after_s, STALLED_S) if stalls else self._after_s
-        self._prospects = prospects(epoch, dead_s, after_s, self._obstacles)
+        self._prospects = prospects(epoch, dead_s, after_s, self._obstacles, self._far)
         held_back = [one for one in self._prospects if one.why_not]
         self.detail |= {
             "dead": len(dead_s),
@@ -139,9 +153,33 @@ class Eviction(Worker):
                 self._removing = self.env.spawn(self._remove(epoch, going, set(dead_s)), "eviction")
         return False
 
+    def _note_far(self, epoch: Epoch) -> None:
+        """Set which dead members are given a day (EVICT-9)."""
+        dead, before = self._sightings.dead_s(), self._far
+        self._far = set()
+        if not dead:
+            self._others_see_far = False
+        elif self._minds_distance and (self._others_see_far or self._sees_far(epoch)):
+            self._far = of_dead_machines(epoch, dead, self.host_of)
+        for member in before - self._far:  # the peers of a machine return one after another
+            self._sightings.answered(member)
+
+    def _sees_far(self, epoch: Epoch) -> bool:
+        return any(self._replica.preference.is_far(member.id) for member in epoch.everybody)
+
+    async def _ask_distances(self, epoch: Epoch) -> None:
+        """A peer that has never reached a dead member learns from the others whether it was far."""
+        dead = self._sightings.dead_s()
+        if not self._minds_distance or all(map(self._replica.preference.round_trip_s, dead)):
+            return
+        living = [one.id for one in epoch.members if one.id not in dead]
+        for report in (await reports_of(self.env, self._send, living)).values():
+            self._others_see_far |= max(report.get("round_trips_s", {}).values(), default=0.0) > FAR_S
+
     async def _measure(self) -> None:
         replica = self._replica
-        found = await sizes(self.env, replica.send, replica.epoch, replica.may_be_alive)
+        await self._ask_distances(replica.epoch)
+        found = await sizes(self.env, self._send, replica.epoch, replica.may_be_alive)
         now = self.env.now()
         lately = {member: at_s for member, at_s in self._lacked_s.items() if now - at_s < self._after_s}
         self._lacked_s = lately | dict.fromkeys(found.lacking, now)
@@ -152,7 +190,7 @@ class Eviction(Worker):
         dead = self._sightings.dead_s()
         zones = {one.zone for one in epoch.members if one.id in dead}
         siblings = {one.zone: one.id for one in epoch.members if one.zone in zones and one.id not in dead}
-        reports = await reports_of(self.env, self._replica.send, list(siblings.values()))
+        reports = await reports_of(self.env, self._send, list(siblings.values()))
         disks = (disk for report in reports.values() for disk in report.get("disks", ()))
         return {disk["member"] for disk in disks if disk["state"] in ("failed", "not_mounted")}
 
@@ -212,7 +250,7 @@ class Eviction(Worker):
         (REMOVE-1)."""
         zones = {one.zone for one in epoch.members if one.id in going}
         mates = [one.id for one in epoch.members if one.zone in zones and one.id not in dead]
-        poll = Poll(self.env, self._replica.send, messages.EpochGet(0), [*going, *mates], CALL_S)
+        poll = Poll(self.env, self._send, messages.EpochGet(0), [*going, *mates], CALL_S)
         await poll.run()
         answered = {member for member, _ in poll.oks}
         if alive := [member for member in going if member in answered]:

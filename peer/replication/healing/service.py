@@ -35,7 +35,6 @@ from peer.replication.messages import CHUNKS, FRAGMENTS
 from peer.replication.replica import Replica
 from peer.reports.report import HealingReport
 from ring.epoch import Epoch
-from ring.eviction import EVICT_AFTER_S
 from ring.hashing import partition_of
 
 log = logging.getLogger(__name__)
@@ -50,7 +49,7 @@ class HealingOptions:
     tombstone_age_s: float = AGE_S  # how long tombstones are kept at least
     scrub_every_s: float = EVERY_S
     scrub_bytes_per_s: float | None = None
-    evict_after_s: float = EVICT_AFTER_S  # a member dead for this long is removed from the ring; 0: never
+    evict_after_s: float | None = None  # as `after_s` of `Eviction`
 
 
 class Healing:
@@ -267,6 +266,12 @@ class Healing:
         return self.anti_entropy.has_all_of(member) and self._storage.counted() and not doubts
 
     @property
+    def _repaired(self) -> int:
+        fetched = self.chunk_dataset.fetched + self.fragment_dataset.fetched
+        steps = sum(worker.done for worker in (self.handoff, self.transition, self.recovery, self.coder))
+        return fetched + steps + self._replica.register_dataset.copied + self.anti_entropy.caught_up
+
+    @property
     def _lacking(self) -> int:
         return self._missing + self._damaged + self.scrub.damaged_rows
 
@@ -297,6 +302,7 @@ class Healing:
             "recovering": self._replica.recovering,
             "merging": self.transition.queue(),
             "fetching": max(self.anti_entropy.fetching, int(self.recovery.unfinished)),
+            "repaired": self._repaired,
             "compared_s": self.anti_entropy.compared_s,
             "hints": self.handoff.owing,
             "hints_full": [one for one in hints.kept if not hints.room_for(one, DEFAULT_CHUNK_BYTES)],

@@ -184,7 +184,7 @@ class Given:
                 value = ",".join(value)
             if value == "":
                 raise click.UsageError(f"{option.flag} is empty; give a value, or leave it out")
-            given[field] = option.amount(value) if option.unit else value
+            given[field] = option.value(value) if option.unit else value
             self.sources[field] = _source(name)
         for field, variable in reversed(settings.SECRETS.items()):  # the order in which stdin is read
             file = options.get(_parameter(field))

@@ -88,7 +88,7 @@ def for_peers(options: Options) -> dict[str, Any]:
             elif option.kind is bool:
                 given[field] = str(value).lower() in ("true", "yes", "on", "1")
             else:
-                given[field] = option.amount(value) if option.unit else option.kind(as_text(value))
+                given[field] = option.value(value) if option.unit else option.kind(as_text(value))
         except ValueError:
             raise Invalid(f"the option {name} must be a number; correct it in atoll.toml") from None
     return given
