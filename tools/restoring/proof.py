@@ -145,7 +145,7 @@ class Proof:
         item = progress.begin(label_of(history.name), sum(size_of(record) for record, _ in held()))
         errors: list[tuple[Record, AtollError]] = []
         damaged: dict[Record, int] = {}
-        content = None  # records that share one follow each other
+        content = None  # the last that was intact; records that share one follow each other
         for page in map(dict, pages(held())):
             for record, described in zip(page, self._source.describe(list(page)), strict=True):
                 try:
@@ -153,9 +153,9 @@ class Proof:
                         raise described
                     item.moved(record.sent.size)
                     if record.content not in (None, content):
-                        content = record.content
                         for block in self._source.content(record, described):
                             item.moved(len(block))
+                        content = record.content
                 except AtollError as error:
                     errors.append((record, error))
                     if isinstance(error, Damaged):
