@@ -137,6 +137,18 @@ def test_a_file_that_cannot_be_written_back_or_named_fails_alone(disk: Disk) -> 
     assert disk.files() == {"taken", *NAMES} and not disk.harm
 
 
+def test_a_link_waits_for_its_batch_and_fails_with_it(disk: Disk) -> None:
+    async def main() -> None:
+        async with LaneTurns(1, bool, lambda: None).take():
+            await FolderStore(str(disk.root)).duplicate("source", "link", 4)
+
+    disk.before_sync = Mock(side_effect=OSError(errno.ENOSPC, "No space"))
+    (disk.root / "source").write_text("data")
+    with pytest.raises(TargetError, match="No space"):
+        asyncio.run(asyncio.wait_for(main(), DEADLINE_S))
+    assert disk.files() == {"source"}
+
+
 def test_only_a_slow_disk_gets_its_syncs_from_many_threads(disk: Disk) -> None:
     wanted = 1 if folder_store.QUICK_SLACK_S else folder_store.BATCH_THREADS
     threads, together = set(), threading.Barrier(wanted)

@@ -13,6 +13,7 @@ import time
 import tracemalloc
 from collections.abc import AsyncIterator, Callable, Coroutine
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -51,7 +52,7 @@ def inside(root: Path) -> set[str]:
 
 
 def raising(number: int) -> Callable[..., None]:
-    def call(*_: object) -> None:
+    def call(*_: object, **__: object) -> None:
         raise OSError(number, os.strerror(number))
 
     return call
@@ -78,6 +79,16 @@ def test_bytes_are_synced_before_the_name_and_each_folder_after_it(
     assert synced[0][0].st_size == 4
 
 
+def test_a_new_target_and_a_deletion_are_synced(root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    store, synced = FolderStore(str(root)), []
+    monkeypatch.setattr(os, "fsync", lambda fd: synced.append(os.fstat(fd).st_ino))
+    asyncio.run(store.probe())
+    assert synced == [path.stat().st_ino for path in (root / ".atoll", root, root.parent)]
+    (root / "file").touch()
+    asyncio.run(store.delete("file"))
+    assert synced[3:] == [root.stat().st_ino]
+
+
 def test_nothing_is_written_where_a_disk_is_not_mounted(store: FolderStore, root: Path) -> None:
     shutil.rmtree(root)
     for work in (store.put("a", b""), names(store), store.read("a", 1), store.delete("a")):
@@ -102,6 +113,43 @@ def test_a_listing_whose_disk_goes_away_is_an_error(
             root.mkdir()
 
     assert failure(main()).cause == "no-bucket"
+
+
+@pytest.mark.parametrize("call", ["scandir", "dup2", "stat", "unlink"])
+def test_a_failing_disk_is_not_taken_for_one_without_the_file(
+    store: FolderStore, monkeypatch: pytest.MonkeyPatch, call: str
+) -> None:
+    asyncio.run(store.put("a/file", b"x"))
+    work = {"stat": lambda: store.read("a/file", 1), "unlink": lambda: store.delete("a/file")}
+    with monkeypatch.context() as patch:
+        patch.setattr(os, call, raising(errno.EIO))
+        error = failure(work.get(call, lambda: names(store, "a/"))())
+    assert error.cause == "other" and "check the disk" in str(error)
+
+
+def test_a_listing_does_not_skip_a_file_whose_size_cannot_be_read(
+    store: FolderStore, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    entry = SimpleNamespace(is_file=lambda: True, stat=raising(errno.EIO))
+    monkeypatch.setattr(store, "_inside", lambda _: [("file", entry)])
+    assert "check the disk" in str(failure(names(store)))
+
+
+def test_a_file_that_shrinks_while_it_is_read_is_damaged(store: FolderStore, root: Path) -> None:
+    async def main() -> None:
+        async for _ in store.get("file"):
+            os.truncate(root / "file", 0)
+
+    (root / "file").write_bytes(bytes(2 * folder_store.BLOCK_BYTES))
+    assert failure(main()).cause == "damaged"
+
+
+def test_a_write_fails_if_its_temporary_file_was_swept_away(store: FolderStore, root: Path) -> None:
+    async def blocks() -> AsyncIterator[bytes]:
+        yield bytes(folder_store.BLOCK_BYTES)
+        next(root.glob(".atoll/.incoming/*")).unlink()
+
+    assert "cannot write" in str(failure(store.put_stream("file", blocks(), 0)))
 
 
 def test_links_lead_nowhere(store: FolderStore, root: Path, tmp_path: Path) -> None:

@@ -23,6 +23,7 @@ from hypothesis import strategies as st
 
 from peer.backup.target import s3_requests, s3_store
 from peer.backup.target.opening import open_store
+from peer.backup.target.s3_past import PastStore
 from peer.backup.target.store import Address, Credentials, Store, TargetError
 from peer.errors import Invalid
 from peer.outgoing.guard import Resolver, guarded_socket
@@ -90,6 +91,7 @@ def outcome(act: Act, *steps: Step, **options: Any) -> tuple[Any, list[Heard]]:
         (refusal(403, "QuotaExceeded"), "full", "quota", 1),
         (refusal(403, "AccessDenied", "Cannot upload files, storage cap exceeded."), "full", "quota", 1),
         (refusal(403, "RequestTimeTooSkewed", date=formatdate(time() + 86400)), "other", "differ by 1,", 1),
+        (refusal(403, "InvalidObjectState"), "archived", "archive class", 1),
         (refusal(404, "NoSuchBucket"), "no-bucket", "create it", 1),
         (refusal(507, "XMinioStorageFull"), "full", "make room", 1),
         (refusal(503, "SlowDown"), "throttled", "fewer requests", 4),
@@ -238,10 +240,14 @@ async def cut(request: Heard) -> bytes:
     return b""
 
 
-def rest(**headers: object) -> Step:
+def rest(most: int = len(DATA), **headers: object) -> Step:
     async def step(request: Heard) -> bytes:
         at = int(request.headers.get("range", "bytes=0-")[6:-1])
-        return reply(206, DATA[at:], **{"content_range": f"bytes {at}-{len(DATA) - 1}/{len(DATA)}"} | headers)
+        return reply(
+            206,
+            DATA[at : at + most],
+            **{"content_range": f"bytes {at}-{len(DATA) - 1}/{len(DATA)}"} | headers,
+        )
 
     return step
 
@@ -252,7 +258,16 @@ def test_a_short_read_goes_on_or_is_damage() -> None:
     assert (error.cause, len(heard)) == ("damaged", 4) and "ended early" in str(error)
 
 
-@pytest.mark.parametrize("then", [reply(200, DATA), rest(etag='"other"')], ids=["no ranges", "changed"])
+@pytest.mark.parametrize(
+    "then",
+    [
+        reply(200, DATA),
+        rest(etag='"other"'),
+        rest(content_range=f"bytes 1-2/{len(DATA)}"),
+        rest(most=1),
+    ],
+    ids=["no ranges", "changed", "another range", "too little"],
+)
 def test_a_download_is_never_joined_from_parts_that_do_not_fit(then: Step) -> None:
     begun = asyncio.Event()
 
@@ -296,6 +311,13 @@ def test_the_time_is_the_stores() -> None:
         return reply(200, "<ListBucketResult/>", date=formatdate(1000, usegmt=True))
 
     assert outcome(lambda store: store.now_us(), dated)[0] == 1000_000_000
+    assert "Date" in str(outcome(lambda store: store.now_us(), listing())[0])
+
+
+def test_a_refused_deletion_is_an_error_unless_the_file_is_missing() -> None:
+    """Pruning must stop, or it would delete a removal whose record stays (FOLDER-2)."""
+    assert outcome(lambda store: store.delete("a"), refusal(403, "AccessDenied"))[0].cause == "forbidden"
+    assert outcome(lambda store: store.delete("a"), refusal(404, "NoSuchKey"))[0] is None
 
 
 @pytest.mark.parametrize(
@@ -304,8 +326,9 @@ def test_the_time_is_the_stores() -> None:
         [OK, refusal(507, "XMinioStorageFull")],
         [OK, OK, refusal(200, "InvalidPart")],
         [OK, OK, refusal(404, "NoSuchUpload"), listing("a", size=3)],
+        [OK, OK, reply(200, "  ")],
     ],
-    ids=["part", "error after 200", "upload lost"],
+    ids=["part", "error after 200", "upload lost", "only blanks after 200"],
 )
 def test_a_failed_upload_is_aborted(steps: list[Step]) -> None:
     error, heard = outcome(put_parts, BEGUN, *steps, OK)
@@ -422,5 +445,28 @@ def test_a_store_that_takes_a_copy_for_an_empty_put_keeps_no_file(run: Run) -> N
             with pytest.raises(TargetError):
                 await store.duplicate("a", "b", 5)
         assert (heard[-1].method, heard[-1].target) == ("DELETE", "/bucket/b")
+
+    run(main())
+
+
+def test_the_past_stays_decided_across_an_empty_page_and_is_never_changed(run: Run) -> None:
+    """Goal (ASITWAS-1): a deleted file does not come back by its older version on a later page."""
+
+    def page(tag: str, day: int, *, is_last: bool = False) -> bytes:
+        about = f"<Key>a/x</Key><Size>1</Size><LastModified>2026-01-0{day}T00:00:00Z</LastModified>"
+        more = "" if is_last else "<IsTruncated>true</IsTruncated><NextKeyMarker>a/x</NextKeyMarker>"
+        return reply(
+            200, f"<ListVersionsResult>{tag and f'<{tag}>{about}</{tag}>'}{more}</ListVersionsResult>"
+        )
+
+    async def main() -> None:
+        pages = page("DeleteMarker", 2), page("", 0), page("Version", 1, is_last=True)
+        async with scripted(*pages) as (store, heard):
+            past = PastStore(store._bucket, "", 1 << 62)
+            assert await names(past) == []
+            for change in (past.delete("a/x"), put_parts(past), past.duplicate("a/x", "b", 1)):
+                with pytest.raises(TargetError, match="cannot be changed"):
+                    await change
+        assert len(heard) == len(pages)
 
     run(main())

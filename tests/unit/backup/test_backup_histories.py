@@ -24,6 +24,7 @@ from tests.support.backup.copier_world import CopierWorld
 from tests.support.backup.windows import tiny_windows
 from tests.support.cli.runner import Atoll
 from tests.support.effort import examples
+from tools.restoring.history import History
 from tools.restoring.plan import Plan
 from tools.restoring.sending import Restore
 from tools.restoring.source import Source
@@ -118,3 +119,22 @@ def test_listings_that_are_cut_off_log_no_error(tmp_path: Path, caplog: pytest.L
         unfinished = [source.histories("photos/") for _ in range(5)]
         assert all(next(listing).files for listing in unfinished)
     assert not caplog.records
+
+
+def test_the_copy_of_a_version_is_of_that_version_and_whole_if_one_is() -> None:
+    world = CopierWorld()
+    world.put(b"a", b"old")
+    asyncio.run(world.sync(b"a"))
+    (first,) = asyncio.run(world.folder(b"a")).at()
+    world.tag(b"a", "null", "new")
+    asyncio.run(world.sync(b"a"))
+    (second,) = asyncio.run(world.folder(b"a")).at()
+    world.put(b"a", b"new")
+    asyncio.run(world.sync(b"a"))
+
+    def copy() -> Record | None:
+        return History(listings.Listing(asyncio.run(world.folder(b"a"))), iter).copy_of(first.version)
+
+    assert copy() == second
+    world.memory.files[second.name] = world.memory.files[second.name]._replace(data=b"cut")
+    assert copy() == first

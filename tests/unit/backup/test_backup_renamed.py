@@ -6,18 +6,19 @@ import asyncio
 import errno
 import os
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pyrage
 import pytest
 
 from peer.backup import renames
-from peer.backup.copier import MAY_BE_LOST
+from peer.backup.copier import MAY_BE_LOST, Copier
 from peer.backup.target.ciphers import for_identities
 from peer.backup.target.folder_store import FolderStore
 from peer.backup.target.folders import Horizon
 from peer.backup.target.store import TargetError
 from peer.base.times import DAY_US
-from tests.support.backup.copier_world import CopierWorld
+from tests.support.backup.copier_world import SALT, CopierWorld
 from tools.lab.sim.backup.target import File
 
 DATA = os.urandom(100_000)
@@ -103,6 +104,15 @@ def test_a_check_finds_inherited_damage_and_the_repair_uploads() -> None:
     assert damage.current and sends(world, b"b", distrusted=[damage.name])
     rename(world, b"b", b"c")
     assert not sends(world, b"c") and asyncio.run(world.restored())[b"c"] == [DATA]
+
+
+def test_while_the_target_is_damaged_a_changed_source_is_not_inherited() -> None:
+    """Goal (RENAMED-1)."""
+    world = renamed()
+    world.copier = Copier(world, world.store, CIPHER, SALT, is_damaged=AsyncMock(return_value=True))
+    name = content_of(world, b"a")
+    world.memory.files[name] = File(world.memory.files[name].data[::-1], 0)
+    assert sends(world, b"b") and asyncio.run(world.restored()) == {b"b": [DATA]}
 
 
 def test_a_duplicate_that_arrives_after_the_upload_does_no_harm(monkeypatch: pytest.MonkeyPatch) -> None:

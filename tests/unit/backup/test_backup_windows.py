@@ -207,3 +207,51 @@ def test_failures_say_what_to_do_and_leave_no_scratch_file(tmp_path: Path) -> No
     (spool / "other.tmp").touch()
     listings.sweep(spool)
     assert of_a_killed_peer.files == 40 and list(spool.iterdir()) == [spool / "other.tmp"]
+
+
+@pytest.mark.parametrize(
+    "young", ["nothing", "the content", "the name of the next", "the listing of the next"]
+)
+def test_a_long_listing_keeps_a_content_without_a_record_as_long_as_a_short_one(
+    tmp_path: Path, young: str
+) -> None:
+    """Goal (BACKUP-2)."""
+    world = World(tmp_path)
+    for _ in range(2):
+        world.put(world.key, b"data")
+        asyncio.run(world.copy())
+    content, record, _, following = sorted(world.files())
+    del world.memory.files[record]
+    late_us = world.now_us + 30 * DAY_US
+    for name in {"the content": [content], "the listing of the next": [following]}.get(young, []):
+        world.memory.files[name] = world.memory.files[name]._replace(modified_us=late_us + 1)
+    horizon = Horizon(0 if young == "the name of the next" else late_us, late_us)
+    with tiny_windows():
+        listing = asyncio.run(world.copier.lister.read(world.place))
+        assert asyncio.run(listing.orphans(horizon)) == ([content] if young == "nothing" else [])
+
+
+def test_a_file_that_may_still_arrive_ends_its_slot_but_is_not_listed(tmp_path: Path) -> None:
+    """Goal (COPIER-4)."""
+    world = World(tmp_path)
+    for _ in range(2):
+        world.put(world.key, b"data")
+        asyncio.run(world.copy())
+    first, late = asyncio.run(world.folder(world.key)).slots["null"]
+    del world.memory.files[late.name]
+    with tiny_windows():
+        listing = asyncio.run(world.copier.lister.read(world.place))
+        asyncio.run(listing.expect(late))
+        window = asyncio.run(listing.window(["null"], latest=True))
+    assert window.slots == {"null": [first, late]} and late not in window.entries
+
+
+def test_a_record_is_newer_than_its_content_by_a_coarse_clock() -> None:
+    """Goal (COPIER-2): also if the content's name is the later one."""
+    world = World(None)
+    world.put(world.key, b"data")
+    asyncio.run(world.copy())
+    content, record = sorted(world.files())
+    entries = [Entry(content.replace("2024", "2025", 1), 1, 0), Entry(record, 1, 0)]
+    listing = listings.Listing(Folder(world.place, entries))
+    assert listing.files == 2 and asyncio.run(listing.newest()) == entries[1]
