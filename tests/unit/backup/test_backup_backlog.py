@@ -1,0 +1,243 @@
+"""Goal (BACKUP-1): a key counts as copied only by a run that began after its change, and orders arrive complete."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from peer.backup.copier import InDoubt, Synced
+from peer.backup.items import Item, Page
+from peer.backup.leader import backlog
+from peer.backup.leader.backlog import Backlog
+from peer.backup.options import DEFAULT
+from peer.backup.target.store import TargetError
+from peer.backup.worker import FORSAKEN_S, BackupWorker, Order
+from peer.errors import Unavailable
+from peer.replication.ballot import ceiling
+from peer.runtime.realenv import LoopEnv
+from tools.lab.sim.machine.loop import VirtualLoop
+
+KEY = Order("photos", b"a")
+CLAIM_US = 5000
+
+
+class Run(SimpleNamespace):
+    """One call of `Target.sync`. It lasts until `end` is set."""
+
+
+class World:
+    """A leader's backlog and one worker. It is their replica and their target as well."""
+
+    tag, me, name = 1, "peer", "photos"
+    epoch = SimpleNamespace(member=lambda _: None)
+    throttle = SimpleNamespace(lanes=lambda most: most)
+    gone_us = scan = None
+
+    def __init__(self) -> None:
+        self.env = LoopEnv(asyncio.get_running_loop())
+        self.is_silent = False
+        self.size = 1
+        self.runs: asyncio.Queue[Run] = asyncio.Queue()
+        self.copied: list[tuple[int, int | None]] = []
+        """For each finished run, the time of its first change by the leader and by the worker."""
+        self.backlog = Backlog(
+            self, DEFAULT, "offsite", b"", lambda _: [self.me], lambda: (0, CLAIM_US), lambda *_: None,
+            copied=lambda job, done: self.copied.append((job.first_us, done.changed_us)),
+        )  # fmt: skip
+        self.worker = BackupWorker(self, DEFAULT, int)
+        self.env.spawn(self._work(), "worker")
+
+    async def _work(self) -> None:
+        while True:
+            if self.worker.paused or not await self.worker.step():
+                await self.worker.rest(60)
+
+    def may_be_alive(self, member: str) -> bool:
+        return True
+
+    def send(self, member: str, message: Any, deadline_s: float, done: Callable[[Any], None]) -> None:
+        if self.is_silent:
+            done(Unavailable("no answer"))
+        else:
+            self.worker.on_sync(self, message, done)
+
+    def batched(self, lane: int) -> int:
+        return 0
+
+    def area(self, name: str) -> World:
+        return self
+
+    async def page(self, key: bytes, noted: dict[bytes, bytes], start: bytes) -> Page:
+        self._noted = noted
+        return Page([Item("0" * 32, True, 0, 0, {}, self.size, None)], b"next")
+
+    async def sync(
+        self, area: Any, key: bytes, _: bool, noted: Any, distrusted: Any, after_us: int
+    ) -> Synced:
+        page, end = await area.page(key, noted), self.env.future()
+        self.runs.put_nowait(
+            Run(page=page, noted=self._noted, distrusted=distrusted, after_us=after_us, end=end)
+        )
+        return await end
+
+    async def begun(self) -> Run:
+        return await asyncio.wait_for(self.runs.get(), 100)
+
+    async def finish(self, run: Run | None = None, **outcome: Any) -> Run:
+        """End this run or the next, and let the leader hear of it."""
+        run = run or await self.begun()
+        run.end.set_result(Synced(**outcome))
+        await asyncio.sleep(1)
+        return run
+
+
+def simulated(story: Callable[[World], Awaitable[None]]) -> Callable[[], None]:
+    async def main() -> None:
+        world = World()
+        try:
+            await story(world)
+        finally:
+            await world.env.close()
+
+    return lambda: VirtualLoop().run(main())
+
+
+@simulated
+async def test_an_order_and_its_outcome_arrive_complete(world: World) -> None:
+    world.backlog.add(KEY, None, 1, {b"row": ceiling(20)})
+    world.backlog.add(KEY._replace(distrusted=("damaged",)), None, 1, {b"row": ceiling(10)})
+    world.backlog.add(KEY, None, 1, {b"other row": ceiling(30)})
+    run = await world.finish(changed_us=15)
+    assert run.noted == {b"row": ceiling(20), b"other row": ceiling(30)}
+    assert (run.distrusted, run.after_us, run.page.next) == (("damaged",), CLAIM_US, b"next")
+    assert world.copied == [(10, 15)] and world.backlog.first_round() is None
+
+
+@simulated
+async def test_a_change_from_the_future_has_no_known_time(world: World) -> None:
+    world.backlog.add(KEY, None, 1, {b"row": ceiling(1 << 62)})
+    await world.finish()
+    assert world.copied == [(0, None)]
+
+
+@simulated
+async def test_changes_during_a_run_hold_their_earliest_round_until_the_next(world: World) -> None:
+    world.backlog.add(KEY, None, 1, {b"row": ceiling(10)})
+    first = await world.begun()
+    world.backlog.add(KEY, None, 2, {b"row": ceiling(20)})
+    world.backlog.add(KEY, None, 3, {b"row": ceiling(30)})
+    await world.finish(first)
+    assert world.backlog.first_round() == 2
+    assert (await world.finish()).noted == {b"row": ceiling(30)}
+    assert world.copied == [(10, None)] * 2 and world.backlog.first_round() is None
+
+
+@simulated
+async def test_a_comparison_of_an_earlier_round_waits_for_a_job_of_a_later_one(world: World) -> None:
+    world.backlog.add(KEY, None, 5)
+    world.backlog.add(KEY, None, 2)
+    assert world.backlog.first_round() == 2
+
+
+@simulated
+async def test_a_repair_is_not_answered_by_a_run_that_trusted_the_damaged_file(world: World) -> None:
+    world.backlog.add(KEY, None, 1)
+    first, answers = await world.begun(), list[bool | None]()
+    world.backlog.add(KEY._replace(distrusted=("damaged",)), None, 1, watcher=answers.append)
+    await world.finish(first)
+    assert not answers
+    assert (await world.finish(files=1)).distrusted == ("damaged",) and answers == [True]
+
+
+@simulated
+async def test_a_round_waits_for_all_rows_of_a_key(world: World) -> None:
+    noted = {b"%d" % number: ceiling(1) for number in range(backlog.NOTED_MOST + 1)}
+    world.backlog.add(KEY, None, 1, noted)
+    first = await world.finish()
+    assert world.backlog.first_round() == 1
+    assert first.noted | (await world.finish()).noted == noted
+
+
+@simulated
+async def test_a_key_that_kept_changing_is_synced_again_for_the_next_round(world: World) -> None:
+    world.backlog.add(KEY, None, 1)
+    await world.finish(settled=False)
+    assert world.backlog.first_round() == 2
+
+
+@simulated
+async def test_a_file_that_may_still_arrive_is_distrusted_by_the_next_run(world: World) -> None:
+    world.backlog.add(KEY, None, 1)
+    (await world.begun()).end.set_exception(InDoubt(TargetError("no answer", "slow"), "late"))
+    assert (await world.begun()).distrusted == ("late",)
+
+
+@simulated
+async def test_orders_that_a_failing_target_has_kept_from_beginning_are_run_later(world: World) -> None:
+    keys = 2 * DEFAULT.lanes[0][1]
+    for number in range(keys):
+        world.backlog.add(KEY._replace(key=b"%d" % number), None, 1)
+    (await world.begun()).end.set_exception(TargetError("no room", "full"))
+    await asyncio.sleep(5)
+    assert len(world.backlog) == keys
+
+
+@simulated
+async def test_a_key_that_is_too_large_for_its_lane_is_copied_in_another(world: World) -> None:
+    world.size = 1 << 40
+    world.backlog.add(KEY, None, 1)
+    await world.begun()
+    assert world.backlog.orders() == [KEY._replace(lane=2)]
+
+
+@simulated
+async def test_a_comparison_is_told_of_a_key_that_keeps_failing(world: World) -> None:
+    answers = list[bool | None]()
+    world.backlog.add(KEY, None, 1, watcher=answers.append)
+    for _ in range(3):
+        (await world.begun()).end.set_exception(TargetError("refused"))
+    await world.begun()
+    assert answers == [None] and world.backlog.first_round() == 1
+
+
+@simulated
+async def test_a_paused_worker_finishes_no_round(world: World) -> None:
+    world.worker.paused = True
+    world.backlog.add(KEY, None, 1)
+    await asyncio.sleep(5)
+    assert world.backlog.first_round() == 1 and world.backlog.failure()[1].cause == "paused"
+
+
+@simulated
+async def test_a_job_outlasts_a_silent_worker(world: World) -> None:
+    world.backlog.add(KEY, None, 1)
+    first = await world.begun()
+    world.is_silent = True
+    await asyncio.sleep(FORSAKEN_S + 2)
+    assert not first.end.cancelled(), "it may have to correct an outdated state (COPIER-3)"
+    world.is_silent = False
+    await world.finish()
+    assert world.backlog.first_round() is None
+
+
+@simulated
+async def test_a_dropped_target_is_written_no_more_and_its_job_stays(world: World) -> None:
+    world.backlog.add(KEY, None, 1)
+    first = await world.begun()
+    world.worker.drop(world)
+    await asyncio.sleep(1)
+    assert first.end.cancelled() and world.backlog.first_round() == 1
+
+
+@simulated
+async def test_a_leader_that_has_stopped_retries_nothing(world: World) -> None:
+    world.backlog.add(KEY, None, 1)
+    (await world.begun()).end.set_exception(TargetError("refused"))
+    await asyncio.sleep(0.1)
+    world.backlog.close()
+    with pytest.raises(TimeoutError):
+        await world.begun()
