@@ -12,7 +12,7 @@ from textual.widgets import Static
 
 from peer.base.words import names
 from peer.client import Event
-from tests.support.terminal.canned import JSON, PEERS, TERMINALS, healthy_events, play, screen, tell
+from tests.support.terminal.canned import JSON, PEERS, TERMINALS, cluster, healthy_events, play, screen, tell
 from tui import reading
 from tui.app import TopApp
 from tui.members.matrix import Matrix, differing, labels_of, only_differences
@@ -235,3 +235,14 @@ def test_300_peers_scroll_both_ways() -> None:
         assert matrix.size.height > 4 and str(app.query_one("#views-summary", Static).content)
 
     play(events(views(300, {})), story)
+
+
+def test_the_page_shows_the_round_trips_between_machines() -> None:
+    message = "Round trips between machines: 40 ms from m1 to m2."
+
+    async def story(app: TopApp, pilot: Pilot[None]) -> None:
+        await pilot.press("4")
+        await tell(app, pilot, Event("views", views(3, {})))
+        assert message in screen(app)
+
+    play(healthy_events({**cluster(), "round_trips": {"each": [], "far": True, "message": message}}), story)

@@ -114,6 +114,16 @@ def test_a_ping_is_answered_where_it_came_from() -> None:
     assert bench.swim.stats.misdirected == 1
 
 
+@pytest.mark.parametrize("queue_s", [0.0, 2.0])
+def test_a_member_behind_a_queue_has_longer_to_answer_and_to_refute(queue_s: float) -> None:
+    bench = Bench(1, late_s=10.0)
+    bench.swim.queue_s = lambda member: queue_s
+    bench.until(Ping)
+    for wait_s, state in ((0.9 + queue_s, ALIVE), (0.2, SUSPECT), (3.8 + queue_s, SUSPECT), (0.2, DEAD)):
+        bench.wait(wait_s)
+        assert bench.state(1) == state
+
+
 def test_a_probe_tries_a_ping_then_relays_and_tcp_then_suspects_the_target() -> None:
     """Goal: a probe first goes directly, then through three other members and TCP. Without an answer the target is
     suspected, and gets the accusation itself."""

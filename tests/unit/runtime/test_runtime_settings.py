@@ -63,3 +63,15 @@ def test_the_former_defaults_of_scrub_are_not_taken_for_choices(tmp_path: Path) 
         (tmp_path / "peer.json").write_text(json.dumps(kept))
         config = PeerConfig(data=tmp_path, **remembered(tmp_path))
         assert (config.scrub_every_s, config.scrub_bytes_per_s) == wanted
+
+
+def test_the_former_default_of_evict_after_is_not_taken_for_a_choice(tmp_path: Path) -> None:
+    for kept, wanted in (
+        ({"evict_after_s": 900.0}, None),
+        ({"defaults": 2, "evict_after_s": 900.0}, None),
+        ({"defaults": 2, "evict_after_s": 0.0}, 0.0),
+        (PeerConfig(data=tmp_path).to_json(), None),
+        (PeerConfig(data=tmp_path, evict_after_s=900.0).to_json(), 900.0),
+    ):
+        (tmp_path / "peer.json").write_text(json.dumps(kept))
+        assert PeerConfig(data=tmp_path, **remembered(tmp_path)).evict_after_s == wanted

@@ -1,0 +1,44 @@
+"""A repair is no fault while it advances."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from peer.alerts.faults import faults_in
+from peer.alerts.progress import Progress
+from tests.support.status.machines import Machines
+
+
+def faults_after(cluster: Machines, *working: str, told: Collection[str] = ()) -> set[str]:
+    """After two minutes in which these members repair something between any two looks."""
+    progress = Progress(60.0)
+    for now_s in range(0, 121, 30):
+        cluster.healing |= {name: {"repaired": now_s} for name in working}
+        overview, snapshot = cluster.told(), cluster.view.snapshot()
+        advances = progress.advances(snapshot, now_s)
+    return faults_in(overview, snapshot, told, advances=advances)
+
+
+def catching_up(*names: str) -> Machines:
+    cluster = Machines(2, 2, 2)
+    cluster.behind = set(names)
+    return cluster
+
+
+def test_catching_up_is_a_fault_only_if_it_stalls() -> None:
+    assert faults_after(catching_up("m3-1"), "m3-1") == set()
+    assert faults_after(catching_up("m3-1")) == {"degraded"}
+
+
+def test_the_progress_of_others_hides_no_stall() -> None:
+    assert faults_after(catching_up("m3-1", "m3-2"), "m3-2", "m1-1") == {"degraded"}
+
+
+def test_progress_ends_no_fault_that_was_told() -> None:
+    assert faults_after(catching_up("m3-1"), "m3-1", told=["degraded"]) == {"degraded"}
+
+
+def test_progress_hides_no_other_fault() -> None:
+    cluster = catching_up("m3-1")
+    cluster.dead.add("m3-2")
+    assert faults_after(cluster, "m3-1") == {"degraded", "down m3-2"}
