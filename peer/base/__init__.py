@@ -22,6 +22,7 @@ labels               the storage classes that are kept as labels
 shapes               types that the API's requests and answers share
 pace, backoff        how long work still takes; pauses that grow
 roundtrips           how far away each member is
+bandwidths           rates such as 1MB, as people type and read them
 words                names, counts, sizes and durations in sentences
 uncoded              the words of other programs and released peers that stand for a code
 remedies             what an operator can do about each health code

@@ -74,11 +74,6 @@ def seconds_text(seconds: float | None, unknown: str = "?") -> str:
     return f"{seconds / 86_400:.0f} d"
 
 
-def bandwidth_text(bytes_per_s: float) -> str:
-    """In both usual units, because lines are sold in bits: `1 MB/s (8 Mbit/s)`."""
-    return f"{round(bytes_per_s / 1e6, 3):g} MB/s ({round(bytes_per_s * 8 / 1e6, 2):g} Mbit/s)"
-
-
 def size_text(size: float) -> str:
     """A number of bytes as the console shows it, rounded and in powers of 1,000: `4.2 GB`."""
     unit = 0

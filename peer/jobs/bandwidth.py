@@ -11,10 +11,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection
 
-from peer.base.words import bandwidth_text
+from peer.base.bandwidths import bandwidth_text
 from peer.jobs.env import Env
 
-MIN_BYTES_PER_S, MAX_BYTES_PER_S = 10_000, 10**12
 CREDIT_S = 1.0
 """How much unused time may be made up for."""
 LOOK_S = 1.0

@@ -14,10 +14,10 @@ from peer.api.arguments import read_json
 from peer.api.context import Call
 from peer.api.declare import Answer, HandlerT, Later, route
 from peer.api.operators.cluster import NodeName
+from peer.base.bandwidths import MAX_BYTES_PER_S, MIN_BYTES_PER_S, bandwidth_text
 from peer.base.shapes import about
-from peer.base.words import bandwidth_text, size_text
+from peer.base.words import size_text
 from peer.errors import AtollError, Unavailable, invalid_argument
-from peer.jobs.bandwidth import MAX_BYTES_PER_S, MIN_BYTES_PER_S
 from peer.reports.records import RingChange, Workers
 from peer.status.timeline.journal import ADMIN, INFO, WARNING
 from peer.status.workers import ALL, VERBS

@@ -63,7 +63,7 @@ class RateLimit:
         """Have a member learn the limit, if one was ever set."""
         if self._version and member != self._replica.me and member not in self._telling:
             self._telling.add(member)
-            self._replica.env.spawn(self._tell(member), "tell the limit")
+            self._replica.env.spawn_loop(partial(self._tell, member), "tell the limit")
 
     async def _tell(self, member: str) -> None:
         replica = self._replica
@@ -74,7 +74,7 @@ class RateLimit:
                     return
                 await replica.env.sleep(RETRY_S)
         finally:
-            self._telling.remove(member)
+            self._telling.discard(member)
 
     def _may_listen(self, member: str) -> bool:
         epoch = self._replica.epochs.current

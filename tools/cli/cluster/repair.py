@@ -11,12 +11,12 @@ from typing import Any
 
 import click
 
-from peer.base.words import bandwidth_text, listed, rate_text, seconds_text
+from peer.base.bandwidths import bandwidth_text, parse_bandwidth
+from peer.base.words import listed, rate_text, seconds_text
 from peer.client.model import parse_time
 from peer.client.sync import Client
 from peer.errors import Invalid
 from tools.cli.cluster.text import coding, judged, redundancy
-from tools.clikit.bandwidth import parse_bandwidth
 from tools.clikit.candidates import peers
 from tools.clikit.common_options import connects, current, lists
 from tools.clikit.damaged import each_damaged

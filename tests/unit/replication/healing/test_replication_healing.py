@@ -122,9 +122,9 @@ def test_a_pull_fetches_a_bounded_number_of_chunks_at_once_and_uses_no_client_bu
         most = clients = 0
         pull = c.chunks.pull
 
-        async def counted(name: bytes, also: Sequence[str] = ()) -> Lease:
+        async def counted(name: bytes, *more: object) -> Lease:
             nonlocal most, clients
-            got = await pull(name, also)
+            got = await pull(name, *more)
             most = max(most, c.replica_pool.stats.lent)
             clients = max(clients, c.pool.stats.lent)
             return got

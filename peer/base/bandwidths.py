@@ -1,13 +1,18 @@
-"""Reads a bandwidth as people type it."""
+"""Bandwidths as people type and read them."""
 
 from __future__ import annotations
 
 import re
 
 from peer.errors import Invalid
-from peer.jobs.bandwidth import MAX_BYTES_PER_S, MIN_BYTES_PER_S
 
+MIN_BYTES_PER_S, MAX_BYTES_PER_S = 10_000, 10**12
 _RATE = re.compile(r"(\d{1,15}\.?\d*|\.\d+) ?([kmg]i?|)(bit|byte|b)s?(/s|ps)?", re.IGNORECASE | re.ASCII)
+
+
+def bandwidth_text(bytes_per_s: float) -> str:
+    """In both usual units, because lines are sold in bits: `1 MB/s (8 Mbit/s)`."""
+    return f"{round(bytes_per_s / 1e6, 3):g} MB/s ({round(bytes_per_s * 8 / 1e6, 2):g} Mbit/s)"
 
 
 def parse_bandwidth(text: str) -> int:
