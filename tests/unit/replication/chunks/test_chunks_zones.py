@@ -1,0 +1,232 @@
+"""Goal (SPREAD-1, SPREAD-2, BUSY-3): puts and gets on machines with two disks each, near or far."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from collections.abc import Callable
+
+import pytest
+
+from peer.errors import Full, Unavailable
+from peer.replication.chunks.patience import MAX_LINGERING
+from peer.replication.chunks.put import MAX_FAR_MESSAGE_BYTES
+from peer.replication.chunks.timings import FALLBACK_S, FLUSH_AFTER_S
+from tests.support.replication.chunks import BYTES, LARGE, Store, name_of, simulate_stores
+from tests.support.replication.fragments import DATA, believe_dead, simulate_coded
+from tests.support.replication.world import World
+from tests.support.waiting import until
+
+
+def machines(stores: tuple[Store, ...], data: bytes) -> list[list[Store]]:
+    """The machines with an owner come first, and on each its owner."""
+    owners, zones = stores[0].chunks.owners_of(name_of(data)), dict[str, list[Store]]()
+    for store in sorted(stores, key=lambda store: store.peer.id not in owners):
+        zones.setdefault(store.peer.member.zone, []).append(store)
+    return list(zones.values())
+
+
+def holders(stores: tuple[Store, ...], data: bytes) -> set[Store]:
+    return {store for store in stores if store.holds(name_of(data))}
+
+
+def move_apart(*stores: Store) -> None:
+    for store in stores:
+        far = {other.peer.id for other in stores if other.peer.member.zone != store.peer.member.zone}
+        store.peer.replica.preference.round_trip_s = lambda member, far=far: 0.04 * (member in far)
+
+
+def slow_down(store: Store, link_s: Callable[[str], float]) -> None:
+    """Its transfers with each member take so long, and report progress as often as those with far members do."""
+    bulk, call = store.bulk, store.bulk.call
+
+    def slowly(member: str, *more):
+        bulk.link_s = link_s(member)
+        transfer = call(member, *more)
+        for tick in range(int(min(bulk.link_s, bulk.stuck_at_s) / 0.05)):
+            store.peer.env.call_later(tick * 0.05, lambda: transfer.ended or bulk.on_progress(member))
+        return transfer
+
+    bulk.call = slowly
+
+
+async def put_in_window(store: Store, data: bytes) -> None:
+    window = store.chunks.window(b"attempt1", b"back")
+    with await store.pool.take(30) as lease:
+        lease.fill(data)
+        await window.put(lease)
+    await window.confirm()
+
+
+@BYTES
+@pytest.mark.parametrize("put", [Store.put, put_in_window])
+@pytest.mark.parametrize("fault", ["silent", "dead", "full"])
+def test_one_machine_alone_confirms_nothing(data: bytes, put, fault: str) -> None:
+    async def scenario(world: World, *stores: Store) -> None:
+        here, *others = machines(stores, data)
+        for store in (store for machine in others for store in machine):
+            store.files.full = True
+            if fault != "full":
+                world.isolate(store.peer)
+            if fault == "dead":
+                believe_dead(world, store)
+        began_s = world.now
+        with pytest.raises(Full if fault == "full" else Unavailable):
+            await put(here[0], data)
+        assert world.now - began_s < 5
+        await asyncio.sleep(FLUSH_AFTER_S)
+
+    simulate_stores(scenario, 6, disks=2)
+
+
+@pytest.mark.parametrize("put", [Store.put, put_in_window])
+def test_a_slow_line_is_waited_for_although_another_disk_here_is_quicker(put) -> None:
+    async def scenario(world: World, *stores: Store) -> None:
+        here, *_ = machines(stores, LARGE)
+        slow_down(here[0], lambda member: 20 * (member != here[1].peer.id))
+        await put(here[0], LARGE)
+        assert holders(stores, LARGE) - set(here)
+
+    simulate_stores(scenario, 6, disks=2)
+
+
+@BYTES
+def test_a_fallback_is_on_the_machine_of_its_owner_or_else_near(data: bytes) -> None:
+    async def scenario(world: World, *stores: Store) -> None:
+        move_apart(*stores)
+        a, b, c = machines(stores, data)
+        believe_dead(world, b[0], *c)
+        await a[0].put(data)
+        await asyncio.sleep(1)
+        assert holders(stores, data) == {a[0], b[1], a[1]}
+        world.join_up()
+        world.isolate(a[0].peer)
+        world.isolate(a[1].peer)
+        assert await c[0].get(name_of(data)) == data
+
+    simulate_stores(scenario, 6, disks=2)
+
+
+def test_a_refusing_fallback_is_followed_by_another_on_another_machine() -> None:
+    async def scenario(world: World, *stores: Store) -> None:
+        a, b, c = machines(stores, LARGE)
+        believe_dead(world, b[0], *c)
+        first = next(
+            one for one in a[0].chunks.fallbacks_of(name_of(LARGE)) if one in {it.peer.id for it in b}
+        )
+        next(store for store in b if store.peer.id == first).chunks.hints.room_for = lambda *_: False
+        await a[0].put(LARGE)
+        assert holders(stores, LARGE) & set(b)
+
+    simulate_stores(scenario, 9, disks=3)
+
+
+def test_a_fourth_machine_stands_in_when_two_are_silent() -> None:
+    async def scenario(world: World, *stores: Store) -> None:
+        a, b, c, d = machines(stores, LARGE)
+        for store in (*b, *c):
+            world.isolate(store.peer)
+        await a[0].put(LARGE)
+        assert holders(stores, LARGE) & set(d)
+
+    simulate_stores(scenario, 8, disks=2)
+
+
+def test_owners_that_were_silent_are_tried_if_no_other_machine_can_stand_in() -> None:
+    async def scenario(world: World, *stores: Store) -> None:
+        a, b, c = machines(stores, LARGE)
+        for store in (*b, *c):
+            a[0].chunks._shared.stragglers.late(store.peer.id)
+        await a[0].put(LARGE)
+        assert holders(stores, LARGE) & {b[0], c[0]}
+
+    simulate_stores(scenario, 6, disks=2)
+
+
+def test_a_fallback_keeps_the_only_copy_on_a_second_machine() -> None:
+    async def scenario(world: World, *stores: Store) -> None:
+        a, b, c = machines(stores, LARGE)
+        believe_dead(world, b[0], *c)
+        await a[0].put(LARGE)
+        await asyncio.sleep(1)
+        reference = b[1].chunks.store.key_of(name_of(LARGE)) + b"attempt1"
+        for target, stays in ((a[0], True), (b[0], False)):
+            b[1].chunks.hints.on_chunk_delivered(target.peer.id, reference)
+            await asyncio.sleep(1)
+            assert b[1].holds(name_of(LARGE)) is stays
+
+    simulate_stores(scenario, 6, disks=2)
+
+
+# --- far machines
+
+
+@pytest.mark.parametrize("code", ["4+2", None])
+def test_a_slow_line_carries_each_byte_once(code: str | None) -> None:
+    async def scenario(world: World, *stores: Store) -> None:
+        move_apart(*stores)
+        writer, reader = machines(stores, DATA)[0][0], machines(stores, DATA)[3 if code is None else 1][0]
+        times = iter(range(10, 100, 10))
+        slow_down(writer, lambda member: next(times) if writer.peer.replica.is_far(member) else 0)
+        slow_down(reader, lambda member: 10 * reader.peer.replica.is_far(member))
+        await writer.put(DATA)
+        await until(lambda: not writer.lent)
+        assert not any(map(writer.chunks.counts.get, ("fallbacks", "missed", "puts_as_copies")))
+        for wanted in (None, range(1, len(DATA) - 1)):
+            with await reader.chunks.get(name_of(DATA), len(DATA), wanted) as lease:
+                assert bytes(lease.data) == (DATA[1:-1] if wanted else DATA)
+        assert not reader.chunks.counts["hedges"]
+
+    simulate_coded(scenario, code, 6, disks=2) if code else simulate_stores(scenario, 8, disks=2)
+
+
+def test_far_owners_whose_bytes_stop_are_passed_over_as_soon_as_near_ones() -> None:
+    async def scenario(world: World, *stores: Store) -> None:
+        move_apart(*stores)
+        (a, _), _, _, (d, _) = machines(stores, LARGE)
+        await a.put(LARGE)
+        await asyncio.sleep(1)
+        for store, count, after_s in ((d, "hedges", 0.3), (a, "fallbacks", FALLBACK_S + 0.05)):
+            slow_down(store, lambda member: 60)
+            store.bulk.stuck_at_s = 0.1
+            other = next(
+                it
+                for it in map(random.Random(1).randbytes, [len(LARGE)] * 99)
+                if machines(stores, it)[0][0] is a
+            )
+            work = asyncio.ensure_future(d.get(name_of(LARGE)) if store is d else a.put(other))
+            await asyncio.sleep(after_s)
+            assert store.chunks.counts[count]
+            with pytest.raises(Unavailable):
+                await work
+        await asyncio.sleep(60)
+
+    simulate_stores(scenario, 8, disks=2)
+
+
+def test_only_a_few_puts_wait_for_the_slowest_machine() -> None:
+    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+        move_apart(a, b, c)
+        slow_down(a, lambda member: 50 * (member == c.peer.id))
+        for turn in (1, 2):
+            began_s = world.now
+            for number in range(12):
+                await a.put(LARGE + bytes((turn, number)))
+            assert world.now - began_s < 20
+            await until(lambda: not a.lent)
+            await asyncio.sleep(1)
+            assert len(c.files.records) == turn * MAX_LINGERING
+        assert a.chunks.hints.counts["kept"] == 2 * (12 - MAX_LINGERING)
+
+    simulate_stores(scenario)
+
+
+def test_few_bytes_of_chunks_share_the_connection_for_votes_with_a_far_member() -> None:
+    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+        move_apart(a, b, c)
+        for turn in (1, 2):
+            await asyncio.gather(*(a.put(bytes((turn, n)) * (MAX_FAR_MESSAGE_BYTES // 4)) for n in range(5)))
+            await asyncio.sleep(1)
+            assert len(a.bulk.headers) == turn * 2 * 3
+
+    simulate_stores(scenario)
