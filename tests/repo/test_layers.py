@@ -23,7 +23,14 @@ JUDGES = (
     "peer.status.placement.partitions",
 )
 """Pure judgements of the cluster's state, which clients also apply to the answers of older peers."""
-FOR_CLIENTS = ("peer.reports", "peer.base.words", "peer.base.uncoded", "peer.base.rootkey", *JUDGES)
+FOR_CLIENTS = (
+    "peer.reports",
+    "peer.base.words",
+    "peer.base.uncoded",
+    "peer.base.rootkey",
+    "peer.base.bandwidths",
+    *JUDGES,
+)
 
 BELOW_REPLICATION = ("ring", *BASE, "peer.jobs", "peer.storage.records")
 REPLICATION_BASE = tuple(

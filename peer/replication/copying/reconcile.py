@@ -309,8 +309,7 @@ class Copies:
         COPY-3). Adds to `pulled`. Raises as `pull`. Rows copied by then stay."""
         dataset = self._datasets[number]
         while keys:
-            while pulled.is_paused() and self._is_slow(member):
-                await self._env.sleep(PAUSED_S)
+            await self._wait_while_paused(member, pulled)
             found = await self.rows(number, member, tag, keys)
             refused = await dataset.apply(found, pulled)
             for key in refused:
@@ -335,6 +334,10 @@ class Copies:
         if self._ring.tag != tag:
             raise Unavailable("the ring changed while rows were copied; trying again")
         return list(found)
+
+    async def _wait_while_paused(self, member: str, pulled: Pulled) -> None:
+        while pulled.is_paused() and self._is_slow(member):
+            await self._env.sleep(PAUSED_S)
 
     def _is_slow(self, member: str) -> bool:
         return self.is_far(member) or self._throttle.bandwidth.bytes_per_s > 0

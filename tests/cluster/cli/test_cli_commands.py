@@ -351,6 +351,16 @@ def test_repair_shows_and_commands_workers_and_names_unreachable_peers(
     assert atoll("repair", "resume").out.count("idle") == 3
     assert atoll("repair", "throttle", "anti-entropy", "50").out.count(" 50 ") == 3
     assert atoll("repair", "throttle", "anti-entropy", "-1").code == 2
+    for wrong in ("1Mb", "100", "scrub", "scrub 1MB", "1MB --node peer-1", "all 1B", "all nan"):
+        assert atoll("repair", "throttle", *wrong.split()).code == 2, wrong
+    assert (
+        "at most 1 MB/s (8 Mbit/s) from and to other machines."
+        in atoll("repair", "throttle", "all", "8Mbit").out
+    )
+    assert "1 MB/s" in atoll("repair", "status").out
+    assert '"bytes_per_s": 500000' in atoll("repair", "throttle", "500kB", "-o", "json").out
+    assert "no limit" in atoll("repair", "throttle", "0MB").out
+    assert "MB/s" not in atoll("repair", "status").out
     assert atoll("repair", "start", "nothing").code == 3
     cluster.peers[2].kill()
     partly = atoll("repair", "pause")

@@ -436,6 +436,8 @@ class FakeCluster:
         for peer in up:
             if verb in ("pause", "resume"):
                 self.worker_states[peer.name] = "paused" if verb == "pause" else "idle"
+            elif "bytes_per_s" in request.query:
+                self.worker_rates["bytes"] = int(request.query["bytes_per_s"])
             elif verb == "throttle":
                 self.worker_rates[peer.name] = float(request.query["per_second"])
         told = [
@@ -450,7 +452,7 @@ class FakeCluster:
         return {
             "workers": told,
             "failed": [{"node": name, "message": "it did not answer"} for name in silent],
-        }
+        } | ({"bytes_per_s": limit} if (limit := self.worker_rates.get("bytes")) else {})
 
     def bucket_entry(self, name: str) -> dict[str, Any]:
         return {"name": name, "created": "2026-11-21T01:02:03.456789Z", "shards": self.shards[name]}
