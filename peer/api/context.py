@@ -23,6 +23,7 @@ from peer.notifications.targets import Targets
 from peer.replication.replica import Replica
 from peer.status.cluster import ClusterView
 from peer.status.endpoints import Endpoint, Endpoints
+from peer.status.local.vpn import vpn_of
 from peer.status.placement.lookup import Lookup
 from peer.status.placement.ringadmin import RingAdmin
 from peer.status.timeline.events import Events
@@ -156,8 +157,8 @@ def links_url(call: Call) -> str:
 
 
 def endpoints_for(call: Call) -> list[Endpoint]:
-    """Where this client can reach the members, this peer first. If it would refuse this peer's address, it gets the name
-    that it has used instead, and no other IP address that the certificate lacks."""
+    """Where this client can reach the members, this peer first. If it would refuse this peer's address, or is outside the
+    VPN, it gets the name that it has used instead, and no other IP address that the certificate lacks."""
     named, certificates = _reached_by_name(call), call.context.certificates
     if not named or certificates is None:
         return call.context.endpoints.all
@@ -169,11 +170,19 @@ def endpoints_for(call: Call) -> list[Endpoint]:
 
 
 def _reached_by_name(call: Call) -> str:
-    """`reached_url`, if the certificate is valid for it but not for the address that this peer advertises; else ""."""
+    """`reached_url`, if the certificate is valid for it, and the client cannot use the address that this peer
+    advertises; else ""."""
     if call.forwarded or call.context.certificates is None:
         return ""
     names, url = call.context.certificates.names, reached_url(call)
-    return url if covers(names, url) and not covers(names, call.context.endpoints.all[0].url) else ""
+    is_useless = not covers(names, call.context.endpoints.all[0].url) or is_outside_vpn(call)
+    return url if covers(names, url) and is_useless else ""
+
+
+def is_outside_vpn(call: Call) -> bool:
+    """Whether this peer advertises an address on a VPN, and the client has come another way, as over the LAN."""
+    advertised = host_of(call.context.endpoints.all[0].url)
+    return host_of(reached_url(call)) != advertised and bool(vpn_of(advertised))
 
 
 def reached_url(call: Call) -> str:

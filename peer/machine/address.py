@@ -3,7 +3,7 @@
 ADDRESS-1  An address is given up only when the machine has lost it, or has that of its options again. A name is never
     replaced, nor is an address that the machine never had, such as that of a NAT.
 ADDRESS-2  Its successor is on the same interface, or else has appeared since on another, if neither is a VPN or a bridge
-    for containers.
+    for containers. The disks remember a VPN's interface, because it may come up after the service.
 """
 
 from __future__ import annotations
@@ -33,7 +33,8 @@ class Address:
         self._was_own = any(disk.own_address == self.meant for disk in disks)
         places = (*options.join, *(seed for disk in disks for seed in disk.known.seeds))
         self._others = [host for host, _ in places if host != self.meant and is_address(host)]
-        self._interface = self._problem = ""
+        self._interface = next((disk.own_vpn for disk in disks if disk.own_address == self.meant), "")
+        self._problem = ""
         self._beside: Collection[str] = ()
         """The machine's addresses when it last had `present`."""
         self._next_s = 0.0
@@ -57,8 +58,8 @@ class Address:
             )
         elif not (before or self._last):
             problem = (
-                f"this machine has no address in place of {self.present}, and waits for one. Check its cable and the"
-                " router, or restart `atoll serve` with another of its addresses as --advertise"
+                f"this machine has no address in place of {self.present}, and waits for one. Check its cable, the"
+                " router and its VPN, or restart `atoll serve` with another of its addresses as --advertise"
             )
         if problem and problem != self._problem:
             log.error("%s", problem)
@@ -86,7 +87,7 @@ class Address:
                 self._interface = usable.get(address) or usable.get(source_towards(address), self._interface)
                 self._beside = usable
                 return address
-        # After a start the interface is not known: it is the one towards the other machines.
+        # After a start only a VPN's interface is known; else it is the one towards the other machines.
         wanted = (
             [self._interface] if self._interface else [usable.get(source_towards(ip)) for ip in self._others]
         )

@@ -18,7 +18,7 @@ from peer.errors import StartupError
 from peer.machine.mounts import Place, Stamp, is_alone, place_of
 from peer.machine.roster import Claim, Record, read_record
 from peer.machine.settings import MachineConfig
-from peer.runtime.advertise import OWN
+from peer.runtime.advertise import OWN, OWN_VPN
 from peer.runtime.cluster_file import Known, known_cluster
 from peer.runtime.identity_files import BOTH_KEYS
 from peer.runtime.settings import damaged_message, remembered
@@ -49,6 +49,8 @@ class Seen:
     options: Mapping[str, Any] = field(default_factory=dict)
     own_address: str = ""
     """The last advertised address that the machine really had."""
+    own_vpn: str = ""
+    """The interface of that address, if it is a VPN's."""
     known: Known = _UNKNOWN
     key_digests: frozenset[bytes] = frozenset()
     marked: bool = False
@@ -162,6 +164,7 @@ def _with_member(seen: Seen, path: Path) -> Seen:
     rows = path / "rows"
     return replace(
         seen, member=member, options=options, known=replace(known, book=None), own_address=stored.get(OWN, ""),
+        own_vpn=stored.get(OWN_VPN, ""),
         key_digests=_digests(path / datadir.KEY_FILE), marked=_is_marked(seen, path),
         lost_rows=os.readlink(rows) if rows.is_symlink() and not exists(rows) else "",
         rows=place_of(rows) if rows.is_symlink() else None,

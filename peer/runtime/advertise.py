@@ -5,7 +5,8 @@ machine may later have another address. Others could then not connect, and would
 advertised address was one of the machine's, and the machine has lost it, the peer advertises the address from which it
 reaches the others, until the machine has the former one again. To change the address, the peer ends and starts again
 within its process (`Moved`). A host name is never replaced, nor is an address that the machine never had, such as that
-of a NAT or of a container's host. Under `atoll serve` the supervisor decides for all peers (`peer.machine.address`).
+of a NAT or of a container's host. An address on a VPN is replaced only by another one of that VPN.
+Under `atoll serve` the supervisor decides for all peers (`peer.machine.address`).
 """
 
 from __future__ import annotations
@@ -21,11 +22,14 @@ from typing import Any, Final, NoReturn
 from peer.errors import AtollError
 from peer.rpc.resolver import resolve
 from peer.runtime.settings import PeerConfig, is_wildcard
+from peer.status.local.vpn import vpn_of
 
 log = logging.getLogger("atoll.peer")
 
 OWN: Final = "own_address"
 """Key in DIR/peer.json: the last advertised address that the machine had; "" if it had none of them."""
+OWN_VPN: Final = "own_vpn"
+"""Key in DIR/peer.json: the interface of that address, if it is a VPN's. That may come up after the peer."""
 ASKED_MOST: Final = 8
 LOOK_EVERY_S: Final = 10.0
 """The pause between two looks. An address counts as lost if it is missing twice in a row: while a DHCP lease is renewed,
@@ -76,12 +80,13 @@ def is_own(host: str) -> bool:
 
 
 def own_address_entry(config: PeerConfig, before: Any) -> dict[str, str]:
-    """Return the entry {OWN: address} for DIR/peer.json. The address is that of `--advertise`, or else `--host`, if the
-    machine has it now. If not, the network may not be up yet, so the entry is taken from `before`, the file's present
-    content; "" if that has none."""
-    kept = before.get(OWN, "") if isinstance(before, dict) else ""
-    advertised = config.advertise or config.host
-    return {OWN: advertised if is_own(advertised) else str(kept)}
+    """Return the entries OWN and OWN_VPN for DIR/peer.json. The address is that of `--advertise`, or else `--host`, if
+    the machine has it now. If not, the network may not be up yet, so they are taken from `before`, the file's present
+    content."""
+    kept = before if isinstance(before, dict) else {}
+    address = config.advertise or config.host
+    address, vpn = (address, vpn_of(address)) if is_own(address) else (kept.get(OWN, ""), kept.get(OWN_VPN))
+    return {OWN: str(address)} | ({OWN_VPN: str(vpn)} if vpn else {})
 
 
 async def with_present_address(config: PeerConfig, before: Any, others: Places) -> PeerConfig:
@@ -95,7 +100,7 @@ async def with_present_address(config: PeerConfig, before: Any, others: Places) 
     known = isinstance(before, dict) and before.get(OWN) == gone
     if not (gone and known and is_wildcard(config.host)) or is_own(gone):
         return config
-    if address := await _present(gone, others):
+    if address := await _present(gone, others, before.get(OWN_VPN, "")):
         log.warning("this machine no longer has the address %s; this peer now advertises %s", gone, address)
         return readdressed(config, address)
     log.warning("this machine no longer has the address %s; give its new address with --advertise", gone)
@@ -111,11 +116,11 @@ async def watch(config: PeerConfig, others: Callable[[], Places]) -> NoReturn:
     """
     advertised = config.advertised_host
     mine = is_wildcard(config.host) and is_own(advertised)
-    missed = False
+    vpn, missed = vpn_of(advertised), False
     while True:
         await asyncio.sleep(LOOK_EVERY_S)
         gone = mine and not is_own(advertised)
-        if gone and missed and await _present(advertised, others()):
+        if gone and missed and await _present(advertised, others(), vpn):
             raise Moved(
                 f"this machine no longer has the address {advertised}; the peer starts again with another one"
             )
@@ -126,12 +131,12 @@ async def watch(config: PeerConfig, others: Callable[[], Places]) -> NoReturn:
         missed = gone
 
 
-async def _present(gone: str, others: Places) -> str:
+async def _present(gone: str, others: Places, vpn: str) -> str:
     """The local address from which this machine would reach the first of `others` that has a route; "" if none has.
     Tries the first ASKED_MOST, and sends nothing to them. The result has the family (IPv4 or IPv6) of `gone`, the lost
-    address."""
+    address, and is on the interface `vpn`, if that is given."""
     found = await asyncio.gather(*(_toward(one, _family(gone)) for one in others[:ASKED_MOST]))
-    return next(filter(None, found), "")
+    return next((one for one in found if one and (not vpn or vpn_of(one) == vpn)), "")
 
 
 def _family(host: str) -> socket.AddressFamily:

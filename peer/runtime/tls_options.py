@@ -10,9 +10,10 @@ from dataclasses import replace
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from peer.base.addresses import named_url
+from peer.base.addresses import is_address, is_loopback, named_url
 from peer.base.system import exists
 from peer.runtime.settings import PeerConfig, is_wildcard
+from peer.status.local.vpn import lan_addresses
 from peer.storage.datadir import CA_FILE
 from peer.storage.durable import write_file
 from peer.tls.certificates import Certificates, Files, Issued, Pair
@@ -82,7 +83,7 @@ def issued(
     except OSError as error:  # such as a full disk; the peer serves TLS all the same
         log.warning("%s cannot be written: %s", path, error.strerror)
     log.info("clients trust this cluster with %s, fingerprint SHA-256 %s", path, authority.fingerprint)
-    return Issued(issue, authority.pem, every_s, clock)
+    return Issued(issue, authority.pem, every_s, clock, lambda: _lan_names(config))
 
 
 def names_of(config: PeerConfig) -> list[str]:
@@ -97,4 +98,13 @@ def names_of(config: PeerConfig) -> list[str]:
         names.append(f"*.{config.sites.domain}")
     if config.public_url:
         names.append(urlsplit(config.public_url).hostname or "")
-    return names
+    return names + _lan_names(config)
+
+
+def _lan_names(config: PeerConfig) -> list[str]:
+    """How people reach a machine that advertises an address outside its LAN, such as a VPN's. That need not be up."""
+    advertised = config.advertised_host
+    if not (is_wildcard(config.host) and is_address(advertised)) or is_loopback(advertised):
+        return []
+    lan = lan_addresses(six=":" in config.host)
+    return [] if advertised in lan else [*lan, f"{socket.gethostname().partition('.')[0]}.local"]

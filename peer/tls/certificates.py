@@ -16,7 +16,7 @@ import signal
 import ssl
 import stat
 import time
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Hashable, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
@@ -96,16 +96,19 @@ class Issued:
         authority: bytes,
         every_s: float,
         clock: Callable[[], float] = time.time,
+        names: Callable[[], Sequence[str]] = tuple,
     ) -> None:
-        """`authority`: the authority's certificate, as PEM. `clock` returns seconds since 1970."""
+        """`authority`: the authority's certificate, as PEM. `clock` returns seconds since 1970. `names` returns those
+        that a certificate would get now."""
+        self._names = names
         self.authority: bytes | None = authority
         self._issue = issue
         self._every_s = every_s
         self._clock = clock
 
     def stamp(self) -> Hashable:
-        """A value that changes every `every_s` seconds of the wall clock."""
-        return int(self._clock() // self._every_s)  # changes also when the clock is set back
+        """A value that changes every `every_s` seconds of the wall clock, also backwards, and with the names."""
+        return int(self._clock() // self._every_s), tuple(self._names())
 
     def load(self) -> Pair:
         """Issue a new certificate."""

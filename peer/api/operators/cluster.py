@@ -8,7 +8,7 @@ from aiohttp import web
 from msgspec import Meta, Struct
 
 from peer.access.actions import Action
-from peer.api.context import Call
+from peer.api.context import Call, is_outside_vpn
 from peer.api.declare import Answer, route
 from peer.api.operators.omissions import omission_notes
 from peer.api.paging import PAGE_MOST, After, Limit, Next, next_of, start_of
@@ -30,6 +30,8 @@ async def overview(call: Call) -> records.Cluster:
     told = await call.context.cluster.overview(named=call.principal.operator)
     if call.principal.operator and (notes := call.context.cluster.notes() + await omission_notes(call)):
         told["notes"] = notes + told.get("notes", [])
+    if is_outside_vpn(call):
+        told["outside_vpn"] = True
     return told
 
 

@@ -159,8 +159,8 @@ class Core:
 
     def learn(self, cluster: ClusterInfo) -> None:
         """Take over the chunk size, the number of replicas and, unless pinned, the peers from an answer about the
-        cluster. The next refresh is due after LEARN_EVERY_S."""
-        self.book.learn(cluster.nodes)
+        cluster. A client outside the peers' VPN learns none. The next refresh is due after LEARN_EVERY_S."""
+        self.book.learn(() if cluster.raw.get("outside_vpn") else cluster.nodes)
         self.chunk_bytes = cluster.chunk_bytes or self.chunk_bytes
         self.replicas = cluster.replicas
         self._learned = True

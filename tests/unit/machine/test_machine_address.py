@@ -5,11 +5,15 @@ from __future__ import annotations
 import asyncio
 import itertools
 import socket
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import MagicMock
 
 import pytest
 
+from peer.api import context
 from peer.base.machine import Board, Notice
 from peer.machine import address, supervisor, whereabouts
 from peer.machine.address import LOOK_EVERY_S, Address
@@ -17,8 +21,10 @@ from peer.machine.looking import Seen
 from peer.machine.peer_options import Lodger
 from peer.machine.settings import MachineConfig
 from peer.rpc import resolver
+from peer.runtime import advertise, tls_options
 from peer.runtime.advertise import readdressed
 from peer.runtime.settings import PeerConfig
+from peer.status.endpoints import Endpoint
 from peer.status.local import interface
 
 OLD, NEW = "10.0.0.2", "10.0.0.77"
@@ -26,8 +32,8 @@ VIRTUAL = {"docker0": "172.17.0.1", "br-0123456789ab": "172.18.0.1", "tun0": "10
 TEMPORARY = "fd01::7e"
 
 
-def options(advertise: str, host: str = "0.0.0.0") -> PeerConfig:
-    return PeerConfig(data=Path("a"), host=host, advertise=advertise, join=(("10.0.0.1", 7402),))
+def options(advertised: str, host: str = "0.0.0.0") -> PeerConfig:
+    return PeerConfig(data=Path("a"), host=host, advertise=advertised, join=(("10.0.0.1", 7402),))
 
 
 class Box:
@@ -40,8 +46,8 @@ class Box:
         named = {"lo": "127.0.0.1"} | self.interfaces
         return [(ip, name, int(ip == TEMPORARY)) for name, ips in named.items() for ip in ips.split()]
 
-    def start(self, config: PeerConfig, had: str = "", guessed: bool = False) -> str:
-        self._address = Address(config, [Seen(own_address=had)], guessed=guessed)
+    def start(self, config: PeerConfig, had: str = "", guessed: bool = False, vpn: str = "") -> str:
+        self._address = Address(config, [Seen(own_address=had, own_vpn=vpn)], guessed=guessed)
         return self._address.present
 
     def given(self, interfaces: dict[str, str], looks: int = 3) -> str:
@@ -89,6 +95,61 @@ def test_a_cluster_on_a_vpn_stays_on_it(box: Box) -> None:
     assert box.given({"eth0": OLD}) == "10.8.0.6"
     assert box.given({"eth0": NEW}) == "10.8.0.6"
     assert box.given({"eth0": NEW, "tun0": "10.8.0.9"}) == "10.8.0.9"
+
+
+def test_a_machine_that_starts_before_its_vpn_waits_for_it(box: Box) -> None:
+    box.source = OLD
+    assert box.start(options("10.8.0.6"), had="10.8.0.6", vpn="wg0") == "10.8.0.6"
+    assert box.given({"eth0": OLD, "eth1": NEW, "docker0": "172.17.0.1"}) == "10.8.0.6"
+    assert box.given({"eth0": OLD, "wg0": "10.8.0.9"}) == "10.8.0.9"
+
+
+def test_a_single_peer_remembers_its_vpn_and_stays_on_it(box: Box, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def toward(*_: object) -> str:
+        return box.source
+
+    monkeypatch.setattr(advertise, "is_own", address.is_own)
+    monkeypatch.setattr(advertise, "_toward", toward)
+    config, box.interfaces = options("10.8.0.6"), {"eth0": OLD, "wg0": "10.8.0.6"}
+    kept = advertise.own_address_entry(config, None)
+    box.interfaces, box.source = {"eth0": OLD}, OLD
+    assert advertise.own_address_entry(config, kept) == kept
+    assert asyncio.run(advertise.with_present_address(config, kept, config.join)) is config
+    box.interfaces["wg0"] = box.source = "10.8.0.9"
+    assert (
+        asyncio.run(advertise.with_present_address(config, kept, config.join)).advertised_host == "10.8.0.9"
+    )
+
+
+def test_the_certificate_of_a_machine_on_a_vpn_follows_its_lan(box: Box, tmp_path: Path) -> None:
+    config = replace(options("10.8.0.6"), tls="auto")
+    box.interfaces |= VIRTUAL
+    certificates = tls_options.certificates(config, [bytes(32)], "0" * 32, tmp_path)
+    assert {"10.8.0.6", OLD} <= set(certificates.names) and VIRTUAL["docker0"] not in certificates.names
+    box.interfaces = {"eth0": NEW}
+    certificates.reload()
+    assert {"10.8.0.6", NEW} <= set(certificates.names) and OLD not in certificates.names
+
+
+@pytest.mark.parametrize(
+    ("advertised", "reached", "stays"),
+    [("10.8.0.6", OLD, True), ("10.8.0.6", "10.8.0.6", False), (OLD, "nas-1", False)],
+)
+def test_a_client_outside_the_vpn_is_given_no_address_on_it(
+    box: Box, advertised: str, reached: str, stays: bool
+) -> None:
+    box.interfaces |= VIRTUAL
+    own, other = (
+        Endpoint("", "", f"https://{ip}:7401", f"https://{ip}:7400", True) for ip in (advertised, "10.8.0.7")
+    )
+    call = MagicMock(
+        forwarded=False, request=SimpleNamespace(scheme="https", headers={"Host": f"{reached}:7401"})
+    )
+    call.context.certificates.names, call.context.endpoints.all = [advertised, reached], [own, other]
+    call.context.has_public_url, call.context.accounts.public_url = False, own.url
+    local = own._replace(url=f"https://{OLD}:7401", s3_url=f"https://{OLD}:7400")
+    assert context.endpoints_for(call) == ([local] if stays else [own, other])
+    assert context.links_url(call) == (local if stays else own).url
 
 
 def test_a_temporary_address_is_never_advertised(box: Box, monkeypatch: pytest.MonkeyPatch) -> None:

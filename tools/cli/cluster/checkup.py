@@ -54,7 +54,8 @@ def of_cluster(
     yield from health(cluster)
     yield from _reach(client)
     certificates = _certificates_of(client, info.nodes)
-    yield from _from_here(info, connect_to, certificates)
+    if not cluster.get("outside_vpn"):
+        yield from _from_here(info, connect_to, certificates)
     compared = clocks(cluster, datetime.now(UTC))
     if compared.state != OK or all(one["code"] != "clock_skew" for one in cluster["warnings"]):
         yield compared
