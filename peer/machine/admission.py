@@ -27,7 +27,7 @@ async def admitted(
     """Wait, without a limit, for an epoch that has some of these disks. Raises StartupError if a seed refuses them.
 
     `Arrival.instead` is the name or id of the member that a disk is to replace, if that is still in the ring. `alone`:
-    the machine has no member left. `own_zone`: no other machine is known to have its zone. `doubt`: why its
+    the machine has no member left. `own_zone`: no other machine is known to have its zone and name. `doubt`: why its
     directories may be the mount points of absent disks, and what to do; then it waits while the ring has members there.
     A member that still answers has moved to another machine, and is not replaced; that is an error only for `insist`.
     """
@@ -106,5 +106,6 @@ def _succeeds(new: Member, old: Member, own_zone: bool) -> bool:
 
 def _has_place(new: Member, old: Member, own_zone: bool) -> bool:
     there = (new.host, new.peer_port) == (old.host, old.peer_port)
-    named = own_zone and (new.name, new.zone) == (old.name, old.zone)
+    # With `--name`, a machine's only disk has no number.
+    named = own_zone and new.zone == old.zone and new.name in (old.name, old.name.rpartition("-disk")[0])
     return there or named

@@ -203,7 +203,7 @@ async def _search(
             peers,
             arrivals,
             alone=not held,
-            own_zone="zone" not in machine.given,
+            own_zone="zone" not in machine.given or "name" in machine.given,
             doubt=doubt,
             insist=machine.given.get("replace", ""),
         )

@@ -50,6 +50,13 @@ def attempt(machine, *words, **more):
         ("--yes --kit {}/nas-1/system/etc/atoll.toml", "no kit is overwritten"),
         ("--yes --kit {}/nowhere/kit", "cannot be written"),
         ("--yes --operator a/b", "cannot be a name"),
+        ("--yes --advertise 192.0.2.7", "does not have the address 192.0.2.7"),
+        ("--yes --advertise 192.0.2.7:7402", "without port"),
+        ("--yes --advertise 192.0.2.7/24", "without port or prefix"),
+        ("--yes --advertise https://192.0.2.7", "URL for people is --name"),
+        ("--yes --advertise 127.0.0.1", "cannot connect"),
+        ("--yes --advertise 0.0.0.0", "cannot connect"),
+        ("--yes --zone a/b", "--zone takes a name"),
     ],
 )
 def test_a_run_that_does_not_go_on_changes_nothing(machine, tmp_path, words, said):
@@ -57,6 +64,10 @@ def test_a_run_that_does_not_go_on_changes_nothing(machine, tmp_path, words, sai
     done = attempt(machine, *words.replace("{}", str(tmp_path)).split())
     assert said in done.said and "AGE-SECRET" not in done.said and bool(done.code) != ("--dry-run" in words)
     assert (machine.files(), sorted(tmp_path.rglob("*"))) == before
+
+
+def test_no_cluster_is_asked_without_a_key(machine):
+    assert host.ring_of([f"{machine.address}:{machine.port}"], []) is None
 
 
 def test_an_alert_that_does_not_arrive_changes_nothing(machine):

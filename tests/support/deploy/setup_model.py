@@ -65,16 +65,38 @@ class Cluster:
 class Machine:
     name: str
     cluster: Cluster | None = None
-    """The one that its disk belongs to. All else is on the system's disk."""
+    """The one that its disk belongs to."""
+    remembered: dict = field(default_factory=dict)
+    """The disk's `zone`, and `advertise` if that is on the VPN. All else is on the system's disk."""
     options: dict = field(default_factory=dict)
     secrets: dict[str, str] = field(default_factory=dict)
     state: bytes = b"{}"
     files: dict[str, str] = field(default_factory=dict)
     runs: bool = False
+    has_vpn: bool = True
+
+    @property
+    def zone(self) -> str:
+        return self.remembered.get("zone", self.name)
+
+    @property
+    def vpn_address(self) -> str:
+        return f"10.8.{int(self.name[-4:-2], 16)}.{int(self.name[-2:], 16)}"
 
     @property
     def address(self) -> str:
-        return f"{self.name}:7402"
+        return f"{self.remembered.get('advertise', self.name)}:7402"
+
+    def serve(self) -> None:
+        """As `atoll serve` takes its options: --host makes it guess its address anew, and only setup renames it."""
+        given, kept = self.options, self.remembered
+        if "advertise" in given:
+            kept["advertise"] = given["advertise"]
+        elif "host" in given:
+            kept.pop("advertise", None)
+        if "zone" not in kept or given.get("zone") == msgspec.json.decode(self.state, type=State).zone:
+            kept["zone"] = given.get("zone", self.name)
+        self.runs = True
 
 
 @dataclass
@@ -141,7 +163,10 @@ class World:
                 (names[one.id], one.files, one.webhooks, sorted(to.to for to in one.backups.values()))
                 for one in self.clusters()
             ],
-            [(one.name, one.options, one.runs, sorted(one.secrets)) for one in self.machines.values()],
+            [
+                (one.name, one.options, one.remembered, one.runs, sorted(one.secrets))
+                for one in self.machines.values()
+            ],
             {place: (names.get(medium.writer), medium.files) for place, medium in self.media.items()},
             [(names.get(kit.cluster), sorted(kit.backups)) for kit in map(parsed, self.vault)],
         )
@@ -202,10 +227,13 @@ class Edges:
             facts: {
                 "os": os,
                 "glob": SimpleNamespace(glob=lambda _: list(self.machine.files), escape=str),
-                "source_towards": lambda host: host * (host == self.machine.name),
+                "source_towards": lambda host: host * (host in (self.machine.name, self.machine.vpn_address)),
+                "is_own": lambda host: self.machine.has_vpn and host == self.machine.vpn_address,
+                "socket": SimpleNamespace(gethostname=lambda: self.machine.name),
             },
             Host: {
                 "ring": lambda _: self._ring(),
+                "for_people": lambda _, url: url,
                 "peer": SimpleNamespace(host="0.0.0.0", tls=None, tls_cert=None),
             },
             command: {
@@ -222,7 +250,7 @@ class Edges:
                 "observe_cluster": self._cluster,
                 "observe_place": self._look,
                 "check_takeover": self._check_takeover,
-                "has_newer": lambda *_: False,
+                "compare_others": lambda *_: (),
                 "choose_target": lambda kit, _: (self._newest(kit), []),
                 "opened_target": self._opened,
                 "Command": self._restore,
@@ -239,6 +267,7 @@ class Edges:
                 "finish_founding": self._finish_founding,
                 "switch_webhooks": self._switch_webhooks,
                 "keep_profile": nothing,
+                "await_zone": nothing,
                 "add_backup": self._add_backup,
                 "remove_backup": self._remove_backup,
                 "try_backup": nothing,
@@ -278,16 +307,19 @@ class Edges:
         if cluster:
             secrets |= {name: cluster.keys[name] for name in (CLUSTER, ROOT)}
         lacks_master = cluster and MASTER in cluster.keys and MASTER not in secrets
+        kept = machine.remembered
+        seen = Seen(member="m" * bool(cluster), options=kept, own_vpn="wg0" * ("advertise" in kept))
+        is_renamed = options.get("zone") == self._read_state().zone
         return Host(
-            machine.name,
-            {DISK: Seen()},
+            options["zone"] if is_renamed else (options | kept).get("zone", machine.name),
+            {DISK: seen},
             listed=[DISK] * bool(options),
             disk=cluster and DISK,
             cluster=cluster.id if cluster else "",
             has_served=machine.runs,
             is_installed=bool(cluster and options),
             written=options,
-            options=options,
+            options=kept | options,
             secrets=secrets,
             unreadable=frozenset([MASTER] if lacks_master else []),
         )
@@ -297,7 +329,11 @@ class Edges:
 
     def _ring_at(self, places, keys):
         for one in self.world.machines.values():
-            if one.address in places and one.runs and one.cluster.keys[CLUSTER] in keys:
+            if (
+                {one.address, f"{one.name}:7402"} & set(places)
+                and one.runs
+                and one.cluster.keys[CLUSTER] in keys
+            ):
                 return SimpleNamespace(cluster_id=one.cluster.id)
         return None
 
@@ -320,7 +356,7 @@ class Edges:
         )
 
     def _addresses(self) -> dict[str, str]:
-        return {one.name: one.address for one in self.world.members(self.machine.cluster)}
+        return {one.zone: one.address for one in self.world.members(self.machine.cluster)}
 
     def _reach(self, place, **_) -> None:
         if str(place) in self.world.away:
@@ -372,11 +408,13 @@ class Edges:
         for name in filter(plan.files.__contains__, FILES):
             machine.secrets[name] = plan.files[name]
             self._step()
-        machine.options = dict(plan.options)
+        machine.options = {
+            name: value for name, value in (machine.options | plan.changes).items() if value is not None
+        }
         self._step()
         if machine.cluster is None:
             self._enter_cluster()
-        machine.runs = True
+        machine.serve()
         self._step()
         return self._host()
 

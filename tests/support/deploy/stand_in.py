@@ -42,8 +42,10 @@ class Site:
     def __init__(self, home: Path) -> None:
         self.home, self.ports, self.machines = home, Block(), []
 
-    def machine(self, name: str) -> Machine:
-        self.machines.append(Machine(self.home / name, f"127.0.0.{len(self.machines) + 2}", self.ports.first))
+    def machine(self, name: str, kind: type[Machine] | None = None) -> Machine:
+        self.machines.append(
+            (kind or Machine)(self.home / name, f"127.0.0.{len(self.machines) + 2}", self.ports.first)
+        )
         return self.machines[-1]
 
     def close(self) -> None:
@@ -68,10 +70,15 @@ class Machine:
         shutil.rmtree(self.system, ignore_errors=True)
         self.home.mkdir(parents=True)
         self.etc.mkdir()
-        (self.etc / "atoll.toml").write_text(
-            f'[serve]\nhost = "{self.address}"\nport = {self.port}\nzone = "{self.name}"\n'
-            "trial = true\npartition-power = 8\n"
-        )
+        (self.etc / "atoll.toml").write_text(f"[serve]\n{self._place()}trial = true\npartition-power = 8\n")
+
+    def _place(self) -> str:
+        """The options that tell it from the other machines of the test."""
+        return f'host = "{self.address}"\nport = {self.port}\nzone = "{self.name}"\n'
+
+    def _within(self) -> list[str]:
+        """The words before the service's command."""
+        return []
 
     def power_off(self) -> None:
         self._stop(signal.SIGKILL)
@@ -175,7 +182,7 @@ class Machine:
         launch = [sys.executable, "-I", "-S", str(LAUNCHER), str(os.getpid())]
         with (self.system / "log").open("ab") as log:
             self._service = forked.Popen(
-                [*launch, sys.executable, "-m", "tests.support.backup.brisk", "serve"],
+                [*self._within(), *launch, sys.executable, "-m", "tests.support.backup.brisk", "serve"],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,

@@ -137,7 +137,10 @@ class Machine:
 
     def plan(self, kit=None, existing=(), **answers):
         state = State.read()
-        plan = Plan(observe(observe_host([self.disk]), state, kit, answers.get("kit")), state)
+        plan = Plan(
+            observe(observe_host([self.disk]), state, kit, answers.get("kit"), answers.get("advertise")),
+            state,
+        )
         plan.decide(Answers({}, **answers))
         if existing:
             plan.take_cluster(Cluster({name: plan.kit.backups[name] for name in existing}, {}, None, {}))
@@ -225,6 +228,22 @@ def test_a_reinstalled_system_goes_by_its_disks_and_never_loses_a_master_key(mac
         machine.plan(kit)
     kit.secrets[CLUSTER] = NEWER
     with pytest.raises(AtollError, match="another cluster"):
+        machine.plan(kit)
+
+
+def test_an_address_is_written_even_if_the_disks_have_guessed_it(machine, monkeypatch):
+    monkeypatch.setattr(facts, "is_own", bool)
+    machine.begin(machine.plan())
+    machine.hold(machine.plan().kit, host="0.0.0.0", advertise="10.8.0.1")
+    assert machine.plan(advertise="10.8.0.1").changes == {"advertise": "10.8.0.1"}
+    with pytest.raises(AtollError, match="does not listen at fd00::1"):
+        machine.plan(advertise="fd00::1")
+
+
+def test_a_reinstalled_system_waits_for_its_vpn(machine, monkeypatch):
+    monkeypatch.setattr(facts, "is_own", lambda _: False)
+    machine.hold(kit := old(), host="0.0.0.0", advertise="192.0.2.7", own_vpn="wg0")
+    with pytest.raises(AtollError, match=r"over a VPN, at 192\.0\.2\.7"):
         machine.plan(kit)
 
 

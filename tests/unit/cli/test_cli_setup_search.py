@@ -3,6 +3,7 @@
 recoverable  After every step, the owner holds a kit that opens each cluster and its backups.
 harmless     No run of setup, nor its advice, puts a file out of the owner's reach. A refusal changes nothing.
 repeatable   A run that is killed and repeated ends where an uninterrupted one does.
+placed       A machine keeps the address and the zone that it was last given, and each folder's backup keeps its writer.
 """
 
 from __future__ import annotations
@@ -35,6 +36,9 @@ class Step(NamedTuple):
     """0 is the right kit, and 3 is none; others may be outdated, or another cluster's."""
     pastes: bool
     kill_at: int
+    vpn: str | None
+    """Whether the VPN is "up" or "down" when the owner gives its address."""
+    zone: str | None
 
 
 class Owner:
@@ -42,6 +46,7 @@ class Owner:
 
     def __init__(self, edges: Edges) -> None:
         self.edges, self.world = edges, World()
+        self._given: dict[str, dict[str, str]] = {}
 
     def take(self, step: Step) -> None:
         self.step, machines = step, [one for one in self.world.machines.values() if one.cluster]
@@ -50,18 +55,31 @@ class Owner:
             getattr(self, step.action)()
         for cluster in self.world.clusters():
             assert self.world.kits_for(cluster), "recoverable"
+            self._check_places(cluster)
+
+    def _check_places(self, cluster: Cluster) -> None:
+        members = self.world.members(cluster)
+        for one in members:
+            assert one.remembered == {"zone": one.name} | self._given.get(one.name, {}), "placed"
+            assert one.zone == one.options.get("zone", one.name), "placed: else Atoll splits a shared zone"
+        writers = {target.machine for target in cluster.backups.values()}
+        assert writers <= {"", *(one.zone for one in members)}, "placed"
 
     # --- actions
 
     def create(self) -> None:
-        self._set_up(self._new_machine(), None, **self._backup())
+        self._place(self._new_machine(), None, **self._backup())
 
     def join(self) -> None:
         cluster, inviter = self.machine.cluster, self.machine
         if inviter.runs and not cluster.is_drill:
             secrets = {name: key for name, key in cluster.keys.items() if name != ROOT}
-            invitation = Kit(INVITATION, "", cluster.id, {inviter.name: inviter.address}, {}, secrets)
-            self._set_up(self._new_machine(), invitation.text())
+            invitation = Kit(INVITATION, "", cluster.id, {inviter.zone: inviter.address}, {}, secrets)
+            if self._place(new := self._new_machine(), invitation.text()):
+                assert new.cluster is cluster
+
+    def move(self) -> None:
+        self._place(self.machine, self._kit(self.machine.cluster))
 
     def add_backup(self) -> None:
         self._set_up(self.machine, self._kit(self.machine.cluster), **self._backup())
@@ -74,7 +92,7 @@ class Owner:
     def replace_disk(self) -> None:
         """A backup's disk dies, or its bucket is emptied."""
         cluster, place = self.machine.cluster, self.step.place
-        if any(target.to in (place, f"{self.machine.name}:{place}") for target in cluster.backups.values()):
+        if any(target.to in (place, f"{self.machine.zone}:{place}") for target in cluster.backups.values()):
             self.world.media.pop(place, None)
             if (
                 self._set_up(self.machine, self._kit(cluster), **self._backup())
@@ -105,8 +123,8 @@ class Owner:
 
     def reinstall(self) -> None:
         name, cluster = self.machine.name, self.machine.cluster
-        self.machine = self.world.machines[name] = Machine(name, cluster)
-        if not self._set_up(self.machine, self._kit(cluster)):  # setup asks for the right kit
+        self.machine = self.world.machines[name] = Machine(name, cluster, self.machine.remembered)
+        if not self._place(self.machine, self._kit(cluster)):  # setup asks for the right kit, or for the VPN
             assert self._set_up(self.machine, self.world.kits_for(cluster)[-1]), "recoverable"
         self.renew()  # as setup advises if the kit is outdated
 
@@ -116,12 +134,12 @@ class Owner:
 
     def drill(self) -> None:
         if self.world.vault:
-            self._set_up(self._new_machine(), self._kit(None), drill=True)
+            self._place(self._new_machine(), self._kit(None), drill=True)
 
     def restore(self) -> None:
         """The owner says --no-drill only when no real cluster is left."""
         if self.world.vault and all(cluster.is_drill for cluster in self.world.clusters()):
-            self._set_up(self._new_machine(), self._kit(None), drill=False)
+            self._place(self._new_machine(), self._kit(None), drill=False)
 
     def end_drill(self) -> None:
         if self.machine.cluster.is_drill and all(cluster.is_drill for cluster in self.world.clusters()):
@@ -143,6 +161,18 @@ class Owner:
             return None
         right = self.world.kits_for(cluster) if cluster and not self.step.kit else self.world.vault
         return right[-1 - self.step.kit % len(right)]
+
+    def _place(self, machine: Machine, text: str | None, **answers) -> bool:
+        """Run setup with the step's --advertise and --zone."""
+        wishes = {"advertise": self.step.vpn and machine.vpn_address, "zone": self.step.zone}
+        wishes = {name: value for name, value in wishes.items() if value}
+        machine.has_vpn = self.step.vpn != "down"
+        is_done = self._set_up(machine, text, **answers, **wishes)
+        assert machine.has_vpn or not is_done
+        machine.has_vpn = True
+        if is_done or self.edges.steps:  # an outdated master key is noticed only once the service runs
+            self._given[machine.name] = self._given.get(machine.name, {}) | wishes
+        return is_done
 
     def _set_up(self, machine: Machine, text: str | None, **answers) -> bool:
         world, before, source = self.world, self.world.within_reach(), text and "-"
@@ -186,6 +216,8 @@ def steps(actions):
         st.sampled_from((0, 0, 0, 0, 1, 2, 3)),
         st.booleans(),
         st.just(0) | st.integers(0, 16),
+        st.sampled_from((None, None, None, "up", "up", "up", "down")),
+        st.sampled_from((None, None, "ann", "ben")),
     )
 
 

@@ -239,6 +239,12 @@ def test_a_machine_without_disks_takes_the_places_that_were_its_own(
     assert asked == ((new, member(2).id, False) if replaces else (replace(new, name="p2-abcd"), "", False))
 
 
+def test_the_only_disk_of_a_named_machine_succeeds_a_numbered_one() -> None:
+    ring = replace(RING, members=tuple(replace(one, name=f"{one.name}-disk1") for one in RING.members))
+    new = replace(member(2), id="abcd" * 4, host="moved")
+    assert arrivals([Arrival(new)], ring, guess=True, own_zone=True) == [Arrival(new, member(2).id)]
+
+
 def test_founders_with_one_name_get_different_ones() -> None:
     long = "é" * 32
     same = [replace(member(1), id=digit * 16, name=long) for digit in "123"]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 from functools import partial
@@ -97,6 +98,7 @@ def serve(
     given = Given(options).values
     if os.environ.get("ATOLL_IN_CONTAINER") and not (found or join):
         given = _in_container(paths, given)
+    file = current().config
     state = os.environ.get("STATE_DIRECTORY", "").partition(":")[0]
     machine = MachineConfig(
         paths=paths,
@@ -106,9 +108,9 @@ def serve(
         trial=trial,
         code=parse_code(code),
         state=Path(state) if state else None,
+        renames=file is not None and given.get("zone") in _zone_of_setup(file.path),
     )
     wished = wishes(apply, buckets) is not None
-    file = current().config
     listed = file is not None and source is ParameterSource.DEFAULT_MAP and not directories
     # Imported here, so that other commands do not import a peer.
     exit_code: int = import_module("peer.machine.supervisor").serve(
@@ -117,6 +119,14 @@ def serve(
         partial(_apply, apply, buckets) if wished else None,
     )
     return exit_code
+
+
+def _zone_of_setup(config: Path) -> list[str]:
+    """What `atoll setup --zone` has noted beside the settings file, if anything (`tools.cli.setup.state`)."""
+    try:
+        return [json.loads(config.with_name("setup.json").read_bytes())["zone"]]
+    except (OSError, ValueError, LookupError, TypeError):
+        return []
 
 
 serve.params.insert(  # among the options for founding

@@ -12,7 +12,7 @@ unwrap     repairs a kit that mail has wrapped or quoted
 options    the options of `atoll serve`, as atoll.toml spells them
 
 Decide, without I/O:
-rules      the task, the drill, the keys, and what --backup does
+rules      the task, address and zone, the drill, the keys, and what --backup does
 kit_rules  whether and where a kit is written, and which kits the owner keeps
 plan       applies the rules, and computes the options and the kit
 

@@ -98,7 +98,8 @@ class Checked:
 
     def _ring_to_join(self) -> Epoch:
         plan, keys = self._plan, self._plan.kit.keys(CLUSTER)
-        if (twin := plan.base.machines.get(plan.host.name)) and not self.is_running and ring_of([twin], keys):
+        twin = None if plan.may_share_zone else plan.base.machines.get(plan.host.name)
+        if twin and not self.is_running and ring_of([twin], keys):
             raise Conflict(
                 f"the cluster has a machine named {plan.host.name} already;"
                 " rename this one: hostnamectl set-hostname NAME"
@@ -124,6 +125,7 @@ class Checked:
             trial=bool(stated.get("trial")),
             code=parse_code(stated.get("code")),
             state=system.STATE,
+            renames=plan.may_share_zone,
         )
         added = [path for path in host.seen if path not in host.listed or not host.is_installed]
         for path in added:
@@ -221,6 +223,10 @@ class Checked:
         if self.ring is None:
             return first_epoch(self.new[0], code, members) if members and not self._plan.host.disk else None
         ring = balanced(self.ring)
+        if self._plan.changes_zone:
+            own, zone = {one.member for one in seen.values()}, self._plan.host.name
+            moved = (replace(one, zone=zone) if one.id in own else one for one in ring.members)
+            ring = balanced(replace(ring, members=tuple(moved)))
         coming = arrivals([Arrival(member) for member in members], ring, guess=True, own_zone=True)
         return balanced(admitted(ring, coming)) if coming else ring
 

@@ -43,6 +43,8 @@ _FILE = click.Path(path_type=Path, dir_okay=False)
 @excludes(
     "--invite",
     "--name",
+    "--advertise",
+    "--zone",
     "--tls-cert",
     "--tls-key",
     "--encrypt",
@@ -57,6 +59,8 @@ _FILE = click.Path(path_type=Path, dir_okay=False)
 @needs("--tls-key", "--tls-cert")
 @click.argument("directories", nargs=-1, metavar="[DIR]...", type=Folder())
 @click.option("--name", metavar="HOST|URL", help="The name under which people reach it.  [its address]")
+@click.option("--advertise", metavar="ADDRESS", help="Its IP address for the other machines, as on a VPN.")
+@click.option("--zone", metavar="NAME", help="Machines that can fail together share one.  [the host name]")
 @click.option("--tls-cert", metavar="FILE", help="A certificate for that name.  [Atoll's own]")
 @click.option("--tls-key", metavar="FILE", help="The certificate's key.")
 @click.option("--encrypt/--no-encrypt", default=None, help="Encrypt all that is stored.  [yes]")
@@ -134,15 +138,17 @@ def _set_up(directories: tuple[Path, ...], source: str | None, answers: Answers,
 def _begin(directories: tuple[Path, ...], source: str | None, given: Kit | None, answers: Answers) -> Plan:
     """All that comes before the questions."""
     state = State.read()
-    plan = Plan(observe(observe_host(directories), state, given, answers.kit), state)
+    plan = Plan(observe(observe_host(directories), state, given, answers.kit, answers.advertise), state)
     if source and os.path.isfile(source):
         _note_kit(plan, Path(source).resolve())
     is_undecided = plan.task is Task.RESTORE and not plan.is_repeated
     if is_undecided or plan.work.resumes or (plan.state.drill and answers.drill is False):
         checks.refuse_living(plan, answers.drill)
-    if is_undecided and plan.base.drill and not answers.drill:
+    ends_reinstalled = answers.drill is False and plan.state.drill and not plan.state.former
+    if plan.base.drill and (is_undecided or ends_reinstalled):
         plan.warnings.append(
-            "this is the kit of a drill, so setup cannot see whether the real cluster still runs"
+            "this is the kit of a drill, so setup cannot see whether the real cluster still runs, or has a newer backup"
+            " elsewhere; the real kit names all its backups"
         )
     return plan
 

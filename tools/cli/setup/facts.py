@@ -7,6 +7,7 @@ import glob
 import os
 import re
 import secrets
+import socket
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
@@ -23,6 +24,7 @@ from peer.base.rootkey import new_root_key
 from peer.errors import AtollError, Invalid
 from peer.machine.mounts import place_of, shares_disk
 from peer.machine.whereabouts import source_towards
+from peer.runtime.advertise import is_own
 from peer.runtime.settings import parse_address
 from tools.cli.setup import kit as kits
 from tools.cli.setup import system
@@ -53,6 +55,9 @@ class Facts:
     """Those that exist, of the paths that options name and that a new kit could get."""
     own_addresses: frozenset[str] = frozenset()
     """The addresses in the kits that lead to this machine."""
+    addresses: frozenset[str] = frozenset()
+    """Those that it has now, of --advertise and of the address that it has advertised so far."""
+    hostname: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,6 +71,8 @@ class Cluster:
     """The fingerprint of the master key in use."""
     keep_s: Mapping[str, int]
     """By backup."""
+    shared_zones: frozenset[str] = frozenset()
+    """Those of several machines."""
 
 
 class Found(Enum):
@@ -82,7 +89,9 @@ class FoundBackup:
     """Of the key that it is encrypted to."""
 
 
-def observe(host: Host, state: State, given: Kit | None, new_kit: Path | None) -> Facts:
+def observe(
+    host: Host, state: State, given: Kit | None, new_kit: Path | None, advertise: str | None = None
+) -> Facts:
     begun = kits.read(state.work.kit) if os.path.isfile(state.work.kit) else None
     known = [kit for kit in (given, begun) if kit]
     home, user = (
@@ -104,6 +113,8 @@ def observe(host: Host, state: State, given: Kit | None, new_kit: Path | None) -
         fresh_backup_key=(str(identity), str(identity.to_public())),
         files=frozenset(filter(os.path.lexists, map(str, paths))),
         own_addresses=frozenset(place for kit in known for place in kit.machines.values() if _is_here(place)),
+        addresses=frozenset(one for one in (advertise, host.options.get("advertise")) if one and is_own(one)),
+        hostname=socket.gethostname(),
     )
 
 
@@ -116,7 +127,9 @@ def observe_cluster(host: Host, patience_s: float) -> Cluster:
                 to, raw["recipient"], None, raw["buckets"], raw["bytes_per_s"], raw["local"]
             )
             keep_s[backup.name] = raw["keep_s"]
-        return Cluster(backups, machines_of(client), client.encryption()["master"], keep_s)
+        zones = [zone for zone, _ in {(node.raw["zone"], node.api_url) for node in client.nodes()}]
+        shared = frozenset(zone for zone in zones if zones.count(zone) > 1)
+        return Cluster(backups, machines_of(client), client.encryption()["master"], keep_s, shared)
 
 
 def observe_place(target: Target, is_trial: bool) -> Found | FoundBackup:

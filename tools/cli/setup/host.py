@@ -23,12 +23,14 @@ from peer.machine.settings import MachineConfig
 from peer.machine.supervisor import LOOK_S
 from peer.objects.encryption.masters import masters_in
 from peer.runtime import settings
+from peer.status.local.vpn import lan_addresses, vpn_of
 from peer.storage.datadir import KEY_FILE, PEER_FILE, ROOT_FILE, read_cluster_keys
 from ring.epoch import Epoch
 from tools.cli.machine import braces
 from tools.cli.setup import options, system
 from tools.cli.setup.kit import CLUSTER, MASTER, ROOT
 from tools.cli.setup.options import FILES, KEY_COMMAND, SMTP_PASSWORD, Options
+from tools.cli.setup.state import State
 from tools.clikit.local_peer import local_client
 from tools.clikit.session import keys_in
 
@@ -38,6 +40,7 @@ PATIENCE_S = 60.0
 @dataclass(frozen=True)
 class Host:
     name: str
+    """Its zone."""
     seen: Mapping[Path, Seen]
     listed: Sequence[Path] = ()
     """The directories in atoll.toml."""
@@ -64,6 +67,20 @@ class Host:
         """The options with which the member was started last."""
         assert self.disk is not None
         return settings.PeerConfig(data=self.disk, **settings.merged({}, self.seen[self.disk].options))
+
+    @property
+    def lan_address(self) -> str:
+        """Where people reach it. That is what it advertises, unless this is on a VPN."""
+        advertised = self.peer.advertised_host
+        lan = lan_addresses(six=":" in advertised) if vpn_of(advertised) else []
+        return next(iter(lan), advertised)
+
+    def for_people(self, url: str) -> str:
+        peer = self.peer
+        before, after = (
+            address_text(host, peer.api_port) for host in (peer.advertised_host, self.lan_address)
+        )
+        return url if peer.public_url else url.replace(f"//{before}", f"//{after}", 1)
 
     def client(self) -> Client:
         """It works for an hour."""
@@ -95,6 +112,8 @@ def observe_host(directories: Sequence[Path] = ()) -> Host:
     member = seen[disk] if disk else Seen()
     merged = options.over(options.on_disk(member.options), written)
     name, cluster = member.zone or merged.get("zone") or socket.gethostname(), member.known.cluster_id
+    if (chosen := State.read().zone) and chosen == written.get("zone"):  # the ring may not have it yet
+        name = chosen
     return _with_secrets(
         Host(name, seen, listed, disk, cluster, has_served, is_installed, variables, written, merged)
     )
@@ -152,7 +171,9 @@ def machines_of(client: Client) -> dict[str, str]:
 
 
 def ring_of(addresses: Iterable[str], keys: Iterable[str]) -> Epoch | None:
-    return asyncio.run(ring_at(list(map(settings.parse_address, addresses)), list(map(bytes.fromhex, keys))))
+    """None unless a member answers to one of the keys."""
+    secrets = list(map(bytes.fromhex, keys))
+    return asyncio.run(ring_at(list(map(settings.parse_address, addresses)), secrets)) if secrets else None
 
 
 def _expanded(paths: Iterable[Path]) -> list[Path]:

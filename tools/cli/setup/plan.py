@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from copy import deepcopy
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
 from pathlib import Path
 from typing import TypeVar
@@ -33,6 +33,8 @@ class Answers:
 
     secrets: dict[str, str]
     name: str | None = None
+    advertise: str | None = None
+    zone: str | None = None
     encrypt: bool | None = None
     backup: str | None = None
     credentials: dict[str, str] | None = None
@@ -75,6 +77,8 @@ class Plan:
         self.kit = deepcopy(self.base)
         self.kit.atoll, self.kit.written, self.kit.cluster = KIT, facts.today, host.cluster
         self.options: Options = dict(host.options)
+        self._stated = Options()
+        """The options that atoll.toml must have, even if the disks remember them."""
         self.files: dict[str, str] = {}
         """The secrets to write."""
         self.cluster: Cluster | None = None
@@ -107,7 +111,9 @@ class Plan:
         self.kit.secrets = self._unless_refused(
             rules.choose_keys(self.facts, work, self.own or Kit(KIT), self.base, answers.encrypt)
         )
+        self._take_zone()
         self._take_options()
+        self._take_address()
         self._take_answers()
         self._replace_unreadable()
         self._place_secrets()
@@ -130,6 +136,35 @@ class Plan:
         state.at, state.target_at = times
 
     # --- options
+
+    def _take_zone(self) -> None:
+        self._stated = self._unless_refused(rules.choose_zone(self.facts, self.task, self.answers.zone))
+        if self.answers.zone:
+            self.state.zone, self.host = self.answers.zone, replace(self.host, name=self.answers.zone)
+
+    @property
+    def changes_zone(self) -> bool:
+        return bool(self.host.disk) and self.host.name != self.facts.host.name
+
+    def check_zone(self) -> None:
+        """Once the cluster has been asked."""
+        zones = self.facts.host.name, self.host.name
+        if self.changes_zone and (refusal := rules.check_rezoning(*zones, self.cluster)):
+            self._unless_refused(refusal, " or ".join(zones))
+
+    def _take_address(self) -> None:
+        wanted = self.answers.advertise
+        if wanted:
+            self._listen_to_others()
+        choice = rules.choose_address(self.facts, self.task, wanted, self.options.get("host", "0.0.0.0"))
+        self._stated |= self._unless_refused(choice, wanted or self.options.get("advertise", ""))
+        self.options |= self._stated
+        if wanted and self.base.atoll == INVITATION:  # the others may have new addresses, too
+            self.options |= self._seeds()
+
+    def _listen_to_others(self) -> None:
+        if self.host.disk and is_loopback(self.options.get("host", "localhost")):
+            self.options = options.over({"tls": "auto"}, self.options | {"host": "0.0.0.0"})
 
     def _take_options(self) -> None:
         """Those of the kit or the invitation, and their secrets."""
@@ -171,9 +206,17 @@ class Plan:
         """What a machine needs to create or find its cluster."""
         if self.task.founds:
             return {"host": "0.0.0.0", "code": "auto"} | ({} if offered.get("insecure") else {"tls": "auto"})
-        places = (place for name, place in self.base.machines.items() if name != self.host.name)
+        return self._seeds() if self.task is not Task.UPDATE else {}
+
+    @property
+    def may_share_zone(self) -> bool:
+        return self.host.name == self.state.zone
+
+    def _seeds(self) -> Options:
+        machines = self.base.machines.items()
+        places = (place for name, place in machines if name != self.host.name or self.may_share_zone)
         others = [place for place in places if place not in self.facts.own_addresses]
-        return {"join": others} if others and self.task is not Task.UPDATE else {}
+        return {"join": others} if others else {}
 
     def _take_answers(self) -> None:
         answers, kit = self.answers, self.kit
@@ -185,8 +228,7 @@ class Plan:
         if answers.name and "://" in answers.name:
             self.options["public-url"] = answers.name
         elif answers.name:
-            if self.host.disk and is_loopback(self.options.get("host", "localhost")):
-                self.options = options.over({"tls": "auto"}, self.options | {"host": "0.0.0.0"})
+            self._listen_to_others()
             has_tls = self.options.get("tls") == "auto" or "tls-cert" in kit.secrets
             port = options.for_peers(self.options).get("api_port", DEFAULT_PORT + 1)
             try:
@@ -336,22 +378,19 @@ class Plan:
             self.warnings.append(
                 f"the backup at {', '.join(state.unread)} is neither read nor continued; --backup chooses it"
             )
+        # --backup may name a stale copy, so the kit's own place is remembered, too.
+        state.unread = sorted({one.place for one in self.old_backups} - {chosen.place})
         self.work.backup, kit.backups = name, {name: chosen}
 
     def inheritance(self) -> Inheritance:
         state, existing = self.state, self.existing if self.cluster else None
-        inheritance = self._unless_refused(
-            rules.choose_inheritance(state, self.kit, existing, self._was_ending)
-        )
-        named = {target.place for target in self.base.backups.values()}
-        unread = {*state.unread, *named} - {target.place for target in self.kit.backups.values()}
-        if inheritance is not Inheritance.NOTHING and unread:
-            self.warnings.append(
-                f"this drill has not read the backup at {', '.join(sorted(unread))}, which may have newer files,"
-                " and revoked keys that still work here; to get those changes, restore anew on empty disks, with the old"
-                f" kit: {words.AFTER_A_FIRE} --backup {min(unread)}"
-            )
-        return inheritance
+        return self._unless_refused(rules.choose_inheritance(state, self.kit, existing, self._was_ending))
+
+    @property
+    def old_backups(self) -> list[Target]:
+        """All known places of the old cluster's backups. The kit of a drill names only the one that was restored."""
+        named = {target.place: target for target in self.base.backups.values()}
+        return [*named.values(), *(Target(place) for place in self.state.unread if place not in named)]
 
     def leave_inherited(self) -> None:
         del self.kit.backups[self.state.inherits]
@@ -430,7 +469,8 @@ class Plan:
     def changes(self) -> Options:
         """Of atoll.toml. What only the disks remember stays with them."""
         host = self.host
-        had = host.options | {"data": list(map(str, host.listed))}
+        unwritten = self._stated.keys() - host.written.keys()
+        had = host.options | {"data": list(map(str, host.listed))} | dict.fromkeys(unwritten)
         if self.task is not Task.UPDATE:  # an empty disk in the place of the last one remembers nothing
             named = {*SHARED, *(option for option, _ in FILES.values())}
             had = {name: value for name, value in had.items() if name in host.written or name not in named}

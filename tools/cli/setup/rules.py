@@ -1,19 +1,22 @@
-"""What a run does: its task, the drill, the keys, and --backup. Pure functions; `words` has the sentences."""
+"""What a run does: its task, address, zone, drill, keys and --backup. Pure functions; `words` has the sentences."""
 
 from __future__ import annotations
 
 import itertools
+import re
 from collections.abc import Collection, Iterator, Mapping
 from difflib import SequenceMatcher
 from enum import Enum, auto
 from typing import NamedTuple
 
 from peer.backup.target.ciphers import PLAIN, for_recipient
+from peer.base.addresses import is_address, is_loopback
+from peer.runtime.settings import is_wildcard
 from tools.cli.setup import system
-from tools.cli.setup.facts import Facts, Found, FoundBackup
+from tools.cli.setup.facts import Cluster, Facts, Found, FoundBackup
 from tools.cli.setup.host import Host
 from tools.cli.setup.kit import CLUSTER, INVITATION, KEYS, MASTER, ROOT, Kit, Target
-from tools.cli.setup.options import FILES, KEY_COMMAND, NOT_IN_A_DRILL
+from tools.cli.setup.options import FILES, KEY_COMMAND, NOT_IN_A_DRILL, Options
 from tools.cli.setup.state import Drill, State, Task, Work
 
 
@@ -23,6 +26,14 @@ class Refusal(Enum):
     NO_DISKS_GIVEN = auto()
     DISKS_MISSING = auto()
     UNFINISHED_KIT_MISSING = auto()
+    NOT_AN_ADDRESS = auto()
+    ADDRESS_UNREACHABLE = auto()
+    ADDRESS_MISSING = auto()
+    ADDRESS_NOT_SERVED = auto()
+    VPN_MISSING = auto()
+    NOT_A_ZONE = auto()
+    ZONE_NEEDS_CLUSTER = auto()
+    ZONE_HAS_BACKUP = auto()
     NOT_RESTORED = auto()
     OTHER_TIME_RESTORED = auto()
     TOO_LATE_FOR_DRILL = auto()
@@ -79,6 +90,50 @@ def choose_task(host: Host, state: State, given: Kit | None) -> Task | Refusal:
     if host.has_served or "join" in host.written or (given and CLUSTER in host.secrets):
         return Refusal.DISKS_MISSING
     return Task.RESTORE if given else Task.FOUND
+
+
+# --- --advertise and --zone
+
+
+def choose_address(facts: Facts, task: Task, wanted: str | None, listening: str) -> Options | Refusal:
+    """The options for --advertise. `listening` is the service's --host."""
+    host = facts.host
+    if wanted is None:
+        needs_vpn = task is Task.REVIVE and host.disk and host.seen[host.disk].own_vpn
+        return Refusal.VPN_MISSING if needs_vpn and not facts.addresses else {}
+    if not is_address(wanted):
+        return Refusal.NOT_AN_ADDRESS
+    if is_loopback(wanted) or is_wildcard(wanted):
+        return Refusal.ADDRESS_UNREACHABLE
+    if wanted not in facts.addresses:
+        return Refusal.ADDRESS_MISSING
+    if listening not in (wanted, "::" if ":" in wanted else "0.0.0.0"):
+        return Refusal.ADDRESS_NOT_SERVED
+    return {"advertise": wanted}
+
+
+def choose_zone(facts: Facts, task: Task, wanted: str | None) -> Options | Refusal:
+    """The options for --zone. Disks are named after the host, so that the machines of a zone can be told apart.
+
+    Disks do not remember that their zone was chosen, and machines that merely have one name are given separate zones.
+    So a reinstalled system states its zone again, unless that is its host name.
+    """
+    host = facts.host
+    if wanted is not None and not re.fullmatch(r"\w[\w.-]{0,62}", wanted, re.ASCII):
+        return Refusal.NOT_A_ZONE
+    is_one_zone = {seen.zone for seen in host.seen.values() if seen.member} == {host.name}
+    if task is Task.REVIVE and is_one_zone and host.name != facts.hostname and "zone" not in host.written:
+        wanted = wanted or host.name
+    name = host.written.get("name", facts.hostname.partition(".")[0])
+    return {"zone": wanted, "name": name} if wanted else {}
+
+
+def check_rezoning(before: str, after: str, cluster: Cluster | None) -> Refusal | None:
+    """A backup to a folder is written by any machine of the zone that it names."""
+    if cluster is None:
+        return Refusal.ZONE_NEEDS_CLUSTER
+    writers = {target.machine for target in cluster.backups.values()}
+    return Refusal.ZONE_HAS_BACKUP if writers & {before, after} else None
 
 
 # --- the drill

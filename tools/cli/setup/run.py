@@ -12,7 +12,7 @@ from peer.errors import AtollError, Conflict, NotFound, Unavailable
 from peer.runtime.tls_options import links_url
 from ring.levels import READS
 from ring.space import survives
-from tools.cli.backup.restore import choose_target, opened_target
+from tools.cli.backup.restore import choose_target, compare_others, opened_target
 from tools.cli.setup import checks, proof, steps, system, words
 from tools.cli.setup.facts import Found, observe_cluster, observe_kits, observe_place
 from tools.cli.setup.host import PATIENCE_S, Host
@@ -25,8 +25,11 @@ from tools.clikit.exits import DONE, PARTLY
 from tools.clikit.local_peer import local_client
 from tools.clikit.output import clean_lines, note, size_text
 from tools.restoring.command import Command
+from tools.restoring.doubts import Kind
+from tools.restoring.plan import us_of
 from tools.restoring.source import Source
-from tools.restoring.takeover import check_takeover, has_newer
+from tools.restoring.takeover import check_takeover, later_files
+from tools.restoring.wording import doubt_text
 
 JOBS = 8
 ASK_S = 10.0
@@ -56,6 +59,7 @@ class Run(ExitStack):
         if self._ring:
             with suppress(AtollError):
                 plan.take_cluster(observe_cluster(plan.host, ASK_S))
+        plan.check_zone()
         wanted = plan.wanted if plan.cluster else None
         plan.take_place(observe_place(wanted, bool(plan.options.get("trial"))) if wanted else Found.UNKNOWN)
         if plan.task is Task.RESTORE:
@@ -78,7 +82,7 @@ class Run(ExitStack):
                 local_client(plan.host.peer, PATIENCE_S) as client,
             ):
                 source.open(identities)
-                self._refuse_newer_backup(source, target.place)
+                self._refuse_newer_backup(source)
                 plan.warnings.extend(filter(None, [check_takeover(source, client)]))
         except AtollError as error:
             if inheritance is Inheritance.CHECK:
@@ -89,26 +93,39 @@ class Run(ExitStack):
             plan.leave_inherited()
             self._codes.append(PARTLY)
 
-    def _refuse_newer_backup(self, source: Source, place: str) -> None:
+    def _refuse_newer_backup(self, source: Source) -> None:
         """With disks in rotation, the last changes may be only on one that the drill has not read."""
-        kit = self._plan.base
-        for target in (target for target in kit.backups.values() if target.place != place):
-            is_newer = False
-            with suppress(AtollError), opened_target(kit, target, None) as (other, _):  # else the plan warns
-                is_newer = has_newer(other, source)
-            if is_newer:
-                raise words.newer_backup(target.place)
+        for doubt in compare_others(source, self._plan.old_backups):
+            if doubt.kind is Kind.OTHER_IS_NEWER:
+                raise words.newer_backup(doubt.names[0])
+            self._plan.warnings.append(doubt_text(doubt))
+
+    def _warn_of_later_changes(self, source: Source, *, was_named: bool) -> None:
+        """Those that the restore leaves out. Unless the backup `was_named`, `choose_target` has compared the others."""
+        plan, state = self._plan, self._state
+        takes_over = not (state.drill or state.target_at)
+        for doubt in compare_others(source, plan.old_backups) if was_named else ():
+            plan.warnings.append(doubt_text(doubt))
+            if takes_over and doubt.kind is Kind.OTHER_IS_NEWER:
+                self._codes.append(PARTLY)
+        if takes_over and state.at and (warning := later_files(source, us_of(state.at))):
+            plan.warnings.append(warning)
 
     def _decide_kit(self) -> None:
-        self._plan.decide_kit()
-        if self._plan.writes_kit:
+        plan = self._plan
+        for name, target in plan.kit.backups.items():
+            if plan.cluster and target.machine in plan.cluster.shared_zones:
+                plan.warnings.append(words.shared_folder(name, target.machine))
+        plan.decide_kit()
+        if plan.writes_kit:
             self._checked.check_kit()
 
     def _open_backup(self) -> None:
         plan, work, kit = self._plan, self._work, self._plan.kit
         if not kit.backups:
             raise words.error(Refusal.NO_BACKUP_IN_KIT, plan.facts, self._state)
-        name, doubts = (work.backup, []) if work.backup else choose_target(kit, self._state.target_at)
+        was_named = bool(work.backup)
+        name, doubts = (work.backup, []) if was_named else choose_target(kit, self._state.target_at)
         plan.restore_only(name)
         try:
             source, identities = self.enter_context(
@@ -123,6 +140,7 @@ class Run(ExitStack):
             )
             raise
         self._restore.look(None, None)
+        self._warn_of_later_changes(source, was_named=was_named)
         if (ring := self._checked.afterwards) and self._restore.size > checks.room(ring):
             plan.warnings.append(
                 "the backup is larger than these disks; when they are full, add more and repeat this"
@@ -132,7 +150,8 @@ class Run(ExitStack):
         """The plan, for people."""
         plan, kit, ring = self._plan, self._plan.kit, self._checked.afterwards
         yield _TITLES[plan.task].format(name=plan.host.name, version=__version__) + ":"
-        rows = {"disks": ", ".join(map(str, plan.host.seen))}
+        rows = {"disks": ", ".join(map(str, plan.host.seen)), "advertises": plan.answers.advertise or ""}
+        rows["zone"] = f"{plan.facts.host.name} becomes {plan.host.name}; data may move" * plan.changes_zone
         if ring:
             copies = "1 copy" if ring.table.width == 1 else f"{ring.table.width} copies"
             rows["room"] = (
@@ -210,6 +229,9 @@ class Run(ExitStack):
             steps.switch_webhooks(host, "pause" if state.drill else "resume")
         if warning := steps.keep_profile(host):
             plan.warnings.append(warning)
+        if plan.may_share_zone and (warning := steps.await_zone(host)):
+            plan.warnings.append(warning)
+            self._codes.append(PARTLY)
         codes = [*self._codes, self._fill(host)]
         has_kit = work.kit or plan.base.backups
         link = work.operator and steps.make_operator(host, work.operator)
@@ -281,13 +303,14 @@ class Run(ExitStack):
         if self._ring and self._ring.format_level < READS:
             yield "When all machines run this version: sudo atoll ring upgrade"
         if self._work.task is Task.JOIN and host.peer.tls_cert:
-            yield f"Add {host.peer.advertised_host} to the DNS records of your certificate, and renew it here, too."
+            yield f"Add {host.lan_address} to the DNS records of your certificate, and renew it here, too."
         if is_loopback(host.peer.host) and not host.peer.public_url:
             yield "Only this machine reaches Atoll. For others, with TLS: sudo atoll setup --name NAME-OR-ADDRESS"
         if self._work.task is Task.REVIVE and not self._plan.own:
             yield "Encryption is as it was. For more, run setup again with --operator, --backup or --alert."
         if self._state.drill:
             yield words.DRILL
-        yield f"\nSign in as {self._work.operator}: {link}" if link else f"\nThe page: {links_url(host.peer)}"
+        url = host.for_people(link or links_url(host.peer))
+        yield f"\nSign in as {self._work.operator}: {url}" if link else f"\nThe page: {url}"
         if link and host.peer.tls:
             yield "Your browser warns once, because the certificate is Atoll's own."

@@ -75,6 +75,8 @@ class State(msgspec.Struct, omit_defaults=True):
     """The places of the old cluster's other backups."""
     folders: list[str] = []
     """Of this machine's backups."""
+    zone: str = ""
+    """The last --zone. While atoll.toml has it, too, `atoll serve` moves the disks into that zone."""
 
     @property
     def phase(self) -> Drill:

@@ -33,7 +33,7 @@ from tools.clikit.session import members_of, note
 
 P = ParamSpec("P")
 T = TypeVar("T")
-WAIT_S = 600.0
+WAIT_S, ZONE_S = 600.0, 120.0
 REPEATS = 2
 PROFILE = "this-server"
 
@@ -161,6 +161,19 @@ def finish_founding(plan: Plan, host: Host) -> Host:
     plan.work.has_root_key = True
     plan.state.save()
     return replace(host, secrets={**host.secrets, ROOT: plan.kit.secrets[ROOT]})
+
+
+def await_zone(host: Host) -> str:
+    """The peers change their zone when all disks work and the data fits. Returns a warning, or ""."""
+    own = {seen.member for seen in host.seen.values()}
+
+    def obstacle() -> str:
+        ring = host.ring()
+        is_there = ring and all(one.zone == host.name for one in ring.members if one.id in own)
+        return "" if is_there else f"not all disks are in the zone {host.name} yet"
+
+    why = wait(obstacle, ZONE_S)
+    return why and f"{why}; `atoll status` says what Atoll waits for"
 
 
 def switch_webhooks(host: Host, verb: str) -> None:

@@ -45,6 +45,41 @@ _REFUSALS: Mapping[Refusal, tuple[type[AtollError], str]] = {
         "the last setup is unfinished, and needs its kit, {kit}; give it as --from."
         " If it is lost, remove {etc}/setup.json, and a backup that was added with it",
     ),
+    Refusal.NOT_AN_ADDRESS: (
+        Invalid,
+        "--advertise takes an IP address without port or prefix, such as 10.8.0.1; a name or URL for people is --name",
+    ),
+    Refusal.ADDRESS_UNREACHABLE: (
+        Invalid,
+        "other machines cannot connect to {place}; give this machine's address on the VPN as --advertise",
+    ),
+    Refusal.ADDRESS_MISSING: (
+        Invalid,
+        "this machine does not have the address {place}; start its VPN, or give one that `ip address` shows",
+    ),
+    Refusal.ADDRESS_NOT_SERVED: (
+        Invalid,
+        "the service does not listen at {place}; give another --advertise, or set `host` in {etc}/atoll.toml:"
+        ' "0.0.0.0" is all addresses of IPv4, and "::" all of IPv6',
+    ),
+    Refusal.VPN_MISSING: (
+        Invalid,
+        "the other machines reach this one over a VPN, at {place}, but it lacks that address; start the VPN, or give"
+        " its new address as --advertise",
+    ),
+    Refusal.NOT_A_ZONE: (
+        Invalid,
+        "--zone takes a name of up to 63 letters, digits, dots and hyphens, such as ann",
+    ),
+    Refusal.ZONE_NEEDS_CLUSTER: (
+        Unavailable,
+        "the zone changes only while the cluster answers here; run setup without --zone first",
+    ),
+    Refusal.ZONE_HAS_BACKUP: (
+        Conflict,
+        "a backup goes to a folder in the zone {place}, and would fail. Keep the zones as they are, or first back up"
+        " to an S3 bucket with --backup, and end the other with `atoll backup remove`",
+    ),
     Refusal.NOT_RESTORED: (
         Invalid,
         "--at, --target-at and --drill need a kit and empty disks; see `atoll backup restore`",
@@ -115,6 +150,13 @@ def error(refusal: Refusal, facts: Facts, state: State, place: str = "") -> Atol
         text.format(
             place=place, disk=facts.host.disk, given=given, etc=system.ETC, kit=state.work.kit, time=time
         )
+    )
+
+
+def shared_folder(name: str, zone: str) -> str:
+    return (
+        f"any machine of the zone {zone} may write the backup {name}, and fails unless it has the same folder; share"
+        " that between them, or back up to an S3 bucket"
     )
 
 
