@@ -46,6 +46,8 @@ if [ "${1:-}" = processors ]; then  # what it recommends would register it with 
 fi
 [ "${1:-}" != windows ] || command -v wine >/dev/null || bare+=(wine wine64)
 PATH=$PATH:/usr/sbin command -v apache2 >/dev/null || bare+=(apache2-bin)
+command -v wg >/dev/null || bare+=(wireguard-tools)  # what it recommends is a kernel
+command -v wireguard-go >/dev/null || bare+=(wireguard-go)
 command -v pebble >/dev/null || bare+=(pebble)
 command -v lego >/dev/null || bare+=(lego)
 command -v litmus >/dev/null || bare+=(litmus)
