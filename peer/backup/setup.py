@@ -28,7 +28,7 @@ from peer.backup.reaching import guarded_store, need_allowed
 from peer.backup.records import Backup, Secrets, seal, unseal
 from peer.backup.service import Backups
 from peer.backup.takeover import Change, change_between, is_foreign, is_restored
-from peer.backup.takeover_text import refusal, require_takeover
+from peer.backup.takeover_text import OLDER_ACCESS, refusal, require_takeover
 from peer.backup.target import marks as target
 from peer.backup.target.ciphers import PLAIN, for_recipient
 from peer.backup.target.marks import Marks
@@ -56,7 +56,7 @@ KEEP_FROM: Final = "keep_from_us"
 TARGET_VERSIONS: Final = "target_versions"
 """In `Backup.more`: whether the target kept versions of its files when it was last tried."""
 WARNING: Final = "warning"
-"""In `Backup.more`: for the operator, if the last trial of the target ended in an uncertain takeover."""
+"""In `Backup.more`: for the operator, if the last change was an uncertain takeover, or ended a hold."""
 DEADLINE_S: Final = 90.0
 LISTING_S: Final = 45.0
 """The part of DEADLINE_S in which a takeover lists the target."""
@@ -139,7 +139,7 @@ class Setup:
         elif old.buckets:
             await self._need_open(draft, but=old.buckets)
         if old is not None and not _concerns_target(wish):
-            await self._commit(row, draft)
+            await self._commit(row, draft._replace(more=without(draft.more, WARNING) or None))
         elif draft.machine in ("", self._zone()):
             backup = await self._with_target(draft, old, wish)
             await self._commit(row, backup)
@@ -363,9 +363,8 @@ class Setup:
                     return draft._replace(generation=generation)
                 serial = await lineage.confirm()
                 # As if it were added anew: its progress is about a past that the target has left behind.
-                draft = draft._replace(
-                    created_us=serial.time_us, more=(draft.more or {}) | {CONFIRMED: list(serial)}
-                )
+                more = (draft.more or {}) | {CONFIRMED: list(serial), WARNING: OLDER_ACCESS}
+                draft = draft._replace(created_us=serial.time_us, more=more)
             marks = await target.take_over(
                 store, cipher, salt=salt, cluster=epoch.cluster_id, generation=generation
             )

@@ -28,6 +28,11 @@ WARNINGS: Final = {
     " revoked in that minute must be revoked again",
 }
 """For a takeover that is UNCERTAIN."""
+OLDER_ACCESS: Final = (
+    "this cluster may be older than its backup, so disabled users, revoked keys and links, and earlier policies may work"
+    f" again, and the backup will record them so. Revoke them anew, or {_ANEW}, with --at a time before --confirm"
+)
+"""For the end of a hold."""
 
 
 def require_takeover(state: RestoreState | None, change: Change, address: str) -> str:

@@ -1,6 +1,6 @@
 """Reasons why a backup may lack something that was asked for. Pure functions; `wording` has the sentences.
 
-Every doubt is printed as a warning, and makes the exit code 7.
+Every doubt is printed as a warning. It makes the exit code 7, unless a caller of `compare_others` only warns.
 """
 
 from __future__ import annotations
@@ -26,6 +26,8 @@ class Kind(Enum):
     OTHER_IN_FUTURE = auto()
     OTHER_HAS_MORE = auto()
     OTHER_WRITER = auto()
+    OTHER_IS_NEWER = auto()
+    OTHER_UNREADABLE = auto()
     # --undelete
     OTHER_DELETIONS = auto()
     NAME_IN_USE = auto()

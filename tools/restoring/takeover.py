@@ -21,6 +21,7 @@ from tools.clikit.output import count_text
 from tools.clikit.parallel import pages
 from tools.clikit.progress import Steps
 from tools.restoring.grants import narrowed, revived_access
+from tools.restoring.history import History
 from tools.restoring.plan import Plan, listed, when
 from tools.restoring.removals import last_change_us
 from tools.restoring.source import Source, spool_folder
@@ -42,8 +43,8 @@ def check_takeover(source: Source, client: Client) -> str:
     """Raise Conflict if the cluster must not take the opened target over. Otherwise return a warning, or "". It changes
     nothing, and lists the whole target."""
     noted = read_noted(source, client)
-    if noted.is_writer:
-        return ""
+    if noted.is_writer:  # it may have been started from a snapshot since it took the target over
+        return lacking_files(source, client)
     if not noted.is_known:
         return WARNINGS[Change.NOT_NOTED]
     earlier = noted.state.snapshot if noted.state and is_restored(noted.state) else None
@@ -52,11 +53,18 @@ def check_takeover(source: Source, client: Client) -> str:
     return "; ".join(filter(None, (warning, _revived(source, noted.state), lacking_files(source, client))))
 
 
-def has_newer(other: Source, source: Source) -> bool:
-    """Whether another target of the same cluster has a change after the last claim of this one."""
+def has_newer(other: Source, source: Source, bucket: str | None = None) -> bool:
+    """Whether another target of the same cluster, or a copy of this one, has a change after this one's last claim that
+    this one lacks. Raises if there is no backup."""
+    other.read(Marks.read)
     claim, _ = source.latest_claim()
-    histories = (one for area in other.areas() if is_area(area) for one in other.histories(f"{area}/"))
-    return any(last_change_us(history) > (claim.time_us if claim else 0) for history in histories)
+    areas = [area for area in other.areas() if is_area(area) and bucket in (None, area)]
+    return any(
+        (changed_us := last_change_us(history)) > (claim.time_us if claim else 0)
+        and changed_us > last_change_us(source.history(history.name))
+        for area in areas
+        for history in other.histories(f"{area}/")
+    )
 
 
 def _revived(source: Source, state: RestoreState | None) -> str:
@@ -82,13 +90,33 @@ def lacking_files(source: Source, client: Client) -> str:
             count += len(lacking)
             examples = [*examples, *(f"{one['area']}/{one['key']}" for one in lacking)][:MAX_EXAMPLES]
             steps.advance(len(entries))
+    return _lacking_text(count, examples)
+
+
+def later_files(source: Source, at_us: int) -> str:
+    """As `lacking_files`, for a cluster that is yet to be restored to a time."""
+    count, examples = 0, list[str]()
+    for area, history in _files(source):
+        now, then = history.current(None), history.current(at_us)
+        if now and (then is None or then[0].version != now[0].version):
+            count += 1
+            examples = [*examples, f"{area}/{key_of(history.name)[1].decode(errors='ignore')}"][:MAX_EXAMPLES]
+    return _lacking_text(count, examples)
+
+
+def _files(source: Source) -> Iterator[tuple[str, History]]:
+    for area in (name for name in source.areas() if is_area(name) and not name.startswith(".")):
+        yield from ((area, history) for history in source.histories(f"{area}/"))
+
+
+def _lacking_text(count: int, examples: list[str]) -> str:
     if not count:
         return ""
     return (
         f"this cluster lacks the backup's newest state of {count_text(count, 'file')}, such as {', '.join(examples)}."
-        " A takeover records those as deleted or replaced, and the backup drops them after its --keep. To get them,"
-        " restore their buckets by name: `atoll backup restore BUCKET --from ...`, after the takeover with --at a time"
-        " before it. Files that have a new version here are counted, too"
+        " When the backup resumes, it records those as deleted or replaced, and drops them after its --keep. To get them,"
+        " restore their buckets by name: `atoll backup restore BUCKET --from ...`; once it has resumed, with --at a time"
+        " before that. Files that have a new version here are counted, too"
     )
 
 
@@ -96,14 +124,13 @@ def _current_objects(source: Source, client: Client) -> Iterator[dict[str, Any]]
     """The name of a very long key holds only its beginning, and its record may be encrypted. So the cluster's keys with
     that beginning supply the rest. If none fits, the beginning stands for the lacking file."""
     long_keys = lru_cache(1)(partial(_long_keys, client))
-    for area in (name for name in source.areas() if is_area(name) and not name.startswith(".")):
-        for history in source.histories(f"{area}/"):
-            if current := history.current(None):
-                _, beginning, is_whole = key_of(history.name)
-                key = beginning.decode(errors="ignore")
-                if not is_whole:
-                    key = long_keys(area, key).get(history.name, f"{key}...")
-                yield {"area": area, "key": key, "version": current[0].version, "state": {}}
+    for area, history in _files(source):
+        if current := history.current(None):
+            _, beginning, is_whole = key_of(history.name)
+            key = beginning.decode(errors="ignore")
+            if not is_whole:
+                key = long_keys(area, key).get(history.name, f"{key}...")
+            yield {"area": area, "key": key, "version": current[0].version, "state": {}}
 
 
 def _long_keys(client: Client, bucket: str, prefix: str) -> dict[str, str]:

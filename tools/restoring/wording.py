@@ -37,8 +37,17 @@ _DOUBTS = {
         "{name[0]} is read, but another cluster wrote {name[1]}, which may have changes that the first never got; to choose,"
         " give --from ADDRESS --identity KIT, or to setup --backup ADDRESS"
     ),
+    Kind.OTHER_IS_NEWER: (
+        "the backup at {name[0]} has later changes than the one that is read, so files may be missing or outdated, and"
+        " revoked keys may work again. To get those changes, give that address as --from, or to setup as --backup; a"
+        " restore of everything then needs empty disks"
+    ),
     Kind.OTHER_HAS_MORE: (
         "{names} is not read, but has further or newer buckets; restore those by name, with --from KIT"
+    ),
+    Kind.OTHER_UNREADABLE: (
+        "the backup at {name[0]} cannot be read. Unless you have only moved it, it may have newer files, and keys that it"
+        " shows as revoked may work again. To have it compared, mount it, or give a kit with its credentials"
     ),
     Kind.OTHER_DELETIONS: "you may have meant other deletions than the latest, of {files}; they are not undone",
     Kind.ROLLED_BACK: "the target has gone back to an earlier state: this cluster had written it up to {when[0]}",

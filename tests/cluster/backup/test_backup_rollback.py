@@ -41,6 +41,13 @@ class Site:
         assert ran.code == code, ran
         return ran.out or ran.err
 
+    def warnings(self, *words: str) -> str:
+        ran = self._atoll(*words)
+        assert ran.code == 0, ran
+        return "".join(
+            line for line in ran.err.splitlines() if "warning:" in line and "data directory" not in line
+        )
+
     def store(self, objects: dict[str, bytes]) -> None:
         with self.world.client() as client:
             for key in self.read("docs").keys() - objects.keys():
@@ -108,7 +115,9 @@ def test_a_start_from_a_snapshot_holds_the_backup_and_confirm_keeps_its_past(sit
     wait_until(lambda: "(backup_held)" in site.run("status"), "status warns")
     assert site.restored(times[0]) == NEW and site.files() == files
     held_at = datetime.now(UTC).isoformat()
-    site.run("backup", "add", "offsite", "--confirm")
+    warned = site.warnings("backup", "add", "offsite", "--confirm")
+    assert "of 2 files" in warned and "docs/added" in warned and warned.count("revoked keys") == 1
+    assert not site.warnings("backup", "add", "offsite", "--limit", "none")
     assert site.restored(site.complete()) == OLD
     assert site.restored(times[0]) == site.restored(times[1], UNCLAIMED) == NEW
     assert site.restored(held_at, (7,)) == NEW
@@ -157,6 +166,16 @@ def test_only_confirm_or_the_newer_disks_end_the_hold(site: Site) -> None:
     assert [site.restored(at) for at in times] == [NEW] * 3
     site.swap()
     site.assert_held()
+
+
+@pytest.mark.slow
+def test_a_backup_that_is_added_again_with_confirm_warns_too(site: Site) -> None:
+    """Goal: only the peer can tell that it would be held."""
+    go_on_after_a_snapshot(site)
+    site.swap()
+    site.run("backup", "remove", "offsite", "--yes")
+    warned = site.warnings(*site.target.add, "--confirm")
+    assert "docs/added" in warned and "revoked keys" in warned
 
 
 @pytest.mark.slow

@@ -159,12 +159,16 @@ def add(
         )
     credentials = store_credentials(keys, ca)
     with _connected() as client:
-        for old in client.backups() if buckets else ():
-            if old.name == name and (danger := backup_text.narrowing(_told(old), buckets)):
-                confirm_or_warn(clean(danger))
-        can_read = to and (credentials or "://" not in to)
-        if confirmed and to and can_read and all(old.name != name for old in client.backups()):
-            _confirm_takeover(client, to, credentials)
+        old = (
+            next((one for one in client.backups() if one.name == name), None)
+            if buckets or confirmed
+            else None
+        )
+        if old and buckets and (narrowing := backup_text.narrowing(_told(old), buckets)):
+            confirm_or_warn(clean(narrowing))
+        danger = "; ".join(filter(None, _dangers(client, old, to, credentials))) if confirmed else ""
+        if danger:
+            confirm_or_warn(clean(danger))
         made = client.set_backup(
             name, to and _place(client, to), credentials=credentials, encrypt_to=encrypt_to, plain=plain,
             buckets=buckets or ([] if every else None), keep_s=None if keep is None else round(keep),
@@ -172,7 +176,7 @@ def add(
         )  # fmt: skip
     emit_one(made.raw, made.name, backup_text.settings(_told(made)))
     _write_notes(made)
-    for warning in _warnings(made, keep):
+    for warning in (warning for warning in _warnings(made, keep) if warning not in danger):
         note(clean(f"warning: {warning}"))
     if current().output == "table":
         note(f"`atoll backup status {made.name} --wait` waits until all is copied")
@@ -188,29 +192,36 @@ def add(
             note("a plain backup leaves out encrypted buckets, and the passwords and keys of accounts")
 
 
-def _confirm_takeover(client: Client, to: str, credentials: dict[str, str] | None) -> None:
+def _dangers(
+    client: Client, old: BackupInfo | None, to: str | None, credentials: dict[str, str] | None
+) -> Iterator[str]:
+    """What --confirm gives up, by a takeover or by the end of a hold. Some may be empty."""
+    from peer.backup.takeover_text import OLDER_ACCESS
     from tools.restoring.plan import when
     from tools.restoring.takeover import lacking_files, read_noted
 
+    unknown = (
+        "files that this cluster lacks will count as deleted in the backup; this command cannot tell whether there are"
+        " any"
+    )
+    if old and old.state == "held":
+        yield OLDER_ACCESS
+    if not (place := old.to if old else to):
+        return
+    if "://" in place and not credentials:  # for a new backup, the cluster refuses that
+        yield f"{unknown} without --to-credentials-file" if old else ""
+        return
     try:
-        with closing(open_source(to, credentials, None)) as source:
+        with closing(open_source(place, credentials, None)) as source:
             noted = read_noted(source, client)
-            if noted.is_writer or (noted.is_known and not noted.state):
-                return
-            dangers = [lacking_files(source, client)]
-            if noted.state and noted.state.at_us:
-                dangers.append(
-                    f"this cluster has the keys, links and policies of {when(noted.state.at_us)}, also revoked ones"
-                )
-            danger = "; ".join(filter(None, dangers))
+            if noted.is_writer or noted.state or not noted.is_known:
+                yield lacking_files(source, client)
+            if noted.state and noted.state.at_us and not noted.is_writer:
+                yield f"this cluster has the keys, links and policies of {when(noted.state.at_us)}, also revoked ones"
     except AtollError as error:
-        danger = (
-            "files that this cluster lacks will count as deleted in the backup; this command cannot tell whether there are"
-            f" any ({error})"
-        )
-        danger = "" if error.code == "NoBackupThere" else danger
-    if danger:
-        confirm_or_warn(clean(danger))
+        # A folder that is missing here may be on the machine of the peer.
+        is_empty = error.code == "NoBackupThere" and not old and ("://" in place or os.path.isdir(place))
+        yield "" if is_empty else f"{unknown} ({error})"
 
 
 def _warnings(made: BackupInfo, keep_s: float | None) -> Iterator[str]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import re
 import socket
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager, closing, contextmanager
 from datetime import datetime
 from pathlib import Path
@@ -70,9 +70,13 @@ def opened(
     identity: str | None,
     target_at: datetime | None,
     bucket: str | None = None,
+    *,
+    compares: bool = False,
 ) -> Iterator[tuple[Source, Cipher | None]]:
-    """`bucket`: of a kit's backups, choose one that has it."""
+    """`bucket`: of a kit's backups, choose one that has it. `compares`: if --identity is a kit, warn if its backups are
+    newer than `place`."""
     doubts: list[Doubt] = []
+    others: list[Target] = []
     credentials, text = store_credentials(keys, ca), None if identity is None else kits.read_input(identity)
     if is_kit := _is_kit(place):
         kit = kits.read(place)
@@ -84,6 +88,7 @@ def opened(
         place, credentials, text = target.place, target.credentials, _private_key(kit, target)
     elif text and kits.is_kit(text):
         kit = kits.parse(text, "--identity")
+        others = list(kit.backups.values()) if compares else []
         text = "\n".join(key for key in kit.backup_keys if "-----BEGIN " not in key) or "".join(
             kit.backup_keys
         )
@@ -92,6 +97,9 @@ def opened(
     try:
         with _opened(place, credentials, text, target_at) as (source, identities):
             source.doubts = doubts
+            if others:
+                source.open(identities)
+                _warn_of_others(source, others, bucket)
             yield source, identities
     except NotFound:
         if is_kit and place.startswith("/") and not os.path.isdir(f"{place}/.atoll"):
@@ -143,6 +151,33 @@ def choose_target(kit: Kit, target_at: datetime | None, bucket: str | None = Non
     name = next(name for name, candidate in candidates.items() if candidate is best)
     note(f"of the kit's backups, only {name} is read, at {best.place}")
     return name, doubts
+
+
+def compare_others(source: Source, targets: Iterable[Target], bucket: str | None = None) -> Iterator[Doubt]:
+    """The other backups of the cluster that are newer than `source`, or cannot be read. It needs no private key."""
+    from tools.restoring.doubts import Doubt, Kind
+    from tools.restoring.takeover import has_newer
+
+    for target in (target for target in targets if target.place != str(source.address)):
+        try:
+            with _opened(target.place, target.credentials, None, None) as (other, _):
+                kind = Kind.OTHER_IS_NEWER if has_newer(other, source, bucket) else None
+        except AtollError:
+            kind = Kind.OTHER_UNREADABLE
+        if kind:
+            yield Doubt(kind, names=[target.place])
+
+
+def _warn_of_others(source: Source, targets: list[Target], bucket: str | None) -> None:
+    """Only a restore of everything brings back accounts, and so exits with 7."""
+    from tools.restoring.doubts import Kind
+    from tools.restoring.wording import doubt_text
+
+    for doubt in compare_others(source, targets, bucket):
+        if doubt.kind is Kind.OTHER_IS_NEWER and bucket is None and source.target_at_us is None:
+            source.doubts = [*source.doubts, doubt]
+        else:
+            note(clean(f"warning: {doubt_text(doubt)}"))
 
 
 @contextmanager
@@ -220,7 +255,8 @@ def restore(
 
     named = None if wanted is None else split_target(utf8_name(wanted))
     elsewhere = None if into is None else split_target(utf8_name(into))
-    with opened(place, keys, ca, identity, target_at, named[0] if named else None) as (source, identities):
+    bucket = named[0] if named else None
+    with opened(place, keys, ca, identity, target_at, bucket, compares=not damaged) as (source, identities):
         if damaged:
             source.open(identities)
             with connect() as client:

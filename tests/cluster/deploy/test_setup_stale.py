@@ -1,0 +1,94 @@
+"""A cluster never begins to write a backup that has newer data, or reads an outdated one, without saying so."""
+
+from __future__ import annotations
+
+import shutil
+from datetime import UTC, datetime
+
+import pytest
+
+from tests.cluster.deploy.test_setup_stories import found, names, store, take_kit
+from tests.support.deploy.stand_in import Site
+from tools.clikit.exits import PARTLY
+
+pytestmark = pytest.mark.slow
+END = ("--from", "-", "--no-drill", "--yes")
+
+
+@pytest.fixture
+def site(tmp_path):
+    (tmp_path / "usb").mkdir()
+    yield (site := Site(tmp_path))
+    site.close()
+
+
+def burnt_after_a_copy(site):
+    """Returns the kit, the backup's folder, and a copy of it that lacks the file "later"."""
+    server, kit, folder = found(site)
+    copy = shutil.copytree(folder, site.home / "copy/atoll")
+    store(server, "later")
+    server.power_off()
+    return kit, folder, copy
+
+
+def test_a_restore_from_a_stale_copy_names_the_newer_place(site):
+    kit, folder, copy = burnt_after_a_copy(site)
+    newer, heir = f"the backup at {folder} has later changes", site.machine("heir")
+    code, said = heir.attempt("setup", heir.disk, *END[:-1], "--backup", copy, stdin=kit)
+    assert code == 6 and newer in said, said
+
+    folder.parent.rename(site.home / "drawer")
+    said = heir.setup(*END[:-1], "--backup", copy, "--dry-run", stdin=kit)
+    assert f"the backup at {folder} cannot be read" in said
+    (site.home / "drawer").rename(folder.parent)
+
+    fresh = shutil.copytree(folder, site.home / "copy/fresh")
+    assert f"at {folder}" not in heir.setup(*END[:-1], "--backup", fresh, "--dry-run", stdin=kit)
+
+    code, said = heir.attempt("setup", heir.disk, *END, "--backup", copy, stdin=kit)
+    assert code == PARTLY and newer in said.rpartition("ok: ")[2], said
+
+
+def test_the_restore_command_compares_a_folder_with_the_backups_of_its_kit(site):
+    kit, folder, copy = burnt_after_a_copy(site)
+    (heir := site.machine("heir")).setup()
+    restore = ("backup", "restore", "--identity", "-", "--yes", "--from")
+    newer = f"the backup at {folder} has later changes"
+    code, said = heir.attempt(*restore, copy, "--dry-run", stdin=kit)
+    assert code == PARTLY and newer in said, said
+    assert newer in heir.atoll(*restore, copy, "photos", stdin=kit)
+    assert "later changes" not in heir.atoll(*restore, folder, "photos", stdin=kit)
+    assert names(heir) == {"first", "later"}
+
+
+def test_a_drill_from_a_stale_copy_does_not_end_with_its_own_kit(site):
+    kit, folder, copy = burnt_after_a_copy(site)
+    spare = site.machine("spare")
+    assert "has later changes" in spare.setup("--from", "-", "--drill", "--backup", copy, stdin=kit)
+    drill_kit = take_kit(spare, "atoll-kit-drill")
+    code, said = spare.attempt("setup", "--no-drill", "--yes")
+    assert code and "also give its kit" in said, said
+    code, said = spare.attempt("setup", *END, stdin=drill_kit)
+    assert code and f"on empty disks, with --backup {folder}" in said, said
+
+    folder.parent.rename(site.home / "drawer")
+    assert f"{folder} cannot be read" in spare.atoll("setup", *END, "--dry-run", stdin=drill_kit)
+    spare.reinstall()
+    spare.setup("--from", "-", stdin=drill_kit)
+    assert "or has a newer backup" in spare.atoll("setup", *END, "--dry-run", stdin=drill_kit)
+
+
+def test_a_takeover_with_at_first_names_the_later_files_and_its_advice_gets_them(site):
+    server, kit, _ = found(site)
+    with server.client() as client:
+        then = client.backups()[0].copied_up_to.isoformat()
+    store(server, "later")
+    server.power_off()
+    heir, before = site.machine("heir"), datetime.now(UTC).isoformat()
+    code, said = heir.attempt("setup", heir.disk, *END[:-1], "--at", then, stdin=kit)
+    assert code == 6 and "of 1 file, such as photos/later" in said, said
+    heir.attempt("setup", heir.disk, *END, "--at", then, stdin=kit)
+    heir.atoll("backup", "status", "--wait")
+    assert names(heir) == {"first"}
+    heir.attempt("backup", "restore", "photos", "--at", before, "--from", "-", "--yes", stdin=kit)
+    assert names(heir) == {"first", "later"}
