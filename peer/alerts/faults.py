@@ -80,10 +80,7 @@ def faults_in(
     """The present faults. One of `told` stays while the peers that would know are out of reach. A repair that `advances`
     is no new fault, but does not end one either."""
     down = {node["name"] for node in cluster["nodes"] if node["standing"]["down"]}
-    found = {f"down {name}" for name in down}
-    mends = advances and OF_REPAIRS.issuperset(one["code"] for one in cluster["reasons"])
-    if cluster["verdict"] != "healthy" and (not mends or "degraded" in told):
-        found |= {"degraded", cluster["verdict"]}
+    found = {f"down {name}" for name in down} | _of_verdict(cluster, told, advances)
     conditions = (*cluster["reasons"], *cluster["warnings"])
     found |= {f"disk {one['machine']}" for one in conditions if one["code"] in OF_DISKS}
     silent = snapshot.machines.keys() - {one.zone for one in snapshot.answering}
@@ -104,6 +101,13 @@ def faults_in(
     if down:
         found |= {*OF_REASONS, *SPACE}.intersection(told)
     return found
+
+
+def _of_verdict(cluster: Cluster, told: Collection[str], advances: bool) -> set[str]:
+    only_repairs = OF_REPAIRS.issuperset(one["code"] for one in cluster["reasons"])
+    if cluster["verdict"] == "healthy" or (only_repairs and advances and "degraded" not in told):
+        return set()
+    return {"degraded", cluster["verdict"]}
 
 
 def _used_parts(cluster: Cluster, snapshot: Snapshot) -> dict[str, float]:

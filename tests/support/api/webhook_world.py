@@ -26,7 +26,8 @@ class Got(NamedTuple):
 class Hook:
     """A server that runs as long as the `with` block. `refuses`: it answers 500 and keeps nothing."""
 
-    def __init__(self) -> None:
+    def __init__(self, host: str = "127.0.0.1") -> None:
+        self._host = host
         self.got: list[Got] = []
         self.refuses = False
         self.refused = 0
@@ -45,12 +46,12 @@ class Hook:
             def log_message(self, format: str, *arguments: object) -> None:
                 pass
 
-        self._server = ThreadingHTTPServer(("127.0.0.1", free_port()), Handler)
+        self._server = ThreadingHTTPServer((host, free_port()), Handler)
         self._thread = threading.Thread(target=self._server.serve_forever, kwargs={"poll_interval": 0.05})
 
     @property
     def url(self) -> str:
-        return f"http://127.0.0.1:{self._server.server_port}/hook"
+        return f"http://{self._host}:{self._server.server_port}/hook"
 
     def _take(self, headers: dict[str, str], body: bytes) -> int:
         """Receive an event and check its signature. Returns the status of the answer."""
