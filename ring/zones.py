@@ -2,6 +2,7 @@
 
 SPREAD-1  A chunk's copies are acknowledged only if they fill a majority of the slots, and lie in as many zones as any
     majority of the owners would. So a fallback never weakens what the table promises about the loss of zones.
+    While members join, the others alone must do that for the old table, as an abort removes the joining ones.
 """
 
 from __future__ import annotations
@@ -24,23 +25,38 @@ class Quorum(NamedTuple):
     slots: int
     zones: int
     zone_of: Mapping[str, str]
+    joining: frozenset[str] = frozenset()
+    zones_after_abort: int = 0
 
     @classmethod
     def of(cls, epoch: Epoch, partition: int, zone_of: Mapping[str, str]) -> Quorum:
         """A joint epoch may be aborted, so its old owners count as far as the new ones' zones allow."""
-        zones = tuple([zone_of[owner] for owner in epoch.table.owners(partition)])
-        needed = zones_needed(zones)
-        if epoch.previous is not None and epoch.previous_members:
-            before = zones_needed(tuple(zone_of[owner] for owner in epoch.previous.owners(partition)))
-            needed = min(max(needed, before), len(set(zones)))
-        return cls(len(zones) // 2 + 1, needed, zone_of)
+        owners = epoch.table.owners(partition)
+        zones = tuple([zone_of[owner] for owner in owners])
+        slots, needed = len(zones) // 2 + 1, zones_needed(zones)
+        if epoch.previous is None or not epoch.previous_members:
+            return cls(slots, needed, zone_of)
+        before = zones_needed(tuple(zone_of[owner] for owner in epoch.previous.owners(partition)))
+        joining = epoch.joining
+        staying = {zone_of[owner] for owner in owners if owner not in joining}
+        needed = min(max(needed, before), len(set(zones)))
+        return cls(slots, needed, zone_of, joining, min(before, len(staying)))
 
     def zones_of(self, members: Iterable[str]) -> set[str]:
         return {self.zone_of[member] for member in members}
 
-    def is_spread(self, members: Iterable[str]) -> bool:
+    def too_few_zones(self, members: Collection[str]) -> set[str] | None:
+        """The zones of these members that count, if a further one is needed; else None."""
+        if self.zones_after_abort:
+            staying = self.zones_of(member for member in members if member not in self.joining)
+            if len(staying) < self.zones_after_abort:
+                return staying
+        zones = self.zones_of(members)
+        return zones if len(zones) < self.zones else None
+
+    def is_spread(self, members: Collection[str]) -> bool:
         """Whether these members are in enough zones."""
-        return len(self.zones_of(members)) >= self.zones
+        return self.too_few_zones(members) is None
 
     def is_possible(self, members: Collection[str]) -> bool:
         """Whether these members suffice if each fills another slot."""
@@ -52,6 +68,8 @@ class Quorum(NamedTuple):
 
     def replaces(self, owner: str, fallback: str) -> bool:
         """Whether the quorum surely holds when the owner has the copy instead of its fallback, wherever the others are."""
+        if owner in self.joining:
+            return False
         zone_of = self.zone_of
         is_alone = len(set(zone_of.values())) == len(zone_of)  # then each slot is filled in another zone
         return self.zones == 1 or is_alone or zone_of.get(owner) == zone_of.get(fallback)

@@ -298,12 +298,13 @@ class Replica:
 
     def fallbacks(self, partition: int) -> tuple[str, ...]:
         """The members that keep chunks for owners out of reach (`fallbacks_among`). Members that own no partition, such
-        as leaving ones, are left out. May be empty."""
+        as leaving ones, are left out, and so are joining ones, which an abort would remove. May be empty."""
         known = self._fallbacks.get(partition)
         if known is None:
             epoch = self.epoch
             owners, held = epoch.table.owners(partition), epoch.table.partitions_of
-            others = [member.id for member in epoch.members if member.id not in owners and held(member.id)]
+            unfit = epoch.joining.union(owners)
+            others = [member.id for member in epoch.members if member.id not in unfit and held(member.id)]
             if others:
                 self._circle = self._circle or Circle(epoch.members)
                 others = self._circle.order(others, partition, epoch.partition_power)

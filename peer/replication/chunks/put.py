@@ -328,7 +328,7 @@ class Put:
         able, quorum = self._fallbacks, self._quorum
         if self._lease is None or not self._lease.held:  # the copy for messages may be left
             able = [member for member in able if self._copy and member != self._shared.me]
-        if len(zones := quorum.zones_of(expected)) < quorum.zones:
+        if (zones := quorum.too_few_zones(expected)) is not None:
             able = [member for member in able if quorum.zone_of[member] not in zones]
         if not able or self._cut:
             return False

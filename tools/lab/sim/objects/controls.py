@@ -417,7 +417,7 @@ OBJECT_CONTROLS = by_name(
     ),
     _control(
         "copies_no_zones", "a put is acknowledged with all its copies on one machine", zoneschedules.room_on_one_machine,
-        Replaced(zones, "zones_needed", lambda _: 1), homes=((2, 1, 1), 3), calm_s=60.0,
+        Replaced(zones, "zones_needed", lambda _: 1), homes=((3, 1, 1), 3), calm_s=60.0,
     ),
     _control(
         "fallback_any_zone", "a fallback deletes the only copy outside of one machine", zoneschedules.fallbacks_crosswise,
