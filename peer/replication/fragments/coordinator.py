@@ -31,6 +31,8 @@ from peer.storage.records import TRAILER_BYTES, has_sum, pack_trailer
 
 CODER_BUFFERS = 6
 LOCATED_KEPT = 4_096
+FRESH_S = 300.0
+"""For so long after a fragment was computed here, REPAIR for it probably comes from a read that began before."""
 EPOCHS_MOST = 3
 """Under how many epochs in a row a client's chunk is offered to its holders."""
 
@@ -51,6 +53,7 @@ class Fragments:
         self._repair = repair
         self._checking = False
         self._located: OrderedDict[bytes, float] = OrderedDict()
+        self._computed: OrderedDict[bytes, float] = OrderedDict()
         self._pool = BufferPool(CODER_BUFFERS, name="coder", chunk_bytes=chunk_bytes)
         self.pools = (shared.parity_pool, shared.encoding_pool, self._pool)
         """They make no buffer before it is needed."""
@@ -106,7 +109,8 @@ class Fragments:
             finally:
                 self._checking = False
 
-        if not self._checking:
+        is_fresh = name in self._computed and self._shared.env.now() < self._computed[name] + FRESH_S
+        if not (self._checking or is_fresh):
             self._checking = True
             self._shared.env.spawn(check(), "check of a fragment")
 
@@ -245,6 +249,7 @@ class Fragments:
             Encoded(shared, name, k, attempt, back) as encoded,
         ):
             await encoded.compute(lease, [index], index)
+            remember(self._computed, name, shared.env.now(), LOCATED_KEPT)
             record, total = encoded.own(index)
             with record:
                 await keep(record, total)

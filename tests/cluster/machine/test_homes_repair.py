@@ -131,5 +131,5 @@ def test_a_home_is_repaired_over_slow_lines(
         seen = settle(world)
         took_s, sent = time.monotonic() - began_s, net.sent_bytes() - before
         record_property(f"{code}, {event}: MB, seconds", (sent / 1e6, took_s, sorted(seen)))
-        assert sent < 1.3 * needed_bytes(code) + 3 * CHATTER_BYTES_PER_S * took_s
+        assert sent < 1.2 * needed_bytes(code) + CHATTER_BYTES_PER_S * took_s
         check_without_first_home(net, world, files)

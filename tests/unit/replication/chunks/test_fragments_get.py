@@ -14,6 +14,7 @@ from peer.errors import Corrupt, Unavailable
 from peer.replication.chunks.get import HEDGE_READ_S
 from peer.replication.chunks.headers import GetRange
 from peer.replication.chunks.ranges import on_read_range
+from peer.replication.fragments.coordinator import FRESH_S
 from peer.replication.fragments.names import fragment_name
 from peer.replication.messages import LOCATE, READ_RANGE, ReadRange, Repair
 from tests.support.replication.chunks import BULK, Store, name_of
@@ -269,6 +270,24 @@ def test_two_fragments_on_this_peer_both_count() -> None:
         assert await read(a) == DATA
 
     simulate_coded(scenario, "2+1", 3)
+
+
+def test_a_late_notice_does_not_make_a_holder_read_again_what_it_has_just_rebuilt() -> None:
+    """Two new disks rebuild a chunk at once, and each tells the other that it lacks its fragment."""
+
+    async def scenario(world: World, *stores: Store) -> None:
+        await stored(stores)
+        holder = stores[0]
+        await discard(holder, 4, 0)
+        await rebuild(holder, fragment_name(4, 0, NAME), b"attempt1")
+        for after_s, reads in ((1.0, 0), (FRESH_S, 1)):
+            await asyncio.sleep(after_s)
+            before = holder.chunks.counts["searches"]
+            holder.chunks.fragments.doubt(NAME)
+            await asyncio.sleep(5.0)
+            assert holder.chunks.counts["searches"] - before == reads
+
+    simulate_coded(scenario)
 
 
 def test_a_chunk_is_lost_only_if_every_member_says_so() -> None:
