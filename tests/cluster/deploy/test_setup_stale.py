@@ -78,6 +78,18 @@ def test_a_drill_from_a_stale_copy_does_not_end_with_its_own_kit(site):
     assert "or has a newer backup" in spare.atoll("setup", *END, "--dry-run", stdin=drill_kit)
 
 
+def test_confirm_compares_a_store_only_with_its_credentials_and_says_so(site):
+    other, server = site.machine("store"), site.machine("nas-1")
+    other.setup()
+    other.atoll("mb", "copy")
+    keys, ca = other.disk / "root.json", other.disk / "ca.pem"
+    place = f"https://{other.address}:{other.port}/copy"
+    server.setup("--backup", place, "--backup-credentials-file", keys, "--backup-ca-file", ca)
+    confirm = ("backup", "add", "main", "--confirm")
+    assert "without --to-credentials-file" in server.atoll(*confirm)
+    assert "cannot tell" not in server.atoll(*confirm, "--to-credentials-file", keys, "--to-ca-file", ca)
+
+
 def test_a_takeover_with_at_first_names_the_later_files_and_its_advice_gets_them(site):
     server, kit, _ = found(site)
     with server.client() as client:
