@@ -2,21 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import os
+from collections.abc import Callable, Iterator
+from contextlib import closing
 from functools import lru_cache, partial
 from typing import Any, NamedTuple
 
 import msgspec
 
 from peer.backup.takeover import Change, RestoreState, change_between, is_restored
-from peer.backup.takeover_text import WARNINGS, require_takeover
+from peer.backup.takeover_text import OLDER_ACCESS, WARNINGS, require_takeover
 from peer.backup.target.marks import Marks
 from peer.backup.target.names import BUCKETS, folder_of, is_area, key_of, prefix_of
 from peer.backup.target.records import Described
 from peer.backup.target.snapshots import Snapshot, take_snapshot
-from peer.client.model import ObjectInfo
+from peer.client.model import BackupInfo, ObjectInfo
 from peer.client.sync import Client
-from peer.errors import NotFound
+from peer.errors import AtollError, NotFound
 from tools.clikit.output import count_text
 from tools.clikit.parallel import pages
 from tools.clikit.progress import Steps
@@ -75,6 +77,40 @@ def _revived(source: Source, state: RestoreState | None) -> str:
     revived = listed(list(revived_access(plan)), MAX_LISTED)
     more = f", so this works here although it was revoked or changed since: {revived}" if revived else ""
     return f"this cluster has the state of {when(state.at_us)}{more}"
+
+
+def dangers(
+    client: Client,
+    old: BackupInfo | None,
+    to: str | None,
+    open_source: Callable[[str], Source],
+    *,
+    has_keys: bool,
+) -> Iterator[str]:
+    """What `backup add --confirm` gives up, by a takeover or by the end of a hold. Some may be empty."""
+
+    unknown = (
+        "files that this cluster lacks will count as deleted in the backup; this command cannot tell whether there are"
+        " any"
+    )
+    if old and old.state == "held":
+        yield OLDER_ACCESS
+    if not (place := old.to if old else to):
+        return
+    if "://" in place and not has_keys:  # for a new backup, the cluster refuses that
+        yield f"{unknown} without --to-credentials-file" if old else ""
+        return
+    try:
+        with closing(open_source(place)) as source:
+            noted = read_noted(source, client)
+            if noted.is_writer or noted.state or not noted.is_known:
+                yield lacking_files(source, client)
+            if noted.state and noted.state.at_us and not noted.is_writer:
+                yield f"this cluster has the keys, links and policies of {when(noted.state.at_us)}, also revoked ones"
+    except AtollError as error:
+        # A folder that is missing here may be on the machine of the peer.
+        is_empty = error.code == "NoBackupThere" and not old and ("://" in place or os.path.isdir(place))
+        yield "" if is_empty else f"{unknown} ({error})"
 
 
 def lacking_files(source: Source, client: Client) -> str:

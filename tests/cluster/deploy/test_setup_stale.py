@@ -7,8 +7,8 @@ from datetime import UTC, datetime
 
 import pytest
 
-from tests.cluster.deploy.test_setup_stories import found, names, store, take_kit
 from tests.support.deploy.stand_in import Site
+from tests.support.deploy.stories import found, names, store, take_kit
 from tools.clikit.exits import PARTLY
 
 pytestmark = pytest.mark.slow

@@ -11,6 +11,7 @@ import textwrap
 import pytest
 
 from tests.support.deploy.stand_in import Site
+from tests.support.deploy.stories import found, names, store, take_kit
 from tests.support.waiting import wait_until
 from tools.cli.setup import steps
 from tools.cli.setup.kit import KEYS, parse
@@ -22,34 +23,6 @@ def site(tmp_path):
     (tmp_path / "usb").mkdir()
     yield (site := Site(tmp_path))
     site.close()
-
-
-def found(site):
-    """A server with a backup and a file. Returns it, its kit and the backup's folder."""
-    server, folder = site.machine("nas-1"), site.home / "usb/atoll"
-    assert server.setup("--backup", folder).count("ok: ") == 2
-    server.atoll("mb", "photos")
-    store(server, "first")
-    return server, take_kit(server), folder
-
-
-def take_kit(server, name="atoll-kit"):
-    path = server.home / name
-    assert stat.S_IMODE(path.stat().st_mode) == 0o600
-    text = path.read_text()
-    path.unlink()
-    return text
-
-
-def store(server, name):
-    with server.client() as client:
-        client.put("photos", name, name.encode())
-    server.atoll("backup", "status", "main", "--wait")
-
-
-def names(server):
-    with server.client() as client:
-        return {entry.key for entry in client.list("photos")}
 
 
 def test_a_server_is_reinstalled_drilled_burnt_and_joined(site):

@@ -8,7 +8,7 @@ import socket
 import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
@@ -166,7 +166,7 @@ def add(
         )
         if old and buckets and (narrowing := backup_text.narrowing(_told(old), buckets)):
             confirm_or_warn(clean(narrowing))
-        danger = "; ".join(filter(None, _dangers(client, old, to, credentials))) if confirmed else ""
+        danger = _danger(client, old, to, credentials) if confirmed else ""
         if danger:
             confirm_or_warn(clean(danger))
         made = client.set_backup(
@@ -192,36 +192,15 @@ def add(
             note("a plain backup leaves out encrypted buckets, and the passwords and keys of accounts")
 
 
-def _dangers(
+def _danger(
     client: Client, old: BackupInfo | None, to: str | None, credentials: dict[str, str] | None
-) -> Iterator[str]:
-    """What --confirm gives up, by a takeover or by the end of a hold. Some may be empty."""
-    from peer.backup.takeover_text import OLDER_ACCESS
-    from tools.restoring.plan import when
-    from tools.restoring.takeover import lacking_files, read_noted
+) -> str:
+    from tools.restoring.takeover import dangers
 
-    unknown = (
-        "files that this cluster lacks will count as deleted in the backup; this command cannot tell whether there are"
-        " any"
+    found = dangers(
+        client, old, to, lambda place: open_source(place, credentials, None), has_keys=bool(credentials)
     )
-    if old and old.state == "held":
-        yield OLDER_ACCESS
-    if not (place := old.to if old else to):
-        return
-    if "://" in place and not credentials:  # for a new backup, the cluster refuses that
-        yield f"{unknown} without --to-credentials-file" if old else ""
-        return
-    try:
-        with closing(open_source(place, credentials, None)) as source:
-            noted = read_noted(source, client)
-            if noted.is_writer or noted.state or not noted.is_known:
-                yield lacking_files(source, client)
-            if noted.state and noted.state.at_us and not noted.is_writer:
-                yield f"this cluster has the keys, links and policies of {when(noted.state.at_us)}, also revoked ones"
-    except AtollError as error:
-        # A folder that is missing here may be on the machine of the peer.
-        is_empty = error.code == "NoBackupThere" and not old and ("://" in place or os.path.isdir(place))
-        yield "" if is_empty else f"{unknown} ({error})"
+    return "; ".join(filter(None, found))
 
 
 def _warnings(made: BackupInfo, keep_s: float | None) -> Iterator[str]:
