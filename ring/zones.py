@@ -45,18 +45,19 @@ class Quorum(NamedTuple):
     def zones_of(self, members: Iterable[str]) -> set[str]:
         return {self.zone_of[member] for member in members}
 
-    def too_few_zones(self, members: Collection[str]) -> set[str] | None:
-        """The zones of these members that count, if a further one is needed; else None."""
-        if self.zones_after_abort:
-            staying = self.zones_of(member for member in members if member not in self.joining)
-            if len(staying) < self.zones_after_abort:
-                return staying
-        zones = self.zones_of(members)
-        return zones if len(zones) < self.zones else None
+    def counted_zones(self, members: Collection[str]) -> set[str]:
+        """The zones of these members in which a further copy would not help."""
+        staying = self._staying_zones(members)
+        return staying if len(staying) < self.zones_after_abort else self.zones_of(members)
 
     def is_spread(self, members: Collection[str]) -> bool:
         """Whether these members are in enough zones."""
-        return self.too_few_zones(members) is None
+        if self.zones_after_abort and len(self._staying_zones(members)) < self.zones_after_abort:
+            return False
+        return len(self.zones_of(members)) >= self.zones
+
+    def _staying_zones(self, members: Collection[str]) -> set[str]:
+        return self.zones_of(member for member in members if member not in self.joining)
 
     def is_possible(self, members: Collection[str]) -> bool:
         """Whether these members suffice if each fills another slot."""

@@ -57,10 +57,6 @@ class Turns:
         return BufferStats(name, self._bound, self._bound, self._lent, waiting, waits, self._refusals)
 
     @property
-    def is_lent(self) -> bool:
-        return self._lent > 0
-
-    @property
     def waiting_since_s(self) -> float | None:
         return min((queue[0].since_s for queue in self._queues.values()), default=None)
 

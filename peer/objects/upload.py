@@ -184,9 +184,8 @@ class Queues:
 
     def note_moving(self) -> None:
         """Over a slow line a chunk may take longer than TURN-3 waits."""
-        if self.disks.is_lent and not self._is_failing:
-            self.buffers.note_progress()
-            self.disks.note_progress()
+        self.buffers.note_progress()
+        self.disks.note_progress()
 
     def note_stored(self) -> None:
         self.note_filled()  # the next client is not to blame for the time that the disks took

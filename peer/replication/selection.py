@@ -215,9 +215,15 @@ class Watchdog:
     """
 
     def __init__(
-        self, heard: LastHeard, pending: Callable[[], Iterable[str]], needed: Callable[[], int], give_up: Callable[[], None]
-    ) -> None:  # fmt: skip
-        """Start watching. The first check comes after SILENT_S."""
+        self,
+        heard: LastHeard,
+        pending: Callable[[], Iterable[str]],
+        needed: Callable[[], int],
+        give_up: Callable[[], None],
+        on_progress: Callable[[], None] = lambda: None,
+    ) -> None:
+        """Start watching. The first check comes after SILENT_S; each one that passes calls `on_progress`."""
+        self._on_progress = on_progress
         self._heard = heard
         self._pending = pending
         self._needed = needed
@@ -235,6 +241,7 @@ class Watchdog:
             self._timer = None
             self._give_up()
         else:  # look again when the owner falls silent that would leave too few
+            self._on_progress()
             again_s = left[-needed] if needed > 0 else LOOK_AGAIN_S
             self._timer = self._heard.env.call_later(again_s, self._look)
 

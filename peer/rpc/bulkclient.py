@@ -52,7 +52,7 @@ PER_MEMBER: Final = 4
 SPARE_THREADS: Final = 8
 SPARE_PER_MEMBER: Final = 2
 SEALS: Final = 6  # sealed payloads being sent at once
-FAR_SEALS: Final = 4  # of which so many may be large ones for far members
+FAR_CHUNKS: Final = 4  # of which so many may be paced ones, not counting those that have stalled
 FAR_READS: Final = 2
 UNPACED_BYTES: Final = 256 << 10
 MAX_GAP_S: Final = 3.0  # between two signs of a far transfer that counts as moving
@@ -283,11 +283,12 @@ class BulkClient:
         if job.line is None:
             return job.payload is not None or job.route.reads < FAR_READS
         now = self._loop.time()
-        paced = [one for one in self._running if one.line is not None]
-        if not job.is_fragment and sum(not one.is_fragment for one in paced) >= FAR_SEALS:
+        paced = [
+            one for one in self._running if one.line and (one.route is job.route or not one.has_stalled(now))
+        ]
+        if not job.is_fragment and sum(not one.is_fragment for one in paced) >= FAR_CHUNKS:
             return False
-        ahead = (one for one in paced if one.line is job.line)
-        in_flight = sum(one.unsent for one in ahead if one.route is job.route or not one.has_stalled(now))
+        in_flight = sum(one.unsent for one in paced if one.line is job.line)
         return job.line.has_room(in_flight, now)
 
     def _start(self, job: Job, *, spare: bool = False) -> None:

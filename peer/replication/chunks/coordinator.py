@@ -111,8 +111,8 @@ class Chunks:
         return await self.write(lease, attempt, back, None)
 
     def report_progress(self, to: Callable[[], None]) -> None:
-        """Have `to` called some times a second while bytes move between this peer and others."""
-        self._shared.on_progress = to
+        """Have `to` called every few seconds while a slow put advances."""
+        self._shared.on_put_progress = to
 
     def window(self, attempt: bytes, back: bytes) -> Window:
         """Begin to store several chunks with this reference, which become durable together."""

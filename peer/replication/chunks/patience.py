@@ -43,8 +43,8 @@ class Load:
         `is_local`: whether BUSY-2 applies to a member."""
         self.env = env
         self._is_local, self._is_far = is_local, is_far
-        self.may_linger = max_lingering
-        """How many more acknowledged puts may wait for far holders (BUSY-3)."""
+        self._max_lingering = max_lingering
+        self._lingering: set[object] = set()
         self._heard, self._is_sound, self._senders = heard, is_sound, senders
         self._peak = 0.0, env.now()  # the time that prompt holders took, and when
         self._rates: dict[str, tuple[float, float]] = {}  # bytes in about the last second, and when
@@ -78,6 +78,13 @@ class Load:
             and self._heard.silent_s(member, -math.inf) < within_s
             and self._is_sound(member)
         )
+
+    def lingers(self, put: object, *, wants_to: bool) -> bool:
+        """Whether an acknowledged put may go on waiting for far holders (BUSY-3). Its last call must return False."""
+        self._lingering.discard(put)
+        if wants_to and len(self._lingering) < self._max_lingering:
+            self._lingering.add(put)
+        return put in self._lingering
 
     def _rate(self, member: str) -> float:
         return self._faded(*self._rates[member], 1.0) if member in self._rates else 0.0
@@ -114,10 +121,5 @@ class Patience:
 class Lingering(Patience):
     """The patience of a put that has ended (BUSY-3). It is never cancelled."""
 
-    _has_place = False
-
     def _waits_for_line(self) -> bool:
-        places = self._load.may_linger + self._has_place
-        self._has_place = places > 0 and super()._waits_for_line()
-        self._load.may_linger = places - self._has_place
-        return self._has_place
+        return self._load.lingers(self, wants_to=super()._waits_for_line())

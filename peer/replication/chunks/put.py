@@ -31,7 +31,6 @@ from peer.replication.chunks.timings import (
     CALL_S,
     DEGRADED_FALLBACK_S,
     FALLBACK_S,
-    OTHER_ZONE_S,
     SEND_S,
     SILENT_STRAGGLE_S,
     STALLED_S,
@@ -97,13 +96,13 @@ class Put:
         timers: list[Cancellable] = []
         if self._fallbacks:
             timers.append(Patience(shared.load, FALLBACK_S, self._pending.keys, self._replace_late))
-            if self._quorum.zones > 1:
-                timers.append(shared.env.call_later(OTHER_ZONE_S, self._replace_silent_zones))
             if not shared.ring.degraded.isdisjoint(self._owners):
                 timers.append(shared.env.call_later(DEGRADED_FALLBACK_S, self._replace_degraded))
         if self._held_back:
             timers.append(shared.env.call_later(FALLBACK_S, lambda: self._own_copy(wanted=True)))
-        watch = Watchdog(shared.heard, lambda: self._pending, self._slots_lacking, self._give_up)
+        watch = Watchdog(
+            shared.heard, lambda: self._pending, self._slots_lacking, self._give_up, shared.on_put_progress
+        )
         try:
             if await self._future:
                 return
@@ -328,7 +327,8 @@ class Put:
         able, quorum = self._fallbacks, self._quorum
         if self._lease is None or not self._lease.held:  # the copy for messages may be left
             able = [member for member in able if self._copy and member != self._shared.me]
-        if (zones := quorum.too_few_zones(expected)) is not None:
+        if not quorum.is_spread(expected):
+            zones = quorum.counted_zones(expected)
             able = [member for member in able if quorum.zone_of[member] not in zones]
         if not able or self._cut:
             return False
@@ -342,12 +342,13 @@ class Put:
 
     def _rank(self, slot: str, fallback: str) -> tuple[bool, ...]:
         """Among sound fallbacks, one in the owner's zone keeps the copies apart, and a near one spares the uplink."""
-        ring, zone_of = self._shared.ring, self._quorum.zone_of
-        is_elsewhere = zone_of[fallback] != zone_of[slot]
+        ring, zone = self._shared.ring, self._quorum.zone_of[fallback]
         return (
             not self._seems_reachable(fallback),
+            zone
+            in self._quorum.zones_of(self._pending.keys() - self._owners),  # another is being tried there
             fallback in ring.degraded,
-            is_elsewhere,
+            zone != self._quorum.zone_of[slot],
             ring.is_far(fallback),
         )
 
@@ -355,27 +356,27 @@ class Put:
         return self._shared.ring.may_be_alive(member) and member not in self._shared.stragglers
 
     def _replace_late(self) -> None:
-        """Called after FALLBACK_S: unless the put has ended, ask a fallback for each slot that waits for an answer, if it
-        is empty or a zone is lacking."""
+        """Called after FALLBACK_S. Where zones count, the fallbacks' zones may be as silent as the owners'."""
+        self._replace_pending()
+        if self._quorum.zones > 1:
+            self._shared.env.call_later(FALLBACK_S, self._replace_silent)
+
+    def _replace_silent(self) -> None:
+        moving = (
+            one for one in self._pending if self._shared.heard.silent_s(one, self._began_s) < FALLBACK_S
+        )
+        if not self._quorum.is_spread({*self._took, *moving}):
+            self._replace_pending()
+
+    def _replace_pending(self) -> None:
+        """Unless the put has ended, ask a fallback for each slot that waits for an answer, if it is empty or a zone is
+        lacking."""
         late = dict(self._pending)
         for slot in sorted(set(late.values())):
             expected = {*self._took, *self._pending.keys() - late}
             is_covered = slot in self._took.values() and self._quorum.is_spread(expected)
             if not is_covered and not self._future.done():
                 self._ask_fallback(slot, expected)
-
-    def _replace_silent_zones(self) -> None:
-        """Called after OTHER_ZONE_S: if a needed zone is silent, its fallbacks included, try one in another zone."""
-        heard, quorum = self._shared.heard, self._quorum
-        silent = {one for one in self._pending if heard.silent_s(one, self._began_s) >= FALLBACK_S}
-        if (
-            silent
-            and not self._future.done()
-            and not quorum.is_spread({*self._took, *self._pending} - silent)
-        ):
-            zones = quorum.zones_of(silent)
-            self._fallbacks = [one for one in self._fallbacks if quorum.zone_of[one] not in zones]
-            self._replace_late()
 
     def _replace_degraded(self) -> None:
         """Called after DEGRADED_FALLBACK_S: unless the put has ended, ask a fallback for each degraded owner that has

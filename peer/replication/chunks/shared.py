@@ -106,9 +106,9 @@ class Shared:
         self.bulk = bulk
         self.heard = LastHeard(env)
         """When each member last made progress: it completed a put or a get, or bytes of a transfer moved."""
-        self.on_progress: Callable[[], None] = lambda: None
-        """Called while bytes of any transfer move."""
-        bulk.on_progress = self._note_progress
+        bulk.on_progress = self.heard.note
+        self.on_put_progress: Callable[[], None] = lambda: None
+        """Called every few seconds by a put that takes long, but advances."""
         self.stragglers = Lateness(env)
         """Owners that were silent until their put was over. For a while later puts use fallbacks instead, or cut their
         transfers sooner."""
@@ -136,10 +136,6 @@ class Shared:
             "read_repairs": 0, "sibling_gets": 0, "coded_puts": 0, "puts_as_copies": 0, "remote_fragments": 0,
             "sibling_fragments": 0, "decoded": 0, "searches": 0, "confirmed": 0, "unconfirmed": 0,
         }  # fmt: skip
-
-    def _note_progress(self, member: str) -> None:
-        self.heard.note(member)
-        self.on_progress()
 
     def _is_sound(self, member: str) -> bool:
         """If most members are degraded, as by a bus that their disks share, nothing is gained by passing one by."""

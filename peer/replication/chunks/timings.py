@@ -7,8 +7,6 @@ from peer.replication.selection import SILENT_S
 HASH_S = 60.0
 DEGRADED_FALLBACK_S, FALLBACK_S = 0.3, 1.5
 """When a fallback is asked as well: for an owner that reports itself as degraded, and for any other."""
-OTHER_ZONE_S = 3.0
-"""When a fallback is asked in a further zone, because the one in the owner's zone is silent, too."""
 BEHIND_S = FALLBACK_S
 """How long a needed holder of a fragment may be behind the k-th."""
 CALL_S, SEND_S = 5.0, 60.0
@@ -52,7 +50,7 @@ LATE_S = SILENT_S + 0.2
 """Members are late if none was asked or has answered for so long."""
 
 assert DEGRADED_FALLBACK_S < FALLBACK_S < QUIET_S < SILENT_S - LOOK_S, "a fallback can still save the put"
-assert FALLBACK_S < OTHER_ZONE_S < SILENT_S - LOOK_S, "so can a second one"
+assert 2 * FALLBACK_S < SILENT_S - LOOK_S, "so can a second one"
 assert SILENT_S < CALL_S < SEND_S, "silence ends a put before the deadline of a request does"
 assert SILENT_STRAGGLE_S < STALLED_S < STRAGGLE_S, "only the longer wait suffices to show a stall"
 assert MOVING_S < EARLY_S < min(STRAGGLE_S, BEHIND_S), "some silence is left to count"

@@ -212,7 +212,13 @@ class FragmentPut:
         """Wait until the put is decided, or `reached`. Only this time counts as the holders' silence."""
         if self._outcome is not None or reached():
             return
-        watch = Watchdog(self._shared.heard, self._pending_members, self._needed, self._give_up)
+        watch = Watchdog(
+            self._shared.heard,
+            self._pending_members,
+            self._needed,
+            self._give_up,
+            self._shared.on_put_progress,
+        )
         try:
             while self._outcome is None and not reached():
                 await self._changed.wait()

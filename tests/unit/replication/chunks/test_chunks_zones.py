@@ -132,6 +132,31 @@ def test_a_fourth_machine_stands_in_when_two_are_silent() -> None:
     simulate_stores(scenario, 8, disks=2)
 
 
+def test_a_busy_owner_that_hangs_is_replaced_on_its_machine_while_another_is_down() -> None:
+    async def scenario(world: World, *stores: Store) -> None:
+        a, b, c = machines(stores, LARGE)
+        believe_dead(world, *b)
+        world.isolate(c[0].peer)
+        a[0].files.append_s = 1  # so that others may take a while, too
+        await a[0].put(LARGE)
+        assert c[1] in holders(stores, LARGE)
+
+    simulate_stores(scenario, 6, disks=2)
+
+
+def test_a_put_reports_progress_only_while_it_advances() -> None:
+    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+        reports: list[float] = []
+        a.chunks.report_progress(lambda: reports.append(world.now))
+        slow_down(a, lambda member: 50)
+        a.bulk.stuck_at_s, began_s = 40, world.now
+        with pytest.raises(Unavailable):
+            await a.put(LARGE)
+        assert len(reports) >= 8 and began_s + 35 < reports[-1] < world.now
+
+    simulate_stores(scenario)
+
+
 def test_owners_that_were_silent_are_tried_if_no_other_machine_can_stand_in() -> None:
     async def scenario(world: World, *stores: Store) -> None:
         a, b, c = machines(stores, LARGE)
