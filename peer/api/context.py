@@ -181,8 +181,11 @@ def _reached_by_name(call: Call) -> str:
 
 def is_outside_vpn(call: Call) -> bool:
     """Whether this peer advertises an address on a VPN, and the client has come another way, as over the LAN."""
-    advertised = host_of(call.context.endpoints.all[0].url)
-    return host_of(reached_url(call)) != advertised and bool(vpn_of(advertised))
+    local = call.request.get_extra_info("sockname")
+    if not local or not vpn_of(host_of(call.context.endpoints.all[0].url)):
+        return False
+    reached = local[0].removeprefix("::ffff:")
+    return bool(call.forwarded) or not (is_loopback(reached) or vpn_of(reached))
 
 
 def reached_url(call: Call) -> str:

@@ -26,6 +26,8 @@ class Bandwidth:
         self._env = env
         self.bytes_per_s = 0
         """0: no limit."""
+        self.waits = 0
+        """Grows every LOOK_S while work waits for the limit, which is no stall."""
         self.is_remote: Callable[[str], bool] = lambda member: False
         self.booked_s: list[float] | memoryview[float] = [0.0, 0.0]
         """Until when, by `env.now()`, the line is booked by all work, and by rows. Peers share it without a lock: if two
@@ -45,6 +47,7 @@ class Bandwidth:
             start_s = max(self.booked_s[queue], self._env.now() - CREDIT_S)
             self.booked_s[queue] = end_s = start_s + size * remote / len(members) / limit
         while self.bytes_per_s == limit and (left_s := end_s - self._env.now()) > 0.001:
+            self.waits += 1
             await self._env.sleep(min(left_s, LOOK_S))
 
     def slowed_by(self) -> str:

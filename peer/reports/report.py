@@ -46,7 +46,7 @@ class HealingReport(TypedDict, total=False):
     bytes_per_s: int
     """The limit between machines that it obeys; 0 for none."""
     repaired: int
-    """A count that grows whenever it stores something that it lacked, or ends a step of catching up."""
+    """A count that grows whenever it stores something that it lacked, ends a step of catching up, or waits for the limit."""
     compared_s: float | None
     """Age of the last comparison with all living members; None while one was never compared."""
     hints: dict[str, int]

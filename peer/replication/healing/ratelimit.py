@@ -40,7 +40,7 @@ class RateLimit:
 
     def _is_remote(self, member: str) -> bool:
         """Under `atoll serve` a zone is a machine."""
-        zones = {one.id: one.zone for one in self._replica.epoch.everybody}
+        zones = self._replica.zones
         return zones.get(member) != zones.get(self._replica.me)
 
     def _message(self) -> messages.Rate:

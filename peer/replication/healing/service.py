@@ -269,6 +269,7 @@ class Healing:
     def _repaired(self) -> int:
         fetched = self.chunk_dataset.fetched + self.fragment_dataset.fetched
         steps = sum(worker.done for worker in (self.handoff, self.transition, self.recovery, self.coder))
+        steps += self._replica.throttle.bandwidth.waits
         return fetched + steps + self._replica.register_dataset.copied + self.anti_entropy.caught_up
 
     @property

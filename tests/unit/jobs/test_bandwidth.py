@@ -124,3 +124,14 @@ def test_a_list_of_long_keys_is_cut_and_continued(monkeypatch: pytest.MonkeyPatc
         assert all(map(peer.holds, keys))
 
     simulate(scenario)
+
+
+def test_waiting_for_the_limit_shows_as_progress() -> None:
+    """Goal: with a low limit one chunk takes minutes, and that must raise no alert of a stalled repair."""
+
+    async def scenario(world: World, a: Peer, *_: Peer) -> None:
+        bandwidth = limited(a, 10_000)
+        await bandwidth.pay(4 << 20, ["other"])
+        assert bandwidth.waits > 400
+
+    simulate(scenario)
