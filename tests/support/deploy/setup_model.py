@@ -319,7 +319,7 @@ class Edges:
             has_served=machine.runs,
             is_installed=bool(cluster and options),
             written=options,
-            options=kept | options,
+            options=({"host": "0.0.0.0"} if cluster else {}) | kept | options,
             secrets=secrets,
             unreadable=frozenset([MASTER] if lacks_master else []),
         )
