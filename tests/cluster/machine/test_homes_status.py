@@ -153,8 +153,10 @@ def test_catching_up_alerts_only_when_it_stalls(tmp_path: Path) -> None:
         assert not homes.alerts
         for worker in ("hints", "anti-entropy"):
             assert homes.world.atoll("repair", "pause", worker).returncode == 0
+        three.kill()  # the step under way would go on for minutes
+        three.start()
         wait_until(lambda: homes.alerts, "the stall is told", 4 * ALERTED_S)
-        assert "the cluster is degraded" in homes.alerts[0]
+        assert "New: the cluster is degraded." in homes.alerts[0]
 
 
 def test_a_far_machine_is_given_a_day_also_after_a_restart_of_the_others(tmp_path: Path) -> None:
