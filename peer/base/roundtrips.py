@@ -15,6 +15,8 @@ FAR_S: Final = 0.005
 """A member with a longer round trip is *far*: behind an internet line, which may be slow, and not on the LAN."""
 QUEUE_S: Final = 2.0
 """What queues may add to a round trip to a far member: a second in the uplink at each end."""
+MAX_GRACE_S: Final = 2 * QUEUE_S
+"""How much longer than its deadline a call to a far member may take (LINK-6)."""
 SAMPLES: Final = 32
 """With six peers, those of about five minutes."""
 

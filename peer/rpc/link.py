@@ -11,6 +11,7 @@ all calls together, so a call has no timer.
         requests") and no request is open in either direction. So replacing a link loses no call.
     LINK-5  Calls in flight, unanswered requests and queued bytes are bounded. Beyond the bounds calls fail at once
         (Unavailable), and a peer that sends requests but reads no replies is disconnected.
+    LINK-6  On a line to a far machine, deadlines are extended by the time that its queues take at present (`grace_s`).
 """
 
 from __future__ import annotations
@@ -27,6 +28,7 @@ from peer.errors import AtollError, Invalid, ProtocolError, Unavailable
 from peer.rpc import frames
 from peer.rpc.frames import FAILED, GOODBYE, REPLY, REQUEST
 from peer.rpc.hello import Session
+from peer.rpc.sockets import grace_s
 from peer.rpc.stats import Stats
 
 Message = tuple[Any, ...]
@@ -134,6 +136,12 @@ class Link(asyncio.Protocol):
         """Fail the calls whose deadline has passed. `now` is loop time. Their requests still count as open until the
         replies come (LINK-4)."""
         late = [i for i, (deadline, _, _) in self.pending.items() if deadline <= now]
+        if (
+            late
+            and self._transport is not None
+            and (grace := grace_s(self._transport.get_extra_info("socket")))
+        ):
+            late = [i for i in late if self.pending[i][0] + grace <= now]
         for call_id in late:
             _, done, request_id = self.pending.pop(call_id)
             self._stats.calls_timed_out += 1

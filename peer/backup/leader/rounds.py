@@ -12,6 +12,7 @@ from peer.backup.leader.claims import Claims
 from peer.backup.leader.continuity import unmet
 from peer.backup.options import Options
 from peer.backup.records import Progress
+from peer.base.roundtrips import FAR_S, MAX_GRACE_S
 from peer.errors import AtollError
 from peer.replication import messages
 from peer.replication.messages import Answer, BackupPullOk, Stale
@@ -66,6 +67,9 @@ class Rounds:
         finally:
             for pull in pulls:
                 pull.cancel()
+        # Two members that are far apart cannot both be this near. Their writes may be acknowledged later (JOURNAL-2).
+        if any(replica.preference.round_trip_s(one.id) > FAR_S / 2 for one in epoch.everybody):
+            began_s -= MAX_GRACE_S
         self.able = answered or self.able
         return events.RoundEnded(epoch, set(answered), began_s, time_us) if replica.epoch is epoch else None
 

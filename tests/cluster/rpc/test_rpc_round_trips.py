@@ -5,8 +5,11 @@ from __future__ import annotations
 import socket
 from types import SimpleNamespace
 
-from peer.base.roundtrips import FAR_S, RoundTrips
+from peer.base.roundtrips import FAR_S, MAX_GRACE_S, RoundTrips
+from peer.errors import Unavailable
+from peer.rpc import sockets
 from peer.rpc.sockets import tell_round_trip
+from tests.support.network.rpc_world import pair
 
 
 def test_the_kernel_times_tcp_connections() -> None:
@@ -20,3 +23,22 @@ def test_the_kernel_times_tcp_connections() -> None:
             with socket.create_connection(server.getsockname()) as sock:
                 tell_round_trip(sock, session, trips.measured)
     assert 0 < trips.of("a") < FAR_S
+
+
+def test_a_call_on_a_slow_line_outlasts_its_deadline_by_the_lines_delay(run, monkeypatch) -> None:
+    """Goal (LINK-6), and no grace on a LAN."""
+
+    async def main() -> None:
+        async with pair() as (a, b):
+            await a.call(b.id, "echo", 0)
+            link = a.peers._routes[b.id].link
+            assert sockets.grace_s(link._transport.get_extra_info("socket")) == 0
+            monkeypatch.setattr(sockets, "_times", lambda _: sockets._Times(9.0, 0.0, 0.04))
+            answers = []
+            link.call(("hold",), 10.0**9, answers.append)
+            link.expire(10.0**9 + MAX_GRACE_S - 0.1)
+            assert not answers
+            link.expire(10.0**9 + MAX_GRACE_S)
+            assert isinstance(answers[0], Unavailable)
+
+    run(main())
