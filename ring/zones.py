@@ -14,6 +14,7 @@ from itertools import accumulate
 from typing import NamedTuple
 
 from ring.epoch import Epoch
+from ring.table import Table
 
 FALLBACKS_PER_ZONE = 2
 """The first may be full, or at its limit of hints."""
@@ -81,6 +82,15 @@ def zones_needed(zones: tuple[str, ...]) -> int:
     """The fewest zones that hold a majority of some owners, given the zone of each."""
     held = accumulate(count for _, count in Counter(zones).most_common())
     return next(number for number, count in enumerate(held, 1) if 2 * count > len(zones))
+
+
+def spreads(before: Table, after: Table, zone_of: Mapping[str, str]) -> bool:
+    """Whether the remaining former owners of some partition are in fewer zones than SPREAD-1 asks for under `after`."""
+    return any(
+        len({zone_of[one] for one in old if one in zone_of})
+        < zones_needed(tuple(zone_of[one] for one in new))
+        for old, new in set(zip(before.all_owners, after.all_owners, strict=True))
+    )
 
 
 def fallbacks_among(

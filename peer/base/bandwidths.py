@@ -23,7 +23,7 @@ def parse_bandwidth(text: str) -> int:
     in_bits = unit.lower() == "bit" or (unit == "b" and (per or "").lower() == "ps")
     if unit == "b" and not in_bits and prefix[:1].isupper():
         raise Invalid(f"{text!r} may mean bytes or bits; write {number}{prefix}B or {number}{prefix}bit")
-    factor = (1024 if prefix[1:] else 1000) ** " kmg".index(prefix[:1].lower())
+    factor: int = (1024 if prefix[1:] else 1000) ** " kmg".index(prefix[:1].lower())
     rate = float(number) * factor / (8 if in_bits else 1)
     if rate and not MIN_BYTES_PER_S <= rate <= MAX_BYTES_PER_S:
         raise Invalid(f"{text!r} is not between 10kB and 1000GB a second; 0MB lifts the limit")

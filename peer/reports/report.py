@@ -41,6 +41,8 @@ class HealingReport(TypedDict, total=False):
     """Partitions whose registers it has still to merge."""
     fetching: int
     """About how many partitions have chunks that it has still to fetch."""
+    spreading: bool
+    """Whether some of those chunks may be on too few machines until it has them."""
     moving_s: float | None
     """About how long `merging` and `fetching` still take; None while that is not known."""
     bytes_per_s: int

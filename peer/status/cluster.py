@@ -319,7 +319,7 @@ class ClusterView:
             facts["redundancy"]["message"] = "Some objects are damaged, and no peer can repair them."
         if snapshot.by_machine:
             spread = self._partitions.spread(epoch)
-            margin = snapshot.reach.margin(spread, snapshot.lacking)
+            margin = snapshot.reach.margin(spread, snapshot.unspread)
             spare = Keyless(snapshot).spare_machines((coded.margin(margin) if coded else margin).machines)
             facts["machines"] = {
                 "each": machines.listed(snapshot, spread, facts["nodes"], coded),

@@ -224,6 +224,12 @@ class Snapshot:
         )
 
     @cached_property
+    def unspread(self) -> frozenset[str]:
+        """Members that do not count against the loss of a machine: `lacking` ones, and those that still fetch chunks
+        which may be on one machine only."""
+        return self.lacking.union(one.id for one in self.living if self.healing(one.id).get("spreading"))
+
+    @cached_property
     def outdated(self) -> tuple[Member, ...]:
         """Living members whose software cannot read the ring's format level. The other members do not communicate with
         them."""

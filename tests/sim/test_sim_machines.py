@@ -74,7 +74,7 @@ def test_no_machine_may_fail_if_one_has_four_of_six_disks(replicas: int, code: s
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("ending", ["completed"])
+@pytest.mark.parametrize("ending", ["aborted", "completed"])
 def test_no_machine_may_fail_until_the_others_have_fetched_what_only_one_has(ending: str) -> None:
     """Goal: a chunk is stored while one machine owns everything. Then the table spreads it, but the bytes are slow."""
 

@@ -36,6 +36,7 @@ from peer.replication.replica import Replica
 from peer.reports.report import HealingReport
 from ring.epoch import Epoch
 from ring.hashing import partition_of
+from ring.zones import spreads
 
 log = logging.getLogger(__name__)
 
@@ -71,6 +72,7 @@ class Healing:
         self._replica = replica
         self._chunks = chunks
         self._storage = storage
+        self._is_spreading = False  # whether what it fetches may be on too few machines until then
         self._reached: dict[str, int] = {}  # living members -> their boot when they were last reached
         self.workers = Workers(env, replica.notes, replica.throttle)
         self.rate_limit = RateLimit(replica, self.workers.bandwidth_changed)
@@ -176,6 +178,9 @@ class Healing:
         log.info(
             "epoch %d.%d (%s): %d members", epoch.generation, epoch.number, epoch.kind, len(epoch.members)
         )
+        self._is_spreading &= self.anti_entropy.detail["fetching"] > 0
+        for _, before in self._replica.epochs.earlier.tables[:1]:
+            self._is_spreading |= spreads(before, self._replica.epoch.table, self._replica.zones)
         for worker in (self.recovery, self.transition, self.anti_entropy):
             worker.wake()
         self.rate_limit.tell_all()
@@ -318,6 +323,8 @@ class Healing:
             "bytes_per_s": self._replica.throttle.bandwidth.bytes_per_s,
             "workers": [status.to_map() for status in self.workers.statuses()],
         }
+        if self._is_spreading and report["fetching"]:
+            report["spreading"] = True
         movers = {
             self.transition.name: report["merging"],
             self.anti_entropy.name: report["fetching"],

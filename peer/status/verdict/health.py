@@ -185,7 +185,7 @@ def verdict(snapshot: Snapshot, partitions: Partitions, not_ready: Iterable[str]
     }
     if coded is not None:
         told["tolerates"] = tolerates if coded.known else 0
-        heads = None if spread is None else snapshot.reach.margin(spread, snapshot.lacking)
+        heads = None if spread is None else snapshot.reach.margin(spread, snapshot.unspread)
         zones = None if heads is None else max(0, coded.margin(heads).machines)
         told["coding"] = coded.to_map(told["tolerates"], zones)
         if shared and (survives := told["coding"]["survives_disks"]):

@@ -45,7 +45,7 @@ OF_A_MACHINE: Final = frozenset(
 def listed(
     snapshot: Snapshot, spread: Spread, nodes: Sequence[Node], coded: Coded | None = None
 ) -> list[Machine]:
-    margin = snapshot.reach.margin(spread, snapshot.lacking | snapshot.full)
+    margin = snapshot.reach.margin(spread, snapshot.unspread | snapshot.full)
     needed = (coded.margin(margin) if coded else margin).needed
     keyless = Keyless(snapshot)
     found: list[Machine] = []
@@ -290,7 +290,7 @@ def exposed(snapshot: Snapshot, spread: Spread, tolerates: int) -> list[Reason]:
         if idle := sorted(drained - spread.machines):
             command = f"atoll node undrain {quote(typed(snapshot, idle[0]))}"
             todo = step("run", purpose=f"give {idle[0]} its share again", command=command)
-    elif tolerates and snapshot.reach.margin(spread, snapshot.lacking).machines <= 0:
+    elif tolerates and snapshot.reach.margin(spread, snapshot.unspread).machines <= 0:
         message = "no machine may fail now, because copies on others are missing or out of reach"
         todo = step("wait", purpose="all copies are there again before you stop a machine")
     else:
