@@ -16,7 +16,8 @@ from peer.backup.target.marks import Marks
 from peer.backup.target.names import BUCKETS, folder_of, is_area, key_of, prefix_of
 from peer.backup.target.records import Described
 from peer.backup.target.snapshots import Snapshot, take_snapshot
-from peer.client.model import BackupInfo, ObjectInfo
+from peer.client.methods.backups import BackupInfo
+from peer.client.model import ObjectInfo
 from peer.client.sync import Client
 from peer.errors import AtollError, NotFound
 from tools.clikit.output import count_text
