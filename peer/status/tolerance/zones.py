@@ -47,6 +47,7 @@ def find_strays(ring: Epoch, reports: Mapping[str, Report], hosts: Mapping[str, 
             groups.setdefault(homes[member.id]["supervisor"], []).append(member)
     strays: dict[str, str] = {}
     host_of_name: dict[str, str] = {}
+    chosen = {home["host_name"] for home in homes.values() if home["given"]}
 
     def seniority(group: list[Member]) -> tuple[bool, int]:
         """Of two machines with one host name, the later has a disk whose name got a suffix."""
@@ -60,7 +61,7 @@ def find_strays(ring: Epoch, reports: Mapping[str, Report], hosts: Mapping[str, 
         if host := next((hosts[one.id] for one in group if one.id in hosts), ""):
             if name == own:
                 host_of_name.setdefault(name, host)
-            if host_of_name.get(name, host) != host and not (name == own and home["given"]):  # ZONE-2
+            if host_of_name.get(name, host) != host and not (name == own and name in chosen):  # ZONE-2
                 taken = any(one.zone == own and one not in group for one in ring.members)
                 name = f"{own[:64]}-{group[0].id[:4]}" if taken else own
         strays |= {one.id: name for one in group if one.zone != name}

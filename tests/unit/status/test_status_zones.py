@@ -12,6 +12,7 @@ import pytest
 
 from peer.replication.replica import Replica
 from peer.status.placement.rezoning import rezone, watch
+from peer.status.tolerance.zones import find_strays
 from peer.status.verdict.machines import add_machine
 from ring.changes import joint_of, revised
 from ring.epoch import Epoch
@@ -227,3 +228,16 @@ def test_a_living_service_invites_further_machines() -> None:
     )
     world.dead.add(inviter.name)
     assert "master key, alerts and certificates" in world.told()["add_machine"]
+
+
+@pytest.mark.parametrize("given", [(True, True), (False, True), (True, False), (False, False)])
+def test_a_zone_stays_shared_if_the_operator_gave_it_to_one_of_its_machines(given: tuple[bool, bool]) -> None:
+    """ZONE-2"""
+    members = [SimpleNamespace(id=name, name=name, zone="nas-1") for name in ("nas-1-disk1", "b")]
+    home = {"name": "nas-1", "host_name": "nas-1", "zone": "nas-1"}
+    reports = {
+        one.id: {"machine": home | {"supervisor": one.id, "given": is_given}}
+        for one, is_given in zip(members, given, strict=True)
+    }
+    strays = find_strays(SimpleNamespace(members=members), reports, {one.id: one.id for one in members})
+    assert bool(strays) != any(given)
