@@ -181,8 +181,8 @@ def _reached_by_name(call: Call) -> str:
 
 def is_outside_vpn(call: Call) -> bool:
     """Whether this peer advertises an address on a VPN, and the client has come another way, as over the LAN."""
-    local = call.request.get_extra_info("sockname")
-    if not local or not vpn_of(host_of(call.context.endpoints.all[0].url)):
+    advertised = host_of(call.context.endpoints.all[0].url)
+    if not vpn_of(advertised) or not (local := call.request.get_extra_info("sockname")):
         return False
     reached = local[0].removeprefix("::ffff:")
     return bool(call.forwarded) or not (is_loopback(reached) or vpn_of(reached))

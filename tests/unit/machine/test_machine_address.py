@@ -142,9 +142,9 @@ def test_a_client_outside_the_vpn_is_given_no_address_on_it(
     own, other = (
         Endpoint("", "", f"https://{ip}:7401", f"https://{ip}:7400", True) for ip in (advertised, "10.8.0.7")
     )
-    call = MagicMock(
-        forwarded=False, request=SimpleNamespace(scheme="https", headers={"Host": f"{reached}:7401"})
-    )
+    request = SimpleNamespace(scheme="https", headers={"Host": f"{reached}:7401"})
+    request.get_extra_info = {"sockname": (OLD if reached == "nas-1" else reached, 7401)}.get
+    call = MagicMock(forwarded=False, request=request)
     call.context.certificates.names, call.context.endpoints.all = [advertised, reached], [own, other]
     call.context.has_public_url, call.context.accounts.public_url = False, own.url
     local = own._replace(url=f"https://{OLD}:7401", s3_url=f"https://{OLD}:7400")

@@ -27,7 +27,8 @@ export const WORK = {
   scrub: { title: "Checking disks", says: "Reads all stored data, and replaces what is damaged.", what: "chunk" },
   eviction: {
     title: "Removing peers that stay away",
-    says: "A peer that stays dead, by default for 15 minutes (a distant machine: a day), is removed; the others restore its data.",
+    says:
+      "A peer that stays dead, by default for 15 minutes (a distant machine: a day), is removed; the others restore its data.",
     what: "peer",
   },
   recovery: {
