@@ -522,10 +522,12 @@ def test_only_operators_are_told_the_buckets_whose_deny_binds_more() -> None:
 
     backups = SimpleNamespace(known={}, omission=AsyncMock(return_value=None))
 
+    endpoints = SimpleNamespace(all=[SimpleNamespace(url="http://127.0.0.1:7401")])
+
     def told(operator: bool) -> Any:
         call: Any = SimpleNamespace(
             principal=SimpleNamespace(operator=operator),
-            context=SimpleNamespace(cluster=peers.view, backups=backups),
+            context=SimpleNamespace(cluster=peers.view, backups=backups, endpoints=endpoints),
         )
         return asyncio.run(overview(call))
 
