@@ -36,7 +36,7 @@ from tools.restoring.survey import BUCKETS_SHOWN as BUCKETS_SHOWN  # released na
 from tools.restoring.survey import Survey, tell
 from tools.restoring.takeover import read_noted
 from tools.restoring.undeleting import Undeletion
-from tools.restoring.wording import MAX_LISTED, doubt_text, preview_lines, question_text
+from tools.restoring.wording import MAX_LISTED, doubt_text, preview_lines, question_text, target_at_text
 
 BRIEF_VERSIONS, BRIEF_BYTES = 100, 100_000_000
 """Up to this much is restored so soon that a warning at the end is enough."""
@@ -120,14 +120,7 @@ class Command(Survey):
         is_warned = self._tell_before(client, dry_run)
         trial, preview, refusal = self._preview(client, jobs, dry_run)
         has_new_readers = not refusal and tell_readers(plan, client, self._acls)
-        revived = listed(list(revived_access(plan)), MAX_LISTED)
-        tell(
-            [
-                f"warning: this was revoked or changed since that time, and works again unless you revoke it anew: {revived}"
-            ]
-            if revived
-            else []
-        )
+        revives_access = self._tell_revived()
         if preview is not None:
             sys.stdout.flush()
             tell(preview_lines(preview, _fate(plan, client) if preview.replaced else "", dry_run=dry_run))
@@ -135,7 +128,7 @@ class Command(Survey):
                 return self._end_dry_run(trial, preview, refusal)
             if preview.replaced and not is_warned:
                 tell(self._warnings())
-        risks = Risks(later, preview.replaced if preview else 0, has_new_readers, bool(revived))
+        risks = Risks(later, preview.replaced if preview else 0, has_new_readers, revives_access)
         for question in decisions.questions(risks, in_terminal=can_ask()):
             confirm(question_text(question, risks))
         if self._lag:
@@ -157,6 +150,15 @@ class Command(Survey):
         tell([f"warning: {self._only_current}"] if self._only_current else [])
         tell(_expiring(self._plan, client))
         return is_warned
+
+    def _tell_revived(self) -> bool:
+        """Return whether revoked accounts or links may work again."""
+        if revived := listed(list(revived_access(self._plan)), MAX_LISTED):
+            text = "this was revoked or changed since that time, and works again unless you revoke it anew"
+            tell([f"warning: {text}: {revived}"])
+        if target_at_us := self._source.target_at_us:
+            tell([f"warning: {target_at_text(target_at_us)}"])
+        return bool(revived or (target_at_us and self._plan.everything))
 
     def _ask_writer(self, client: Client) -> None:
         """If this cluster writes the backup, it knows more than the target says."""

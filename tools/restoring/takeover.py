@@ -25,7 +25,7 @@ from tools.clikit.parallel import pages
 from tools.clikit.progress import Steps
 from tools.restoring.grants import narrowed, revived_access
 from tools.restoring.history import History
-from tools.restoring.plan import Plan, listed, when
+from tools.restoring.plan import Plan, at_option, listed, when
 from tools.restoring.removals import last_change_us
 from tools.restoring.source import Source, spool_folder
 from tools.restoring.wording import MAX_LISTED
@@ -116,9 +116,11 @@ def dangers(
 
 def lacking_files(source: Source, client: Client) -> str:
     """The warning that a takeover would record files as deleted or replaced, or "". It reads only names (TAKEOVER-3)."""
-    count, examples = 0, list[str]()
+    count, examples, newest_us = 0, list[str](), 0
     with Steps("compared") as steps:
-        for entries in pages(_current_objects(source, client)):
+        for page in pages(_current_objects(source, client)):
+            entries = [entry for entry, _ in page]
+            newest_us = max(newest_us, *(time_us for _, time_us in page))
             # Of all dry steps, this one tells whether a key's object is a certain version, and needs no record.
             outcomes = client.restore_step("delete", entries, dry=True)
             lacking = [
@@ -127,18 +129,18 @@ def lacking_files(source: Source, client: Client) -> str:
             count += len(lacking)
             examples = [*examples, *(f"{one['area']}/{one['key']}" for one in lacking)][:MAX_EXAMPLES]
             steps.advance(len(entries))
-    return _lacking_text(count, examples)
+    return _lacking_text(source, count, examples, newest_us)
 
 
 def later_files(source: Source, at_us: int) -> str:
     """As `lacking_files`, for a cluster that is yet to be restored to a time."""
-    count, examples = 0, list[str]()
+    count, examples, newest_us = 0, list[str](), 0
     for area, history in _files(source):
         now, then = history.current(None), history.current(at_us)
         if now and (then is None or then[0].version != now[0].version):
-            count += 1
+            count, newest_us = count + 1, max(newest_us, now[0].time_us)
             examples = [*examples, f"{area}/{key_of(history.name)[1].decode(errors='ignore')}"][:MAX_EXAMPLES]
-    return _lacking_text(count, examples)
+    return _lacking_text(source, count, examples, newest_us)
 
 
 def _files(source: Source) -> Iterator[tuple[str, History]]:
@@ -146,19 +148,24 @@ def _files(source: Source) -> Iterator[tuple[str, History]]:
         yield from ((area, history) for history in source.histories(f"{area}/"))
 
 
-def _lacking_text(count: int, examples: list[str]) -> str:
+def _lacking_text(source: Source, count: int, examples: list[str], newest_us: int) -> str:
+    """`newest_us`: when the last of those files was copied. The advised time is the target's, as this clock may be fast."""
     if not count:
         return ""
+    claim, _ = source.latest_claim()
+    at = at_option(max(newest_us, claim.time_us if claim else 0))
     return (
         f"this cluster lacks the backup's newest state of {count_text(count, 'file')}, such as {', '.join(examples)}."
         " When the backup resumes, it records those as deleted or replaced, and drops them after its --keep. To get them,"
-        " restore their buckets by name: `atoll backup restore BUCKET --from ...`; once it has resumed, with --at a time"
-        " before that. Files that have a new version here are counted, too"
+        f" restore their buckets by name: `atoll backup restore BUCKET {at} --from ...`. Files that have a new version"
+        " here are counted, too"
     )
 
 
-def _current_objects(source: Source, client: Client) -> Iterator[dict[str, Any]]:
-    """The name of a very long key holds only its beginning, and its record may be encrypted. So the cluster's keys with
+def _current_objects(source: Source, client: Client) -> Iterator[tuple[dict[str, Any], int]]:
+    """Each object's entry for a restore step, and the time of its record.
+
+    The name of a very long key holds only its beginning, and its record may be encrypted. So the cluster's keys with
     that beginning supply the rest. If none fits, the beginning stands for the lacking file."""
     long_keys = lru_cache(1)(partial(_long_keys, client))
     for area, history in _files(source):
@@ -167,7 +174,7 @@ def _current_objects(source: Source, client: Client) -> Iterator[dict[str, Any]]
             key = beginning.decode(errors="ignore")
             if not is_whole:
                 key = long_keys(area, key).get(history.name, f"{key}...")
-            yield {"area": area, "key": key, "version": current[0].version, "state": {}}
+            yield {"area": area, "key": key, "version": current[0].version, "state": {}}, current[0].time_us
 
 
 def _long_keys(client: Client, bucket: str, prefix: str) -> dict[str, str]:

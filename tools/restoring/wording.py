@@ -86,6 +86,14 @@ _DOUBTS = {
 }
 
 
+def target_at_text(target_at_us: int) -> str:
+    """It names nothing, because what the store has since then may be an attacker's."""
+    return (
+        f"--target-at leaves out all changes after {when(target_at_us)}: later files are missing, and restored users,"
+        " keys, links, policies and ACLs work again even if they were revoked later. Revoke those anew"
+    )
+
+
 def doubt_text(doubt: Doubt) -> str:
     return _DOUBTS[doubt.kind].format(
         when=list(map(when, doubt.times_us)),

@@ -121,6 +121,7 @@ def test_a_start_from_a_snapshot_holds_the_backup_and_confirm_keeps_its_past(sit
     assert site.restored(site.complete()) == OLD
     assert site.restored(times[0]) == site.restored(times[1], UNCLAIMED) == NEW
     assert site.restored(held_at, (7,)) == NEW
+    assert site.restored(warned.partition("restore BUCKET --at ")[2].split()[0]) == NEW
 
 
 def test_bringing_back_what_is_newer_spares_what_was_stored_since(site: Site) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 from datetime import UTC, datetime
 
@@ -9,7 +10,7 @@ import pytest
 
 from tests.support.deploy.stand_in import Site
 from tests.support.deploy.stories import found, names, store, take_kit
-from tools.clikit.exits import PARTLY
+from tools.clikit.exits import DEGRADED, PARTLY
 
 pytestmark = pytest.mark.slow
 END = ("--from", "-", "--no-drill", "--yes")
@@ -96,11 +97,52 @@ def test_a_takeover_with_at_first_names_the_later_files_and_its_advice_gets_them
         then = client.backups()[0].copied_up_to.isoformat()
     store(server, "later")
     server.power_off()
-    heir, before = site.machine("heir"), datetime.now(UTC).isoformat()
+    heir = site.machine("heir")
     code, said = heir.attempt("setup", heir.disk, *END[:-1], "--at", then, stdin=kit)
     assert code == 6 and "of 1 file, such as photos/later" in said, said
-    heir.attempt("setup", heir.disk, *END, "--at", then, stdin=kit)
+    said = heir.attempt("setup", heir.disk, *END, "--at", then, stdin=kit).said
     heir.atoll("backup", "status", "--wait")
     assert names(heir) == {"first"}
-    heir.attempt("backup", "restore", "photos", "--at", before, "--from", "-", "--yes", stdin=kit)
+    advised = re.findall(r"restore BUCKET --at (\S+) --from", said)[-1]
+    heir.atoll("backup", "restore", "photos", "--at", advised, "--from", "-", "--yes", stdin=kit)
     assert names(heir) == {"first", "later"}
+
+
+def test_a_repeated_setup_still_reports_that_the_backup_was_damaged(site):
+    server, kit, folder = found(site)
+    server.power_off()
+    next((folder / "photos/first@").glob("*_content_*")).write_bytes(b"rot")
+    heir = site.machine("heir")
+    assert heir.attempt("setup", heir.disk, *END, stdin=kit).code == PARTLY
+    for words in (END, ("--from", "-", "--yes")):
+        code, said = heir.attempt("setup", heir.disk, *words, stdin=kit)
+        assert code == PARTLY and "was incomplete" in said and "has no backup" in said, said
+
+    code, said = heir.attempt("backup", "check", "--from", "-", "--all", stdin=kit)
+    assert code == DEGRADED and "photos/first" in said, said
+    assert "10 if" in " ".join(heir.atoll("backup", "check", "--help").split()).partition("With --from in")[2]
+    added = heir.setup("--from", "-", "--backup", site.home / "usb/new", stdin=take_kit(heir))
+    assert "was incomplete" not in added
+
+
+def test_target_at_warns_of_later_changes_and_promises_no_takeover(site):
+    (other := site.machine("store")).setup()
+    other.atoll("mb", "copy")
+    other.atoll("bucket", "versioning", "copy", "--enable")
+    keys = ("--backup-credentials-file", other.disk / "root.json", "--backup-ca-file", other.disk / "ca.pem")
+    (server := site.machine("nas-1")).setup("--backup", f"https://{other.address}:{other.port}/copy", *keys)
+    kit = take_kit(server)
+    server.atoll("mb", "photos")
+    store(server, "first")
+    then = ("--target-at", datetime.now(UTC).isoformat())
+    store(server, "later")
+    server.power_off()
+
+    spare, revived = site.machine("spare"), "even if they were revoked later"
+    plan = spare.atoll("setup", spare.disk, *END, *then, "--dry-run", stdin=kit)
+    assert revived in plan and "has no backup" in plan and "takes over" not in plan, plan
+    spare.setup("--from", "-", "--drill", *then, stdin=kit)
+    for scope in ((), ("photos",)):
+        assert revived in spare.atoll("backup", "restore", *scope, "--from", "-", *then, "-n", stdin=kit)
+    last_words = spare.atoll("setup", *END, stdin=kit).rpartition("ok: ")[2]
+    assert revived in last_words and "not compared" in last_words and "has no backup" in last_words

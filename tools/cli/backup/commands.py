@@ -305,8 +305,8 @@ def check(name: str | None, everything: bool, share: float | None, place: str | 
     result.
 
     With --from in place of NAME you need no cluster: the command compares the backup with its own inventory, and
-    decrypts and verifies what it reads. It changes nothing. The exit code is 7 if something could not be read or
-    verified.
+    decrypts and verifies what it reads. It changes nothing. The exit code is 10 if something is missing or damaged,
+    and otherwise 7 if something could not be read or verified.
 
     \b
       atoll backup check offsite

@@ -153,6 +153,12 @@ def revives_drill(host: Host, kit: Kit) -> bool:
     return kit.drill and host.options.keys().isdisjoint(NOT_IN_A_DRILL)
 
 
+def is_about_restore(state: State, given: Kit | None, wish: bool | None) -> bool:
+    """Whether a run restores, ends a drill, or repeats such a command. `wish` is --drill or --no-drill."""
+    has_old_kit = given is not None and given.check == state.source
+    return has_old_kit or wish is not None or state.work.resumes
+
+
 class Inheritance(Enum):
     """What a run must find out about the restored backup before it changes anything."""
 

@@ -19,7 +19,7 @@ from tools.cli.setup.host import PATIENCE_S, Host
 from tools.cli.setup.kit import MASTER, ROOT, assignment
 from tools.cli.setup.options import KEY_COMMAND
 from tools.cli.setup.plan import Plan
-from tools.cli.setup.rules import Change, Inheritance, Refusal
+from tools.cli.setup.rules import Change, Inheritance, Refusal, is_about_restore
 from tools.cli.setup.state import Task, Work
 from tools.clikit.exits import DONE, PARTLY
 from tools.clikit.local_peer import local_client
@@ -29,7 +29,7 @@ from tools.restoring.doubts import Kind
 from tools.restoring.plan import us_of
 from tools.restoring.source import Source
 from tools.restoring.takeover import check_takeover, later_files
-from tools.restoring.wording import doubt_text
+from tools.restoring.wording import doubt_text, target_at_text
 
 JOBS = 8
 ASK_S = 10.0
@@ -65,6 +65,8 @@ class Run(ExitStack):
         if plan.task is Task.RESTORE:
             self._open_backup()
         self._check_inheritance()
+        if is_about_restore(self._state, plan.facts.given, plan.answers.drill):
+            self._warn_of_restored_state()
         for folder in plan.take_folders():
             self._checked.check_folder(folder)
         if plan.knows_backups:
@@ -84,6 +86,8 @@ class Run(ExitStack):
                 source.open(identities)
                 self._refuse_newer_backup(source)
                 plan.warnings.extend(filter(None, [check_takeover(source, client)]))
+                if not plan.is_repeated:  # this comparison replaces what the drill's restore has found
+                    self._state.is_incomplete = False
         except AtollError as error:
             if inheritance is Inheritance.CHECK:
                 raise words.takeover_refusal(error, target.place, self._state) from None
@@ -91,7 +95,25 @@ class Run(ExitStack):
                 f"the backup at {target.place} is not taken over, and stays as it is: {error}"
             )
             plan.leave_inherited()
+            self._state.is_incomplete = True
+
+    def _warn_of_restored_state(self) -> None:
+        plan, state, work = self._plan, self._state, self._work
+        if state.target_at:
+            plan.warnings.append(target_at_text(us_of(state.target_at)))
+        if state.is_incomplete:
+            plan.warnings.append(words.INCOMPLETE)
             self._codes.append(PARTLY)
+        elif work.resumes and not (state.inherits or self._restore):
+            plan.warnings.append(words.NOT_COMPARED)
+        has_backup = plan.existing or (work.backup and not self._restore)
+        if not (state.drill or self._takes_over or has_backup) and plan.knows_backups:
+            plan.warnings.append(f"this cluster has no backup; {_NEW_BACKUP}")
+
+    @property
+    def _takes_over(self) -> bool:
+        state = self._state
+        return self._work.resumes and bool(state.inherits or (self._restore and not state.target_at))
 
     def _refuse_newer_backup(self, source: Source) -> None:
         """With disks in rotation, the last changes may be only on one that the drill has not read."""
@@ -103,12 +125,11 @@ class Run(ExitStack):
     def _warn_of_later_changes(self, source: Source, *, was_named: bool) -> None:
         """Those that the restore leaves out. Unless the backup `was_named`, `choose_target` has compared the others."""
         plan, state = self._plan, self._state
-        takes_over = not (state.drill or state.target_at)
         for doubt in compare_others(source, plan.old_backups) if was_named else ():
             plan.warnings.append(doubt_text(doubt))
-            if takes_over and doubt.kind is Kind.OTHER_IS_NEWER:
+            if self._takes_over and doubt.kind is Kind.OTHER_IS_NEWER:
                 self._codes.append(PARTLY)
-        if takes_over and state.at and (warning := later_files(source, us_of(state.at))):
+        if self._takes_over and state.at and (warning := later_files(source, us_of(state.at))):
             plan.warnings.append(warning)
 
     def _decide_kit(self) -> None:
@@ -165,9 +186,7 @@ class Run(ExitStack):
             rows["backup"] = ", ".join(target.to for target in kit.backups.values()) or "none"
         rows["alerts"] = "on" if "alert" in kit.secrets and not self._state.drill else "none"
         rows["drill"] = "only reads the backup; no alerts, mails or webhooks" * self._state.drill
-        rows["takes over"] = "the backup; if the old cluster still runs, it loses it" * bool(
-            self._work.resumes and (self._state.inherits or self._restore)
-        )
+        rows["takes over"] = "the backup; if the old cluster still runs, it loses it" * self._takes_over
         rows["operator"] = self._work.operator
         rows["recovery kit"] = self._work.kit * plan.writes_kit
         rows["writes"] = ", ".join(map(str, steps.changed_files(plan)))
@@ -229,10 +248,11 @@ class Run(ExitStack):
             steps.switch_webhooks(host, "pause" if state.drill else "resume")
         if warning := steps.keep_profile(host):
             plan.warnings.append(warning)
+        codes = list(self._codes)
         if plan.may_share_zone and (warning := steps.await_zone(host)):
             plan.warnings.append(warning)
-            self._codes.append(PARTLY)
-        codes = [*self._codes, self._fill(host)]
+            codes.append(PARTLY)
+        codes.append(self._fill(host))
         has_kit = work.kit or plan.base.backups
         link = work.operator and steps.make_operator(host, work.operator)
         proven = proof.prove_storage(host, plan.kit if has_kit and not plan.gap else None)
@@ -277,8 +297,7 @@ class Run(ExitStack):
                 Task.UPDATE,
                 "",
             )
-            if self._state.target_at:
-                plan.warnings.append(f"this cluster has no backup; {_NEW_BACKUP}")
+            state.is_incomplete = max(code, *self._codes) != DONE
             state.save()
         match plan.choice:
             case (Change.RESTART, name):
@@ -294,7 +313,7 @@ class Run(ExitStack):
                 plan.warnings += [warning] if warning and warning not in "".join(plan.warnings) else []
             except (Conflict, NotFound) as error:
                 plan.warnings.append(f"the backup is not taken over ({error}); {_NEW_BACKUP}")
-                code = PARTLY
+                code, state.is_incomplete = PARTLY, True
             state.inherits = ""
         return code
 

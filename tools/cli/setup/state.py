@@ -67,6 +67,8 @@ class State(msgspec.Struct, omit_defaults=True):
     """The addresses in that kit."""
     at: datetime | None = None
     target_at: datetime | None = None
+    is_incomplete: bool = False
+    """Whether the restore or the takeover has left something out. A repeated command does neither again."""
     drill: bool = False
     """Peers read it, too, for `atoll status`."""
     inherits: str = ""

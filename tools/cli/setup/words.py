@@ -21,6 +21,15 @@ DRILL = (
     f" disks: {AFTER_A_FIRE}\nTo keep this cluster instead, if the old one is gone for good: sudo atoll setup --from KIT"
     " --no-drill"
 )
+NOT_COMPARED = (
+    "this drill is not compared with the real cluster's backup, and does not take it over. If that has later changes"
+    f" which you trust, restore anew on empty disks: {AFTER_A_FIRE}"
+)
+INCOMPLETE = (
+    "the restore into this cluster was incomplete, and setup does not repeat it. Files may be missing, because the"
+    " backup was damaged, unreadable, partial or outdated. `atoll backup check --from KIT --all` names damaged"
+    " files, and `atoll backup restore BUCKET --from ...` gets files from another copy"
+)
 PASTED = "-"
 """In place of the path of a kit that is in no file."""
 _START_ANEW = f"If all its disks are lost for good, put its files aside first: {PUT_ASIDE}"
