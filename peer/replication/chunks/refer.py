@@ -2,11 +2,14 @@
 
 An owner adds the references to the chunks that it holds. If it lacks a chunk, has no room or does not answer, a hint is
 kept for it, as in a put. Chunks that no majority of their owners holds are left to the caller.
+
+The bytes of a part that was just uploaded may still be on their way to a far owner. So that one is asked again before it gets
+a hint, which would make the cluster degraded.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from functools import partial
 
 from peer.replication import messages
@@ -17,6 +20,7 @@ from peer.replication.quorum import call
 
 NAMES_MOST = 256
 """Most chunks in one message."""
+AGAIN_S, MAX_REPEATS = 2.0, 15
 
 
 class Refer:
@@ -54,8 +58,7 @@ class Refer:
     def _answered(self, owner: str, names: Sequence[bytes], reply: Answer[Items[bool]] | None) -> None:
         """Note an owner's answer, which has for each of `names` whether the reference was added. Any other reply means
         none was. Set the result of `run` once it is known, and from then on keep hints for what owners lack."""
-        added = reply.items if isinstance(reply, Items) and len(reply.items) == len(names) else None
-        for name, here in zip(names, added or [False] * len(names), strict=True):
+        for name, here in _added(names, reply):
             if here:
                 self._took[name].append(owner)
             else:
@@ -70,12 +73,30 @@ class Refer:
             for name in left:
                 del self._quorums[name]
             self._future.set_result(left)
-        self._hint()
-
-    def _hint(self) -> None:
-        """Keep a hint for each owner that lacks a chunk which a majority has."""
-        store = self._shared.store
-        for owner, name in self._lacking:
+        lacking: dict[str, list[bytes]] = {}
+        for member, name in self._lacking:
             if name in self._quorums:
-                store.hints.missed_chunk(owner, store.key_of(name) + self._attempt, self._back)
+                lacking.setdefault(member, []).append(name)
         self._lacking.clear()
+        for member, its in lacking.items():
+            self._follow_up(member, its, MAX_REPEATS)
+
+    def _follow_up(self, owner: str, names: Sequence[bytes], repeats: int) -> None:
+        """The owner lacks these chunks, which a majority has. Ask it again if it is far, or else keep hints."""
+        ring, store = self._shared.ring, self._shared.store
+        if not (names and repeats and ring.is_far(owner) and ring.may_be_alive(owner)):
+            for name in names:
+                store.hints.missed_chunk(owner, store.key_of(name) + self._attempt, self._back)
+            return
+
+        def answered(reply: Answer[Items[bool]]) -> None:
+            left = [name for name, here in _added(names, reply) if not here]
+            self._follow_up(owner, left, repeats - 1 if isinstance(reply, Items) else 0)
+
+        message = messages.AddRefs(ring.tag, names, self._attempt, self._back)
+        self._shared.env.call_later(AGAIN_S, partial(call, ring.send, owner, message, CALL_S, answered))
+
+
+def _added(names: Sequence[bytes], reply: Answer[Items[bool]] | None) -> Iterable[tuple[bytes, bool]]:
+    added = reply.items if isinstance(reply, Items) and len(reply.items) == len(names) else None
+    return zip(names, added or [False] * len(names), strict=True)

@@ -78,7 +78,6 @@ def test_the_slowest_home_does_not_pace_the_others(tmp_path: Path) -> None:
         net.shape(1, 2, down=True)
         before = net.sent_bytes(0)
         files = put_at_once(world.machines[0], 8, 20_000_000)
-        print("SENT", (net.sent_bytes(0) - before) / 160e6)
         assert net.sent_bytes(0) - before < 1.5 * 160e6, "most third copies are left for later"
         net.shape(1000, 2, down=True)
         net.shape(1000)

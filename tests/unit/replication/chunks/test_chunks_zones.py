@@ -255,3 +255,16 @@ def test_few_bytes_of_chunks_share_the_connection_for_votes_with_a_far_member() 
             assert len(a.bulk.headers) == turn * 2 * 3
 
     simulate_stores(scenario)
+
+
+@pytest.mark.parametrize(("link_s", "hints"), [(10, 0), (50, 1)])
+def test_a_completion_gives_a_far_owner_time_to_receive_the_part(link_s: float, hints: int) -> None:
+    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+        move_apart(a, b, c)
+        slow_down(a, lambda member: link_s * (member == c.peer.id))
+        name = await a.put(LARGE)
+        await a.chunks.refer_all([name], b"attempt2", b"back")
+        await asyncio.sleep(60)
+        assert (a.chunks.hints.counts["kept"], b"attempt2" in c.references(name)) == (hints, not hints)
+
+    simulate_stores(scenario)
