@@ -3,8 +3,8 @@
 An owner adds the references to the chunks that it holds. If it lacks a chunk, has no room or does not answer, a hint is
 kept for it, as in a put. Chunks that no majority of their owners holds are left to the caller.
 
-The bytes of a part that was just uploaded may still be on their way to a far owner. So that one is asked again before it gets
-a hint, which would make the cluster degraded.
+The bytes of a part that was just uploaded may still be on their way to a far owner. So that one is asked again before it
+gets a hint, which would make the cluster degraded.
 """
 
 from __future__ import annotations

@@ -79,10 +79,11 @@ def test_three_homes(
         def get(name: object) -> bytes:
             return s3.get_object(Bucket="home", Key=str(name))["Body"].read()
 
+        put("small", os.urandom(SMALL_BYTES))
         small = {
-            "put": lambda: put("small", os.urandom(SMALL_BYTES)),
+            "put": lambda: put(f"new/{os.urandom(8).hex()}", os.urandom(SMALL_BYTES)),
             "get": partial(get, "small"),
-            "list": partial(s3.list_objects_v2, Bucket="home"),
+            "list": partial(s3.list_objects_v2, Bucket="home", Prefix="small"),
         }
         for name, act in small.items():
             record_property(f"small {name}, ms", round(median(took_ms(act) for _ in range(21))))
