@@ -157,9 +157,11 @@ def prospects(
 
 
 def of_dead_machines(epoch: Epoch, dead: Collection[str], host_of: Callable[[str], str]) -> set[str]:
-    """The dead members of whose machine no member lives. Several machines may share a zone."""
+    """The dead members of whose machine no member lives. Several machines may share a zone. A member that died before
+    its machine moved still has the address with which the others joined."""
     machine_of = {one.id: (one.zone, host_of(one.id)) for one in epoch.everybody}
     living = {machine for member, machine in machine_of.items() if member not in dead}
+    living |= {(one.zone, one.host) for one in epoch.everybody if one.id not in dead}
     return {member for member, machine in machine_of.items() if machine not in living}
 
 

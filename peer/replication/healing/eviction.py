@@ -108,7 +108,8 @@ class Eviction(Worker):
         why = (
             ", since machines are far apart" if one.member in self._far and after_s > FAR_AFTER_S / 2 else ""
         )
-        return f"({for_s}); it is removed after {duration_text(after_s)}{why}"
+        fate = "its joining is given up" if one.member in self._replica.epoch.joining else "it is removed"
+        return f"({for_s}); {fate} after {duration_text(after_s)}{why}"
 
     # --- Worker
 

@@ -10,8 +10,10 @@ import pytest
 from peer.replication.healing import eviction
 from peer.replication.messages import OK, Info
 from ring import eviction as rules
+from ring.changes import joined, joint_of
 from tests.support.replication.healed import AFTER_S, Healed
 from tests.support.replication.world import Peer, World, simulate
+from tests.support.ring_samples import member
 from tests.support.waiting import until
 
 DAY_S = 6 * AFTER_S
@@ -91,3 +93,26 @@ def test_a_machine_that_shares_its_zone_is_given_a_day() -> None:
         assert await until_removed(healed, world) >= DAY_S
 
     simulate(scenario, 8, disks=2)
+
+
+def test_a_disk_that_died_before_its_machine_moved_has_the_usual_time() -> None:
+    async def scenario(world: World, *peers: Peer) -> None:
+        healed, disk = apart(world, peers[-2:]), peers[-1]
+        joined_at = disk.replica.epoch.member(disk.id).host
+        for worker in healed.workers.values():
+            worker.host_of = lambda member: joined_at if member == disk.id else "moved"
+        healed.dies(disk)
+        assert await until_removed(healed, world) == pytest.approx(AFTER_S, abs=15)
+
+    simulate(scenario, 8, disks=2)
+
+
+def test_a_member_that_is_only_joining_is_not_said_to_be_removed() -> None:
+    async def scenario(world: World, *peers: Peer) -> None:
+        replica, new = peers[0].replica, member(9)
+        worker = eviction.Eviction(replica, lambda one: one != new.id)
+        replica.epochs.current = joint_of(replica.epoch, joined(replica.epoch, new))
+        await worker.step()
+        assert "; its joining is given up after " in worker.outlook()[new.id]
+
+    simulate(scenario, 3)
