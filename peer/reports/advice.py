@@ -18,6 +18,7 @@ Action = Literal[
     "start_empty",
     "restart",
     "connect",
+    "check_line",
     "mount",
     "remount",
     "revive",
@@ -77,6 +78,7 @@ _SENTENCES: Final[dict[Action, str]] = {
     "start_empty": "start {machine} with empty disks",
     "restart": "restart `atoll serve` on {machine}",
     "connect": "check the network cable, address and firewall of {machine}",
+    "check_line": "check the internet line and the VPN of {machine}, then its cable, address and firewall",
     "mount": "mount {disk}",
     "remount": "unmount {disk}, check it (`dmesg`, `fsck`), and mount it again",
     "revive": "stop `atoll serve` on {machine}, unmount {path}, check it (`dmesg`, `fsck`),"

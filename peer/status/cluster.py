@@ -357,6 +357,10 @@ class ClusterView:
         judged = answers.judged(
             facts, paused=bool(snapshot.paused), hanging=hangs, limit=limit, refused=refused
         )
+        # Gossip is slow to give up far members. Their polls allow for full queues, so silence means more.
+        overdue = set(filter(self._replica.preference.is_far, snapshot.silent)) - snapshot.dead
+        if overdue and self._partitions.count(snapshot, overdue, coded)[0]["unavailable"]:
+            judged = answers.in_doubt(judged, snapshot.subjects(overdue))
         return answers.of_drill(judged, snapshot.paused) if snapshot.is_drill else judged
 
     def _refused(self, snapshot: Snapshot) -> answers.Refused:
@@ -484,6 +488,8 @@ class ClusterView:
         for node in judged:
             if node["id"] in snapshot.rolled_back & snapshot.dead and not standing.ailing(node):
                 node["standing"]["word"] = "rolled back"
+            elif node["id"] in snapshot.silent and node["standing"]["word"] == standing.CATCHING_UP:
+                node["standing"]["word"] = "not answering"
         return judged
 
     def _node(

@@ -49,6 +49,12 @@ def between_machines(snapshot: Snapshot) -> RoundTrips | None:
     return {"each": each, "far": far, "message": f"Round trips between machines: {_times(each, far)}."}
 
 
+def are_far(snapshot: Snapshot) -> bool:
+    """Whether some machines are connected by internet lines."""
+    round_trips = between_machines(snapshot)
+    return round_trips is not None and round_trips["far"]
+
+
 def _times(each: list[RoundTrip], far: bool) -> str:
     longest = max(each, key=lambda one: one["round_trip_s"])
     if not far:

@@ -17,6 +17,7 @@ ACT: Final = "act"
 
 LIVING: Final = ("alive", "suspect")
 DOWN: Final[Mapping[str, str]] = {"dead": "dead", "left": "stopped"}
+CATCHING_UP: Final = "catching up"
 FLAGS: Final = {
     "full": "disk full",
     "read-only": "disk read-only",
@@ -97,7 +98,7 @@ def _worst(node: NodeFacts) -> tuple[str, Look]:
             return word, MIND
     if ring != "active":
         return ring, FINE if ring == "drained" else MIND
-    return ("alive", FINE) if node.get("whole", True) else ("catching up", MIND)
+    return ("alive", FINE) if node.get("whole", True) else (CATCHING_UP, MIND)
 
 
 def fragments_to_show(chunk: Chunk) -> list[Fragment]:

@@ -10,6 +10,7 @@ import re
 from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING, Final, Literal, cast
 
+from peer.base.bandwidths import bandwidth_text
 from peer.base.remedies import COMPARING, REMEDIES, remedy
 from peer.base.words import counted, names, with_verb
 from peer.status import standing
@@ -102,6 +103,18 @@ def of_drill(cluster: Cluster, paused: Collection[str]) -> Cluster:
     advice = [line for line in summary["advice"] if line != PAUSED]
     advice += [f"{PAUSED} {worker}" for worker in sorted(paused)]
     return {**cluster, "summary": {**summary, "told": f"{summary['told']} {DRILL}", "advice": advice}}
+
+
+def in_doubt(cluster: Cluster, overdue: Sequence[str]) -> Cluster:
+    """Withdraws a "Yes" to "Can people work?": the `overdue` machines are needed, but not yet known to be down."""
+    summary = cluster["summary"]
+    if not summary["answers"] or summary["answers"][0]["look"] != FINE:
+        return cluster
+    work, *others = summary["answers"]
+    why = f"{with_verb(overdue)} not answering, and too few others are left"
+    answers = [_answer(work["question"], "Not known", why, MIND), *others]
+    told = _sentence(cluster, why)
+    return {**cluster, "summary": {**summary, "title": "Requests may fail", "told": told, "answers": answers}}
 
 
 def answers_of(
@@ -675,17 +688,18 @@ def _whole(cluster: ClusterFacts, hangs: Sequence[Reason]) -> Answer:
         stuck := disks(cluster, _stuck(cluster))
     ):
         return _answer(question, "Not yet", f"when {with_verb(stuck)} writable again, or replaced", MIND)
+    limit = redundancy.get("bytes_per_s")
+    throttled = f"; repair is throttled to {bandwidth_text(limit)}" if limit else ""
     if redundancy["left_s"] is not None:
-        return _answer(question, f"In {_span(redundancy['left_s'])}", _being_done(cluster), MIND)
+        return _answer(question, f"In {_span(redundancy['left_s'])}", _being_done(cluster) + throttled, MIND)
     if down:
         end = ", replaced or removed" if removable(cluster["reasons"]) else " or replaced"
         end = "" if cluster["partitions"]["unavailable"] else end
         return _answer(question, "Not yet", f"when {with_verb(down)} back{end}", MIND)
     for some, what in ((cluster.get("leaving"), "left"), (cluster.get("joining"), "joined")):
         if some:
-            return _answer(
-                question, "Not yet", f"when {with_verb(disks(cluster, some), 'has', 'have')} {what}", MIND
-            )
+            who = with_verb(disks(cluster, some), "has", "have")
+            return _answer(question, "Not yet", f"when {who} {what}{throttled}", MIND)
     if TOO_FEW & _codes(cluster["reasons"]):
         if out := [
             one["message"].partition(": ")[0] for one in cluster["reasons"] if one["code"] in OF_DISKS
@@ -693,8 +707,9 @@ def _whole(cluster: ClusterFacts, hangs: Sequence[Reason]) -> Answer:
             return _answer(question, "Not yet", f"when {with_verb(out)} back or replaced", MIND)
         return _answer(question, "Not yet", "when there are more disks", MIND)
     if "fragments_moving" in _codes(cluster["reasons"]):
-        return _answer(question, "Not yet", "when all fragments are in their places", MIND)
-    return _answer(question, "Not yet", "Atoll is comparing the copies", MIND)
+        return _answer(question, "Not yet", f"when all fragments are in their places{throttled}", MIND)
+    doing = _being_done(cluster) + throttled if limit else "Atoll is comparing the copies"
+    return _answer(question, "Not yet", doing, MIND)
 
 
 def _span(seconds: float) -> str:

@@ -307,6 +307,8 @@ def _down(snapshot: Snapshot, majority: bool) -> list[Reason]:
             continue
         unheard = state == "unknown"
         words = f"has not been seen since {me} started" if unheard else f"is {DOWN.get(state, state)}"
+        if unheard and snapshot.epoch.joining.issuperset(one.id for one in (own if whole else [member])):
+            words = "is joining, but has not been seen yet"
         subject = member.zone if whole else member.name
         if not whole and (disk := snapshot.disks.of_member.get(member.id)):
             subject += f" ({disk['path']} on {member.zone})"

@@ -14,6 +14,7 @@ from peer.base.words import with_verb
 from peer.reports.advice import Step, advice, either, step
 from peer.reports.records import Reason
 from peer.status.disks import FORMER
+from peer.status.distances import are_far
 from peer.status.members import Snapshot
 from peer.status.standing import DISK_CODES
 from peer.status.tolerance.zones import Located
@@ -79,7 +80,7 @@ def _bring_back(snapshot: Snapshot, unit: Unit) -> list[Step]:
     if member.id in snapshot.rolled_back:
         return [step("restart", machine=machine, purpose="with its newest disks, not the snapshot or copy")]
     if _is_machine(snapshot, unit):
-        return [step("start", machine=machine), step("connect", machine=machine, otherwise="it is running")]
+        return either([step("start", machine=machine)], "it is running", [_connect(snapshot, machine)])
     if disks.ails(member.id):
         disk = disks.of_member[member.id]
         mount = step("mount", machine=machine, path=disk["path"], purpose=disk["problem"])
@@ -92,6 +93,10 @@ def _bring_back(snapshot: Snapshot, unit: Unit) -> list[Step]:
     if member.id in disks.served and disks.of_member[member.id]["state"] == "new":
         return [step("mount", machine=machine, path=disks.of_member[member.id]["path"], purpose=FORMER)]
     return [step("restart", machine=machine, purpose="with all its disks")]
+
+
+def _connect(snapshot: Snapshot, machine: str) -> Step:
+    return step("check_line" if are_far(snapshot) else "connect", machine=machine)
 
 
 def _is_starting(snapshot: Snapshot, unit: Unit) -> bool:
@@ -115,13 +120,15 @@ def _regain(snapshot: Snapshot, units: list[Unit], codes: set[str]) -> list[Step
     steps: list[Step] = []
     here, *others = {member.zone for member in snapshot.answering} or {""}
     if here and not others and len(snapshot.machines) > 1:
-        steps = [step("connect", machine=here, purpose="it reaches no other machine")]
+        steps = [_connect(snapshot, here) | {"purpose": "it reaches no other machine"}]
     for unit in intact:
         steps = either(steps, "that fails or is not enough", _bring_back(snapshot, unit))
     if any(_is_starting(snapshot, unit) for unit in intact if unit[0].id not in snapshot.rolled_back):
         return steps
     lost = snapshot.subjects({member.id for unit in intact for member in unit})
     case = "those are lost for good" if "rolled_back" in codes else f"{with_verb(lost)} lost for good"
+    if are_far(snapshot):  # an override here would split a cluster that works on elsewhere
+        case += " (ask the people there first: their machines may be working on without this one)"
     return either(steps, case, _give_up(snapshot, units, codes))
 
 

@@ -118,6 +118,8 @@ class Operator:
         self.rig.network.restore(host.index)
         host.is_connected = True
 
+    check_line = connect
+
     def give_key(self, step) -> None:
         need(not (host := self._host(step)).has_key)
         host.has_key = True

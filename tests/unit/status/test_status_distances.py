@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from peer.status import distances
 from tests.support.status.machines import Machines
 from tools.cli.cluster import text
@@ -48,3 +50,46 @@ def test_a_peer_reports_one_living_member_of_each_machine() -> None:
     times_s = {dead: 0.0003, near: 0.04, queued: 1.0}
     report = distances.to_report(cluster.epoch.members, lambda member: times_s.get(member, 0.0), {dead})
     assert report == {near: 0.04}
+
+
+def apart(time_s: float, code: str = "") -> Machines:
+    """Three machines of two disks, with this round trip from the first to the others."""
+    cluster = Machines(2, 2, 2, code=code)
+    times_s = {one.id: time_s for one in cluster.epoch.members if one.zone != "m1"}
+    cluster.more["m1-1"] = {"round_trips_s": times_s}
+    cluster.preference.round_trip_s = lambda member: times_s.get(member, 0.0)
+    return cluster
+
+
+def test_a_home_that_is_cut_off_checks_its_line_and_asks_the_others_before_an_override() -> None:
+    homes, lan = apart(0.04), apart(0.0003)
+    for cluster in (homes, lan):
+        cluster.kill("m2")
+        cluster.kill("m3")
+    todo = homes.told()["summary"]["todo"]
+    assert todo["remedy"].startswith("Check the internet line and the VPN of m1,")
+    assert todo["steps"][-1]["do"] == "recover" and "ask the people there" in todo["steps"][-1]["otherwise"]
+    remedy = lan.told()["summary"]["todo"]["remedy"]
+    assert remedy.startswith("Check the network cable") and "VPN" not in remedy and "people" not in remedy
+
+
+@pytest.mark.parametrize("code", ["", "4+2"])
+@pytest.mark.parametrize(
+    ("time_s", "silent", "dead", "answer"),
+    [
+        (0.04, ("m2", "m3"), "", "Not known"),
+        (0.04, ("m2",), "m3", "Not known"),
+        (0.04, ("m2",), "", "Yes"),
+        (0.0003, ("m2", "m3"), "", "Yes"),
+    ],
+)
+def test_work_is_in_doubt_while_far_machines_that_are_needed_do_not_answer(
+    code: str, time_s: float, silent: tuple[str, ...], dead: str, answer: str
+) -> None:
+    cluster = apart(time_s, code)
+    cluster.kill(dead)
+    cluster.silent = {f"{machine}-{disk}" for machine in silent for disk in (1, 2)}
+    told = cluster.told()
+    assert told["summary"]["answers"][0]["answer"] == answer and told["verdict"] == "degraded"
+    assert told["summary"]["title"].startswith("Working") == (answer == "Yes")
+    assert told["machines"]["each"][1]["word"] == "not answering"
