@@ -6,6 +6,7 @@ from collections.abc import Collection
 
 from peer.alerts.faults import faults_in
 from peer.alerts.progress import Progress
+from peer.alerts.teller import Teller, Told
 from tests.support.status.machines import Machines
 
 
@@ -42,3 +43,14 @@ def test_progress_hides_no_other_fault() -> None:
     cluster = catching_up("m3-1")
     cluster.dead.add("m3-2")
     assert faults_after(cluster, "m3-1") == {"degraded", "down m3-2"}
+
+
+def test_reconnects_do_not_add_up_although_the_home_catches_up_between_them() -> None:
+    cluster, progress, teller = catching_up("m3-1", "m3-2"), Progress(60.0), Teller("m1", Told(), 0.0)
+    for now_s in range(0, 240, 5):
+        is_away = now_s % 60 < 40
+        cluster.dead = {"m3-1", "m3-2"} if is_away else set()
+        overview, snapshot = cluster.told(), cluster.view.snapshot()
+        faults = faults_in(overview, snapshot, (), advances=progress.advances(snapshot, now_s))
+        assert overview["verdict"] == "degraded" and not teller.look(faults, {}, now_s, 0)
+        cluster.healing = {name: {"repaired": now_s} for name in cluster.behind}
