@@ -358,6 +358,8 @@ class Redundancy(TypedDict):
     """About how many there are; 0 until that is counted."""
     left_s: Amount | None
     """About how long until all have their replicas; null if nobody can tell."""
+    bytes_per_s: NotRequired[Count]
+    """The limit between machines, while it slows the repair."""
     message: str
     """All of that in one line."""
 

@@ -47,6 +47,8 @@ class HealingReport(TypedDict, total=False):
     """About how long `merging` and `fetching` still take; None while that is not known."""
     bytes_per_s: int
     """The limit between machines that it obeys; 0 for none."""
+    throttled: bool
+    """Whether its work has lately waited for that limit."""
     repaired: int
     """A count that grows whenever it stores something that it lacked, ends a step of catching up, or waits for the limit."""
     compared_s: float | None

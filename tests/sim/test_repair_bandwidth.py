@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from typing import Any
 
 import pytest
 
@@ -28,8 +29,8 @@ def _large_chunks(monkeypatch: pytest.MonkeyPatch) -> None:
     """Simulated chunks are hardly larger than their rows."""
     pay = Bandwidth.pay
 
-    async def scaled(self: Bandwidth, size: float, members: list[str], *, rows: bool = False) -> None:
-        await pay(self, size if rows else SCALE * size, members, rows=rows)
+    async def scaled(self: Bandwidth, size: float, members: list[str], **options: Any) -> None:
+        await pay(self, size if options.get("rows") else SCALE * size, members, **options)
 
     monkeypatch.setattr(Bandwidth, "pay", scaled)
 
@@ -66,7 +67,8 @@ def test_a_peer_that_was_away_catches_up_at_the_limit_until_it_is_lifted() -> No
         await cluster.fill(CHUNKS)
         await cluster.start(away)
         await asyncio.sleep(5 * CHUNK_S)
-        assert held(away) - AT_ONCE in (4, 5)
+        assert held(away) in (5, 6), "one chunk at a time"
+        assert cluster.healing(away).info()["throttled"]
         workers = {one["name"]: one["slowed_by"] for one in cluster.healing(away).info()["workers"]}
         assert "between machines" in workers["anti-entropy"] and not workers["scrub"]
         began_s = cluster.world.loop.time()
@@ -75,6 +77,27 @@ def test_a_peer_that_was_away_catches_up_at_the_limit_until_it_is_lifted() -> No
         assert cluster.world.loop.time() - began_s < CHUNK_S / 2, "clients do not wait"
         await limit(cluster, 0)
         assert await time_until(cluster, lambda: held(away) == CHUNKS + 1) < 5
+        assert "throttled" not in cluster.healing(away).info()
+
+    simulate(scenario, 3, None)
+
+
+def test_paused_hints_begin_no_further_chunk() -> None:
+    async def scenario(cluster: Repairing) -> None:
+        away = cluster.peers[2]
+        await limit(cluster, LIMIT)
+        await cluster.pause(away, worker="anti-entropy")
+        await cluster.stop(away)
+        await cluster.fill(CHUNKS // 2)
+        await cluster.start(away)
+        await time_until(cluster, lambda: held(away))
+        await cluster.healing(away).workers.pause(["hints"])
+        before = held(away)
+        await asyncio.sleep(4 * CHUNK_S)
+        assert held(away) == before < CHUNKS // 2
+        await limit(cluster, 0)
+        await cluster.healing(away).workers.resume(["hints"])
+        assert await time_until(cluster, lambda: held(away) == CHUNKS // 2) < 30
 
     simulate(scenario, 3, None)
 

@@ -267,13 +267,14 @@ class ChunkDataset:
         if not store.holds_or_awaits(name):
             coming = self._coming[name] = self._env.future()
             try:
-                async with self._turns:
+                async with self._turns, self._throttle.bandwidth.turn():
                     sources: list[str] = []
+                    began_s = self._env.now()
                     read_bytes = await self._fetch_bytes(name, attempt, back, also, keep, sources)
                     pulled.bytes += read_bytes
                     # Only clients need protection from the k fragments that are read for one.
                     await self._throttle.spend(read_bytes if self._throttle.busy() else kept_bytes)
-                    await self._throttle.bandwidth.pay(read_bytes, sources)
+                    await self._throttle.bandwidth.pay(read_bytes, sources, took_s=self._env.now() - began_s)
             finally:
                 del self._coming[name]
                 coming.set_result(None)

@@ -180,7 +180,7 @@ class Handoff(Worker):
         done = await self._registers([one for one in items if one[0][0] == REGISTER], tag, pulled)
         chunks = [one for one in items if one[0][0] in (CHUNK, FRAGMENT)]
         done += await self._references(member, chunks, pulled)
-        if pulled.bytes > STEP_BYTES:  # the next step requests the rest of this page again
+        if self._must_stop(pulled):  # the next step requests the rest of this page again
             items = items[:0]
         if done:
             await self._ask(member, messages.Hinted(tag, me, done))
@@ -198,6 +198,9 @@ class Handoff(Worker):
         else:
             self._after[member] = items[-1][0] + b"\0"
             self._left[member] = max(0, left - len(done))
+
+    def _must_stop(self, pulled: Pulled) -> bool:
+        return self.paused or pulled.bytes > STEP_BYTES
 
     async def _registers(self, items: Sequence[Item], tag: int, pulled: Pulled) -> list[Item]:
         """Fetch the rows that this peer lacks, or holds at a lower ballot than the hint names. Settle those that are
@@ -247,16 +250,16 @@ class Handoff(Worker):
 
     async def _references(self, keeper: str, items: Sequence[Item], pulled: Pulled) -> list[Item]:
         """Fetch the references that this peer lacks, and their chunks. No further one is begun once `pulled` exceeds
-        STEP_BYTES. Return the hints that are done. Raises Full or ReadOnly."""
+        STEP_BYTES, or the worker is paused. Return the hints that are done. Raises Full or ReadOnly."""
         done: list[Item] = []
         written: dict[bytes, Outcome] = {}
 
         async def fetch(one: Item) -> None:
-            """Fetch what one hint names, unless STEP_BYTES is exceeded, and note the hint if it is done."""
-            if pulled.bytes <= STEP_BYTES and await self._reference(keeper, *one, pulled, written):
+            if not self._must_stop(pulled) and await self._reference(keeper, *one, pulled, written):
                 done.append(one)
 
-        await self._replica.throttle.each(items, fetch, CHUNKS_AT_ONCE)
+        throttle = self._replica.throttle
+        await throttle.each(items, fetch, 1 if throttle.bandwidth.is_low else CHUNKS_AT_ONCE)
         await pulled.unconfirmed.confirm()  # COPY-5
         failures = {item: error for item, outcome in written.items() if (error := outcome.result())}
         self.last_error = next(map(str, failures.values()), self.last_error)

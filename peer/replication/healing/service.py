@@ -325,6 +325,8 @@ class Healing:
         }
         if self._is_spreading and report["fetching"]:
             report["spreading"] = True
+        if self._replica.throttle.bandwidth.is_slowing:
+            report["throttled"] = True
         movers = {
             self.transition.name: report["merging"],
             self.anti_entropy.name: report["fetching"],

@@ -26,6 +26,8 @@ CATCHING_UP = ("hints", "anti-entropy", "recovery")
 MOVING = ("transition", "anti-entropy")
 """Workers that restore copies, and workers that move them. The queues of other workers hold nothing that a copy depends
 on."""
+UNEVEN = 0.1
+"""Complete disks with equal shares may differ by this part of their bytes."""
 FEW_HINTS = 1000
 POLL_S = 5.0
 """A peer asks the others at least this often for changes that they keep for it."""
@@ -49,6 +51,9 @@ class Redundancy:
         self._coded = coded
         self._one = "one of their copies" if coded is None else "a copy or a fragment"
         self._told = {member.id: snapshot.healing(member.id) for member in snapshot.living}
+        self._limits = {
+            member: told.get("bytes_per_s", 0) for member, told in self._told.items() if told.get("throttled")
+        }
         self._partitions = 1 << self._epoch.partition_power
         self._per_partition = self._sum("objects") / some if (some := self._sum("counted")) else 0.0
         self.objects = round(self._per_partition * self._partitions)
@@ -66,13 +71,16 @@ class Redundancy:
         )
         copies = "copy" if self._epoch.replicas == 1 else f"{self._epoch.replicas} copies"
         whole = f"has its full redundancy: {self._epoch.code}" if self._epoch.code else f"has its {copies}"
-        return {
+        answer: records.Redundancy = {
             "whole": not message,
             "lacking": lacking,
             "objects": self.objects,
             "left_s": None if left_s is None else round(left_s, 1),
             "message": message or f"Every object {whole}.",
         }
+        if message and self._limits:
+            answer["bytes_per_s"] = max(self._limits.values())
+        return answer
 
     # --- reasons why copies are missing, the worst first
 
@@ -187,13 +195,41 @@ class Redundancy:
             return None
         moving = [self._told[member] for member in self._movers()]
         if all("moving_s" in told for told in moving):
-            return longest(told["moving_s"] for told in moving) or None
+            return self._throttled_s(longest(told["moving_s"] for told in moving) or None)
         return work.left_s(one for member in self._told for one in self._workers(member, MOVING))
+
+    def _throttled_s(self, measured_s: float | None) -> float | None:
+        """Seconds until the movers are as full as the other members, where the limit slows them. `measured_s` counts
+        partitions, so it comes late, and is far too long if most are empty. It is used where the bytes tell nothing."""
+        movers, snapshot = self._movers(), self._snapshot
+        shares = self._epoch.seats.seats_of if self._epoch.seats else self._epoch.table.partitions_of
+        complete = list(filter(shares, self._told.keys() - {*movers, *snapshot.behind}))
+        if not self._limits or not complete or snapshot.with_misplaced:
+            return measured_s
+        per_share = min(self._rebuild_bytes(one) / shares(one) for one in complete)  # some keep garbage
+        times: list[float | None] = []
+        for zone in {one.zone for one in snapshot.living if one.id in movers}:
+            disks = [one.id for one in snapshot.living if one.zone == zone and one.id in movers]
+            total = per_share * sum(map(shares, disks))
+            lacking = total - sum(map(self._rebuild_bytes, disks))
+            limit = max(self._limits.get(one, 0) for one in disks)
+            if limit and lacking > UNEVEN * total:
+                times.append(lacking / limit)
+            else:
+                is_plausible = (measured_s or 0.0) * limit <= 2 * UNEVEN * total
+                times.append(measured_s if is_plausible else None)
+        return longest(times)
+
+    def _rebuild_bytes(self, member: str) -> int:
+        """The bytes that must be read to rebuild what a member holds: k fragments for each of its own."""
+        seats, coding = self._epoch.seats, self._snapshot.coding(member)
+        more = (seats.code.k - 1) * coding["held_bytes"] if seats and coding else 0
+        return self._snapshot.info(member).get("used_bytes", 0) + more
 
     def _catch_up_s(self, members: Collection[str], waiting: Mapping[str, int]) -> float | None:
         """Estimated seconds until none of `members` is behind, and all hints in `waiting` are delivered. None
         if one of these members is silent or `_stuck`, or has work without an estimate, or if there is no such member.
-        Up to FEW_HINTS without an estimate count as POLL_S."""
+        Up to FEW_HINTS without an estimate count as POLL_S, unless the limit slows them."""
         left = []
         for member in members:
             if self._stuck(member) or member in self._snapshot.silent:
@@ -204,7 +240,8 @@ class Redundancy:
             if waiting.get(member) and rate > 0:
                 told.append(waiting[member] / rate)
             unknown = any(one.get("queue") and one.get("left_s") is None for one in workers)
-            if unknown or (not told and (member in self._snapshot.behind or waiting[member] > FEW_HINTS)):
+            is_slow = member in self._snapshot.behind or member in self._limits
+            if unknown or (not told and (is_slow or waiting[member] > FEW_HINTS)):
                 return None
             left.append(max(told, default=POLL_S))
         return max(left, default=None)

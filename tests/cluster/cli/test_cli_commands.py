@@ -358,6 +358,8 @@ def test_repair_shows_and_commands_workers_and_names_unreachable_peers(
         in atoll("repair", "throttle", "all", "8Mbit").out
     )
     assert "1 MB/s" in atoll("repair", "status").out
+    assert "at most 2 MB/s" in atoll("repair", "throttle", "2", "MB").out
+    assert all("0MB" in atoll("repair", "throttle", word).err for word in ("0", "off"))
     assert '"bytes_per_s": 500000' in atoll("repair", "throttle", "500kB", "-o", "json").out
     assert "no limit" in atoll("repair", "throttle", "0MB").out
     assert "MB/s" not in atoll("repair", "status").out

@@ -67,6 +67,20 @@ def test_the_peers_of_a_machine_share_the_whole_rate(working: int) -> None:
     simulate(scenario)
 
 
+def test_one_transfer_at_a_time_reaches_the_limit() -> None:
+    async def scenario(world: World, *_: Peer) -> None:
+        async def fetch() -> None:
+            async with bandwidth.turn():
+                await asyncio.sleep(4)
+                await bandwidth.pay(5000, ["other"], took_s=4)
+
+        bandwidth, began_s = limited(world.peers[0], 1000), world.now
+        await asyncio.gather(*(fetch() for _ in range(10)))
+        assert world.now - began_s == pytest.approx(50, abs=CREDIT_S + 0.1)
+
+    simulate(scenario)
+
+
 def test_rows_pass_waiting_chunks_and_later_chunks_make_up_for_them() -> None:
     async def scenario(world: World, *_: Peer) -> None:
         bandwidth, began_s = limited(world.peers[0], 1000), world.now

@@ -155,6 +155,14 @@ def test_catching_up_and_too_few_peers_have_their_own_answers() -> None:
     assert short(few) == ("Working, with too few peers", "Yes", "No", "No", "Not yet")
 
 
+@pytest.mark.parametrize("left_s", [None, 900.0])
+def test_the_limit_is_named_while_it_slows_the_repair(left_s: float | None) -> None:
+    state = cluster(codes=(("catching_up", "peer-2"),))
+    state["redundancy"] |= {"left_s": left_s, "bytes_per_s": 500_000}
+    because = answers_of(state)["answers"][3]["because"]
+    assert because == "copies are being made; repair is throttled to 0.5 MB/s (4 Mbit/s)"
+
+
 def test_each_remedy_is_a_complete_sentence_for_any_number_of_peers() -> None:
     """Goal: each remedy is a complete sentence for no, one or several peers. A condition that heals by itself has none."""
     assert names(["a", "b", "c", "d", "e", "f"]) == "a, b, c and 3 others"

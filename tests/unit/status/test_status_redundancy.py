@@ -199,3 +199,31 @@ def test_no_time_is_given_for_a_peer_that_cannot_go_on(trouble: str) -> None:
     reports[member(2).id]["healing"] |= {"fetching": 9, "moving_s": 0.0}
     told = judged(FIVE, reports, silent=(1,) if trouble == "silent" else ())
     assert told["left_s"] == (None if trouble else 12.0)
+
+
+@pytest.mark.parametrize(
+    ("throttled", "used_mb", "moving_s", "left_s"),
+    [
+        (True, 20, None, 160.0),
+        (True, 20, 900.0, 160.0),
+        (True, 95, None, None),
+        (True, 95, 12.0, 12.0),
+        (True, 95, 900.0, None),
+        (False, 20, None, None),
+        (False, 20, 900.0, 900.0),
+    ],
+)
+def test_a_throttled_rebuild_is_estimated_from_the_bytes_that_it_lacks(
+    throttled: bool, used_mb: int, moving_s: float | None, left_s: float | None
+) -> None:
+    reports = infos(THREE, fetching=200, moving_s=moving_s, bytes_per_s=500_000, throttled=throttled)
+    for number, megabytes in enumerate((used_mb, 100, 150), 1):
+        reports[member(number).id]["used_bytes"] = megabytes * 10**6
+    told = judged(THREE, reports)
+    assert (told["left_s"], told.get("bytes_per_s")) == (left_s, 500_000 if throttled else None)
+
+
+def test_a_few_throttled_hints_are_not_promised_within_seconds() -> None:
+    reports = infos(THREE, bytes_per_s=200_000, throttled=True)
+    reports[member(2).id]["healing"]["hints"] = {member(1).id: 5}
+    assert judged(THREE, reports)["left_s"] is None

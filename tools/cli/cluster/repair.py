@@ -193,9 +193,12 @@ def repair_throttle(worker: str, limit: str | None, node: str | None) -> int:
         with suppress(ValueError):
             if 0 <= float(limit) <= 1e9:
                 return _command("throttle", worker, node, float(limit))
+        if worker[:1].isdigit():  # `1 MB` without quotes
+            worker, limit = "all", f"{worker} {limit}"
     elif not (worker[:1].isdigit() and worker[-1].isalpha()):
         raise click.UsageError(
-            "give a rate, as in `throttle 1MB`, or a worker and a number, as in `throttle scrub 100`"
+            "give a rate, as in `throttle 1MB`, or a worker and a number, as in `throttle scrub 100`;"
+            " `throttle 0MB` lifts the limit on the rate"
         )
     worker, rate = ("all", worker) if limit is None else (worker, limit)
     try:
