@@ -48,7 +48,7 @@ from ring.levels import EVENTS_LEVEL
 log = logging.getLogger(__name__)
 
 SETTLE_S: Final = 15.0
-"""How old an announced event is when it is settled. Its change has ended by then, as a change takes 5 s at most."""
+"""How old an announced event is when it is settled. A change has ended by then, even with LINK-6."""
 KEPT_S: Final = 3 * 86_400.0
 DROPS_TOLD_S: Final = 86_400.0
 LANE_MOST: Final = 4_000

@@ -54,8 +54,8 @@ ANNOUNCED, DONE = 1, 2
 TRIES: Final = 32
 """How often an event is announced again because other peers change the key."""
 WRITE_S: Final = 10.0
-"""The longest time that writing a row may take. A change of a register takes at most half of it. The sender might miss a row
-that appears later."""
+"""The longest time that writing a row may take. A change of a register takes less, even with LINK-6. The sender might miss a
+row that appears later."""
 CLOSING_MOST: Final = 256
 """How many rows may be updated at a time after their clients were answered. Beyond that, requests wait for the update."""
 

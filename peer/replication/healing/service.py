@@ -157,6 +157,7 @@ class Healing:
         handles chunks. Only the transition starts at once: it moves registers, and a change of the ring must not wait
         for an adoption.
         """
+        self._note_spreading()
         self.workers.add(self.transition)
         if adopting:
             adoption = Adoption(self._replica.env, self._storage, self._chunks.store, self._begin)
@@ -172,15 +173,18 @@ class Healing:
 
     # --- what happened
 
+    def _note_spreading(self) -> None:
+        self._is_spreading &= self.anti_entropy.detail["fetching"] > 0
+        for _, before in self._replica.epochs.earlier.tables[:1]:
+            self._is_spreading |= spreads(before, self._replica.epoch.table, self._replica.zones)
+
     def ring_changed(self, epoch: Epoch) -> None:
         """Wake the workers that depend on the ring, because another epoch is in force. If it is final and lacks this
         peer, begin to leave (`Departure`)."""
         log.info(
             "epoch %d.%d (%s): %d members", epoch.generation, epoch.number, epoch.kind, len(epoch.members)
         )
-        self._is_spreading &= self.anti_entropy.detail["fetching"] > 0
-        for _, before in self._replica.epochs.earlier.tables[:1]:
-            self._is_spreading |= spreads(before, self._replica.epoch.table, self._replica.zones)
+        self._note_spreading()
         for worker in (self.recovery, self.transition, self.anti_entropy):
             worker.wake()
         self.rate_limit.tell_all()

@@ -53,7 +53,7 @@ from peer.replication.selection import SILENT_S
 from peer.replication.value import NEVER_WRITTEN, names_operation, newest_operation, payload_of, wrap
 
 BUDGET_S = 4.5
-"""A change or read ends within this time, so that a client gets its answer within 5 s."""
+"""A change or read ends within this time, so that a client gets its answer within 5 s; but see LINK-6."""
 ROUND_S = 2.0  # deadline of one round of messages
 RETRY = Backoff(0.008, 0.25, jitter=(0.5, 1.0))  # between two attempts at a change
 CHOSEN_KEPT = 4096

@@ -505,8 +505,9 @@ class Scans:
             alive = self._call(awaited)
             if await self._until(rounds, enough, SCAN_S / 2):
                 return True
-            if not alive.oks:
-                await alive.future  # a far owner's answer may still be in a queue (LINK-6)
+            while not (alive.oks or alive.future.done()):  # a far owner's answer may be in a queue (LINK-6)
+                if await self._until([*rounds, alive], enough, HEDGE_S):
+                    return True
             if enough():
                 return True
             if not alive.oks or self._env.now() >= until_s:
