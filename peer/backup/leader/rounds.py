@@ -67,11 +67,13 @@ class Rounds:
         finally:
             for pull in pulls:
                 pull.cancel()
+        self.able = answered or self.able
+        if replica.epoch is not epoch:
+            return None
         # Two members that are far apart cannot both be this near. Their writes may be acknowledged later (JOURNAL-2).
         if any(replica.preference.round_trip_s(one.id) > FAR_S / 2 for one in epoch.everybody):
             began_s -= MAX_GRACE_S
-        self.able = answered or self.able
-        return events.RoundEnded(epoch, set(answered), began_s, time_us) if replica.epoch is epoch else None
+        return events.RoundEnded(epoch, set(answered), began_s, time_us)
 
     async def _pull(self, member: str, tag: int) -> bool:
         """Read a member's journal up to where it ends now, and order its keys. Return whether that was done."""

@@ -266,10 +266,10 @@ class Chunks:
         """Read a copy, as `Get`. If members say that they have none, search: this peer's epoch may be outdated."""
         get = Get(self._shared, name, places, pool, hedge_s, wanted=wanted)
         try:
-            lease = await get.run(self._repair_after)
-            if sources is not None:
-                sources.append(get.source)
-            return lease
+            with await get.run(self._repair_after) as lease:
+                if sources is not None:
+                    sources.append(get.source)
+                return lease.hand_on()
         except Corrupt:
             if self._ring.epoch.format_level < CODES_LEVEL:
                 raise
