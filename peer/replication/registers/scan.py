@@ -506,8 +506,10 @@ class Scans:
             if await self._until(rounds, enough, SCAN_S / 2):
                 return True
             while not (alive.oks or alive.future.done()):  # a far owner's answer may be in a queue (LINK-6)
-                if await self._until([*rounds, alive], enough, HEDGE_S):
+                if await self._until(rounds, enough, HEDGE_S):
                     return True
+                if all(one.future.done() for one in rounds):
+                    break
             if enough():
                 return True
             if not alive.oks or self._env.now() >= until_s:
