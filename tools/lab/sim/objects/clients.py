@@ -110,20 +110,24 @@ class ObjectRun(Run):
 
     def _meaning(self, client: str, through: str, where: str, error: AtollError, begun_s: float) -> str:
         """The outcome that an error stands for. Adds a problem for Corrupt, for ObjectReplaced within the grace
-        period, and for a FAILED request of the client "final", unless the error is a Conflict."""
+        period, and for a FAILED request of the client "final", unless it is a Conflict or outlasted that period."""
         if isinstance(error, UnknownOutcome | Gone | NotFound | Conflict):
             return outcome_of(error)
         what = f"at {where}, through {through}, {self.loop.time():.3f}: {error}"
         if isinstance(error, Corrupt):
             self.problems.append(f"P2 broken {what}")
-        elif error.code == "ObjectReplaced" and not self._outlasted_grace(where, begun_s):
+        elif error.code == "ObjectReplaced":
+            if self._outlasted_grace(where, begun_s):
+                return linear.FAILED
             self.problems.append(f"P5 broken: a read was cut short {what}")
         if client == "final":
             self.problems.append(f"not readable in a healed cluster {what}")
         return linear.FAILED
 
     def _outlasted_grace(self, key: str, begun_s: float) -> bool:
-        """Whether a write of the key succeeded after `begun_s`, and a whole grace period ago."""
-        writes = (op for op in self.history if op.key == key and op.kind != linear.GET)
+        """Whether a write or an expiry of the key succeeded after `begun_s`, and a whole grace period ago."""
+        writes = (
+            op for op in (*self.history, *self.expiry.operations) if op.key == key and op.kind != linear.GET
+        )
         latest_s = self.loop.time() - self.options.grace_s
         return any(op.outcome == linear.OK and begun_s < op.end <= latest_s for op in writes)

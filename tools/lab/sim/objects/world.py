@@ -55,6 +55,8 @@ HOMES = (
     ((4, 1, 1), 5), ((2, 2, 2), 5), ((2, 2, 1, 1, 1), 5),
 )  # fmt: skip
 """(peers on each machine, replicas) of runs on slow lines."""
+SLOW_READS_S = 3600.0
+"""What such runs may take longer: in the end every peer reads every key, for up to a minute."""
 CALM_S = 600.0
 DAY_S = 5.0
 SERVING_S = 120.0
@@ -155,6 +157,7 @@ class ObjectWorld(ObjectRun):
         cluster = Cluster(self, peers, CHUNK_BYTES, disks, shape)
         cluster.replicas, cluster.coding = replicas, coding and len(cluster.peers) >= REPLICAS
         if is_slow:
+            self.loop.limit_s += SLOW_READS_S
             lines = cluster.network.lines = Lines(self.loop, self.stream("lines"), cluster.zones)
             self.story.faults.update({
                 "slow lines": 1, "long queues": int(lines.queue_s == LONG_QUEUE_S), "lossy lines": int(lines.loss > 0),
