@@ -251,6 +251,8 @@ class Command(Survey):
         tell(work.take_notes())
         tell(to_share_again(self._plan, client))
         self._doubt_pruning()
+        if self._undeletion and (files := self._undeletion.count_late()):
+            self._doubts.append(Doubt(Kind.LATE_DELETIONS, files=files))
         result = self._result(work)
         self.is_finished = result.is_finished
         tell(self._warnings())

@@ -30,6 +30,7 @@ class Kind(Enum):
     OTHER_UNREADABLE = auto()
     # --undelete
     OTHER_DELETIONS = auto()
+    LATE_DELETIONS = auto()
     NAME_IN_USE = auto()
     # What the cluster that writes the backup knows
     ROLLED_BACK = auto()

@@ -46,6 +46,7 @@ class Undeletion:
         self.replaced: list[Deletion] = []
         """The latest deleted contents whose names have another object now."""
         groups = grouped(self._deletions())
+        self._last_us = max((group.last_us for group in groups), default=0)
         self.group = self._choose(part, groups)
         since_us = self.group.first_us - MINUTE_US if self.group else 0
         self.replaced = [one for one in self.replaced if one.time_us > max(since_us, plan.first_us)]
@@ -104,6 +105,13 @@ class Undeletion:
                     f"bucket {self._scope.bucket!r} was given to another tenant after these files were deleted;"
                     " say with --tenant NAME who gets them, and perhaps restore --into a new bucket"
                 )
+
+    def count_late(self) -> int:
+        """The files whose deletion has reached the backup only since the group was chosen."""
+        if self._plan.at_us is not None:
+            return 0
+        deletions = (last_deletion(history, None) for history in self._plan.folders(self._scope))
+        return sum(one.time_us > self._last_us and not one.successor for one in deletions if one)
 
     def summary(self) -> Iterator[str]:
         if (group := self.group) and group.deleted:

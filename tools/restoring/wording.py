@@ -43,7 +43,8 @@ _DOUBTS = {
         " restore of everything then needs empty disks"
     ),
     Kind.OTHER_HAS_MORE: (
-        "{names} is not read, but has further or newer buckets; restore those by name, with --from KIT"
+        "{names} is not read, but has further or newer buckets; restore those by name, with that address as --from and"
+        " --identity KIT"
     ),
     Kind.OTHER_UNREADABLE: (
         "the backup at {name[0]} cannot be read. Unless you have only moved it, it may have newer files, and keys that it"
@@ -54,6 +55,9 @@ _DOUBTS = {
     Kind.NOT_CURRENT: "the backup is {names}, so the target may lack the newest state; see `atoll backup status`",
     Kind.NOT_WRITTEN: (
         "this cluster does not write to that place now, and its backup {names} is newer; `atoll backup list` says where"
+    ),
+    Kind.LATE_DELETIONS: (
+        "the backup has learned only just now of the deletion of {files}; run this again to get them, too"
     ),
     Kind.NAME_IN_USE: "the name has another content now, so the deleted one is not restored",
     Kind.INEXACT: _STILL_COPYING + "the last state in which everything fits is {at[0]}",

@@ -11,6 +11,7 @@ import pytest
 from peer.base.times import iso_time
 from peer.client.model import parse_time
 from tests.support.restore.world import World, commands_in_memory
+from tools.restoring.command import Command
 from tools.restoring.shortfall import Shortfall
 
 A, B, C, X = FILL = [("put", key) for key in ("w/a", "w/b", "w/c", "x")]
@@ -72,6 +73,23 @@ def test_the_latest_deletions_are_undone_and_doubt_gives_7(steps, code, keys):
     story = Story(*FILL, *steps)
     ran = story.undelete()
     assert (ran.code, story.keys) == (code, keys.split()), ran.said
+
+
+@pytest.mark.parametrize("versioned", [False, True])
+def test_a_deletion_that_reaches_the_backup_during_an_undelete_gives_7(monkeypatch, versioned):
+    story, run = Story(*FILL, ("rm", "w/a"), versioned=versioned), Command.run
+
+    def late(command, *arguments):
+        monkeypatch.setattr(Command, "run", run)
+        story.cluster.delete("docs", "w/b")
+        for disk in story.disks.values():
+            disk.catch_up(story.cluster)
+        return run(command, *arguments)
+
+    monkeypatch.setattr(Command, "run", late)
+    ran = story.undelete()
+    assert ran.code == 7 and "run this again" in ran.said and "w/b" not in story.keys
+    assert (story.undelete().code, story.keys) == (0, ["w/a", "w/b", "w/c", "x"])
 
 
 def test_a_single_file_of_an_earlier_bucket_is_not_passed_over():
