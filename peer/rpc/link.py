@@ -11,7 +11,8 @@ all calls together, so a call has no timer.
         requests") and no request is open in either direction. So replacing a link loses no call.
     LINK-5  Calls in flight, unanswered requests and queued bytes are bounded. Beyond the bounds calls fail at once
         (Unavailable), and a peer that sends requests but reads no replies is disconnected.
-    LINK-6  On a line to a far machine, deadlines are extended by the time that its queues take at present (`grace_s`).
+    LINK-6  On a line to a far machine, deadlines are extended by the time that its queues take at present (`grace_s`),
+        unless the owner forbids it.
 """
 
 from __future__ import annotations
@@ -53,6 +54,7 @@ class Owner(Protocol):
 
     stats: Stats
     handle: Handle
+    may_extend: Callable[[], bool]
 
     def opened(self, link: Link) -> None:
         """Called when a link is open and can carry calls."""
@@ -140,6 +142,7 @@ class Link(asyncio.Protocol):
             late
             and self._transport is not None
             and (grace := grace_s(self._transport.get_extra_info("socket")))
+            and self._owner.may_extend()
         ):
             late = [i for i in late if self.pending[i][0] + grace <= now]
         for call_id in late:

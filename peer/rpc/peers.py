@@ -73,6 +73,8 @@ class Peers:
         """`hello()` returns this peer's hello. `jitter()`, from 0 to 1, varies the
         back-off."""
         self.handle = handle
+        self.may_extend: Callable[[], bool] = lambda: True
+        """Whether calls to far peers may outlast their deadlines (LINK-6)."""
         self.stats = stats or Stats()
         self._hello = hello
         self._keys = keys

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import Any
 
 from peer.errors import Unavailable
@@ -16,6 +17,12 @@ from ring import levels
 
 UNMET_S = 30.0
 """Gossip never declares a member dead that was gone before this peer started. Its duties pass to others after this time."""
+LATE_WRITES_SINCE = (0, 27)
+"""The backup leader of an earlier version can miss a write that is acknowledged after its deadline (JOURNAL-2)."""
+
+
+def release_of(version: str) -> tuple[int, ...]:
+    return tuple(map(int, re.findall(r"[0-9]+", version)))
 
 
 class Network:
@@ -37,6 +44,7 @@ class Network:
         """Set the replica that greetings describe, and the links for calls."""
         self._replica = replica
         self._peers = peers
+        peers.may_extend = self._all_expect_late_writes
 
     def call(self, member_id: str, message: tuple[Any, ...], deadline_s: float, done: Done) -> None:
         """Send a message to a member. `done` gets the reply, or an AtollError within about `deadline_s` from now
@@ -70,6 +78,14 @@ class Network:
         if view is None or view.flags.isdisjoint((FULL, READ_ONLY, SLOW)):
             return False
         return any(other.epoch > view.epoch for other in views.values())
+
+    def _all_expect_late_writes(self) -> bool:
+        members = self._running.membership
+        return members is not None and all(
+            release_of(view.version) >= LATE_WRITES_SINCE
+            for view in members.members()
+            if members.is_alive(view.id)
+        )
 
     def hello(self) -> Hello:
         """The greeting in which this peer describes itself when a connection opens. Until the peer has an epoch, it

@@ -9,11 +9,12 @@ JOURNAL-2  A new journal lacks what its peer committed just before, and such a c
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from typing import Any, Final
 
 from peer.backup.journal import Cursor
 from peer.backup.records import Progress
+from peer.base.roundtrips import FAR_S
 from peer.replication.agreement.epochs import tag_of
 from peer.replication.registers.coordinator import ROUND_S
 from ring.epoch import Epoch
@@ -33,6 +34,14 @@ def unmet(epoch: Epoch, members: Collection[str]) -> list[int]:
         for partition, sets in enumerate(zip(*(table.all_owners for table in tables), strict=True))
         if all(2 * len(absent.intersection(owners)) > len(owners) for owners in sets)
     ]
+
+
+def may_be_far_apart(
+    members: Collection[str], answered: Collection[str], round_trip_s: Callable[[str], float]
+) -> bool:
+    """Whether any two members may be far from each other. Two that are both within half that distance of this peer
+    are not. A member that has not answered may have moved, or was never measured."""
+    return any(one not in answered or round_trip_s(one) > FAR_S / 2 for one in members)
 
 
 class Continuity:

@@ -9,10 +9,10 @@ from peer.backup.journal import Cursor
 from peer.backup.leader import events
 from peer.backup.leader.changes import Change, Changes
 from peer.backup.leader.claims import Claims
-from peer.backup.leader.continuity import unmet
+from peer.backup.leader.continuity import may_be_far_apart, unmet
 from peer.backup.options import Options
 from peer.backup.records import Progress
-from peer.base.roundtrips import FAR_S, MAX_GRACE_S
+from peer.base.roundtrips import MAX_GRACE_S
 from peer.errors import AtollError
 from peer.replication import messages
 from peer.replication.messages import Answer, BackupPullOk, Stale
@@ -70,9 +70,8 @@ class Rounds:
         self.able = answered or self.able
         if replica.epoch is not epoch:
             return None
-        # Two members that are far apart cannot both be this near. Their writes may be acknowledged later (JOURNAL-2).
-        if any(replica.preference.round_trip_s(one.id) > FAR_S / 2 for one in epoch.everybody):
-            began_s -= MAX_GRACE_S
+        if may_be_far_apart([one.id for one in epoch.everybody], answered, replica.preference.round_trip_s):
+            began_s -= MAX_GRACE_S  # their writes may be acknowledged that much later (JOURNAL-2)
         return events.RoundEnded(epoch, set(answered), began_s, time_us)
 
     async def _pull(self, member: str, tag: int) -> bool:

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from peer.accounts.records import decode, encode
 from peer.backup.journal import ENTRY_BYTES, PAGE, Cursor, Journal, parts_of
-from peer.backup.leader.continuity import YOUNG_S, Continuity, unmet
+from peer.backup.leader.continuity import YOUNG_S, Continuity, may_be_far_apart, unmet
 from peer.backup.records import Backup, Progress, Restored
 from ring.epoch import Epoch
 from tests.support.ring_samples import ids, members, ring_of
@@ -135,3 +135,10 @@ def test_a_withdrawn_claim_is_stored_beside_other_optional_fields() -> None:
     assert (progress.complete_us, progress.was_complete_us) == (0, 1_800_000_000_000_000)
     assert progress.more_with(0) is None and progress.more_with(progress.was_complete_us) == progress.more
     assert Progress(more={"later": 1, "was_complete_us": 2}).more_with(0) == {"later": 1}
+
+
+def test_a_member_that_has_not_answered_counts_as_far() -> None:
+    """Goal (JOURNAL-2): the leader may never have measured it."""
+    assert not may_be_far_apart("abc", "abc", lambda _: 0.001)
+    assert may_be_far_apart("abc", "ab", lambda _: 0.0)
+    assert may_be_far_apart("abc", "abc", lambda member: 0.003 if member == "c" else 0.001)
