@@ -190,7 +190,7 @@ def described(kind: str, *treatments: str) -> str:
 
 
 def test_the_manual_shows_the_table() -> None:
-    manual = (ROOT / "docs" / "identity.md").read_text()
+    manual = (ROOT / "docs" / "internals" / "access.md").read_text()
     for shown in (
         described(ACTION, WORKS), described(ACTION, DENIABLE), described(KEY, WORKS), described(KEY, OF_SENDER),
         described(VARIABLE, OF_SENDER),
