@@ -65,11 +65,11 @@ class Naming:
 
     def _choose_zone(self, own: str) -> str:
         """A machine keeps its name, whatever its host is called and whichever disks it gets, until the ring gives all
-        its disks another zone. Backups name the machine that writes their folder. Setup checks those, and `renames`."""
+        its disks another zone. Backups name the machine that writes their folder. Setup checks those, and `forces_zone`."""
         roll = self._roll
         disks = [roll.seen[path] for path, entry in roll.present.items() if not entry.retired]
         zones = list(dict.fromkeys(seen.zone for seen in disks if seen.zone))
-        if own in zones or self._machine.renames or (not zones and self._machine.given.get("zone")):
+        if own in zones or self._machine.forces_zone or (not zones and self._machine.given.get("zone")):
             return own
         changed = any(roll.entry(seen) and seen.zone != seen.options.get("zone") for seen in disks)
         if len(zones) == 1 and (changed or not (roll.absent or len(disks) < len(roll.present))):

@@ -37,5 +37,5 @@ class MachineConfig:
     """The erasure code of a cluster that it founds: `auto`, `off` or as in `4+2`; "" if none is named."""
     state: Path | None = None
     """A directory of the machine that lies on none of its disks."""
-    renames: bool = False
+    forces_zone: bool = False
     """The given zone holds also for disks that the ring has in another one. They are strays, and Atoll moves them."""

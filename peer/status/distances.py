@@ -14,9 +14,11 @@ if TYPE_CHECKING:
     from ring.members import Member
 
 MAX_REPORTED: Final = 16
+"""Zones in one member's report."""
 MAX_LISTED: Final = 45
-"""All pairs of ten machines."""
+"""Pairs in the status document: all those of ten machines."""
 MAX_NAMED: Final = 6
+"""Pairs in its sentence: all those of four machines. With more, it names only the farthest."""
 
 
 def to_report(

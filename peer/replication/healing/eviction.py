@@ -65,7 +65,7 @@ class Eviction(Worker):
         self._seen = seen
         self._send = replica.preference.patient(replica.send)
         self._after_s = EVICT_AFTER_S if after_s is None else after_s
-        self._minds_distance = after_s is None
+        self._waits_longer_if_far = after_s is None
         self.host_of: Callable[[str], str] = lambda member: ""
         self._far: set[str] = set()  # the dead members that are given a day
         self._others_see_far = False
@@ -160,7 +160,7 @@ class Eviction(Worker):
         self._far = set()
         if not dead:
             self._others_see_far = False
-        elif self._minds_distance and (self._others_see_far or self._sees_far(epoch)):
+        elif self._waits_longer_if_far and (self._others_see_far or self._sees_far(epoch)):
             self._far = of_dead_machines(epoch, dead, self.host_of)
         for member in before - self._far:  # the peers of a machine return one after another
             self._sightings.answered(member)
@@ -171,7 +171,7 @@ class Eviction(Worker):
     async def _ask_distances(self, epoch: Epoch) -> None:
         """A peer that has never reached a dead member learns from the others whether it was far."""
         dead = self._sightings.dead_s()
-        if not self._minds_distance or all(map(self._replica.preference.round_trip_s, dead)):
+        if not self._waits_longer_if_far or all(map(self._replica.preference.round_trip_s, dead)):
             return
         living = [one.id for one in epoch.members if one.id not in dead]
         for report in (await reports_of(self.env, self._send, living)).values():

@@ -108,7 +108,7 @@ def serve(
         trial=trial,
         code=parse_code(code),
         state=Path(state) if state else None,
-        renames=file is not None and given.get("zone") in _zone_of_setup(file.path),
+        forces_zone=file is not None and given.get("zone") in _zone_of_setup(file.path),
     )
     wished = wishes(apply, buckets) is not None
     listed = file is not None and source is ParameterSource.DEFAULT_MAP and not directories

@@ -125,7 +125,7 @@ class Checked:
             trial=bool(stated.get("trial")),
             code=parse_code(stated.get("code")),
             state=system.STATE,
-            renames=plan.may_share_zone,
+            forces_zone=plan.may_share_zone,
         )
         added = [path for path in host.seen if path not in host.listed or not host.is_installed]
         for path in added:
