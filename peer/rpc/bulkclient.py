@@ -38,13 +38,14 @@ from peer.base.failures import caught
 from peer.base.requestid import CURRENT
 from peer.errors import AtollError, ProtocolError, Unavailable
 from peer.rpc import frames
-from peer.rpc.bulksocket import FRAGMENT_KINDS, LONGEST_S, BulkSocket, Flow, flow_of, limit_io
+from peer.rpc.bulksocket import FRAGMENT_KINDS, LONGEST_S, BulkSocket, limit_io
 from peer.rpc.hello import Hello, Keys, dial
 from peer.rpc.lines import Line
 from peer.rpc.resolver import resolve_blocking
 from peer.rpc.siblings import Siblings
 from peer.rpc.sockets import hung_up, run_steps_blocking, tune, unreachable
 from peer.rpc.stats import Stats
+from peer.rpc.tcpinfo import TcpInfo, tcp_info
 
 THREADS: Final = 12
 FRAGMENT_THREADS: Final = 32
@@ -96,7 +97,7 @@ class Job:
         self.deadline = now + silence_s
         self.done = done
         self.connection: BulkSocket | None = None
-        self.moved = Flow()  # on its connection, as of the last `has_moved`
+        self.moved = TcpInfo()  # on its connection, as of the last `has_moved`
         self.moves_until = 0.0  # it has stalled if nothing moves until then
         self.unsent = 0 if payload is None else len(payload)  # about so many bytes are not acknowledged yet
         self.is_far = False
@@ -115,7 +116,7 @@ class Job:
         (BULK-4)."""
         self.deadline = min(max(self.deadline, now + self.silence_s), self.until)
 
-    def has_moved(self, now: float, flow: Flow) -> bool:
+    def has_moved(self, now: float, flow: TcpInfo) -> bool:
         """Return whether bytes of this transfer have moved since the last call, and if so extend its deadline."""
         sent, received = flow.acknowledged - self.moved.acknowledged, flow.received - self.moved.received
         if self.is_far and self.payload is None and self.started:
@@ -130,7 +131,7 @@ class Job:
         return True
 
     def expect_bytes(self, now: float) -> None:
-        self.moves_until = now + min(2 * self.moved.round_trip_s, MAX_GAP_S)
+        self.moves_until = now + min(2 * self.moved.present_s, MAX_GAP_S)
 
     def has_stalled(self, now: float) -> bool:
         """Not true of a payload that has arrived, and waits for the disk."""
@@ -425,7 +426,7 @@ class BulkClient:
         if job.started:
             return (connection := job.connection) is not None and job.has_moved(now, connection.flow())
         with self._lock:  # a handshake over a full line takes seconds
-            return job.is_far and job.dialling is not None and job.has_moved(now, flow_of(job.dialling))
+            return job.is_far and job.dialling is not None and job.has_moved(now, tcp_info(job.dialling))
 
     def _moving_routes(self, far: list[Job], now: float) -> set[Route]:
         """The far members that make progress (BULK-3), given their running transfers."""

@@ -23,7 +23,7 @@ import struct
 import threading
 import time
 from collections.abc import Callable
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 import msgpack
 
@@ -33,6 +33,7 @@ from peer.errors import Invalid, ProtocolError
 from peer.rpc import frames
 from peer.rpc.hello import Session
 from peer.rpc.noise import TAG_BYTES
+from peer.rpc.tcpinfo import TcpInfo, tcp_info
 
 LONGEST_S: Final = 300.0
 """The limit for a whole transfer, waiting included, however slow the link. Four transfers of 4 MiB at once need 56 KB/s."""
@@ -45,25 +46,6 @@ STEP_BYTES: Final = 512 << 10
 SEAL_WAIT_S: Final = 60.0
 OPEN_WAIT_S: Final = 60.0  # far longer than one decryption, for which a buffer is lent
 _TIMEVAL: Final = struct.Struct("ll")
-_FLOW: Final = struct.Struct("=68xI48x2Q")
-"""Reads tcpi_rtt, tcpi_bytes_acked and tcpi_bytes_received from Linux' struct tcp_info (since Linux 4.1)."""
-
-
-class Flow(NamedTuple):
-    """What has moved over a connection, in bytes, and its present round trip, queues included."""
-
-    acknowledged: int = 0
-    received: int = 0
-    round_trip_s: float = 0.0
-
-
-def flow_of(sock: socket.socket) -> Flow:
-    """All zeros if the socket is closed, or not TCP."""
-    try:
-        round_trip_us, *moved = _FLOW.unpack(sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _FLOW.size))
-    except (OSError, struct.error):
-        return Flow()
-    return Flow(moved[0], moved[1], round_trip_us / 1e6)
 
 
 def limit_io(sock: socket.socket, timeout_s: float) -> None:
@@ -118,12 +100,12 @@ class BulkSocket:
             limit_io(self._sock, limit_s)
             self._limit_s = limit_s
 
-    def flow(self) -> Flow:
+    def flow(self) -> TcpInfo:
         """From any thread. The kernel counts no bytes for a private connection, so its completed calls count."""
         if self.is_private:
-            return Flow(self.sent, self.received)
+            return TcpInfo(acknowledged=self.sent, received=self.received)
         with self._lock:
-            return flow_of(self._sock)
+            return tcp_info(self._sock)
 
     def shut(self) -> None:
         """Shut the connection down in both directions, which wakes a thread that is blocked in it. From any thread."""

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
-import struct
 from collections.abc import Callable, Sequence
-from typing import NamedTuple
 
 from peer.base import system
 from peer.base.addresses import address_text
@@ -14,6 +12,7 @@ from peer.base.roundtrips import FAR_S, MAX_GRACE_S, QUEUE_S
 from peer.errors import AtollError, ProtocolError, Refused, Unavailable
 from peer.rpc.hello import Hello, Session, Steps, dial
 from peer.rpc.resolver import resolve
+from peer.rpc.tcpinfo import tcp_info
 
 KEEPALIVE_IDLE_S = 10
 KEEPALIVE_INTERVAL_S = 3
@@ -24,11 +23,6 @@ UNIX_BUFFER_BYTES = 2 << 20  # Linux doubles it
 RECEIVE_BYTES = 256 << 10  # the most that one call asks for: Python allocates that much
 
 HANDSHAKE_TRIPS = 4  # with one to spare for a lost packet
-
-_TIMES = struct.Struct(
-    "=68x2I72xI"
-)  # tcpi_rtt, tcpi_rttvar and tcpi_min_rtt of `struct tcp_info`, in microseconds
-_NOT_MEASURED = 0xFFFF_FFFF
 
 Measured = Callable[[str, int, float], None]
 """Takes a member, its boot, and a round trip to it in seconds."""
@@ -48,37 +42,21 @@ def tune(sock: socket.socket) -> None:
     sock.setsockopt(socket.IPPROTO_TCP, system.TCP_USER_TIMEOUT, UNACKED_MS)
 
 
-class _Times(NamedTuple):
-    """The round trips that the kernel has seen on a connection: the present one, its deviation, and the shortest."""
-
-    present_s: float = 0.0
-    deviation_s: float = 0.0
-    least_s: float = 0.0
-
-
-def _times(sock: socket.socket) -> _Times:
-    try:
-        times_us = _TIMES.unpack(sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TIMES.size))
-    except (OSError, struct.error):  # not TCP, or a kernel that does not tell
-        return _Times()
-    return _Times() if _NOT_MEASURED in times_us else _Times(*(one / 1e6 for one in times_us))
-
-
 def grace_s(sock: socket.socket) -> float:
     """How long the present queues of a line, and a packet that is sent again, may delay an answer; 0 on a LAN."""
-    times = _times(sock)
+    times = tcp_info(sock)
     return min(3 * times.present_s + 4 * times.deviation_s, MAX_GRACE_S) if times.least_s > FAR_S else 0.0
 
 
 def tell_round_trip(sock: socket.socket, session: Session, measured: Measured | None) -> None:
-    if measured is not None and session.theirs.member_id and (time_s := _times(sock).least_s):
+    if measured is not None and session.theirs.member_id and (time_s := tcp_info(sock).least_s):
         measured(session.theirs.member_id, session.theirs.boot, time_s)
 
 
 def allow_for_line(timeout: asyncio.Timeout, sock: socket.socket) -> None:
     """Extend the time for a handshake by its round trips, each as long as that which opened the connection."""
     if (when := timeout.when()) is not None and not timeout.expired():
-        timeout.reschedule(when + HANDSHAKE_TRIPS * min(_times(sock).least_s, QUEUE_S))
+        timeout.reschedule(when + HANDSHAKE_TRIPS * min(tcp_info(sock).least_s, QUEUE_S))
 
 
 class Unreachable(Unavailable):
