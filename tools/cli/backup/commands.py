@@ -148,22 +148,10 @@ def add(
     A new backup needs --to, and --encrypt-to or --plain; you cannot change these later. For an existing backup, give
     only the options that you want to change. Atoll tests the target first, and changes nothing if the test fails.
     """
-    if len(set(recipients)) > 1:
-        raise Invalid(
-            "a backup has one recipient; give --encrypt-to once, and add another backup for a second key"
-        )
-    encrypt_to = recipients[0] if recipients else None
-    if re.search("(?i)AGE-SECRET-KEY-|PRIVATE KEY", encrypt_to or ""):  # it must not leave this machine
-        raise Invalid(
-            "--encrypt-to got a private key; give the public one, which `age-keygen -y FILE` prints"
-        )
+    encrypt_to = _recipient(recipients)
     credentials = store_credentials(keys, ca)
     with _connected() as client:
-        old = (
-            next((one for one in client.backups() if one.name == name), None)
-            if buckets or confirmed
-            else None
-        )
+        old = _existing(client, name) if buckets or confirmed else None
         if old and buckets and (narrowing := backup_text.narrowing(_told(old), buckets)):
             confirm_or_warn(clean(narrowing))
         danger = _danger(client, old, to, credentials) if confirmed else ""
@@ -179,17 +167,50 @@ def add(
     for warning in (warning for warning in _warnings(made, keep) if warning not in danger):
         note(clean(f"warning: {warning}"))
     if current().output == "table":
-        note(f"`atoll backup status {made.name} --wait` waits until all is copied")
-        if encrypt_to:
-            note("keep the private key outside of this cluster: nothing can be restored without it")
-        if to or credentials:
-            more = " --identity KEY-FILE" * bool(encrypt_to)
-            more += f" --backup {made.to} --backup-credentials-file FILE" * bool(keys)
-            note(RENEW + more + " --backup-ca-file FILE" * bool(ca))
-        if made.raw.get("target_versions"):
-            note(VERSIONS)
-        if plain:
-            note("a plain backup leaves out encrypted buckets, and the passwords and keys of accounts")
+        renewal = _renewal(made, encrypt_to, keys, ca) if to or credentials else None
+        for advice in _advice(made, encrypt_to, renewal, plain=plain):
+            note(advice)
+
+
+def _recipient(recipients: Sequence[str]) -> str | None:
+    """The one public key of --encrypt-to, if it is given."""
+    if not recipients:
+        return None
+    if len(set(recipients)) > 1:
+        raise Invalid(
+            "a backup has one recipient; give --encrypt-to once, and add another backup for a second key"
+        )
+    if re.search("(?i)AGE-SECRET-KEY-|PRIVATE KEY", recipients[0]):  # it must not leave this machine
+        raise Invalid(
+            "--encrypt-to got a private key; give the public one, which `age-keygen -y FILE` prints"
+        )
+    return recipients[0]
+
+
+def _existing(client: Client, name: str) -> BackupInfo | None:
+    return next((one for one in client.backups() if one.name == name), None)
+
+
+def _renewal(made: BackupInfo, encrypt_to: str | None, keys: Path | None, ca: str | None) -> str:
+    """How to get this backup into the recovery kit."""
+    options = " --identity KEY-FILE" if encrypt_to else ""
+    if keys:
+        options += f" --backup {made.to} --backup-credentials-file FILE"
+    if ca:
+        options += " --backup-ca-file FILE"
+    return RENEW + options
+
+
+def _advice(made: BackupInfo, encrypt_to: str | None, renewal: str | None, *, plain: bool) -> Iterator[str]:
+    yield f"`atoll backup status {made.name} --wait` waits until all is copied"
+    if encrypt_to:
+        yield "keep the private key outside of this cluster: nothing can be restored without it"
+    if renewal:
+        yield renewal
+    if made.raw.get("target_versions"):
+        yield VERSIONS
+    if plain:
+        yield "a plain backup leaves out encrypted buckets, and the passwords and keys of accounts"
 
 
 def _danger(

@@ -5,7 +5,6 @@ from __future__ import annotations
 import shlex
 import sys
 from collections.abc import Iterator
-from contextlib import suppress
 from itertools import chain
 from typing import Any
 
@@ -189,18 +188,30 @@ def repair_throttle(worker: str, limit: str | None, node: str | None) -> int:
 
     A WORKER and a bare number limit that worker to so many items per second. 0 removes that limit.
     """
-    if limit is not None:
-        with suppress(ValueError):
-            if 0 <= float(limit) <= 1e9:
-                return _command("throttle", worker, node, float(limit))
-        if worker[:1].isdigit():  # `1 MB` without quotes
-            worker, limit = "all", f"{worker} {limit}"
-    elif not (worker[:1].isdigit() and worker[-1].isalpha()):
-        raise click.UsageError(
-            "give a rate, as in `throttle 1MB`, or a worker and a number, as in `throttle scrub 100`;"
-            " `throttle 0MB` lifts the limit on the rate"
-        )
-    worker, rate = ("all", worker) if limit is None else (worker, limit)
+    if limit is None:
+        if not (worker[:1].isdigit() and worker[-1].isalpha()):
+            raise click.UsageError(
+                "give a rate, as in `throttle 1MB`, or a worker and a number, as in `throttle scrub 100`;"
+                " `throttle 0MB` lifts the limit on the rate"
+            )
+        return _limit_bandwidth(worker, "all", node)
+    if (per_second := _items_per_s(limit)) is not None:
+        return _command("throttle", worker, node, per_second)
+    if worker[:1].isdigit():  # `1 MB` without quotes
+        return _limit_bandwidth(f"{worker} {limit}", "all", node)
+    return _limit_bandwidth(limit, worker, node)
+
+
+def _items_per_s(limit: str) -> float | None:
+    """None unless the limit is a bare number within bounds."""
+    try:
+        number = float(limit)
+    except ValueError:
+        return None
+    return number if 0 <= number <= 1e9 else None
+
+
+def _limit_bandwidth(rate: str, worker: str, node: str | None) -> int:
     try:
         bytes_per_s = parse_bandwidth(rate)
     except Invalid as error:
@@ -209,10 +220,6 @@ def repair_throttle(worker: str, limit: str | None, node: str | None) -> int:
         raise click.UsageError(
             f"a rate holds for all workers and peers: atoll repair throttle {shlex.quote(rate)}"
         )
-    return _limit_bandwidth(bytes_per_s)
-
-
-def _limit_bandwidth(bytes_per_s: int) -> int:
     with connect() as client:
         try:
             answer = client.command_workers("throttle", bytes_per_s=bytes_per_s)
