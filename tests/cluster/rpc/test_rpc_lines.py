@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections import Counter
+from unittest import mock
 
 from hypothesis import given
 from hypothesis import strategies as st
 
 from peer.base.buffers import Buffer
-from peer.rpc.bulkclient import FAR_READS
+from peer.rpc.bulkclient import FAR_CHUNKS, FAR_READS, Job, Route
 from peer.rpc.lines import AHEAD_S, MIN_WINDOW_BYTES, Line
+from peer.rpc.tcpinfo import TcpInfo
 from tests.support.network.rpc_world import Peer, Run, pair, peers
 from tests.support.waiting import until
 
@@ -25,6 +28,44 @@ def test_a_line_has_room_for_what_it_carries_in_a_few_seconds(bytes_per_s: int) 
     window = max(MIN_WINDOW_BYTES, AHEAD_S * bytes_per_s)
     assert line.has_room(int(0.9 * window), 10) and not line.has_room(int(1.1 * window), 10)
     assert line.has_room(MIN_WINDOW_BYTES, 100) and not line.has_room(MIN_WINDOW_BYTES + 1, 100)
+
+
+def far_job(route: Route, line: Line | None, *, is_stalled: bool = False) -> Job:
+    """A chunk to be sent over the line; without a line, a read."""
+    job = Job(route, ("put" if line else "get",), CHUNK if line else None, None, 0.0, 5.0, lambda _: None, "")
+    job.is_far, job.line, job.moves_until = True, line, -math.inf if is_stalled else math.inf
+    return job
+
+
+def test_acknowledged_bytes_widen_the_window_of_their_line() -> None:
+    line = Line()
+    assert not line.has_room(len(CHUNK), 0.0)
+    assert far_job(Route("a"), line).has_moved(0.0, TcpInfo(acknowledged=len(CHUNK) // 2))
+    assert line.has_room(len(CHUNK), 0.0)
+
+
+def test_which_running_transfers_hold_up_a_far_one(run: Run) -> None:
+    async def main() -> None:
+        async with peers(peer := Peer(1)):
+
+            def may_start(job: Job, *running: Job) -> bool:
+                with mock.patch.object(peer.bulk, "_running", set(running)):
+                    return peer.bulk._line_takes(job)
+
+            a, b, line = Route("a"), Route("b"), Line()
+            chunk = far_job(a, line)
+            assert not may_start(chunk, far_job(b, line))
+            assert may_start(chunk, far_job(b, line, is_stalled=True))
+            assert not may_start(chunk, far_job(a, line, is_stalled=True))
+            on_other_lines = [far_job(b, Line()) for _ in range(FAR_CHUNKS)]
+            assert may_start(chunk, *on_other_lines[1:])
+            assert not may_start(chunk, *on_other_lines)
+            a.reads = FAR_READS - 1
+            assert may_start(far_job(a, None))
+            a.reads = FAR_READS
+            assert not may_start(far_job(a, None))
+
+    run(main())
 
 
 def test_large_payloads_wait_for_their_line_but_not_for_a_stalled_member(run: Run) -> None:
