@@ -128,6 +128,28 @@ def minio_cluster(home: Path, hosts: Sequence[str]) -> Iterator[tuple[list[Accou
         yield roots, [server.pid for server in servers]
 
 
+@contextmanager
+def minio_in_homes(directory: Path, net: Internet, disks: int) -> Iterator[Account]:
+    """Start a server with so many drives in each home; yield the root user at the first."""
+    secret, homes = secrets.token_hex(16), [directory / str(number) for number in net.homes]
+    drives = [
+        f"http://{net.address(number)}:9000{homes[number]}/{disk}"
+        for number in net.homes
+        for disk in range(disks)
+    ]
+    command, environment = _minio_server(Account("http://:9000", "root", secret), *drives)
+    with ExitStack() as running:
+        servers = []
+        for number, home in enumerate(homes):
+            home.mkdir(parents=True)
+            within = (*net.within(number), *command)
+            servers.append(running.enter_context(_started(home, *within, **environment, MINIO_CI_CD="on")))
+        roots = [Account(f"http://{net.lan_address(number)}:9000", "root", secret) for number in net.homes]
+        for one in zip(servers, homes, roots, strict=True):
+            _wait(*one)
+        yield roots[0]
+
+
 def minio_admin(root: Account, home: Path, *command: str) -> None:
     """Run `mc admin`, for which the server is called `old`."""
     alias = root.url.replace("//", f"//{root.access}:{root.secret}@")

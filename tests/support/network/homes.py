@@ -28,14 +28,16 @@ def internet(homes: int = 3, **line: float) -> Iterator[Internet]:
         net.__exit__()
 
 
-def in_homes(directory: Path, net: Internet, disks: int = 2, options: Iterable[str] = ()) -> MachineWorld:
+def in_homes(
+    directory: Path, net: Internet, disks: int = 2, options: Iterable[str] = (), ring: Iterable[str] = FEW
+) -> MachineWorld:
     """A world with a machine in each home. Entering it starts them."""
     world = MachineWorld(directory, len(net.homes), disks)
     join = ["--join", ",".join(map(net.address, net.homes)), "--cluster-key-file", str(world.key_file)]
     for home, before in enumerate(world.machines):
         machine = Machine(before.place, DEFAULT_PORT, disks, before.environment, net.lan_address(home))
         machine.within = net.within(home)
-        machine.options += [*FEW, *join, "--host", "0.0.0.0", "--advertise", net.address(home)]
+        machine.options += [*ring, *join, "--host", "0.0.0.0", "--advertise", net.address(home)]
         machine.options += ["--insecure", *options]
         world.machines[home] = machine
     return world

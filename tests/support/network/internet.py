@@ -57,6 +57,11 @@ class Internet:
         """Of the machine, for this process. That way has neither delay nor limit."""
         return f"10.218.{self._third}.{4 * home + 2}"
 
+    @property
+    def own_address(self) -> str:
+        """Of this process, for the machine in the first home."""
+        return f"10.218.{self._third}.1"
+
     def __enter__(self) -> Self:
         with ExitStack() as stack:
             devices = [self._add(home, stack) for home in self.homes]
@@ -126,6 +131,11 @@ class Internet:
         """What has passed the uplinks of these homes, by default of all, with IP headers."""
         lines = (f"ip -n {self.router(home)} -j -s link show wan".split() for home in homes or self.homes)
         return sum(json.loads(subprocess.check_output(line))[0]["stats64"]["tx"]["bytes"] for line in lines)
+
+    def pids(self) -> list[int]:
+        """The processes on all machines."""
+        lines = (["ip", "netns", "pids", self.machine(home)] for home in self.homes)
+        return [int(pid) for line in lines for pid in subprocess.check_output(line).split()]
 
     def _tell(self, **settings: object) -> None:
         self._relay.stdin.write(json.dumps(settings).encode() + b"\n")
