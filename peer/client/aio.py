@@ -29,7 +29,7 @@ from peer.client.protocol.attempts import PATIENCE_S, AttemptError, Fate
 from peer.client.protocol.calls import Call, Steps
 from peer.client.protocol.once import once
 from peer.client.protocol.pulse import Waiting
-from peer.client.protocol.wire import STREAM_SILENCE_S, Repeat, Request
+from peer.client.protocol.wire import SPIN_UP_S, Repeat, Request
 from peer.client.transfers.aio_download import BROKEN, AsyncDownload, AsyncMetered, lower, read_whole
 from peer.client.transfers.aio_uploading import AsyncUploading
 from peer.client.transfers.transfer import Incoming, check_stored, is_small, same_bytes
@@ -312,7 +312,7 @@ class AsyncClient(AllOperations, CoroutineClient):
                     timeout=aiohttp.ClientTimeout(
                         total=None,
                         sock_connect=self._core.connect_s(),
-                        sock_read=max(STREAM_SILENCE_S, request.silence_s),
+                        sock_read=max(SPIN_UP_S, request.silence_s),
                     ),
                 )
                 waiting.give_up = response.close

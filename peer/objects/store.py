@@ -189,6 +189,7 @@ class Objects:
         known = await self.buckets.find(bucket)
         if size is not None and size > self.uploads.largest:
             raise too_large(self.uploads.largest)
+        await self._writes.wake(known, key)
         cipher = await self.keys.cipher(KeyId.of(known)) if known.key_number else None
         user = callers.payer()
         allowance = await self._writes.allowance(known, user)
@@ -522,7 +523,9 @@ class Objects:
             if piece is None:
                 raise Corrupt("an object's head names fewer chunks than its size needs")
             wanted = range(start - piece.start, min(stop, piece.stop) - piece.start)
-            yield partial(self.uploads.get_range, piece, cipher, wanted)
+            fetch = partial(self.uploads.get_range, piece, cipher, wanted)
+            spin_ups = self._replica.spin_ups
+            yield partial(spin_ups.read, fetch) if spin_ups.idle and piece.stop < stop else fetch  # SPIN-3
             start = piece.stop
 
     async def _why_gone(self, found: Found, error: Corrupt) -> AtollError:

@@ -97,6 +97,11 @@ class Writes:
 
     # --- the head
 
+    async def wake(self, known: Bucket, key: bytes) -> None:
+        """Wait until the disks of a key spin (SPIN-1), before the write takes its time stamp, quota or turn."""
+        if self.replica.spin_ups.idle:
+            await self.replica.registers.wake(known.objects(self.power).row_key(key))
+
     def history(self, known: Bucket, key: bytes) -> History:
         """The versions of a key, for one request."""
         return History(self.replica, known, key, self.garbage)
@@ -130,6 +135,7 @@ class Writes:
             """Commit the head under this record of the bucket, after meeting its new limits or key. Return the record
             and the result."""
             nonlocal change, referred, asked
+            await self.wake(known, key)
             head = change.head
             if (
                 head is not None

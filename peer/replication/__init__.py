@@ -10,6 +10,7 @@ Each line may import only the lines above it:
     meta                            what a peer stores about itself, with checksums
     quorum                          owners and their majorities; rounds of messages to owners
     selection                       the choice of replicas: which to ask first, when to give up
+    spinup                          lets requests wait for disks that spin up
     hints                           durable notes that an owner missed a write; `healing.handoff` delivers them
     agreement/                      epochs and identity: the ring in force, and which peers may vote
     registers/                      metadata: owner, coordinator, listings

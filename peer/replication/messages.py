@@ -25,6 +25,7 @@ MERGED, FOUNDING = 16, 17
 BOOTS, KEYS = 20, 21
 ADD_REF, STORE_CHUNK, ADD_REFS = 30, 31, 32
 ADD_FRAGMENT_REFS, LOCATE, CODED, CONFIRM, READ_RANGE = 33, 34, 35, 36, 37
+WAKE = 38
 INFO, WORKERS, LOG, HOLDS, HISTORY, METRICS = 40, 41, 42, 43, 44, 45
 RATE = 48
 CLOCK = 49
@@ -648,6 +649,16 @@ class KeysOk(Record, code=OK):
 
 class Keys(Request[KeysOk], code=KEYS, grows=True):
     """The replier reads its key files first."""
+
+
+class WakeOk(Record, code=OK):
+    waking: bool
+
+
+class Wake(Request[WakeOk], code=WAKE, grows=True):
+    """Asks whether the replier's disk is spinning up. With `spin`, an idle disk is woken first."""
+
+    spin: f.Flag
 
 
 class ClockOk(Record, code=OK):

@@ -45,6 +45,7 @@ from peer.replication.registers.coordinator import Registers
 from peer.replication.registers.scan import Scans, answer_scan, read_shards, shards_admit
 from peer.replication.registers.seek import answer_seek
 from peer.replication.selection import Preference
+from peer.replication.spinup import SpinUps
 from ring.changes import ChangeRefused
 from ring.circle import Circle
 from ring.epoch import Epoch
@@ -97,6 +98,7 @@ class Replica:
         self.preference = Preference(env, me, net.may_be_alive)
         self.prefer = self.preference.order
         self.is_prompt, self.is_far = self.preference.is_prompt, self.preference.is_far
+        self.spin_ups = SpinUps(env, self)
         self._owned = b""
         self._owners: list[Owners] = []
         self._circle: Circle | None = None
@@ -152,6 +154,7 @@ class Replica:
         self.serve(messages.EpochGet, self._on_get, votes=False)
         self.serve(messages.Founding, self._on_founding, votes=False)
         self.serve(messages.Boots, self.identity.on_boots, votes=False)
+        self.serve(messages.Wake, self.spin_ups.on_wake, votes=False)
         self.serve(messages.CopyDigests, self.copies.on_digests)
         self.serve(messages.CopyLeaves, self.copies.on_leaves)
         self.serve_reading(messages.CopyList, self.copies.on_list)
@@ -358,6 +361,8 @@ class Replica:
 
         Raises RingRefused (nothing changed) or Unavailable (the change may be decided later).
         """
+        if self.spin_ups.idle:
+            await self.spin_ups.wake(list(self._zones))
         try:
             return await self.proposals.propose(transform)
         except ChangeRefused as error:

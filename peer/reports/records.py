@@ -965,7 +965,7 @@ class HelloEvent(TypedDict):
 
 class MembershipEvent(Member):
     state: Heard
-    flags: list[Annotated[str, about(enum=["full", "slow", "read-only", "blocked"])]]
+    flags: list[Annotated[str, about(enum=["full", "slow", "read-only", "blocked", "waking"])]]
     boot: Count
     incarnation: Count
 

@@ -195,6 +195,7 @@ class Assembly:
         hints = Hints(self.env, self.rows, config.capacity_bytes or self._directory.total_bytes)
         listeners = Listeners(self._on_epoch, self._end, hints.missed, self.changes.level)
         self.replica = Replica(self.env, self.network, self.rows, self.me, listeners)
+        self.replica.spin_ups.own_disk = self.vitals.is_waking
         epochs = self.replica.epochs
         self.cluster_keys.follow(epochs.current)
         self.files.may_sum = lambda: epochs.current is not None and epochs.current.format_level >= SEEKS_LEVEL

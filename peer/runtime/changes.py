@@ -12,7 +12,7 @@ from peer.runtime.cluster_file import joined_at
 from peer.runtime.identity_files import follow_root_key
 from peer.status.local.about import about
 from peer.status.local.sources import Sources
-from peer.status.local.vitals import DEGRADED
+from peer.status.local.vitals import DEGRADED, IDLE, WAKING
 from peer.status.timeline.events import Events
 from peer.status.timeline.reporter import Reporter
 from peer.storage.datadir import DataDir
@@ -72,6 +72,7 @@ class Changes:
         """Pass gossip's news of another member to status, healing and the order in which replicas are asked. If the
         member is alive, end the back-off for dialling it. If it knows a newer epoch, fetch that in the background."""
         self._ask_later(view.id, view.flags)
+        self._note_disk(view.id, view.flags if view.state in ("alive", "suspect") else frozenset())
         self._events.member(view)
         self._reporter.member(view)
         self.on_any()
@@ -92,6 +93,7 @@ class Changes:
             self._events.member(membership.members()[0])
             self._reporter.flags(flags, about(self._sources))
         self._ask_later(self._replica.me, flags)
+        self._note_disk(self._replica.me, flags)
         self.on_any()
 
     def writable(self) -> None:
@@ -102,6 +104,9 @@ class Changes:
         """The event loop was blocked. Members that seemed late meanwhile may have answered in time, so forget that they
         were late."""
         self._replica.preference.reset()
+
+    def _note_disk(self, member: str, flags: frozenset[str]) -> None:
+        self._replica.spin_ups.note(member, idle=IDLE in flags, waking=WAKING in flags)
 
     def _ask_later(self, member: str, flags: frozenset[str]) -> None:
         """Mark a member as degraded if its flags say slow, read-only or blocked; otherwise remove the mark. Degraded

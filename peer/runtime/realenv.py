@@ -190,6 +190,8 @@ class DiskThreads:
 
     def peek(self, extent: Extent, name: bytes, buffer: Buffer, wanted: range | None) -> bool:
         """Return whether `read` or `read_range` could be done on the loop, from the page cache. For up to SMALL_BYTES."""
+        if self._files.may_sleep():
+            return False
         if wanted is None:
             return self._on_loop(partial(self._files.peek, extent, name, buffer)) is True
         return (
@@ -231,7 +233,12 @@ class DiskThreads:
                 self.is_cold = result is None
             self._run(waiting, done, self._reading) if result is None else done(result)
 
-        tried(self._on_loop(cached)) if size <= loop_bytes else self._run(cached, tried)
+        if self._files.may_sleep():  # even a cached read may need the disk, to open the segment
+            self._run(waiting, done, self._reading)
+        elif size <= loop_bytes:
+            tried(self._on_loop(cached))
+        else:
+            self._run(cached, tried)
 
     def _on_loop(self, cached: Callable[[], T]) -> T | AtollError:
         result = _outcome(cached)

@@ -23,6 +23,7 @@ from peer.reports.report import CodingReport, HealingReport, Report
 from peer.status import reasons
 from peer.status.backups import Standing, standings
 from peer.status.disks import Disks
+from peer.status.local.vitals import IDLE
 from peer.status.standing import LIVING
 from peer.status.tolerance.reach import CUT_S, Place, Reach
 from ring.epoch import Epoch
@@ -390,8 +391,8 @@ class Snapshot:
 
 
 def flags_of(view: MemberView) -> list[str]:
-    """The gossip flags that report a fault of a member, sorted. TLS is no fault; the member's addresses show it."""
-    return sorted(view.flags - {TLS})
+    """The gossip flags that are worth showing, sorted. The member's addresses show TLS, and IDLE is a disk's usual state."""
+    return sorted(view.flags - {TLS, IDLE})
 
 
 def in_order(members: Iterable[Member]) -> list[Member]:

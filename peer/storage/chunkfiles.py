@@ -108,7 +108,7 @@ class ChunkFiles:
         self._options = options or ChunkOptions()
         self._fatal = fatal
         self._monitor = monitor or DiskMonitor()
-        self.rhythm = self._monitor.rhythm
+        self.rhythm, self.may_sleep = self._monitor.rhythm, self._monitor.may_sleep
         self._files = SegmentDir(directory, direct=self._options.direct, open_files=self._options.open_files)
         self._lock = threading.Lock()  # around each call of the machine
         self._changed = threading.Condition(self._lock)  # a segment was created, or could not be

@@ -13,6 +13,10 @@ the journal commits. So their time is added to RISE_S, unless the disk has been 
 **Stalled.** Other work, such as padding the log or creating a segment, may rightly take long, so it is only `watched`.
 But if it hangs, the operations behind it never begin. After STALLED_S the small file is written, which tells the two apart.
 
+**Idle.** A disk that has not worked for IDLE_S may have spun down. If work begins then and does not end, the disk is
+**waking**, for MAX_WAKING_S at most. Until then it is neither slow nor silent. Only what a cache cannot have answered counts
+as work: a sync, or a read or write that had to wait.
+
 **Read-only.** The kernel refused a write before it changed anything (EROFS, EACCES, and EPERM for files made
 immutable). The disk has not failed: what was synced is durable, and reads work. The state ends with the next write that
 succeeds. A failed *sync* is different: it ends the process (`durable`).
@@ -49,7 +53,10 @@ RISE_S = 2.0
 SILENT_S = 5.0
 """If operations are running and none has ended for this long, the disk hangs or its file system is frozen."""
 STALLED_S = 15.0
-"""Longer than a disk needs to spin up."""
+IDLE_S = 60.0
+"""Well below the time after which disks spin down, so that the other peers have heard of it by then."""
+MAX_WAKING_S = 40.0
+"""Hard disks need 10 to 30 s to spin up."""
 SEEK_S, SEEK_BYTES = 0.02, 1 << 20
 """The most that a healthy hard disk takes for a read of up to so many bytes."""
 MIN_SEEK_S = 0.001
@@ -124,6 +131,8 @@ class DiskMonitor:
         self._slow: deque[tuple[str, float, float]] = deque(maxlen=KEPT)  # operation, begun, ended
         self._counts_as_slow = False
         self._ended_s = now()  # when an operation succeeded last
+        self._worked_s = now()  # when the disk itself has last done something
+        self._woke_s = float("-inf")  # when it last did so after being idle; no earlier time counts as slow
         self._read_only = ""
         self.took = {what: Durations(DISK_S) for what in OPERATIONS}
         self._synced: deque[float] = deque(maxlen=RECENT)
@@ -144,21 +153,27 @@ class DiskMonitor:
         try:
             yield
             self._ended_s = self._now()  # a refusal may come at once while the disk hangs
+            if what in SYNCS:
+                self._note_work()
         finally:
+            if self._now() - begun_s >= SLOW_S:
+                self._note_work()
             del self._running[token]
             ended_s, own = self._now(), (bytes_read() - one.bytes_read) // PAGE_BYTES
+            spun_up = self._woke_s - begun_s >= SLOW_S  # then its time says nothing about the disk's speed
             with self._lock:
                 self._seeks += own  # a commit reads the pages that it changes
-                self.took[what].observe(ended_s - begun_s)
-                if what in SYNCS:
-                    self._synced.append(ended_s - begun_s)
+                if not spun_up:
+                    self.took[what].observe(ended_s - begun_s)
+                    if what in SYNCS:
+                        self._synced.append(ended_s - begun_s)
                 if self._is_slow(one, ended_s):
-                    self._slow.append((what, begun_s, ended_s))
+                    self._slow.append((what, self._start_s(one), ended_s))
                 self._seeks += written_bytes // SEEK_BYTES
                 if written_bytes and self.rhythm.is_slow:
                     work_s = self._work_s(ended_s) + SEEK_S * written_bytes / SEEK_BYTES
                     self._work = min(WINDOW_S, work_s), ended_s
-        if what in SYNCS:
+        if what in SYNCS and not spun_up:
             self.rhythm.measured(ended_s - begun_s)
 
     @contextmanager
@@ -182,7 +197,11 @@ class DiskMonitor:
 
     def _is_slow(self, one: _Running, now: float, more_seeks: int = 0) -> bool:
         """Reads excuse at most WINDOW_S, as a frozen file system serves reads, too."""
-        return now - one.begun_s - min(WINDOW_S, SEEK_S * (self._seeks - one.seeks + more_seeks)) >= SLOW_S
+        busy_s = min(WINDOW_S, SEEK_S * (self._seeks - one.seeks + more_seeks))
+        return now - self._start_s(one) - busy_s >= SLOW_S and not self.may_sleep()
+
+    def _start_s(self, one: _Running) -> float:
+        return max(one.begun_s, self._woke_s)
 
     @contextmanager
     def reading(self, seek_bytes: int = PAGE_BYTES) -> Iterator[None]:
@@ -198,6 +217,7 @@ class DiskMonitor:
                     self._seeks += seeks if took_s >= MIN_SEEK_S else 0
                     if took_s >= seeks * WAITS_S:
                         self._waited_s = self._now()
+                        self._note_work()
 
     @property
     def waited_for(self) -> bool:
@@ -218,7 +238,7 @@ class DiskMonitor:
         for one in list(self._running.values()):
             if self._is_slow(one, now):  # so far without its own reads, which take long to look up
                 own = max(0, _bytes_read_by(one.thread) - one.bytes_read) // PAGE_BYTES
-                found += [(one.what, one.begun_s, now)] if self._is_slow(one, now, own) else []
+                found += [(one.what, self._start_s(one), now)] if self._is_slow(one, now, own) else []
         if not found:
             self._counts_as_slow = False
         elif _covered(found, now - WINDOW_S) >= RISE_S + (0 if self.silent() else self._work_s(now)):
@@ -235,9 +255,32 @@ class DiskMonitor:
 
     def silent(self) -> float:
         """For how many seconds operations have been running without any of them ending; 0.0 if it is less than SILENT_S."""
-        since_s = min((one.begun_s for one in list(self._running.values())), default=self._now())
+        since_s = min(map(self._start_s, list(self._running.values())), default=self._now())
         waited_s = self._now() - max(since_s, self._ended_s)
-        return waited_s if waited_s >= SILENT_S else 0.0
+        return waited_s if waited_s >= SILENT_S and not self.may_sleep() else 0.0
+
+    # --- idle ---
+
+    def may_sleep(self) -> bool:
+        """Whether the disk is idle or waking. The event loop must not touch it then."""
+        idle_s = self._now() - self._worked_s
+        if idle_s < IDLE_S:
+            return False
+        unanswered_s = self._unanswered_s()
+        return unanswered_s < MAX_WAKING_S and idle_s - unanswered_s >= IDLE_S
+
+    def waking(self) -> bool:
+        return self.may_sleep() and self._unanswered_s() >= SLOW_S
+
+    def _note_work(self) -> None:
+        if self.may_sleep():
+            self._woke_s = self._now()
+        self._worked_s = self._now()
+
+    def _unanswered_s(self) -> float:
+        """For how long the oldest work has been under way."""
+        begun_s = [*list(self._watched.values()), *(one.begun_s for one in list(self._running.values()))]
+        return self._now() - min(begun_s) if begun_s else 0.0
 
     # --- read-only ---
 

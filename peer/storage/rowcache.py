@@ -5,6 +5,8 @@ thread has read from a disk, the rows count as **cold**. Callers on the loop the
 (`fetch`), and read again themselves. The thread's result is dropped, so a read and the decision on it stay in one turn of
 the loop. Only the read that finds the rows cold waits on the loop.
 
+The rows also count as cold while their disk may be asleep: the read that found them cold would wait for its spin-up.
+
 ZFS also counts what its cache answers as read from a disk. There only the time tells, without the time spent computing.
 
 A walk over all rows, as after a crash, meets the pages in no order: a hard disk needs minutes for what it reads in seconds
@@ -58,9 +60,12 @@ def available_memory() -> int:
 class PageCache:
     """The `RowCache` of a real peer. Call its methods on the event loop."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, file: int | None = None) -> None:
+    def __init__(
+        self, loop: asyncio.AbstractEventLoop, file: int | None = None, may_sleep: Callable[[], bool] = lambda: False
+    ) -> None:  # fmt: skip
         """`file`: a descriptor of the database that stays open until after `close`."""
-        self.cold = False
+        self._cold = False
+        self._may_sleep = may_sleep
         self.impatient = False
         """Whether `impatiently` runs. The reader then calls `check` between the parts of a read."""
         self.counts = {"fetches": 0, "missed": 0, "missed_on_loop": 0, "read_through": 0}
@@ -82,6 +87,10 @@ class PageCache:
             self._fetch_clock = lambda: monotonic() - process_time()
         self._missed_pages = 0  # by fetches, since the file was last read through
         self._reading_through = threading.Lock()
+
+    @property
+    def cold(self) -> bool:
+        return self._cold or self._may_sleep()
 
     def discount(self) -> None:
         """Report that the loop has read another file. A read that does not wait also counts for its thread if it misses."""
@@ -160,11 +169,11 @@ class PageCache:
             self.counts["missed"] += 1
             self._missed()
         elif self._hits >= WARM_AFTER and monotonic() - self._missed_s >= WARM_AFTER_S:
-            self.cold = False
+            self._cold = False
         done(None)
 
     def _missed(self) -> None:
-        self.cold, self._hits, self._missed_s = True, 0, monotonic()
+        self._cold, self._hits, self._missed_s = True, 0, monotonic()
 
     def close(self) -> None:
         """Wait for the running fetches. Those that have not begun never end."""

@@ -121,7 +121,7 @@ class SqliteRows:
         self._space.reusable_bytes = self._writer.unused_bytes
         self._shrinker = Shrinker(self._writer, self._options)
         self._padding = LogPadding(connections.written_files(path)[0], self._options.wal_soft_bytes)
-        self.cache = PageCache(loop, self._writer.file)
+        self.cache = PageCache(loop, self._writer.file, self._monitor.may_sleep)
         self._readers = Readers(path, self._options, self._damaged, self.cache, self._monitor)
         self._readers.absent = connections.absent_tables(self.format)
         self.get, self.scan = self._readers.get, self._readers.scan

@@ -19,6 +19,8 @@ class Alive(Struct):
     """It does."""
 
     status: Literal["ok"] = "ok"
+    waking: bool | UnsetType = UNSET
+    """Present while disks of the cluster spin up. Requests that need them take that much longer."""
 
 
 class Ready(Struct):
@@ -64,7 +66,7 @@ _TEXTS: Final = {"text/plain": str, "application/openmetrics-text": str}
 @route("GET /health", "health", Action.Anybody, any_query=True)
 async def health(call: Call) -> Alive:
     """Whether the process answers."""
-    return Alive()
+    return Alive(waking=call.context.replica.spin_ups.any_waking or UNSET)
 
 
 @route("HEAD /ready", "health", Action.Anybody, id="readyHead", answers=_READY, any_query=True)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Callable
 from contextlib import suppress
 from types import SimpleNamespace
 from typing import Any
@@ -22,49 +22,59 @@ class Patience:
     """
 
     def __init__(self, waiting: Waiting, silence_s: float) -> None:
-        """The deadline counts from now, but ends the attempt only inside `async with self.timeout`."""
+        """The deadline counts from now. Enter `async with self.timeout` at once, and call `end` afterwards."""
         self._waiting = waiting
         self._silence_s = silence_s
         self._loop = asyncio.get_running_loop()
         self._timer: asyncio.TimerHandle | None = None
-        self.timeout = asyncio.timeout(silence_s)
+        self._has_ended = False
+        self.timeout = asyncio.timeout(None)
         self.stuck = False
+        self.renew()
 
     def renew(self) -> None:
         """Restart the deadline, because the peer has sent or taken something."""
-        self.timeout.reschedule(self._loop.time() + self._silence_s)
+        self._set_timer(self._silence_s, self._overdue)
+
+    def _overdue(self) -> None:
+        self.renew() if self._waiting.may_wait_again() else self.expire()
+
+    def _set_timer(self, delay_s: float, callback: Callable[[], None]) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        if not self._has_ended:
+            self._timer = self._loop.call_later(delay_s, callback)
 
     def expire(self) -> None:
         """End the attempt now."""
-        self.timeout.reschedule(self._loop.time())
+        if not self.timeout.expired():
+            self.timeout.reschedule(self._loop.time())
 
     def queue(self) -> None:
         """Suspend the deadline, because the attempt waits for a free connection, and begin to check that wait
         (`_look`)."""
         self._waiting.queue()
-        self.timeout.reschedule(None)
         self._look()
 
     def _look(self) -> None:
         """End the attempt if it has waited too long for a free connection. Otherwise look again later."""
         left_s = self._waiting.queue_left_s()
         if left_s > 0:
-            self._timer = self._loop.call_later(left_s, self._look)
+            self._set_timer(left_s, self._look)
         else:
             self.stuck = True
             self.expire()
 
     def unqueue(self) -> None:
         """Restart the deadline, because the attempt has its connection."""
-        self.end()
         self._waiting.unqueue()
         self.renew()
 
     def end(self) -> None:
-        """Stop checking the wait for a connection: the attempt has one, or has ended."""
+        """Drop the deadline, because the attempt has its answer, or has failed."""
+        self._has_ended = True
         if self._timer is not None:
             self._timer.cancel()
-            self._timer = None
 
 
 def queue_signals() -> aiohttp.TraceConfig:

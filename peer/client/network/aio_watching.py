@@ -11,7 +11,7 @@ from yarl import URL
 
 from peer.client.forks import in_child
 from peer.client.network.aio_connections import close_with_loop
-from peer.client.protocol.pulse import PROBE, PROBE_S, TICK_S, Pulse
+from peer.client.protocol.pulse import MAX_PROBE_BYTES, PROBE, PROBE_S, TICK_S, Pulse, says_waking
 from peer.client.trust import for_aiohttp
 
 
@@ -66,17 +66,18 @@ class AsyncWatcher:
 
     async def _probe(self, url: str) -> None:
         """Probe one peer, and report the result to the pulse. Any answer below 500 within PROBE_S counts as alive."""
-        alive = False
+        alive = waking = False
         try:
             async with asyncio.timeout(PROBE_S):
                 async with self._opened().request(
                     PROBE.method, URL(url + PROBE.path), allow_redirects=False
                 ) as response:
                     alive = response.status < 500
+                    waking = says_waking(await response.content.read(MAX_PROBE_BYTES))
         except (aiohttp.ClientError, OSError):  # includes TimeoutError
             pass  # the peer is not alive
         finally:
-            self._pulse.probed(url, alive=alive)
+            self._pulse.probed(url, alive=alive, waking=waking)
 
     def _opened(self) -> aiohttp.ClientSession:
         """The session for probes. It has connections of its own, so that a probe does not wait behind the requests that

@@ -228,7 +228,7 @@ class Connections:
                     connection.putheader("Content-Length", str(len(request.body or b"")))
                 connection.endheaders(request.body)
             waiting.expect()
-            response = connection.getresponse()
+            response = _response(connection, waiting)
             waiting.rest()
             if connection.sock is not None:
                 connection.sock.settimeout(STREAM_SILENCE_S)
@@ -386,6 +386,16 @@ def _readable(connection: http.client.HTTPConnection) -> bool:
     watch = select.poll()
     watch.register(connection.sock, select.POLLIN)
     return bool(watch.poll(0))
+
+
+def _response(connection: http.client.HTTPConnection, waiting: Waiting) -> http.client.HTTPResponse:
+    """Read the head of the answer. The socket's timeout begins anew while disks spin up (PULSE-4)."""
+    while True:
+        try:
+            return connection.getresponse()
+        except TimeoutError:
+            if not waiting.may_wait_again():
+                raise
 
 
 def _early_answer(connection: http.client.HTTPConnection) -> http.client.HTTPResponse | None:

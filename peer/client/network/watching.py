@@ -7,7 +7,7 @@ import threading
 from collections.abc import Callable
 
 from peer.client.forks import in_child
-from peer.client.protocol.pulse import PROBE, PROBE_S, TICK_S, Pulse
+from peer.client.protocol.pulse import MAX_PROBE_BYTES, PROBE, PROBE_S, TICK_S, Pulse, says_waking
 
 IDLE_S = 10.0
 
@@ -69,12 +69,14 @@ class Watcher:
         """Probe one peer, and report the result to the pulse. Any answer with a status below 500 counts as alive."""
         connection = self._unconnected(url)
         connection.timeout = PROBE_S
-        alive = False
+        alive = waking = False
         try:
             connection.request(PROBE.method, PROBE.path, headers={"User-Agent": "atoll"})
-            alive = connection.getresponse().status < 500
+            with connection.getresponse() as response:
+                alive = response.status < 500
+                waking = says_waking(response.read(MAX_PROBE_BYTES))
         except (OSError, http.client.HTTPException):
             pass  # the peer is not alive
         finally:
             connection.close()
-            self._pulse.probed(url, alive=alive)
+            self._pulse.probed(url, alive=alive, waking=waking)

@@ -12,18 +12,21 @@ time until they answer.
     PULSE-2  A request that cannot be repeated (it has a condition, or its body cannot be read again) is never given up
         here, and any other request at most `attempts.MOST_GIVEN_UP` times. After that it waits until its own deadline.
     PULSE-3  There is at most one probe at a time for each peer, and only while a request waits there or the peer is silent.
+    PULSE-4  While its probes say that disks are spinning up, a request waits beyond its deadline, up to MAX_SPIN_UP_S.
 """
 
 from __future__ import annotations
 
+import json
 import threading
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, field
 
 from peer.base.backoff import Backoff
 from peer.client.forks import in_child
 from peer.client.protocol.peers import PeerBook
-from peer.client.protocol.wire import SILENCE_S, Repeat, Request
+from peer.client.protocol.wire import SILENCE_S, SPIN_UP_S, Repeat, Request
 
 SILENT_S = 0.4
 """When a request has waited for this long, its peer is probed. Most answers take a tenth of that."""
@@ -36,16 +39,29 @@ SILENT_AGAIN = Backoff(0.5, 5.0)
 STUCK_S = SILENCE_S
 """How long a request waits for a free connection of its client while no peer sends anything. By then any living peer
 would have answered, so unread downloads must hold all connections."""
+LONG_S = 5.0
+"""When a request has waited for this long, its peer is probed even if it answers other requests (PULSE-4)."""
+MAX_SPIN_UP_S = 2 * SPIN_UP_S
 TICK_S = 0.1
 """How often waiting requests are checked."""
 PROBE = Request("GET", "/health", "probe", Repeat.FREELY, silence_s=PROBE_S)
+MAX_PROBE_BYTES = 1024
+
+
+def says_waking(answer: bytes) -> bool:
+    """Whether the body of a probe's answer says that disks are spinning up."""
+    with suppress(ValueError, AttributeError, RecursionError):
+        return json.loads(answer).get("waking") is True
+    return False
 
 
 class Waiting:
     """One request at one peer. Only the thread or task that runs the request calls its methods; the watcher of the
     pulse calls `give_up`."""
 
-    __slots__ = ("_begins", "_pulse", "_queued_s", "can_give_up", "give_up", "given_up", "since_s", "url")
+    __slots__ = (
+        "_begins", "_is_excused", "_pulse", "_queued_s", "can_give_up", "give_up", "given_up", "since_s", "url",
+    )  # fmt: skip
 
     def __init__(
         self, pulse: Pulse, url: str, can_give_up: Callable[[], bool], begins: Callable[[], None]
@@ -55,6 +71,7 @@ class Waiting:
         self.can_give_up = can_give_up
         self._begins = begins
         self._queued_s = 0.0
+        self._is_excused = False
         self.since_s: float | None = None
         self.url = url
         self.given_up = False
@@ -88,6 +105,15 @@ class Waiting:
         the request waits for the peer."""
         self._begins()
         self.expect()
+
+    def excuse(self) -> None:
+        """Note that the peer waits for disks that spin up."""
+        self._is_excused = True
+
+    def may_wait_again(self) -> bool:
+        """Call it when the request's deadline has passed. Returns whether the deadline begins anew (PULSE-4)."""
+        is_excused, self._is_excused = self._is_excused, False
+        return is_excused and self.waited_s(self._pulse.clock()) < MAX_SPIN_UP_S
 
     def reason(self, problem: Exception) -> Exception:
         """The error to report for a failed request: a ConnectionError that says that the peer is silent, if the request
@@ -199,18 +225,21 @@ class Pulse:
                             one.given_up = True
                             one.give_up()
                 doubtful = bool(peer.misses) or (bool(late) and now - peer.heard_s >= SILENT_S)
+                doubtful = doubtful or any(one.waited_s(now) >= LONG_S for one in late)
                 if doubtful and not peer.probing and now >= peer.look_s:
                     peer.probing = True
                     due.append(url)
             return due
 
-    def probed(self, url: str, *, alive: bool) -> None:
+    def probed(self, url: str, *, alive: bool, waking: bool = False) -> None:
         """Record the result of a probe: mark the peer as silent or not in the peer book, and set the time of its next
         probe. Also called when a silent peer answers a request."""
         now = self.clock()
         with self._lock:
             peer = self._of(url)
             peer.probing = False
+            for one in list(peer.waiting) if waking else ():
+                one.excuse()
             if alive:
                 peer.heard_s, peer.misses, peer.look_s = now, 0, now + AGAIN_S
             else:

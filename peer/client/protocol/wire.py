@@ -60,6 +60,8 @@ SIDE_SILENCE_S = 2.0
 """The same for requests that only make other requests faster."""
 RING_SILENCE_S = 90.0
 """The same for a change of the ring. A removal waits for half a minute until gossip knows whether a suspect is alive."""
+SPIN_UP_S = 45.0
+"""The longest time for which a peer lets a request wait for disks that spin up."""
 
 
 class Repeat(enum.Enum):

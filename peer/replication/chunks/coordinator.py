@@ -63,6 +63,7 @@ class Chunks:
         self._env = env
         self._me = ring.me
         self._ring = ring
+        self._spin_ups = ring.spin_ups
         self._pool = pool
         self._replica_pool = replica_pool
         self.store = store
@@ -142,6 +143,10 @@ class Chunks:
         """Take over `lease`, and store a chunk as fragments, or else as copies. If these meet a newer epoch, which
         may have another code, begin once more."""
         ring = self._ring
+        if self._spin_ups.idle:
+            with lease:
+                await self._wake([name])
+                lease = lease.hand_on()
         if self.store.cold and (ring.epoch.seats is not None or self._me in self.owners_of(name)):
             with lease:
                 await self.store.warm([name], attempt)
@@ -161,6 +166,21 @@ class Chunks:
                         raise
         return None
 
+    async def _wake(self, names: Sequence[bytes]) -> None:
+        """Wait until the disks of these chunks spin (SPIN-1)."""
+        if self._spin_ups.idle:
+            members = dict.fromkeys(member for name in names for member in self._members_for(name))
+            await self._spin_ups.wake(members, self._shared.on_put_progress)
+
+    def _members_for(self, name: bytes) -> list[str]:
+        """The owners and holders of a chunk; also its fallbacks, if one may have to stand in."""
+        ring = self._ring
+        holders = () if ring.epoch.seats is None else Seating(self._shared, name).row.values()
+        members = [*self.owners_of(name), *holders]
+        if not all(map(ring.is_prompt, members)):
+            members += filter(ring.may_be_alive, self.fallbacks_of(name))
+        return list(dict.fromkeys(members))
+
     async def refer(self, name: bytes, attempt: bytes, back: bytes) -> None:
         """Add a reference to a stored chunk, and return once it is durable on enough holders or a majority of the
         owners. It says that the put `attempt` needs the chunk; `back` is the row key of the head that will name the attempt.
@@ -169,12 +189,14 @@ class Chunks:
         towards the majority. For each owner that lacks the chunk a hint is kept, within the limits of HINT-3. Raises
         Corrupt if no member holds the chunk, Unavailable or Full.
         """
+        await self._wake([name])
         await self.store.warm([name], attempt)
         await self._refer_each(await self.fragments.refer([name], attempt, back), attempt, back)
 
     async def refer_all(self, names: Sequence[bytes], attempt: bytes, back: bytes) -> None:
         """As `refer`, for many chunks. From format level 2 on, holders and then owners commit up to NAMES_MOST at once,
         and only the remaining chunks are taken one by one. After an error, references already added stay."""
+        await self._wake(names[:NAMES_MOST])
         if self._ring.epoch.format_level < ADD_REFS_LEVEL:
             return await self._refer_each(names, attempt, back)
         for at in range(0, len(names), NAMES_MOST):
@@ -201,6 +223,12 @@ class Chunks:
         Unavailable. After a success, owners and holders that lack their bytes are told to fetch them (read repair).
         """
         self.counts["gets"] += 1
+        if not self._spin_ups.idle:
+            return await self._get(name, length, wanted)
+        get = partial(self._get, name, length, wanted)
+        return await self._spin_ups.read(get, self._members_for(name), is_last=True)
+
+    async def _get(self, name: bytes, length: int, wanted: range | None) -> Lease:
         if self._may_be_fragments(length):
             await self.store.warm([name])
             return await self.fragments.read(name, self._pool, HEDGE_READ_S).run(length, wanted)
@@ -230,7 +258,8 @@ class Chunks:
 
     async def load(self, name: bytes, length: int = 0) -> bytes:
         """Return a copy of a chunk's verified bytes, for manifests."""
-        with await self.get(name, length) as lease:
+        get = partial(self.get, name, length)
+        with await (self._spin_ups.read(get) if self._spin_ups.idle else get()) as lease:  # SPIN-3
             return bytes(lease.data)
 
     async def pull(self, name: bytes, also: Sequence[str] = (), sources: list[str] | None = None) -> Lease:

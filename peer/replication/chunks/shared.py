@@ -22,6 +22,7 @@ from peer.replication.fragments.memory import parity_buffer_bytes
 from peer.replication.messages import BUSY, IS_FULL, OK, READ_ONLY, WORDS, Handler, M, R, Stale, refusal_in
 from peer.replication.record import Array
 from peer.replication.selection import SILENT_S, LastHeard, Lateness
+from peer.replication.spinup import SpinUps
 from ring.hashing import partition_of
 from ring.zones import Quorum
 
@@ -52,6 +53,9 @@ class ChunkRing(Cluster, Protocol):
     @property
     def degraded(self) -> frozenset[str]:
         """Members that report a slow or read-only disk, or a blocked event loop."""
+
+    @property
+    def spin_ups(self) -> SpinUps: ...
 
     def can_confirm(self, member: str) -> bool:
         """Whether a member may be asked to answer *written* (CONFIRM-1)."""

@@ -50,10 +50,11 @@ from peer.replication.quorum import (
 from peer.replication.registers.acceptor import FULL_FOR_S, needs_room
 from peer.replication.registers.gates import GateRefused
 from peer.replication.selection import SILENT_S
+from peer.replication.spinup import SpinUps
 from peer.replication.value import NEVER_WRITTEN, names_operation, newest_operation, payload_of, wrap
 
 BUDGET_S = 4.5
-"""A change or read ends within this time, so that a client gets its answer within 5 s; but see LINK-6."""
+"""A change or read ends within this time, so that a client gets its answer within 5 s; but see LINK-6 and SPIN-1."""
 ROUND_S = 2.0  # deadline of one round of messages
 RETRY = Backoff(0.008, 0.25, jitter=(0.5, 1.0))  # between two attempts at a change
 CHOSEN_KEPT = 4096
@@ -124,6 +125,9 @@ class Ring(Cluster, Protocol):
     def is_member(self) -> bool:
         """Whether this peer is a member of the epoch in force; in a joint epoch, an old or a new one."""
 
+    @property
+    def spin_ups(self) -> SpinUps: ...
+
     def owners_of_row(self, row_key: bytes) -> Owners:
         """The owners of a row in the epoch in force. Raises Unavailable before this peer has joined."""
 
@@ -144,6 +148,7 @@ class Registers:
         self._env = env
         self._ring = ring
         self._shared = _Shared(env, me, boot, ring, send, missed)
+        self._spin_ups = ring.spin_ups
         self._locks = KeyLocks(env)
         self.counts = self._shared.counts
         self.clock = self._shared.clock
@@ -164,7 +169,7 @@ class Registers:
         among the last 16 in the value's history, the change was made before, and `judge` is not called (REG-4). `gate`
         is the configuration generation of the bucket. With `want_side` the judge also gets the inline bytes. All
         ballots used are above `above`. `budget_s` limits the wait for other changes of the key, and the retries.
-        Fetching a newer epoch or lifting a fence may take longer.
+        Waking the owners' disks, fetching a newer epoch or lifting a fence may take longer.
 
         `follows` guards against making a repeated change twice. It is the operation that was the newest (b"": none)
         before `operation` was first tried. If the history is full and has neither of the two, UnknownOutcome is raised.
@@ -173,6 +178,8 @@ class Registers:
         Raises Unavailable, ReadOnly, GateRefused or Full (nothing changed), or UnknownOutcome (503; the change may be
         chosen later).
         """
+        if self._spin_ups.idle:
+            await self.wake(key)
         until_s = self._env.now() + budget_s
         await self._locks.acquire(key, budget_s)
         try:
@@ -182,6 +189,10 @@ class Registers:
         finally:
             self._locks.release(key)
 
+    async def wake(self, key: bytes) -> None:
+        """Wait until the disks of the register's owners spin (SPIN-1)."""
+        await self._spin_ups.wake(self._ring.owners_of_row(key).everyone)
+
     async def settle(self, key: bytes, *, gate: int, above: bytes) -> Current:
         """Have the current value accepted once more, under a ballot above `above`; return it. A register without a row
         gets a tombstone. Raises as `change`.
@@ -189,6 +200,7 @@ class Registers:
         An owner that missed the value takes it now if it can be reached, unless it has promised a higher ballot. No
         accept that was begun earlier can change the value afterwards.
         """
+        await self.wake(key)
         await self._locks.acquire(key, BUDGET_S)
         try:
             one = _Change(self._shared, key, lambda _: Keep, gate, False, self._env.now() + BUDGET_S)
@@ -207,6 +219,12 @@ class Registers:
         bytes.
         """
         self.counts["reads"] += 1
+        if not self._spin_ups.idle:
+            return await self._read(key, gate, want_side)
+        read = partial(self._read, key, gate, want_side)
+        return await self._spin_ups.read(read, self._ring.owners_of_row(key).everyone)
+
+    async def _read(self, key: bytes, gate: int, want_side: bool) -> Current:
         until_s = self._env.now() + BUDGET_S
         answer = await self._read_once(key, gate, want_side, until_s)
         if answer is not None:

@@ -330,6 +330,12 @@ class Scans:
         or ReadOnly.
         """
         self.counts["pages"] += 1
+        page = partial(self._page_in_any_epoch, space, start, end, limit, gate, shard, view)
+        return await (self._ring.spin_ups.read(page) if self._ring.spin_ups.idle else page())
+
+    async def _page_in_any_epoch(
+        self, space: Space, start: bytes, end: bytes, limit: int, gate: int, shard: int | None, view: View | None
+    ) -> Page:  # fmt: skip
         for tries_left in reversed(range(EPOCHS_MOST)):
             tag = self._ring.tag
             try:

@@ -2,6 +2,8 @@
 
 Each fault is a flag in gossip: `full`, `slow` and `read-only` for the disk, `blocked` for the event loop. The others
 ask a peer with a flag last, or not at all. If it answers, its answer counts like any other.
+
+`idle` and `waking` are no faults. They let requests wait for a disk that spins up (`peer.replication.spinup`).
 """
 
 from __future__ import annotations
@@ -24,7 +26,10 @@ LOOK_S = 0.5
 TRY_OUT_S = 2.0
 """How often a slow or read-only disk is tested. The test shows that it has recovered, because there may be no requests that
 would."""
+AWAKE_S = 0.25
+"""An idle disk that still spins completes a test within this time."""
 
+IDLE, WAKING = "idle", "waking"
 FULL, SLOW, READ_ONLY, BLOCKED = "full", "slow", "read-only", "blocked"
 DEGRADED = frozenset({SLOW, READ_ONLY, BLOCKED})
 """Members with one of these flags are asked after the others. FULL is not one of them: a full peer answers as fast as
@@ -53,11 +58,16 @@ class _Disk:
         elif self.slow is None and before is not None:
             log.warning("%s is as fast as before", self.monitor)
         ill = self.slow is not None or self.monitor.read_only or self.monitor.stalled()
-        trying = self._trial is not None and not self._trial.done()
-        if ill and not trying and time.monotonic() - self._tried_s >= TRY_OUT_S:
+        if ill and time.monotonic() - self._tried_s >= TRY_OUT_S:
+            self.try_out()
+
+    def try_out(self) -> asyncio.Future[None]:
+        """Start a test write in a thread, unless one is under way."""
+        if self._trial is None or self._trial.done():
             self._tried_s = time.monotonic()
             loop = asyncio.get_running_loop()
             self._trial = loop.run_in_executor(self._thread, self.monitor.try_out, self._path)
+        return self._trial
 
 
 class Listener(Protocol):
@@ -112,6 +122,15 @@ class Vitals:
                 self._listener.writable()
             self._listener.flags(self._flags)
 
+    async def is_waking(self, spin: bool) -> bool:
+        """Whether a disk is spinning up. With `spin`, idle disks are first woken by a test write."""
+        trials = {disk: disk.try_out() for disk in self._disks if spin and disk.monitor.may_sleep()}
+        if trials:
+            await asyncio.wait(trials.values(), timeout=AWAKE_S)
+        self.check()
+        waits = any(not trial.done() and disk.monitor.may_sleep() for disk, trial in trials.items())
+        return waits or WAKING in self._flags
+
     async def watch(self) -> NoReturn:
         """Run the loop's watchdog (`lag`), and `check` every LOOK_S, until cancelled. It does not wait for the disk, so
         a disk that hangs is reported, too."""
@@ -124,14 +143,18 @@ class Vitals:
             self.lag.stop()
 
     def check(self) -> None:
-        """Check the disks (`_Disk.check`) and the loop, and set or clear SLOW, READ_ONLY and BLOCKED by `flag`. FULL is
-        not checked here."""
+        """Check the disks (`_Disk.check`) and the loop, and set or clear their flags by `flag`. FULL is not checked
+        here."""
         for disk in self._disks:
             disk.check()
-        slow = any(disk.slow is not None for disk in self._disks)
-        self.flag(
-            [(SLOW, slow), (READ_ONLY, self._read_only() != ""), (BLOCKED, self.lag.recent() is not None)]
-        )
+        states = {
+            SLOW: any(disk.slow is not None for disk in self._disks),
+            READ_ONLY: self._read_only() != "",
+            BLOCKED: self.lag.recent() is not None,
+            IDLE: any(disk.monitor.may_sleep() for disk in self._disks),
+            WAKING: any(disk.monitor.waking() for disk in self._disks),
+        }
+        self.flag(states.items())
 
     def _read_only(self) -> str:
         """Why disks are read-only, joined by "; "; "" if none is. A full disk does not count."""

@@ -1,8 +1,10 @@
-// spindle IMAGE MOUNTPOINT: a model of a hard disk, as a FUSE file system with three files.
+// spindle IMAGE MOUNTPOINT: a model of a hard disk, as a FUSE file system with four files.
 //
 //   disk    the bytes of IMAGE, at the pace of the model
 //   stats   seeks, flushes, bytes read, bytes written, and the seconds for which the disk has worked
 //   cut     opening it cuts the power: a random half of the unflushed blocks is undone, and all further I/O fails
+//   motor   write two numbers: after so many seconds without I/O the disk spins down, and takes so many to spin up.
+//           Reading gives whether it is asleep, and how often it has spun up
 #define FUSE_USE_VERSION 31
 #include <assert.h>
 #include <errno.h>
@@ -47,6 +49,8 @@ static bool is_cut, is_dirty;
 static off_t head, stream_ends[STREAMS];
 static unsigned next_stream;
 static double idle_at, reads_done_at, busy_s;
+static double sleeps_after_s = INFINITY, spin_up_s, spins_at;
+static long spin_ups;
 static long seeks, flushes, read_bytes, written_bytes;
 static struct undo *unflushed;
 
@@ -59,6 +63,23 @@ static double now(void) {
 static void sleep_until(double time) {
     double left_s = time - now();
     if (left_s > 0.001) usleep(left_s * 1e6);
+}
+
+static bool is_asleep(void) {
+    return now() - fmax(idle_at, spins_at) >= sleeps_after_s;
+}
+
+// Call it with the lock. All I/O waits, also writes that the cache could take. New settings of the motor apply at once.
+static void spin_up(void) {
+    if (is_asleep()) {
+        spins_at = now() + spin_up_s;
+        spin_ups++;
+    }
+    while (now() < spins_at) {
+        pthread_mutex_unlock(&lock);
+        usleep(20000);
+        pthread_mutex_lock(&lock);
+    }
 }
 
 // Each of these three returns when its work will be done.
@@ -141,9 +162,12 @@ static int on_read(const char *path, char *bytes, size_t size, off_t at, struct 
     int result = -EIO;
     double done_at = 0;
     pthread_mutex_lock(&lock);
-    if (strcmp(path, "/disk")) {
+    if (!strcmp(path, "/motor")) {
+        result = at ? 0 : snprintf(bytes, size, "%d %ld\n", is_asleep(), spin_ups);
+    } else if (strcmp(path, "/disk")) {
         result = at ? 0 : snprintf(bytes, size, "%ld %ld %ld %ld %f\n", seeks, flushes, read_bytes, written_bytes, busy_s);
     } else if (!is_cut) {
+        spin_up();
         done_at = queue_read(at, size);
         result = pread(image, bytes, size, at);
     }
@@ -156,7 +180,13 @@ static int on_write(const char *path, const char *bytes, size_t size, off_t at, 
     int result = -EIO;
     double done_at = 0;
     pthread_mutex_lock(&lock);
-    if (!is_cut) {
+    if (!strcmp(path, "/motor")) {
+        char text[64] = "";
+        memcpy(text, bytes, MIN(size, sizeof text - 1));
+        result = sscanf(text, "%lf %lf", &sleeps_after_s, &spin_up_s) == 2 ? (int)size : -EINVAL;
+        spins_at = fmin(spins_at, now() + spin_up_s);
+    } else if (!is_cut) {
+        spin_up();
         done_at = queue_write(at, size);
         remember(at, size);
         result = pwrite(image, bytes, size, at);

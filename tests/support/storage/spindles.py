@@ -1,7 +1,8 @@
-"""Real file systems on modelled hard disks (`spindle.c`), which count their work and can lose their power."""
+"""Real file systems on modelled hard disks (`spindle.c`), which count their work, spin down, and can lose their power."""
 
 from __future__ import annotations
 
+import math
 import os
 import subprocess
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -62,6 +63,7 @@ class Spindle:
         self._plugged.callback(_run, "losetup", "--detach", device)
         _run("mount", "-o", "noatime", device, self.path)
         self._plugged.callback(_unmount, self.path)
+        self._plugged.callback(self.spin_down_after, math.inf, 0)
 
     def discard(self) -> None:
         self._plugged.close()
@@ -69,6 +71,19 @@ class Spindle:
 
     def cut_power(self) -> None:
         (self._fuse / "cut").open().close()
+
+    def spin_down_after(self, idle_s: float, spin_up_s: float) -> None:
+        """Have the disk sleep after `idle_s` without I/O. A spin-up that is under way takes `spin_up_s` more at most."""
+        with (self._fuse / "motor").open("r+b", buffering=0) as motor:
+            motor.write(f"{idle_s} {spin_up_s}".encode())
+
+    @property
+    def is_asleep(self) -> bool:
+        return (self._fuse / "motor").read_text().split()[0] == "1"
+
+    @property
+    def spin_ups(self) -> int:
+        return int((self._fuse / "motor").read_text().split()[1])
 
     def sync(self) -> None:
         _run("sync", "--file-system", self.path)

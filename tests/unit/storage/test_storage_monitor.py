@@ -9,7 +9,17 @@ from pathlib import Path
 import pytest
 
 from peer.storage import monitor as monitor_module
-from peer.storage.monitor import RISE_S, SILENT_S, SLOW_S, STALLED_S, WINDOW_S, DiskMonitor, Watch
+from peer.storage.monitor import (
+    IDLE_S,
+    MAX_WAKING_S,
+    RISE_S,
+    SILENT_S,
+    SLOW_S,
+    STALLED_S,
+    WINDOW_S,
+    DiskMonitor,
+    Watch,
+)
 
 
 class Clock:
@@ -304,3 +314,41 @@ def test_a_hard_disk_that_writes_much_may_stall(
     with monitor.timed("write"):
         clock.now_s += stall_s
         assert bool(monitor.slow()) is is_slow
+
+
+def test_a_spin_up_is_neither_slow_nor_silent() -> None:
+    """Goal: the first operations after an idle time may take long, and leave no trace. The next ones may not."""
+    clock, monitor = measured()
+    assert not monitor.may_sleep()
+    clock.now_s += IDLE_S
+    take(clock, monitor, 0.001, "write")  # into the kernel's cache
+    assert monitor.may_sleep() and not monitor.waking()
+    with monitor.timed("commit"):
+        with monitor.timed("fsync"):
+            clock.now_s += MAX_WAKING_S - 1
+            assert monitor.waking() and (monitor.slow(), monitor.silent()) == (None, 0)
+        assert not monitor.may_sleep() and (monitor.slow(), monitor.silent()) == (None, 0)
+    assert (monitor.slow(), monitor.sync_s()) == (None, None)
+    with monitor.timed("commit"):
+        clock.now_s += SILENT_S
+        assert not monitor.waking() and monitor.slow() and monitor.silent()
+
+
+def test_a_disk_that_does_not_wake_hangs() -> None:
+    """Goal: the time for a spin-up counts from the first work, even if that is a read."""
+    clock, monitor = measured()
+    clock.now_s += IDLE_S
+    with monitor.reading():
+        clock.now_s += STALLED_S
+        assert monitor.waking() and monitor.stalled()
+        with monitor.timed("write"):
+            clock.now_s += MAX_WAKING_S - STALLED_S
+            assert not monitor.may_sleep() and monitor.slow() and monitor.silent()
+
+
+def test_a_disk_that_hangs_while_in_use_never_counts_as_waking() -> None:
+    clock, monitor = measured()
+    clock.now_s += IDLE_S - 1
+    with monitor.timed("commit"):
+        clock.now_s += SILENT_S
+        assert not monitor.may_sleep() and monitor.silent()

@@ -20,6 +20,7 @@ from tools.lab.sim.cluster.peers import Cluster, SimPeer, links_between
 from tools.lab.sim.faults.codes import CODE_FAULTS, CodeFaults
 from tools.lab.sim.faults.zones import LINE_FAULTS, MACHINE_FAULTS
 from tools.lab.sim.machine.disk import DiskTraits
+from tools.lab.sim.machine.motor import gossip
 from tools.lab.sim.machine.network import Weather
 
 FAULTS = {
@@ -50,7 +51,7 @@ FAULTS = {
 }
 AWAY = {"peer stays away": 14, "peer held for dead": 8}
 """Additional faults where dead members are removed automatically."""
-CHUNK_FAULTS = {"rotten chunk": 6, "rotten rows": 6, "lost rows of chunks": 1}
+CHUNK_FAULTS = {"rotten chunk": 6, "rotten rows": 6, "lost rows of chunks": 1, "sleeping disks": 3}
 """Additional faults where the peers store chunks."""
 CLOCK_FAULTS = {"clock jump": 0, "wrong clock": 16}
 """Where the peers compare their clocks, and only one may be wrong."""
@@ -260,6 +261,24 @@ class Nemesis(CodeFaults):
             await self.power_loss()
         for peer in slow:
             peer.traits.stall, peer.traits.stall_s, peer.traits.cold = 0.01, 0.2, 0.0
+
+    async def sleeping_disks(self) -> None:
+        """Let most disks spin down, and gossip their flags until all spin again. Some need half a minute for that."""
+        now, most_s = self.cluster.loop.time, self.rng.choice([3.0, 3.0, 8.0, 30.0])
+        peers = [one for one in self.cluster.peers if not one.traits.motor.may_sleep(now())]
+        peers = [one for one in peers if self.rng.random() < 0.8]
+        self.note("sleeping disks", None, " ".join(peer.name for peer in peers))
+        motors, ids = [peer.traits.motor for peer in peers], [peer.id for peer in peers]
+        for motor in motors:
+            motor.spin_down(most_s * self.rng.uniform(0.5, 1.0), cached=self.rng.random() < 0.5)
+        while True:
+            replicas = [peer.replica for peer in self.cluster.peers if peer.replica is not None]
+            gossip(dict(zip(ids, motors, strict=True)), replicas, now())
+            if not any(motor.may_sleep(now()) for motor in motors):
+                return
+            for motor in () if self.running else motors:
+                motor.wait_s(now())
+            await asyncio.sleep(self.rng.random())
 
     async def full_disk(self) -> None:
         """Make a random peer's disk full for a short time."""

@@ -24,6 +24,7 @@ from peer.storage.records import Extent, has_sum, payload_name, unpack_trailer
 from peer.storage.rows import LATER_TABLES, TABLES, Done, Key, Write
 from peer.storage.sqlite_connections import FORMATS
 from tools.lab.sim.machine.env import SimEnv
+from tools.lab.sim.machine.motor import Motor
 from tools.lab.sim.machine.story import Story
 
 T = TypeVar("T")
@@ -44,6 +45,7 @@ class DiskTraits:
     cold: float = 0.0  # the share of reads that find the rows cold
     queue_soft: int = 4096  # batches
     queue_hard: int = 65536
+    motor: Motor = field(default_factory=Motor)
 
 
 def flipped(data: bytes, rng: random.Random) -> bytes:
@@ -203,17 +205,21 @@ class SimCache:
 
     @property
     def cold(self) -> bool:
+        if self._traits.motor.may_sleep(self._env.loop.time()):
+            return True
         return self._traits.cold > 0 and self._rng.random() < self._traits.cold
 
     def impatiently(self, read: Callable[[], T]) -> T:
-        if self.cold and self._rng.random() < 0.1:
+        if self._traits.cold and self.cold and self._rng.random() < 0.1:
             raise Cold
         return read()
 
     def fetch(self, read: Callable[[], object], lane: Lane, done: Done) -> None:
         with suppress(Exception):  # as in a real thread
             read()
-        self._env.call_later(self._rng.choice((0.0001, 0.008, 0.05)), lambda: done(None))
+        motor = self._traits.motor
+        spin_up_s = 0.0 if motor.cached else motor.wait_s(self._env.loop.time())
+        self._env.call_later(spin_up_s + self._rng.choice((0.0001, 0.008, 0.05)), lambda: done(None))
 
 
 class SimRows:
@@ -367,7 +373,7 @@ class SimRows:
         if self.rng.random() < self.traits.stall:
             self.story.fault("slow disk", self.env.name, "", quiet=True)
             duration_s += self.traits.stall_s * self.rng.random()
-        self.env.loop.call_later(duration_s, self._end)
+        self.env.loop.call_later(self.traits.motor.wait_s(self.env.loop.time()) + duration_s, self._end)
 
     def _end(self) -> None:
         """End the running commit: apply it, schedule its callbacks and go on with the next. If the disk is full or

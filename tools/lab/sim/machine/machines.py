@@ -9,6 +9,7 @@ from __future__ import annotations
 import random
 from abc import ABC, abstractmethod
 from collections.abc import Callable
+from functools import partial
 
 from peer.replication import meta
 from peer.replication.agreement.identity import Amnesia
@@ -124,6 +125,7 @@ class ReplicaMachine(Machine, ABC):
         meta.check(rows)
         listeners = Listeners(lambda epoch: self.on_epoch(epoch), self._outdated, self._missed)
         self.replica = Replica(env, self._link(env), rows, self.id, listeners)
+        self.replica.spin_ups.own_disk = partial(self.traits.motor.is_waking, env)
         self._opened(env, rows, self.replica)
         env.spawn(self._live(env, self.replica, founding), "life")
 

@@ -55,7 +55,7 @@ class SimExtents:
 
     def name_of(self, buffer: Buffer, length: int, done: Callable[[bytes], None]) -> None:
         """Call `done` later with the BLAKE3 hash of the first `length` bytes of the buffer's payload."""
-        self._later(NAME_S, lambda: done(blake3(buffer.payload(length)).digest()))
+        self._later(NAME_S, lambda: done(blake3(buffer.payload(length)).digest()), needs_disk=False)
 
     def append(
         self, buffer: Buffer, length: int, name: bytes, done: Callable[[Extent | AtollError], None], *,
@@ -231,6 +231,7 @@ class SimExtents:
             self._disk.extents.pop(extent, None)
             self._disk.sums.pop(extent, None)
 
-    def _later(self, delay_s: float, act: Callable[[], None]) -> None:
-        """Run `act` after 0.5 to 1.5 times `delay_s`."""
-        self._env.call_later(delay_s * (0.5 + self._peer.rng.random()), act)
+    def _later(self, delay_s: float, act: Callable[[], None], *, needs_disk: bool = True) -> None:
+        """Run `act` after 0.5 to 1.5 times `delay_s`, once the disk spins."""
+        spin_up_s = self._peer.traits.motor.wait_s(self._env.loop.time()) if needs_disk else 0.0
+        self._env.call_later(spin_up_s + delay_s * (0.5 + self._peer.rng.random()), act)
