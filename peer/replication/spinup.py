@@ -28,8 +28,8 @@ from peer.replication.quorum import answer_of
 
 T = TypeVar("T")
 
-ANSWER_S = 1.0
-"""The deadline of WAKE. A peer answers it without waiting for its disk."""
+ANSWER_S, NEXT_ANSWER_S = 1.0, 3.0
+"""The deadline of WAKE, which a peer answers without waiting for its disk; and that for a peer that has just answered."""
 ASK_AGAIN_S = 0.25
 LATE_S = 0.5
 """How often a read that has not ended asks whether disks are waking."""
@@ -125,10 +125,10 @@ class SpinUps:
     async def _follow(self, inquiry: _Inquiry) -> None:
         """Ask a member until its disk is not waking."""
         env, (member, spin, wakes_all) = self._env, inquiry
-        until_s = env.now() + MAX_WAIT_S
+        until_s, deadline_s = env.now() + MAX_WAIT_S, ANSWER_S
         try:
             while env.now() < until_s:
-                answer = await answer_of(env, self._ring.send, member, Wake(0, spin), ANSWER_S)
+                answer = await answer_of(env, self._ring.send, member, Wake(0, spin), deadline_s)
                 if not isinstance(answer, WakeOk):
                     self._silent_s[member] = env.now()
                     return
@@ -136,7 +136,7 @@ class SpinUps:
                     if spin:
                         self._woken_s[member] = env.now()
                     return
-                self._waking_s[member] = env.now()
+                self._waking_s[member], deadline_s = env.now(), NEXT_ANSWER_S
                 if wakes_all:
                     wakes_all = False
                     self._inquire(sorted(self.idle - {member}), spin=True, wakes_all=False)

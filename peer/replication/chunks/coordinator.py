@@ -173,13 +173,14 @@ class Chunks:
             await self._spin_ups.wake(members, self._shared.on_put_progress)
 
     def _members_for(self, name: bytes) -> list[str]:
-        """The owners and holders of a chunk; also its fallbacks, if one may have to stand in."""
+        """The owners and holders of a chunk, and its fallbacks if one may have to stand in. Also this peer, which looks
+        at its own rows first."""
         ring = self._ring
         holders = () if ring.epoch.seats is None else Seating(self._shared, name).row.values()
         members = [*self.owners_of(name), *holders]
         if not all(map(ring.is_prompt, members)):
             members += filter(ring.may_be_alive, self.fallbacks_of(name))
-        return list(dict.fromkeys(members))
+        return list(dict.fromkeys((*members, self._me)))
 
     async def refer(self, name: bytes, attempt: bytes, back: bytes) -> None:
         """Add a reference to a stored chunk, and return once it is durable on enough holders or a majority of the

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import base64
 import math
 import signal
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
+from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
 
@@ -105,7 +107,11 @@ def box_of(home: Path, machines: int, disks: int, *options: str) -> Iterator[Box
             for key, body in ("small", SMALL), ("photo", PHOTO), ("film", FILM):
                 client.put(BUCKET, key, body)
         world.wait_healthy()
-        yield Box(world, plugged)
+        try:
+            yield Box(world, plugged)
+        finally:
+            for disk in plugged:  # a process cannot end while it waits for its disk
+                disk.spin_down_after(math.inf, 0)
 
 
 SHAPES = {
@@ -129,6 +135,12 @@ def test_an_upload_and_a_download_wait_once(tmp_path: Path, shape: str) -> None:
 
 
 def test_every_client_waits_once(tmp_path: Path) -> None:
+    def put_by_webdav() -> int:
+        login = base64.b64encode(f"{ACCESS}:{SECRET}".encode()).decode()
+        with closing(HTTPConnection(box.machine.host, box.machine.port + 1, timeout=60)) as connection:
+            connection.request("PUT", f"/dav/{BUCKET}/dav", PHOTO, {"Authorization": f"Basic {login}"})
+            return connection.getresponse().status
+
     async def delete() -> None:
         async with AsyncClient(
             [box.machine.url], access_key=ACCESS, secret_key=SECRET, patience_s=0
@@ -137,10 +149,7 @@ def test_every_client_waits_once(tmp_path: Path) -> None:
 
     with box_of(tmp_path, 1, 4) as box, closing(box.s3()) as s3:
         box.after_one_wait(lambda: s3.put_object(Bucket=BUCKET, Key="new", Body=SMALL, IfNoneMatch="*"), 30.0)
-        dav = box.after_one_wait(
-            lambda: box.machine.call("PUT", f"/dav/{BUCKET}/dav", PHOTO, 60), cached=False
-        )
-        assert dav.status == 201, dav.body
+        assert box.after_one_wait(put_by_webdav, cached=False) == 201
         box.after_one_wait(lambda: asyncio.run(delete()), 33.0)
         ran = box.after_one_wait(lambda: box.world.atoll("mb", "s3://other"), 33.0)
         assert ran.returncode == 0, ran.stderr
@@ -167,9 +176,7 @@ def test_silent_peers_give_503_at_once_although_a_disk_wakes(tmp_path: Path) -> 
             machine.signal_peer(0, signal.SIGSTOP)
         began_s = time.monotonic()
         assert box.machine.call("PUT", f"{OBJECTS}/new", PHOTO).status == 503
-        assert time.monotonic() - began_s < 7
-        for disk in box.disks:
-            disk.spin_down_after(math.inf, 0)
+        assert time.monotonic() - began_s < SPIN_UP_S / 2
 
 
 def test_disks_in_use_that_hang_give_503_at_once(tmp_path: Path) -> None:
@@ -180,10 +187,8 @@ def test_disks_in_use_that_hang_give_503_at_once(tmp_path: Path) -> None:
             disk.spin_down_after(0, SPIN_UP_S)
         began_s = time.monotonic()
         assert box.machine.call("PUT", f"{OBJECTS}/new", SMALL).status == 503
-        assert time.monotonic() - began_s < 7
+        assert time.monotonic() - began_s < SPIN_UP_S / 2
         wait_until(lambda: box.flags().count(["slow"]) == 2, "both are reported")
-        for disk in box.disks:
-            disk.spin_down_after(math.inf, 0)
 
 
 def test_a_disk_that_never_wakes_is_reported_as_hanging(tmp_path: Path) -> None:
@@ -197,6 +202,6 @@ def test_a_disk_that_never_wakes_is_reported_as_hanging(tmp_path: Path) -> None:
         wait_until(lambda: sorted(box.flags()) == [[], [], ["waking"]], "the disk is waking")
         box.assert_calm()
         assert put.result().status == 200
-        wait_until(lambda: "has not answered" in warnings(), "the disk hangs", 10)
+        wait_until(lambda: "does not answer" in warnings(), "the disk hangs", 10)
         box.disks[2].spin_down_after(math.inf, 0)
         box.world.wait_healthy()
