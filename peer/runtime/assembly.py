@@ -184,6 +184,7 @@ class Assembly:
         self.files = ChunkFiles(self._directory.segments_path, options=options, monitor=self.vitals.segments)
         self.disk = DiskThreads(self.files, self._loop)
         self.disk.after_loop_read = self.rows.cache.discount
+        self.rows.cache.wake_disk = self.vitals.wake
 
     def _replication(self) -> None:
         """Build the replica of registers, the chunk store, the buffer pools, healing, and the connections to other

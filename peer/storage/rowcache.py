@@ -37,6 +37,8 @@ WAITED_S = 0.002
 """A read that takes less is cheaper on the loop than in a thread, even if it misses the cache of an SSD."""
 WARM_AFTER, WARM_AFTER_S = 200, 2.0
 """The rows count as warm again after so many fetches in a row, and so much time, without a miss."""
+BUSY_FETCHES, BUSY_S = 1_000, 10.0
+"""Threads double the CPU time of cached reads. So if clients cause this many fetches in this time, an idle disk is woken."""
 THREADS = {Lane.KEY: 64, Lane.LISTING: 8, Lane.BACKGROUND: 2}
 """A fetch that needs no disk waits only while all threads of its lane wait for the disk. The disk's time is shared among the
 threads that wait, so background work has few."""
@@ -66,6 +68,8 @@ class PageCache:
         """`file`: a descriptor of the database that stays open until after `close`."""
         self._cold = False
         self._may_sleep = may_sleep
+        self.wake_disk: Callable[[], object] = lambda: None
+        self._busy_fetches, self._busy_since_s = 0, monotonic()
         self.impatient = False
         """Whether `impatiently` runs. The reader then calls `check` between the parts of a read."""
         self.counts = {"fetches": 0, "missed": 0, "missed_on_loop": 0, "read_through": 0}
@@ -170,7 +174,16 @@ class PageCache:
             self._missed()
         elif self._hits >= WARM_AFTER and monotonic() - self._missed_s >= WARM_AFTER_S:
             self._cold = False
+        if lane is not Lane.BACKGROUND and self._may_sleep():
+            self._wake_if_busy()
         done(None)
+
+    def _wake_if_busy(self) -> None:
+        if monotonic() - self._busy_since_s > BUSY_S:
+            self._busy_fetches, self._busy_since_s = 0, monotonic()
+        self._busy_fetches += 1
+        if self._busy_fetches == BUSY_FETCHES:
+            self.wake_disk()
 
     def _missed(self) -> None:
         self._cold, self._hits, self._missed_s = True, 0, monotonic()

@@ -122,13 +122,17 @@ class Vitals:
                 self._listener.writable()
             self._listener.flags(self._flags)
 
+    def wake(self) -> dict[DiskMonitor, asyncio.Future[None]]:
+        """Start a test write on each idle disk, and return these."""
+        return {disk.monitor: disk.try_out() for disk in self._disks if disk.monitor.may_sleep()}
+
     async def is_waking(self, spin: bool) -> bool:
-        """Whether a disk is spinning up. With `spin`, idle disks are first woken by a test write."""
-        trials = {disk: disk.try_out() for disk in self._disks if spin and disk.monitor.may_sleep()}
+        """Whether a disk is spinning up. With `spin`, idle disks are woken first."""
+        trials = self.wake() if spin else {}
         if trials:
             await asyncio.wait(trials.values(), timeout=AWAKE_S)
         self.check()
-        waits = any(not trial.done() and disk.monitor.may_sleep() for disk, trial in trials.items())
+        waits = any(not trial.done() and disk.may_sleep() for disk, trial in trials.items())
         return waits or WAKING in self._flags
 
     async def watch(self) -> NoReturn:

@@ -29,6 +29,7 @@ RELEASED: dict[type[Record], tuple[str, str, str]] = {
     m.RangeOk: ("00", "length data", ""),
     m.ConfirmOk: ("00", "durable disk_full", ""),
     m.RateOk: ("00", "version", ""),
+    m.WakeOk: ("00", "waking", ""),
     m.CopyLeavesOk: ("00", "leaves", ""),
     m.CopyListOk: ("00", "versions next_key", ""),
     m.HintsOk: ("00", "hints kept", ""),

@@ -67,6 +67,7 @@ VALID: dict[int, list[Any]] = {
     m.ADD_FRAGMENT_REFS: [1, [[4, 5, NAME, ATTEMPT, KEY]]],
     m.LOCATE: [1, NAME],
     m.READ_RANGE: [1, NAME, 3, 5],
+    m.WAKE: [0, True],
     m.CODED: [1, [NAME]],
     m.COPY_DIGESTS: [1, 0, [3]],
     m.COPY_LEAVES: [1, 0, 3],
