@@ -22,7 +22,7 @@ from typing import NamedTuple, TypeVar
 
 from peer.base.requestid import CURRENT
 from peer.errors import Unavailable
-from peer.replication.env import Cluster, Env, Reply, answer_later
+from peer.replication.env import Cancellable, Cluster, Env, Reply, answer_later
 from peer.replication.messages import Wake, WakeOk
 from peer.replication.quorum import answer_of
 
@@ -91,6 +91,7 @@ class SpinUps:
         needs no other disk afterwards."""
         members = members or [member.id for member in self._ring.epoch.everybody]
         inquire = partial(self._inquire, members, spin=False, wakes_all=_for_client() and not is_last)
+        timer: Cancellable
 
         def look() -> None:
             nonlocal timer

@@ -131,6 +131,8 @@ def test_formats_md_lists_every_gossip_flag() -> None:
     assert set(re.findall(r"^\| `([\w-]+)` \|", table, re.MULTILINE)) == {
         vitals.FULL,
         *vitals.DEGRADED,
+        vitals.IDLE,
+        vitals.WAKING,
         members.TLS,
     }
 

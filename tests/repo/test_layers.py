@@ -46,6 +46,7 @@ REPLICATION_BASE = tuple(
         "meta",
         "quorum",
         "selection",
+        "spinup",
         "hints",
     )
 )

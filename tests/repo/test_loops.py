@@ -12,6 +12,8 @@ from tests import ROOT
 SPAWNS = {"create_task", "ensure_future", "spawn", "_spawn"}
 NAMESAKES = {"peer/replication/env.py run", "peer/runtime/peer.py join"}
 """These are no loops, but have the name of one."""
+BOUNDED = {"peer/replication/spinup.py _follow"}
+"""These end at a deadline, and requests wait for their end. So they must not begin anew."""
 
 
 @cache
@@ -69,4 +71,4 @@ def test_no_loop_is_started_as_a_bare_task() -> None:
                 calls(line, SPAWNS)
             ):
                 bare |= {f"{path} {name_of(one)}" for one in calls(line, names)}
-    assert not bare - NAMESAKES, "start it with `Env.spawn_loop`"
+    assert not bare - NAMESAKES - BOUNDED, "start it with `Env.spawn_loop`"
