@@ -217,7 +217,8 @@ class DiskMonitor:
                     self._seeks += seeks if took_s >= MIN_SEEK_S else 0
                     if took_s >= seeks * WAITS_S:
                         self._waited_s = self._now()
-                        self._note_work()
+                        if not self._running:  # else the writes tell: a frozen file system serves reads
+                            self._note_work()
 
     @property
     def waited_for(self) -> bool:

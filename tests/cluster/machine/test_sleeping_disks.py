@@ -6,6 +6,7 @@ import asyncio
 import base64
 import math
 import signal
+import subprocess
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -205,3 +206,23 @@ def test_a_disk_that_never_wakes_is_reported_as_hanging(tmp_path: Path) -> None:
         wait_until(lambda: "does not answer" in warnings(), "the disk hangs", 10)
         box.disks[2].spin_down_after(math.inf, 0)
         box.world.wait_healthy()
+
+
+def test_idle_file_systems_may_be_frozen_for_a_snapshot(tmp_path: Path) -> None:
+    def fsfreeze(option: str) -> None:
+        for disk in box.disks:
+            subprocess.run(["fsfreeze", option, disk.path], check=True)
+
+    with box_of(tmp_path, 1, 3) as box, ThreadPoolExecutor(2) as threads:
+        box.sleep(0)
+        fsfreeze("--freeze")
+        try:
+            put = threads.submit(box.machine.call, "PUT", f"{OBJECTS}/new", PHOTO, 60)
+            wait_until(lambda: box.flags() == [["waking"]] * 3, "the disks count as waking")
+            get = threads.submit(box.machine.call, "GET", f"{OBJECTS}/photo", None, 60)
+            time.sleep(SPIN_UP_S)
+            box.assert_calm()
+        finally:
+            fsfreeze("--unfreeze")
+        assert (put.result().status, get.result().body) == (200, PHOTO)
+        box.assert_calm()
