@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final, NoReturn
@@ -29,6 +30,8 @@ log = logging.getLogger("atoll.alerts")
 TRIAL: Final = "@alert"
 """Stands for the receivers where a target of notifications is tested. No target can have this name."""
 ROW: Final = b"alerts"
+MISSED_LOOKS: Final = 2.5
+"""A peer looks again if its watcher has said nothing for so many periods."""
 
 
 class Alerts:
@@ -45,6 +48,10 @@ class Alerts:
         self._keeping: asyncio.Task[None] | None = None
         self._members = 1
         self._progress = Progress(times.hold_s)
+        self._polls = cluster.polls
+        self._polls.on_watcher = self._on_watcher
+        self._watchers: set[str] = set()  # the members that can look in place of this one
+        self._watched_s = -math.inf  # when one of them last had nothing to tell
 
     def report(self) -> dict[str, AlertReport]:
         """By the id of each receiver, this peer's stance."""
@@ -55,19 +62,55 @@ class Alerts:
         }
 
     async def watch(self) -> NoReturn:
-        """Run until cancelled. Each look asks all peers, so a large cluster is looked at less often."""
-        me, look_s = self._cluster.peer()["id"], self._times.look_s
+        """Run until cancelled."""
+        me = self._cluster.peer()["id"]
         self._kept = {id: _told(*told) for id, told in self._notes.load(ROW, {}).items()}
         self._tellers = {
             one.id: Teller(me, self._kept.get(one.id, Told()), self._env.now(), self._times)
             for one in self.receivers
         }
-        await every(
-            self._env, lambda: look_s * min(max(1, self._members / 20), 4), self._look, "a look for alerts"
-        )
+        await every(self._env, self._pause_s, self._look_or_stand_by, "a look for alerts")
+
+    @property
+    def _look_s(self) -> float:
+        """Each look asks all peers, so a large cluster is looked at less often."""
+        return self._times.look_s * min(max(1, self._members / 20), 4)
+
+    @property
+    def _is_quiet(self) -> bool:
+        return all(teller.is_quiet for teller in self._tellers.values())
+
+    def _pause_s(self) -> float:
+        """With something to tell, a pause must not be shortened (ALERT-3)."""
+        return self._env.until_tick_s(self._look_s) if self._is_quiet else self._look_s
+
+    def changed(self) -> None:
+        """The ring, a member or this peer's condition has changed: look at the next turn."""
+        self._watched_s, self._watchers = -math.inf, set()
+
+    def _on_watcher(self, member: str) -> None:
+        if member in self._watchers:
+            self._watched_s = self._env.now()
+
+    async def _look_or_stand_by(self) -> None:
+        """ALERT-5."""
+        now_s, is_quiet = self._env.now(), False
+        if now_s - self._watched_s < MISSED_LOOKS * self._look_s:
+            self._polls.is_watcher = False
+            for teller in self._tellers.values():
+                teller.stand_by(now_s)
+            return
+        try:
+            await self._look()
+            is_quiet = self._is_quiet
+        finally:
+            self._polls.is_watcher = is_quiet
+            if not is_quiet:
+                self.changed()
 
     async def _look(self) -> None:
-        await self._cluster.infos(anew=True)
+        # With nothing to tell, the poll of the health journal on the same tick is recent enough.
+        await self._cluster.refresh(anew=not self._polls.is_watcher)
         snapshot, now_s = self._cluster.snapshot(), self._env.now()
         cluster, self._members = self._cluster.overview_of(snapshot), len(snapshot.epoch.members)
         advances = self._progress.advances(snapshot, now_s)
@@ -80,11 +123,13 @@ class Alerts:
             if news := teller.look(faults, living, now_s, self._env.wall_us()):
                 self._env.spawn(self._send(receiver, news, cluster, snapshot), "alert")
         if self._board is not None:
-            zone = self._cluster.find_all("self")[0].zone
+            zone = next(one.zone for one in snapshot.epoch.members if one.id == snapshot.me)
             others = {one.id for one in snapshot.living if one.zone != zone}
             self._board.others_alert[0] = all(
                 others & _stances(snapshot, one).keys() for one in self.receivers
             )
+        before = {member for member in snapshot.infos if member < snapshot.me}
+        self._watchers = before.intersection(*(_stances(snapshot, one) for one in self.receivers))
         self._keep()
 
     async def _send(self, receiver: Receiver, news: News, cluster: Cluster, snapshot: Snapshot) -> None:

@@ -10,6 +10,8 @@ ALERT-2  Its end is told once it has been absent for a time from `calm_s`, which
 ALERT-3  Of peers that reach each other, one sends, and the others learn what it has sent. A message is repeated only if
     its sender dies before another peer has looked, or does not get the receiver's answer.
 ALERT-4  After a failure the turn passes to the next peer, and the pause grows with the failures of all.
+ALERT-5  A peer that has nothing to tell says so in its polls. Peers whose turn comes after it then do not look, as long as
+    they had nothing to tell either, and know of no change of the ring or its members.
 """
 
 from __future__ import annotations
@@ -95,6 +97,16 @@ class Teller:
             return None
         self.stance = self.stance._replace(sending=True)
         return news
+
+    @property
+    def is_quiet(self) -> bool:
+        """Whether it could send, but the last message still holds."""
+        stance = self.stance
+        return stance.seasoned and not (self._differs_s or stance.sending or stance.failures)
+
+    def stand_by(self, now_s: float) -> None:
+        """In place of a look, while another peer has nothing to tell (ALERT-5)."""
+        self._looked_s = now_s
 
     def sent(self, news: News, now_s: float) -> None:
         self.stance = self.stance._replace(sending=False)

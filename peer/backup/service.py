@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -48,6 +49,7 @@ from peer.reports.backups import BackupReport, CheckReport, SettingsReport
 log = logging.getLogger(__name__)
 
 WAKE_S: Final = 2.0
+FOLLOWER_PERIODS: Final = 4
 LOCATE_S: Final = 10.0
 
 OpenStore = Callable[[Address, Credentials | None, bool], Store]
@@ -124,7 +126,7 @@ class Backups:
                 await part.target.store.close()
 
     async def wake(self) -> None:
-        """Have all living peers read the rows anew. One that misses this does so within `refresh_s`."""
+        """Have all living peers read the rows anew. One that misses this does so within a minute."""
         with suppress(AtollError):
             await self._refresh()
         await self._tell_others(changed=True)
@@ -271,15 +273,17 @@ class Backups:
         with suppress(AtollError):
             if self._rows.scan("rows", prefix, prefix_end(prefix), 1):
                 self._outdated.set()
-        due_s = 0.0
+        read_s = -math.inf
         while True:
             if not self.known:
                 await self._outdated.wait()
-            if self._outdated.is_set() or self._env.now() >= due_s:
+            leads = any(part.task for part in self._parts.values())
+            refresh_s = self._options.refresh_s * (1 if leads else FOLLOWER_PERIODS)
+            if self._outdated.is_set() or self._env.now() >= read_s + refresh_s:
                 self._outdated.clear()
                 try:
                     await self._refresh()
-                    due_s = self._env.now() + self._options.refresh_s
+                    read_s = self._env.now()
                 except AtollError as error:
                     self._outdated.set()
                     log.debug("the backups cannot be read: %s", error)
@@ -289,7 +293,7 @@ class Backups:
                 for member in sorted(self._older):
                     self._greet(member)
             self._elect()
-            await self._env.sleep(self._options.round_s / 2)
+            await self._env.sleep(self._env.until_tick_s(self._options.round_s / 2))
 
     async def _refresh(self) -> None:
         try:

@@ -8,6 +8,7 @@ linewriter           appends lines to a shared file or stream without blocking
 lanes                the interface by which threads wait for rows that are not cached
 requestid            the client's request that a task works for
 tasks                cancels tasks and waits for them
+ticks                lets periodic work share its wake-ups
 system               the names of `os` and `socket` that differ between builds of Python
 accepting, addresses     listening sockets; hosts and networks
 authorities          trust in the certificate authorities that an operator names

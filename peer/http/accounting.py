@@ -86,7 +86,7 @@ class Requests:
         count as errors."""
         found = {"clients_gone": self.clients_gone, "idle_bodies": self.idle_bodies}
         for name, one in self.operations.items():
-            if kind := self._kinds[name]:
+            if one.codes and (kind := self._kinds[name]):
                 found[kind] = found.get(kind, 0) + sum(one.codes.values())
             for code, count in one.codes.items():
                 if code >= ERRORS and code != GONE and name != HEALTH:
@@ -96,10 +96,9 @@ class Requests:
     def answered(self, code: int) -> dict[str, int]:
         """Return how many requests of each operation have ended with this status, also if the answer had begun and was
         broken off. Zeros, health probes and requests for lost data are left out."""
-        found = {name: one.codes.get(code, 0) for name, one in self.operations.items() if name != HEALTH}
-        if code == Lost.status:
-            return dict(Counter(found) - self.lost)
-        return {name: count for name, count in found.items() if count}
+        found = {name: one.codes[code] for name, one in self.operations.items() if code in one.codes}
+        found.pop(HEALTH, None)
+        return dict(Counter(found) - self.lost) if code == Lost.status else found
 
     def traffic(self) -> dict[str, int]:
         """Return the bytes of bodies received and sent, not counting event streams."""
@@ -120,6 +119,10 @@ class AllPorts:
 
     def __init__(self, ports: Sequence[Requests]) -> None:
         self.ports = ports
+
+    @property
+    def begun(self) -> int:
+        return sum(port.begun for port in self.ports)
 
     def summary(self) -> dict[str, int]:
         """The sum of `Requests.summary`."""

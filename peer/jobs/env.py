@@ -90,5 +90,8 @@ class Env(Protocol):
     async def sleep(self, delay_s: float) -> None:
         """Wait for `delay_s` seconds; with 0, only let other tasks run."""
 
+    def until_tick_s(self, pause_s: float) -> float:
+        """The pause of periodic work, which may be shortened to share a wake-up with other work."""
+
     def failed(self, what: str, error: Exception) -> AtollError:
         """Report an unexpected exception that was caught during `what`. Returns the error to answer with."""

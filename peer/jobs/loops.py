@@ -57,7 +57,8 @@ async def every(
     env: Env, pause_s: float | Callable[[], float], act: Callable[[], Awaitable[object] | None], what: str,
     *, at_once: bool = True,
 ) -> NoReturn:  # fmt: skip
-    """Call `act` until cancelled, with a pause after each call; unless `at_once`, also before the first.
+    """Call `act` until cancelled, with a pause after each call; unless `at_once`, also before the first. A
+    fixed pause ends on a tick.
 
     An AtollError, as while the cluster is out of reach, is left to the next call. So is any other exception, after
     `Env.failed` has logged and counted it. `what` names one call in the log."""
@@ -71,4 +72,4 @@ async def every(
             except Exception as error:  # noqa: BLE001 - the loop must go on
                 env.failed(what, error)
         at_once = True
-        await env.sleep(pause_s() if callable(pause_s) else pause_s)
+        await env.sleep(pause_s() if callable(pause_s) else env.until_tick_s(pause_s))

@@ -433,7 +433,7 @@ class Workers:
                 await self._env.sleep(0)  # a step that finds its rows cached waits for nothing
             else:
                 self._states[worker.name] = "idle"
-                await worker.rest(worker.rest_s())
+                await worker.rest(self._env.until_tick_s(worker.rest_s()))
 
     async def _pace(self, worker: Worker) -> None:
         """If the worker has a limit, sleep 1 / `per_second` seconds for each item that it has finished since the last

@@ -1,11 +1,12 @@
 """Measures this peer's own links to other members. Gossip cannot tell: a member stays alive while anybody reaches it.
 
-Each second one member has its turn, and is sent some numbered datagrams. It is also probed now and then, and whenever none
+Each second one member has its turn, and is sent a numbered datagram. It is also probed now and then, and whenever none
 of its own have come or another link fails. A probe opens a new TCP connection, because a firewall that blocks one direction
 lets existing ones pass. A probe that fails is repeated at once.
 
 LOSSY-1  Loss is counted by the receiver, as gaps in the numbers. No time is measured, so a busy machine loses nothing. An
     outage or an overflowing socket makes one gap, however long it is.
+LOSSY-2  A receiver that sees gaps asks for a burst, and so learns soon how much is lost, and when that has ended.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from itertools import pairwise
 from typing import Final, NoReturn
 
 from gossip.roster import Rng
+from peer.base.ticks import sleep_until_tick
 from peer.jobs.loops import supervised
 
 EVERY_S: Final = 1.0
@@ -29,7 +31,7 @@ PROBE_TRIPS: Final = 6
 PROBE_TURNS: Final = 5
 """A handshake in every turn would double the CPU time of an idle peer."""
 MAX_PROBES: Final = 32
-BURST: Final = 8
+BURST: Final = 48
 WINDOW: Final = 100
 """Loss is judged by so many received datagrams."""
 LOSSY_GAPS: Final = 8
@@ -43,18 +45,25 @@ class _Link:
     heard: bool = False
     sent: int = 0
     received: deque[int] = field(default_factory=lambda: deque(maxlen=WINDOW))
+    gaps_seen: int = 0  # at its last turn
+    wants_burst: bool = False
     probing: bool = False
     failing_s: float = 0.0
 
+    def gaps(self) -> int:
+        if not self.received or max(self.received) - min(self.received) < len(set(self.received)):
+            return 0  # the usual case, without a loop
+        return sum(after - before > 1 for before, after in pairwise(sorted(self.received)))
+
 
 class Links:
-    """`probe(member, deadline_s)` returns whether the member answered. `send(member, number)` sends it one datagram.
-    `queue_s(member)` is what queues may add to a round trip."""
+    """`probe(member, deadline_s)` returns whether the member answered. `send(member, number)` sends it one datagram; with
+    None, one that asks for a burst. `queue_s(member)` is what queues may add to a round trip."""
 
     def __init__(
         self,
         probe: Callable[[str, float], Awaitable[bool]],
-        send: Callable[[str, int], None],
+        send: Callable[[str, int | None], None],
         rng: Rng,
         queue_s: Callable[[str], float] = lambda member: 0.0,
     ) -> None:
@@ -72,15 +81,18 @@ class Links:
         """By member, about which part of its datagrams is lost on the way here, if that is much (LOSSY-1)."""
         losses = {}
         for member, link in self._links.items():
-            gaps = sum(after - before > 1 for before, after in pairwise(sorted(link.received)))
-            if gaps >= LOSSY_GAPS:
+            if (gaps := link.gaps()) >= LOSSY_GAPS:
                 losses[member] = round(gaps / len(link.received), 2)
         return losses
 
-    def received(self, member: str, number: int) -> None:
-        if link := self._links.get(member):
+    def received(self, member: str, number: int | None) -> None:
+        if (link := self._links.get(member)) is None:
+            return
+        link.heard = True
+        if number is None:
+            link.wants_burst = True
+        else:
             link.received.append(number)
-            link.heard = True
 
     def changed(self, member: str, boot: int, *, lives: bool) -> None:
         """Forget what was measured of a process that has ended."""
@@ -91,12 +103,10 @@ class Links:
         """Measure until cancelled. `boots()` has the living members to measure."""
         async with asyncio.TaskGroup() as probes:
             while True:
-                await asyncio.sleep(EVERY_S)
+                await sleep_until_tick(EVERY_S)
                 if member := self._next(boots()):
                     link = self._links[member]
-                    for number in range(link.sent, link.sent + BURST):
-                        self._send(member, number)
-                    link.sent += BURST
+                    self._send_turn(member, link)
                     if self._takes_probe(link):
                         probes.create_task(
                             supervised(partial(self._probe_until_reached, member, link), "links")
@@ -114,6 +124,15 @@ class Links:
         if member := min(self._links, key=lambda member: self._links[member].turn, default=""):
             self._links[member].turn += 1
         return member
+
+    def _send_turn(self, member: str, link: _Link) -> None:
+        first, link.sent = link.sent, link.sent + (BURST if link.wants_burst else 1)
+        link.wants_burst = False
+        for number in range(first, link.sent):
+            self._send(member, number)
+        before, link.gaps_seen = link.gaps_seen, link.gaps()
+        if link.gaps_seen > min(before, 1):  # one old gap says nothing
+            self._send(member, None)
 
     def _takes_probe(self, link: _Link) -> bool:
         is_due = not (link.heard and link.turns_to_probe) or bool(self.unreached())

@@ -261,6 +261,8 @@ class Membership:
         match packet.messages:
             case [Ack(number, member)] if member == self._swim.me.id:
                 self.links.received(packet.sender, number)
+            case [Ack(_, member), Ack()] if member == self._swim.me.id:
+                self.links.received(packet.sender, None)
             case _:
                 self._swim.receive(time.monotonic(), packet, source)
 
@@ -334,10 +336,10 @@ class Membership:
             self._logged = {id_: known for id_, known in self._logged.items() if id_ in swim.members.known}
 
     def _arm(self) -> None:
-        """Set the timer for the state machine's next deadline, unless it fires earlier already."""
+        """Set the timer for the state machine's next deadline."""
         due = self._swim.next_clock()
         if self._timer is not None:
-            if self._timer_at <= due:
+            if self._timer_at == due:
                 return
             self._timer.cancel()
         self._timer_at = due
@@ -403,9 +405,10 @@ class Membership:
         except GossipError:
             return False
 
-    def _send_numbered(self, member_id: str, number: int) -> None:
-        """It is an Ack that names its receiver, which the gossip of every version ignores."""
-        body = pack(self._swim.me.id, [encode(Ack(number & SEQUENCE_MAX, member_id))])
+    def _send_numbered(self, member_id: str, number: int | None) -> None:
+        """It is an Ack that names its receiver, which the gossip of every version ignores. Two ask for a burst."""
+        ack = encode(Ack((number or 0) & SEQUENCE_MAX, member_id))
+        body = pack(self._swim.me.id, [ack, ack] if number is None else [ack])
         self._datagrams.send(self._swim.members.known[member_id].address, body)
 
     # Finding other members

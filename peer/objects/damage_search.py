@@ -165,7 +165,7 @@ class DamageSearch(Worker):
     """One peer's part. It must run as the system."""
 
     name = "damage"
-    every_s = 0.5
+    every_s = 1.0
 
     def __init__(
         self, replica: Replica, rows: RowStore, chunks: Chunks, healing: Healing, damage: Damage

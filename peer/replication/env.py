@@ -88,6 +88,9 @@ class Network(Protocol):
     def wire_level(self, member_id: str) -> int:
         """The wire level of another member; 0 if it is not known now."""
 
+    def runs_at_least(self, member_id: str, release: tuple[int, int]) -> bool:
+        """Whether a member is known to run this version or a later one. It may just have been downgraded."""
+
     def may_be_alive(self, member_id: str) -> bool:
         """False if gossip believes the member dead; True for an unknown member. It only decides which members are
         asked, and in which order; a quorum is needed in any case."""

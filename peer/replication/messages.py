@@ -29,8 +29,8 @@ WAKE = 38
 INFO, WORKERS, LOG, HOLDS, HISTORY, METRICS = 40, 41, 42, 43, 44, 45
 RATE = 48
 CLOCK = 49
-COPY_DIGESTS, COPY_LEAVES, COPY_LIST, COPY_FETCH = 50, 51, 52, 53
-HINTS, HINTED, HINT_KEEP, REPAIR = 60, 61, 62, 63
+COPY_DIGESTS, COPY_LEAVES, COPY_LIST, COPY_FETCH, COPY_MARKS = 50, 51, 52, 53, 54
+HINTS, HINTED, HINT_KEEP, REPAIR, HINTS_KEPT = 60, 61, 62, 63, 64
 PURGE_PROMISE, PURGE, FLOORS = 75, 76, 77
 NAMED, ATTEMPTS, DROP, REFERENCES, HELD, AUDIT = 70, 71, 72, 73, 74, 78
 OPEN_ATTEMPTS, USAGE = 79, 80
@@ -486,6 +486,12 @@ class CopyDigests(Request[Items[bytes]], code=COPY_DIGESTS):
     partitions: f.Partitions
 
 
+class CopyMarks(Request[Items[bytes | None]], code=COPY_MARKS, grows=True):
+    """Asks, for each dataset, for one digest of all partitions that the replier shares with `member`."""
+
+    member: f.MemberId
+
+
 class CopyLeavesOk(Record, code=OK):
     leaves: bytes  # 16, of 8 bytes each
 
@@ -526,6 +532,12 @@ class Hints(Request[HintsOk], code=HINTS):
     target: f.MemberId
     after: f.Key
     limit: f.Limit
+
+
+class HintsKept(Request[Ack], code=HINTS_KEPT, grows=True):
+    """Tells the replier that `keeper` has hints for it."""
+
+    keeper: f.MemberId
 
 
 class Hinted(Request[Ack], code=HINTED):
@@ -632,12 +644,17 @@ class Usage(Request[UsageOk], code=USAGE, grows=True):
 class InfoOk(Record, code=OK):
     report: Report
     about: str = ""
+    delta: bytes = b""  # in place of `report` (`peer.status.deltas`)
 
 
 class Info(Request[InfoOk], code=INFO, grows=True):
-    """Asks for the replier's report, or for that of the member `about`. 0.17.0 ignores `about`."""
+    """Asks for the replier's report, or for that of the member `about`. 0.17.0 ignores `about`, and versions before 0.27
+    the other fields."""
 
     about: Annotated[str, f.text] = ""
+    known: f.Value = b""  # asks for a delta: the name of the report that the sender has
+    watcher: Annotated[str, f.text] = ""  # the sender, if its alerts have nothing to tell (ALERT-5)
+    counters: f.Flag = False  # the counters of requests are enough
 
 
 class KeysOk(Record, code=OK):

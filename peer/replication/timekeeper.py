@@ -38,6 +38,7 @@ FORGET_S: Final = 3600.0
 """A reading counts for so long, so that the restart of a machine leaves no other alone."""
 KEEP_EVERY_S: Final = 600.0
 ASKED_MOST: Final = 16
+ASKED_AT_REST: Final = 3
 _KEY = b"clock"
 
 
@@ -69,6 +70,7 @@ class Timekeeper:
         self._older: set[str] = set()  # members that tell their time only in INFO
         self._wake = Signal(self._env)
         self._kept_s, self._sequence = -KEEP_EVERY_S + self._env.now(), -1
+        self._has_news = False  # a clock is new or has moved
         self._said = ""
         replica.serve(messages.Clock, self._on_clock, votes=False)
 
@@ -78,28 +80,39 @@ class Timekeeper:
         is_set_back = bool(setbacks.behind_s(self._clocks.offset(own_us)))
         reply(ClockOk(own_us, trusted and trusted.time_us, is_set_back, setbacks.misdated))
         if message.starting:  # it is a vote that was missing, or has changed
+            self._has_news = True
             self._wake.set()
 
     async def run(self) -> None:
         """Compare the clocks until cancelled. Call it once the peer may vote."""
         patient_until_s = self._env.now() + PATIENCE_S
         while True:
-            complete = await self.compare()
+            complete = await self._compare_enough()
             if not self._clocks.known:
                 self._clocks.known = self._knows(complete, self._env.now() >= patient_until_s)
             if self._clocks.known:
                 self._say()
                 await self._keep_if_busy()
-            timer = self._env.call_later(EVERY_S if self._clocks.known else STARTING_EVERY_S, self._wake.set)
+            pause_s = self._env.until_tick_s(EVERY_S) if self._clocks.known else STARTING_EVERY_S
+            timer = self._env.call_later(pause_s, self._wake.set)
             await self._wake.wait()
             timer.cancel()
 
-    async def compare(self) -> bool:
-        """Ask other peers for their clocks. Return whether all of them have answered."""
+    async def _compare_enough(self) -> bool:
+        """While no clock moves, a few readings confirm the others. Returns as `compare`."""
+        if self._clocks.known and not self._has_news:
+            complete = await self.compare(ASKED_AT_REST)
+            if complete and not self._has_news:
+                return True
+        self._has_news = False
+        return await self.compare()
+
+    async def compare(self, most: int = ASKED_MOST) -> bool:
+        """Ask up to `most` other peers for their clocks. Return whether all of them have answered."""
         zones = {member.id: member.zone for member in self._replica.epoch.everybody}
         own = zones.pop(self._replica.me, None)
-        asked = self._chosen(zones)
         message = messages.Clock(0, self._note_step() or not (self._readings or self._clocks.known))
+        asked = self._chosen(zones)[: ASKED_MOST if message.starting else most]
         siblings_asked = {member for member in asked if zones[member] == own}
         send = self._replica.preference.patient(partial(self._send, siblings_asked))
         complete = not asked or await Poll(self._env, send, message, asked, ASK_S).run()
@@ -149,7 +162,7 @@ class Timekeeper:
         for member in sorted(filter(self._replica.may_be_alive, zones), key=lambda _: self._env.rng.random()):
             turns[zones[member]] += 1
             order.append((turns[zones[member]], len(order), member))
-        return [member for _, _, member in sorted(order)[:ASKED_MOST]]
+        return [member for _, _, member in sorted(order)]
 
     def _send(
         self, siblings: set[str], member: str, message: tuple[object, ...], deadline_s: float, done: Done
@@ -182,8 +195,10 @@ class Timekeeper:
             own_us = reply.report.get("wall_us")
         self._clocks.setbacks.learn(misdated or ())
         if own_us is not None:
-            self._readings.pop(member, None)
-            self._readings[member] = _Reading(self._clocks.offset(own_us), self._env.now(), is_set_back)
+            before = self._readings.pop(member, None)
+            now = self._readings[member] = _Reading(self._clocks.offset(own_us), self._env.now(), is_set_back)
+            if before is None or before.is_set_back or abs(now.offset - before.offset) > LATE_S:
+                self._has_news = True
         if is_sibling and trusted_us is not None:
             self._clocks.vouched(trusted_us)
 

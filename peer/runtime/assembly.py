@@ -84,7 +84,7 @@ from peer.s3.routes import KINDS as S3_OPERATIONS
 from peer.s3.server import S3Server
 from peer.status.cluster import ClusterView
 from peer.status.endpoints import Endpoints
-from peer.status.local.about import about
+from peer.status.local.about import about, counters
 from peer.status.local.sources import Running, Sources
 from peer.status.local.vitals import SLOW, Vitals
 from peer.status.placement.lookup import Lookup
@@ -347,6 +347,7 @@ class Assembly:
         )  # fmt: skip
         self.about = partial(about, self.sources)
         self.cluster = ClusterView(self.replica, lambda: self.running.membership, self.about, __version__)
+        self.cluster.polls.counters = partial(counters, self.sources)
         self.workers = WorkersView(self.replica, self.healing.workers, self.cluster, self.healing.rate_limit)
         self.cluster_journal = ClusterJournal(self.replica, self.journal, self.cluster.lives)
         self.history = History(self.replica, self.cluster)
@@ -355,6 +356,7 @@ class Assembly:
         notes, receivers = meta.Notes(self.env, self.rows), receivers_of(self.machine_config, self.journal)
         self.alerts = Alerts(self.env, notes, self.cluster, self.journal, receivers, self.sources.board)
         self.running.alerts = self.alerts.report
+        self.changes.on_any.append(self.alerts.changed)
         self.sampler = Sampler(self.env, notes, lambda: self.rows.sequence, self.cluster.polled)
         self.running.growth = lambda: self.sampler.samples
         self.changes.connect(self.sources, self.book, self.peers, self.events, self.reporter)
@@ -370,7 +372,7 @@ class Assembly:
         self.api_port = self.s3_port = None
         if self._shared is not None:
             seat = Seat(self._shared, self.me, self._fitness)
-            self.changes.on_any = seat.changed
+            self.changes.on_any.append(seat.changed)
             self.api_port, self.s3_port = SharedPort(seat, API), SharedPort(seat, S3)
 
     def _surfaces(self) -> None:

@@ -28,7 +28,7 @@ class Changes:
 
     def __init__(self, directory: DataDir) -> None:
         self._directory = directory
-        self.on_any: Callable[[], None] = lambda: None
+        self.on_any: list[Callable[[], None]] = []
         """Called after each change of the ring, of a member, or of this peer's flags."""
 
     def connect(
@@ -45,6 +45,10 @@ class Changes:
         self._reporter = reporter
         self._replica.identity.on_old_copy = self._old_copy
 
+    def _tell_any(self) -> None:
+        for listener in self.on_any:
+            listener()
+
     def _old_copy(self, member_id: str) -> None:
         if (epoch := self._replica.epochs.current) is not None and (member := epoch.member(member_id)):
             self._reporter.old_copy(member.name)
@@ -60,7 +64,7 @@ class Changes:
         self._healing.ring_changed(epoch)
         self._events.epoch(epoch)
         self._reporter.epoch(epoch)
-        self.on_any()
+        self._tell_any()
         if self._running.membership is not None:
             self._running.membership.update(epoch=epoch.order)
 
@@ -75,7 +79,7 @@ class Changes:
         self._note_disk(view.id, view.flags if view.state in ("alive", "suspect") else frozenset())
         self._events.member(view)
         self._reporter.member(view)
-        self.on_any()
+        self._tell_any()
         if view.state == "alive":
             self._peers.heard_of(view.id)
         elif view.state != "suspect":
@@ -94,7 +98,7 @@ class Changes:
             self._reporter.flags(flags, about(self._sources))
         self._ask_later(self._replica.me, flags)
         self._note_disk(self._replica.me, flags)
-        self.on_any()
+        self._tell_any()
 
     def writable(self) -> None:
         """Tell healing that the disk accepts writes, or chunks, again."""

@@ -11,6 +11,7 @@ from typing import NoReturn
 
 from peer.base.buffers import BufferPool, release_heap
 from peer.base.failures import FAILURES
+from peer.base.ticks import sleep_until_tick
 from peer.errors import AtollError
 from peer.storage.chunkfiles import ChunkFiles
 from peer.storage.datadir import DataDir
@@ -45,7 +46,7 @@ async def do_housekeeping(
 
     while True:
         tell_full(await asyncio.to_thread(look))
-        await asyncio.sleep(EVERY_S)
+        await sleep_until_tick(EVERY_S)
         before, timeouts = timeouts, sum(pool.stats.timeouts for pool in pools)
         if (timeouts > before or FAILURES.latest()) and any(pool.stats.lent for pool in pools):
             gc.collect()  # a cycle may hold a dropped lease (BUF-2); the search stops the loop, so it needs a reason

@@ -54,6 +54,11 @@ class Network:
     def wire_level(self, member_id: str) -> int:
         return self._peers.wire_level(member_id)
 
+    def runs_at_least(self, member_id: str, release: tuple[int, int]) -> bool:
+        members = self._running.membership
+        view = members.get(member_id) if members is not None else None
+        return view is not None and release_of(view.version) >= release
+
     def may_be_alive(self, member_id: str) -> bool:
         """False if gossip believes that the member is dead or has left, or has not met it within UNMET_S of the first
         call. True before gossip runs."""
@@ -73,11 +78,10 @@ class Network:
     def is_stuck(self, member_id: str) -> bool:
         """Whether gossip shows that the member's disk ails, and has not stored the newest epoch."""
         members = self._running.membership
-        views = {view.id: view for view in members.members()} if members is not None else {}
-        view = views.get(member_id)
-        if view is None or view.flags.isdisjoint((FULL, READ_ONLY, SLOW)):
+        view = members.get(member_id) if members is not None else None
+        if members is None or view is None or view.flags.isdisjoint((FULL, READ_ONLY, SLOW)):
             return False
-        return any(other.epoch > view.epoch for other in views.values())
+        return any(other.epoch > view.epoch for other in members.members())
 
     def _all_expect_late_writes(self) -> bool:
         members = self._running.membership

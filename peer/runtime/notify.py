@@ -12,12 +12,13 @@ Without NOTIFY_SOCKET nothing is sent. Errors while sending are only logged.
 
 from __future__ import annotations
 
-import asyncio
 import itertools
 import logging
 import os
 import socket
 from collections.abc import Callable, Mapping
+
+from peer.base.ticks import sleep_until_tick
 
 log = logging.getLogger(__name__)
 
@@ -75,7 +76,7 @@ class Supervisor:
         turns = max(1, int((self.watchdog_s or 0) / PINGS / every_s))
         for turn in itertools.count():
             self.report(ping=turn % turns == 0)
-            await asyncio.sleep(every_s)
+            await sleep_until_tick(every_s)
 
     def report(self, *, ping: bool = True) -> None:
         """Send the supervisor what has changed (READY, STOPPING, STATUS), and a ping if there is a watchdog. If sending

@@ -39,7 +39,7 @@ from peer.runtime.resignation import Resignation
 from peer.runtime.segment_check import open_segments
 from peer.runtime.settings import PeerConfig, is_initialised
 from peer.runtime.twin import Twin
-from peer.status.local.about import watched
+from peer.status.local.about import activity, watched
 from peer.status.local.vitals import FULL
 from peer.status.members import TLS
 from peer.status.placement import rezoning
@@ -260,7 +260,8 @@ class Peer:
             partial(rejoin.keep_ring, directory, self.me, lambda: self._replica.epoch, parts.book),
             "ring notes",
         )
-        spawn_loop(partial(parts.reporter.watch, parts.env, partial(watched, parts.sources)), "journal")
+        own_state = partial(watched, parts.sources), partial(activity, parts.sources)
+        spawn_loop(partial(parts.reporter.watch, parts.env, *own_state), "journal")
         spawn_loop(parts.health_journal.watch, "health journal")
         spawn_loop(parts.history.watch, "history")
         spawn_loop(parts.sampler.watch, "growth")

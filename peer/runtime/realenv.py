@@ -16,6 +16,7 @@ from typing import Any, TypeVar
 from peer.base.buffers import Buffer
 from peer.base.failures import caught, in_short
 from peer.base.tasks import cancel_all
+from peer.base.ticks import until_tick_s
 from peer.errors import AtollError, Unavailable
 from peer.jobs.clocks import Clocks
 from peer.jobs.loops import supervised
@@ -66,6 +67,9 @@ class LoopEnv:
     async def sleep(self, delay_s: float) -> None:
         """Wait for `delay_s` seconds without blocking the loop."""
         await asyncio.sleep(delay_s)
+
+    def until_tick_s(self, pause_s: float) -> float:
+        return until_tick_s(self.now(), pause_s)
 
     def failed(self, what: str, error: Exception) -> AtollError:
         """Log an unexpected exception caught during `what`. Returns Unavailable (InternalError) to answer with."""

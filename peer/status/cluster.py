@@ -61,7 +61,7 @@ class ClusterView:
         self._replica = replica
         self._members = members
         self._own_info = info
-        self._infos = Infos(replica, info, self.lives)
+        self.polls = self._infos = Infos(replica, info, self.lives)
         self._partitions = Partitions(replica.owners_of)
         self._ring = RingView()
         self._located: Located | None = None
@@ -86,10 +86,19 @@ class ClusterView:
         """Whether a member's state in gossip is "alive" or "suspect"."""
         return self.state(member) in LIVING
 
-    async def refresh(self) -> None:
-        """Ask the living peers for their state, unless that was done a moment ago. Raises Unavailable before this peer
-        has a ring."""
-        await self._infos.refresh()
+    def living(self) -> list[str]:
+        """The ids of the living members, sorted. Raises Unavailable before this peer has a ring."""
+        return sorted(member.id for member in self._replica.epoch.members if self.lives(member.id))
+
+    async def refresh(self, anew: bool = False) -> None:
+        """Ask the living peers for their state; without `anew`, only if that was not done a moment ago. Raises
+        Unavailable before this peer has a ring."""
+        await self._infos.refresh(anew)
+
+    async def counters(self) -> dict[str, Report]:
+        """As `infos`, but a report may have only the counters of requests. Only whole ones pass around a cut link."""
+        members = self._members()
+        return await (self.infos() if members and members.links.unreached() else self._infos.counted())
 
     def snapshot(self) -> Snapshot:
         """What this peer knows about every member now. Raises Unavailable before this peer has a ring."""

@@ -6,12 +6,13 @@ import asyncio
 from collections.abc import Callable
 from typing import Any
 
-from peer.errors import Unavailable
+from peer.errors import ProtocolError, Unavailable
 from peer.replication.env import Done, Reply
 from peer.replication.messages import Answer, Info, InfoOk, Refusal, refusal_in
 from peer.replication.quorum import Poll, Send, ask, call
 from peer.replication.replica import Replica
 from peer.reports.report import Report
+from peer.status import deltas
 from peer.status.tolerance.reach import cut_from
 
 EVERY_S = 0.25
@@ -36,6 +37,14 @@ class Infos:
         self._own = own
         self._lives = lives
         self._told: dict[str, Report] = {}
+        self._bases: dict[str, bytes] = {}  # by member: its last report, packed
+        self._encoder = deltas.Encoder()
+        self.counters = own
+        """Returns the part of `own` that counts requests."""
+        self.is_watcher = False
+        """Whether polls say that this peer's alerts have nothing to tell (ALERT-5)."""
+        self.on_watcher: Callable[[str], None] = lambda member: None
+        """Is called with a member whose poll says so."""
         self._asked_s = -1e9
         self._asking: asyncio.Future[None] | None = None
         self.answered: frozenset[str] = frozenset()
@@ -59,8 +68,12 @@ class Infos:
                 answer = refusal_in((*answer[:2], message.about))
             reply(InfoOk(answer.report, message.about) if isinstance(answer, InfoOk) else answer)
 
-        if not message.about:
-            reply(InfoOk(self._own()))
+        if message.watcher:
+            self.on_watcher(message.watcher)
+        if message.known:
+            reply(InfoOk({}, delta=self._encoder.encode(self._own(), message.known)))
+        elif not message.about:
+            reply(InfoOk(self.counters() if message.counters else self._own()))
         elif self._lives(message.about):
             call(self._ask, message.about, Info(0), DEADLINE_S, pass_on)
         else:
@@ -113,6 +126,15 @@ class Infos:
             asking.set_result(None)
         return None
 
+    async def counted(self) -> dict[str, Report]:
+        """The counters of requests of this peer, and of the other living members that answer."""
+        replica = self._replica
+        others = [m.id for m in replica.epoch.members if m.id != replica.me and self._lives(m.id)]
+        poll = Poll(replica.env, self._ask, Info(0, counters=True), others, DEADLINE_S)
+        if others:
+            await poll.run()
+        return {replica.me: self.counters(), **{member: reply.report for member, reply in poll.oks}}
+
     async def _relayed(self, cut: set[str], reports: dict[str, Report]) -> dict[str, Report]:
         """The reports of members behind cut links, each fetched by a member that reaches it."""
         relays = {
@@ -134,19 +156,25 @@ class Infos:
     def _forget(self) -> None:
         """Drop the answers of former members. They would add up, because a peer may come back under a new id."""
         members = {member.id for member in self._replica.epoch.everybody}
-        for known in (self._told, self.offsets):
+        for known in (self._told, self._bases, self.offsets):
             for gone in known.keys() - members:
                 del known[gone]
 
     def _send(self, member: str, message: tuple[Any, ...], deadline_s: float, done: Done) -> None:
-        """Send a message through the replica. Before `done` is called, the member's entry in `offsets` is set from the
-        answer, or removed if the answer has no usable time."""
+        """Ask a member for what has changed in its report. Before `done` is called, the member's entry in `offsets` is
+        set from the answer, or removed if the answer has no usable time."""
         env = self._replica.env
-        sent_s, sent_us = env.now(), env.own_us()
+        sent_s, sent_us, base = env.now(), env.own_us(), self._bases.get(member, b"")
 
         def got(reply: Answer[InfoOk]) -> None:
             """Set or remove the member's entry in `offsets`, then pass the reply or error to `done`."""
             self.offsets.pop(member, None)
+            if isinstance(reply, InfoOk) and reply.delta:
+                try:
+                    report, self._bases[member] = deltas.decode(reply.delta, base)
+                    reply = InfoOk(report)
+                except ProtocolError as error:
+                    reply = error
             if isinstance(reply, InfoOk) and "wall_us" in reply.report:
                 # An older version corrects nothing.
                 theirs_us = reply.report.get("own_us", reply.report["wall_us"])
@@ -155,7 +183,8 @@ class Infos:
                     self.offsets[member] = offset
             done(reply)
 
-        call(self._ask, member, Info.of(message), deadline_s, got)
+        watcher = self._replica.me if self.is_watcher else ""
+        call(self._ask, member, Info(0, known=deltas.name_of(base), watcher=watcher), deadline_s, got)
 
 
 def offset_s(theirs_us: int, sent_us: int, round_trip_s: float) -> float | None:

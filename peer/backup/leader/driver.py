@@ -365,7 +365,7 @@ class Leader:
             self.troubles.ended(what)
             pause_s = 0.0
             if nudged is None:
-                await self._env.sleep(self._options.round_s)
+                await self._env.sleep(self._env.until_tick_s(self._options.round_s))
             else:
                 await nudged.wait()
                 nudged.clear()

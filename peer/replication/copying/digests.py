@@ -74,6 +74,8 @@ class Digests:
         self._partition_of = partition_of
         self._counts = counts
         self._known: dict[int, _Partition] = {}
+        self.changes = 0
+        """Grows whenever a ready digest changes or is dropped."""
         self.rows = 0
         """How many rows are counted, in the partitions that have a digest or a part of one."""
 
@@ -85,6 +87,7 @@ class Digests:
             return
         leaf = leaf_of(key)
         known.root = b""
+        self.changes += 1
         if old is not None:
             known.leaves[leaf] ^= entry_of(key, old)
         if new is not None:
@@ -171,6 +174,7 @@ class Digests:
         known = self._known.pop(partition, None)
         if known is not None:
             self.rows -= known.rows
+            self.changes += 1
 
     async def make_ready(self, partition: int, env: Env, rows: RowStore) -> None:
         """Build a digest in slices of SLICE_ROWS rows, unless it is ready. One that is dropped meanwhile is begun anew.

@@ -355,6 +355,10 @@ class Copies:
         """Request another owner's digest roots of these partitions; PARTITIONS_MOST at most. Raises CopyFailed."""
         return list((await self._ask(member, messages.CopyDigests(tag, number, list(partitions)))).items)
 
+    async def marks(self, member: str, me: str) -> list[bytes | None]:
+        """Request, for each dataset, one digest of all that another owner shares with this one. Raises CopyFailed."""
+        return list((await self._ask(member, messages.CopyMarks(self._ring.tag, me))).items)
+
     async def leaves(self, number: int, member: str, tag: int, partition: int) -> bytes:
         """Request the leaves of another owner's digest. Raises CopyFailed."""
         return bytes((await self._ask(member, messages.CopyLeaves(tag, number, partition))).leaves)

@@ -41,7 +41,7 @@ class Adoption(Worker):
     """Adopts the chunks of one peer. `ended()` is called once, when every intact chunk in the segments has a row."""
 
     name = "adoption"
-    every_s = 1.0
+    every_s = 3600.0  # it rests only when it has ended
 
     def __init__(self, env: Env, storage: Storage, store: ChunkStore, ended: Callable[[], None]) -> None:
         super().__init__(env)

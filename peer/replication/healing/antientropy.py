@@ -7,6 +7,9 @@ A pass compares all partitions that this peer shares with the other owners. One 
 every PASS_EVERY_S. A member whose last pass has not ended is left out. A member that comes back, or with which this
 peer had lost contact, is compared first.
 
+A regular pass first asks each member for one digest of each dataset, over all that the two share. Only datasets in which
+these differ are compared partition by partition.
+
 After a change of the ring, the chunks of partitions that this peer gained come first. They are fetched from the other
 owners and from former ones. Registers of such partitions are left out while their owners change. `merging` takes them
 over, and explains why a copy would not be safe.
@@ -19,6 +22,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Collection, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from itertools import chain, product
 from math import ceil
@@ -107,6 +111,10 @@ class AntiEntropy(Worker):
         self._tasks: deque[_Task] = deque()
         self._doing: list[_Task] = []  # begun, and not confirmed yet
         self._owed: set[str] = set()  # members with which another pass follows the present one (WORK-6)
+        self._to_confirm: list[str] = []  # members of this pass that are yet to be asked whether they agree
+        self._marks: dict[tuple[str, int], tuple[int, bytes]] = {}  # with `Digests.changes` at that time
+        self.has_marks: Callable[[str], bool] = lambda member: False
+        """Whether a member answers COPY_MARKS."""
         self._soon: dict[tuple[str, int, int], float] = {}  # (member, dataset, partition) -> since when
         self._began_s = self._beat_s = float("-inf")
         self._doubted_s = float("inf")
@@ -144,7 +152,7 @@ class AntiEntropy(Worker):
     def _beat(self) -> None:
         """Check now, and every BEAT_S from now on, whether this process was suspended for more than STOOD_STILL_S. If
         so, compare with all members (`returned`): it has missed writes, although it saw no member go away."""
-        self.env.call_later(BEAT_S, self._beat)
+        self.env.call_later(self.env.until_tick_s(BEAT_S), self._beat)
         now, epoch = self.env.now(), self._epoch()
         if now - self._beat_s > BEAT_S + STOOD_STILL_S and epoch is not None:
             for member in epoch.members:
@@ -254,7 +262,7 @@ class AntiEntropy(Worker):
 
     def due_s(self) -> float:
         """Now if tasks are queued, else the time of the next pass. Requests of `compare_soon` do not count."""
-        return self.env.now() if self._tasks else self._began_s + PASS_EVERY_S
+        return self.env.now() if self._tasks or self._to_confirm else self._began_s + PASS_EVERY_S
 
     async def step(self) -> bool:
         """Compare some partitions with one member, and fetch what this peer lacks. Plans the fetches of a new epoch
@@ -273,6 +281,9 @@ class AntiEntropy(Worker):
             return True
         if self._requested or now - self._began_s >= PASS_EVERY_S:
             self._begin(epoch)
+        if self._to_confirm:
+            await self._confirm(self._to_confirm.pop(), epoch)
+            return True
         self._count_down(epoch)
         task = self._next(now)
         if task is None:
@@ -283,6 +294,35 @@ class AntiEntropy(Worker):
             self._doing.clear()
             self.detail["fetching"] = self.fetching
         return True
+
+    async def _confirm(self, member: str, epoch: Epoch) -> None:
+        """Queue the tasks for the datasets in which a member may differ; after a failure, all."""
+        began_s, theirs = self.env.now(), []
+        with suppress(AtollError):  # the tasks will show it
+            theirs = await self._copies.marks(member, self._me)
+        if self._epoch() is not epoch or member in self._waited_for():
+            return  # a whole comparison is due anyway
+        marks = zip(self._copies.numbers, self.marks(member), theirs, strict=False)
+        agreed = {dataset for dataset, mine, its in marks if mine is not None and mine == its}
+        self._count(Pulled(sum(len(self._shared_with(member, dataset)) for dataset in agreed)))
+        if tasks := [task for task in self._tasks_with(member) if task.dataset not in agreed]:
+            self._tasks.extend(replace(task, since_s=began_s) for task in tasks)
+        elif not any(task.member == member and not task.former for task in self._tasks):
+            self.last_error = ""
+            self._note_compared(member, began_s)
+
+    def marks(self, member: str) -> list[bytes | None]:
+        """For each dataset, a digest of the partitions that this peer shares with a member; None if one is not built."""
+        return [self._mark(member, dataset) for dataset in self._copies.numbers]
+
+    def _mark(self, member: str, dataset: int) -> bytes | None:
+        digests, partitions = self._copies.dataset(dataset).digests, self._shared_with(member, dataset)
+        changes, mark = self._marks.get((member, dataset), (-1, b""))
+        if changes == digests.changes:
+            return mark
+        if (new := digests.mark(partitions)) is not None and partitions:
+            self._marks[member, dataset] = digests.changes, new
+        return new
 
     async def _compare(self, first: _Task, epoch: Epoch) -> None:
         """Fetch what this peer lacks in the partitions of a task, and of those that share its flush. An AtollError goes
@@ -486,37 +526,51 @@ class AntiEntropy(Worker):
 
     def _begin(self, epoch: Epoch) -> None:
         """Begin a pass with all members whose last pass has ended. So a dead member does not delay the others."""
+        is_regular = self._began_s > float("-inf")  # not the first in this epoch
         self._began_s = self.env.now()
         first = self.detail["passes"] == 0
         self.detail["passes"] += 1
-        waiting = {task.member for task in self._tasks if not (task.former or task.gained)}
-        self._owed = waiting if self._take_request() else self._owed & waiting
+        waiting = self._waited_for()
+        is_requested = self._take_request()
+        self._owed = waiting if is_requested else self._owed & waiting
+        is_regular = is_regular and not is_requested
+        self._to_confirm = []
         for member in epoch.members:
-            if member.id != self._me and member.id not in waiting:
-                tasks = self._tasks_with(member.id)
-                self._tasks.extend(tasks)
-                if not tasks:
-                    self._note_compared(member.id, self._began_s)
-                elif first:
+            if member.id == self._me or member.id in waiting:
+                continue
+            if not any(self._shared_with(member.id, dataset) for dataset in self._copies.numbers):
+                self._note_compared(member.id, self._began_s)
+            elif is_regular and self._alive(member.id) and self.has_marks(member.id):
+                self._to_confirm.append(member.id)
+            else:
+                self._tasks.extend(self._tasks_with(member.id))
+                if first:
                     self._unsure.setdefault(member.id, self._began_s)
 
+    def _waited_for(self) -> set[str]:
+        """The members with which a pass has not ended."""
+        return {task.member for task in self._tasks if not (task.former or task.gained)}
+
     def _tasks_with(self, member: str) -> list[_Task]:
-        """Tasks to compare everything that this peer shares with a member. Registers of partitions whose owners are
-        changing are left out."""
-        epoch = self._epoch()
-        if epoch is None:
-            return []
-        if self._shared[0] is not epoch:
-            self._shared = epoch, self._shared_in(epoch)
+        """Tasks to compare everything that this peer shares with a member."""
         now = self.env.now()
         tasks = {}
         for dataset in self._copies.numbers:
-            some = self._shared[1].get((member, dataset), [])
+            some = self._shared_with(member, dataset)
             tasks[dataset] = [
                 _Task(member, dataset, some[at : at + BATCH], now) for at in range(0, len(some), BATCH)
             ]
         registers = tasks.pop(REGISTERS, [])
         return registers + _mixed(*tasks.values())
+
+    def _shared_with(self, member: str, dataset: int) -> list[int]:
+        """The partitions to compare with a member. Registers of partitions whose owners are changing are left out."""
+        epoch = self._epoch()
+        if epoch is None:
+            return []
+        if self._shared[0] is not epoch:
+            self._shared, self._marks = (epoch, self._shared_in(epoch)), {}
+        return self._shared[1].get((member, dataset), [])
 
     def _shared_in(self, epoch: Epoch) -> _Shared:
         seated = fellow_holders(epoch, self._me, range(1 << epoch.partition_power))

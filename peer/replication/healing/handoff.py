@@ -4,6 +4,7 @@
 
 - The owner asks every other member for hints about itself: when the owner starts, when the other member comes back, when
   the ring changes, and every few seconds. It fetches what it lacks, and tells the keeper, which then deletes those hints.
+- Once a keeper has had none for a while, the owner asks it only seldom, until the keeper tells it of new ones.
 - The keeper redirects hints. If the target no longer owns the item, the present owners become the targets; for a
   fragment, the present holder of its seat. If the keeper itself is leaving the ring and the target is dead, another member
   becomes the keeper.
@@ -22,11 +23,11 @@ from peer.replication.chunks.coordinator import Chunks
 from peer.replication.chunks.rows import FRAGMENTS, NAME_END, chunk_partition, copy_key
 from peer.replication.copying.reconcile import Pulled
 from peer.replication.copying.unconfirmed import Outcome
-from peer.replication.env import durable, read_rows
+from peer.replication.env import Reply, durable, read_rows
 from peer.replication.healing.chunksync import ChunkDataset
 from peer.replication.hints import CHUNK, FRAGMENT, PAGE, REGISTER, TARGET_BYTES, Item, chunk_value, size_in
 from peer.replication.keys import partition_in
-from peer.replication.messages import REGISTERS, R, Request
+from peer.replication.messages import REGISTERS, Ack, R, Request
 from peer.replication.quorum import ask
 from peer.replication.replica import Replica
 from ring.epoch import Epoch
@@ -34,6 +35,9 @@ from ring.epoch import Epoch
 WITH_HINTS, WITHOUT_HINTS = Backoff(0.25, 5.0), Backoff(0.25, 20.0)
 """The pauses between requests to one member. They begin anew when either peer has started or returned, or the ring has
 changed, because hints for the writes of that moment are still to come."""
+QUIET_S = 900.0
+"""The pause for a keeper that tells of new hints, in case its messages are lost."""
+TELL_S = 5.0
 ASK_S = 5.0  # deadline of one request
 RETRY = Backoff(1.0, 30.0)  # after failed requests
 FULL_BACKOFF_S = 10.0  # back-off while this peer's disk is full
@@ -72,7 +76,33 @@ class Handoff(Worker):
         self._pass_again_s = 0.0
         self._passing = b""
         self.detail = self._hints.counts
-        self._hints.on_kept = self.wake
+        self._put_off_s: dict[
+            str, float
+        ] = {}  # member with the pause QUIET_S -> when it would be due otherwise
+        self._is_telling = False
+        self._hints.on_kept = self._on_kept
+        replica.serve(messages.HintsKept, self._on_told, votes=False)
+
+    def _on_kept(self) -> None:
+        self.wake()
+        if not self._is_telling:
+            self._tell_targets()
+
+    def _tell_targets(self) -> None:
+        """Repeats itself while hints are kept. It is no step, as those may be paused or wait for a slow line."""
+        replica = self._replica
+        self._is_telling = bool(self._hints.kept)
+        if self._is_telling:
+            self.env.call_later(TELL_S, self._tell_targets)
+        for member in list(self._hints.kept):
+            if member != replica.me and replica.may_be_alive(member) and replica.can_rest(member):
+                replica.send(member, messages.HintsKept(0, replica.me), ASK_S, lambda _: None)
+
+    def _on_told(self, message: messages.HintsKept, reply: Reply[Ack]) -> None:
+        if (due_s := self._put_off_s.pop(message.keeper, None)) is not None:
+            self._due_s[message.keeper] = min(due_s, self._due_s.get(message.keeper, 0.0))
+            self.wake()
+        reply(messages.ACK)
 
     def returned(self, member: str) -> None:
         """End a member's back-off and have it asked for hints at once, because it is reachable again or was restarted.
@@ -154,7 +184,7 @@ class Handoff(Worker):
         # There are hints here about this peer itself if its disk refused writes that a majority took.
         mine = me in self._hints.kept
         self._due_s = {m.id: self._due_s.get(m.id, 0.0) for m in epoch.members if m.id != me or mine}
-        for known in (self._after, self._left, self._failures, self._pause_s):
+        for known in (self._after, self._left, self._failures, self._pause_s, self._put_off_s):
             for member in known.keys() - self._due_s.keys():
                 del known[member]
         due = [
@@ -173,6 +203,7 @@ class Handoff(Worker):
         full."""
         me, tag = self._replica.me, self._replica.tag
         after = self._after.get(member, b"")
+        self._put_off_s.pop(member, None)
         reply = await self._ask(member, messages.Hints(tag, me, after, PAGE))
         found, left = reply.hints, reply.kept
         items: list[Item] = [(item, value) for item, value in found]
@@ -195,6 +226,9 @@ class Handoff(Worker):
             backoff = WITH_HINTS if found else WITHOUT_HINTS
             self._pause_s[member] = backoff.after(self._pause_s.get(member, 0.0))
             self._due_s[member] = self.env.now() + self._pause_s[member]
+            if self._pause_s[member] == WITHOUT_HINTS.most_s and not left and self._replica.can_rest(member):
+                self._put_off_s[member] = self._due_s[member]
+                self._due_s[member] += QUIET_S
         else:
             self._after[member] = items[-1][0] + b"\0"
             self._left[member] = max(0, left - len(done))

@@ -128,6 +128,7 @@ class Healing:
 
         chunks.on_bad_copy, chunks.on_bad_fragment = self._bad_copy, self._bad_fragment
         replica.copies.is_far = replica.preference.is_far
+        self.anti_entropy.has_marks = replica.can_rest
         replica.copies.on_pulled = self.anti_entropy.pulled
         self.scrub.on_pass = self._scrubbed
         self._serve()
@@ -139,6 +140,9 @@ class Healing:
         reading(messages.Hints, chunks.hints.on_hints)
         touching(messages.Hinted, chunks.hints.on_hinted, chunks.hints.touch_items, Lane.BACKGROUND)
         touching(messages.HintKeep, chunks.hints.on_keep, chunks.hints.touch_items, Lane.BACKGROUND)
+        serve(
+            messages.CopyMarks, lambda ask, reply: reply(messages.Items(self.anti_entropy.marks(ask.member)))
+        )
         serve(messages.Repair, chunks.on_repair)
         reading(messages.Named, self.attempts.on_named)
         touching(messages.Drop, self.garbage.on_drop, self.garbage.touch_drop, Lane.BACKGROUND)

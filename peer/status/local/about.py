@@ -36,7 +36,7 @@ def about(sources: Sources) -> Report:
     return {
         **watched(sources),
         **_machine(sources),
-        "process": _process(running.started_s),
+        **counters(sources),
         "storage": {
             **files,
             **rows.stats,
@@ -44,9 +44,7 @@ def about(sources: Sources) -> Report:
             "room_bytes": files["room_bytes"] + in_rows,
             "capacity_bytes": sources.capacity_bytes,
         },
-        "requests": requests.summary(),
         "traffic": requests.traffic(),
-        "durations": requests.durations(),
         "buffers": {
             pool.name: cast(Pool, {name: getattr(pool, name) for name in Pool.__annotations__})
             for pool in pools
@@ -96,8 +94,23 @@ def about(sources: Sources) -> Report:
     }
 
 
+def counters(sources: Sources) -> Report:
+    """The part of `about` from which the history of requests is made."""
+    return {
+        "process": _process(sources.running.started_s),
+        "requests": sources.requests.summary(),
+        "durations": sources.requests.durations(),
+    }
+
+
+def activity(sources: Sources) -> object:
+    """A value that changes with nearly all that `watched` shows, and is far cheaper."""
+    workers = [(one.done, one.last_error) for one in sources.healing.workers.known.values()]
+    return sources.rows.sequence, sources.requests.begun, sources.vitals.lag.count, workers
+
+
 def watched(sources: Sources) -> Report:
-    """The part of `about` that is looked at every second, for the journal and for series of errors."""
+    """The part of `about` that is looked at regularly, for the journal and for series of errors."""
     replica, running, chunks, healing = sources.replica, sources.running, sources.chunks, sources.healing
     requests, pools = sources.requests, [pool.stats for pool in sources.pools]
     if running.upload_turns is not None:

@@ -19,11 +19,12 @@ from dataclasses import dataclass
 
 from peer.base.durations import LAG_S, Durations
 from peer.base.failures import caught
+from peer.base.ticks import until_tick_s
 from peer.reports import records
 
 log = logging.getLogger("peer.status.looplag")
 
-BEAT_S = 0.25
+BEAT_S = 0.5
 LATE_S = 1.0
 TOLD_FOR_S = 10.0
 """A standstill is reported for this long after its end, because a loop that was blocked once is often blocked again."""
@@ -92,7 +93,7 @@ class LoopLag:
 
     def _beat(self, loop: asyncio.AbstractEventLoop) -> None:
         """Run `beat`, and schedule the next one."""
-        self._timer = loop.call_later(BEAT_S, self._beat, loop)
+        self._timer = loop.call_later(until_tick_s(loop.time(), BEAT_S), self._beat, loop)
         self.beat()
 
     def beat(self) -> None:

@@ -29,6 +29,9 @@ from peer.tls.certificates import Certificates
 class ClientCounts(Protocol):
     """The counted requests of clients. `peer.http.accounting.Requests` implements it."""
 
+    @property
+    def begun(self) -> int: ...
+
     def summary(self) -> dict[str, int]:
         """Counts of ended requests by kind, of errors by status, and of cut connections. Answers to health probes do
         not count as errors. Zeros are left out."""

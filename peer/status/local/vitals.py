@@ -16,6 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import NoReturn, Protocol
 
+from peer.base.ticks import sleep_until_tick
 from peer.reports.records import Condition, SlowDisk
 from peer.status.local.looplag import LoopLag
 from peer.storage.monitor import DiskMonitor
@@ -142,7 +143,7 @@ class Vitals:
         try:
             while True:
                 self.check()
-                await asyncio.sleep(LOOK_S)
+                await sleep_until_tick(LOOK_S)
         finally:
             self.lag.stop()
 

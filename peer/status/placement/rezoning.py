@@ -44,7 +44,7 @@ async def watch(replica: Replica, view: View, board: Board, zone: str) -> None:
             due_s, pause_s = replica.env.now() + pause_s, min(2 * pause_s, MAX_PAUSE_S)
             with suppress(AtollError):
                 await rezone(replica, await view.polled())
-        await replica.env.sleep(EVERY_S)
+        await replica.env.sleep(replica.env.until_tick_s(EVERY_S))
 
 
 async def rezone(replica: Replica, snapshot: Snapshot) -> None:

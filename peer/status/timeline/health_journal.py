@@ -46,8 +46,7 @@ class HealthJournal:
     async def check(self) -> None:
         """If this peer is the living member with the lowest id, poll the peers and write what has changed since the
         last check. Otherwise forget that state, so that it is written anew when this peer takes over."""
-        living = self._cluster.snapshot().living
-        if not living or min(member.id for member in living) != self._replica.me:
+        if self._cluster.living()[:1] != [self._replica.me]:
             self._word, self._skewed, self._ailing, self._troubled = "", {}, {}, {}
             self._recoding = False
             return

@@ -147,11 +147,11 @@ class History:
         if self._replica.me not in self._keepers():
             self._hour.pause()
             return
-        self._hour.add(slot, await self._cluster.infos())
+        self._hour.add(slot, await self._cluster.counters())
 
     def _keepers(self) -> list[str]:
         """The members that take samples: the KEEPERS living ones with the lowest ids (HIST-2)."""
-        return sorted(member.id for member in self._cluster.snapshot().living)[:KEEPERS]
+        return self._cluster.living()[:KEEPERS]
 
     def _slot(self, ago_s: int) -> int:
         """The slot that was under way this many seconds ago."""

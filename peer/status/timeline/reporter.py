@@ -1,6 +1,7 @@
 """Writes a peer's own journal: news about members, the ring and its disk, and changes in what it reports about itself.
 
-These changes are looked for once a second. A fault and its end are two entries, so that a reader sees how long it lasted.
+These changes are looked for once a second while the peer works. A fault and its end are two entries, so that a
+reader sees how long it lasted.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ from peer.status.timeline.journal import (
 )
 from ring.epoch import Epoch
 
-LOOK_S = 1.0
+LOOK_S, IDLE_LOOK_S = 1.0, 10.0
 KNOWN_MOST = 4096
 LEVELS: dict[str, Level] = {"alive": INFO, "suspect": WARNING, "dead": ERROR, "left": INFO}
 ENDED = {"slow": "is as fast as before", "full": "has space again", "read-only": "accepts writes again"}
@@ -114,9 +115,18 @@ class Reporter:
 
     # --- changes in what the peer says of itself
 
-    async def watch(self, env: Env, info: Callable[[], Report]) -> NoReturn:
-        """Run `check` every LOOK_S, until cancelled. `info()` returns what this peer reports about itself (`watched`)."""
-        await every(env, LOOK_S, lambda: self.check(info()), "a look for the journal")
+    async def watch(self, env: Env, info: Callable[[], Report], activity: Callable[[], object]) -> NoReturn:
+        """Until cancelled, run `check` every LOOK_S while `activity()` changes, and otherwise every IDLE_LOOK_S. `info()`
+        returns what this peer reports about itself (`watched`)."""
+        seen: object = None
+
+        def look() -> None:
+            nonlocal seen
+            if seen != (present := (activity(), env.now() // IDLE_LOOK_S)):
+                seen = present
+                self.check(info())
+
+        await every(env, LOOK_S, look, "a look for the journal")
 
     def check(self, info: Report) -> None:
         """Write entries about failing workers, standstills, damage, missing chunks, the certificate and evictions since

@@ -148,11 +148,12 @@ class Machines:
         pass
 
     def send(self, member: str, message: Any, _deadline_s: float, done: Any) -> None:
-        path = (self.me, member, *message[2:])
+        about = [one for one in message[2:3] if one]
+        path = (self.me, member, *about)
         answers = self.member(path[-1]).name not in self.silent and all(
             self.reaches(*hop) for hop in pairwise(path)
         )
-        done((OK, self._report(path[-1]), *message[2:]) if answers else Unavailable("no answer"))
+        done((OK, self._report(path[-1]), *about) if answers else Unavailable("no answer"))
 
     def now(self) -> float:
         self._now_s += 1

@@ -45,6 +45,34 @@ def test_outages_repetitions_and_reordering_are_no_loss() -> None:
     assert loss_of(number ^ 5 for number in range(500)) is None
 
 
+@pytest.mark.parametrize("seed", range(5))
+def test_one_datagram_a_turn_is_enough_to_notice_loss_and_its_end(seed: int) -> None:
+    """Goal (LOSSY-2): only the receiver sees the loss, so it must ask for more."""
+    rng, loss, sent = random.Random(seed), [0.0], []
+
+    def to_b(_: str, number: int | None) -> None:
+        sent.append(number)
+        if rng.random() >= loss[0]:
+            b.received("a", number)
+
+    def turns_until(holds: Callable[[], object]) -> int:
+        for turn in range(WINDOW):
+            for links_of, member in ((a, "b"), (b, "a")):
+                links_of._send_turn(links_of._next({member: 1}), links_of._links[member])
+            if holds():
+                return turn
+        return WINDOW
+
+    a, b = Links(None, to_b, rng), Links(None, lambda _, number: a.received("b", number), rng)
+    assert turns_until(b.lossy) == len(sent) == WINDOW
+    loss[0] = 0.3
+    assert turns_until(b.lossy) < 20
+    loss[0] = 0.0
+    assert turns_until(lambda: not b.lossy()) < 4
+    turns_until(bool), sent.clear()
+    assert turns_until(bool) == len(sent)
+
+
 def test_a_member_is_unreached_until_it_answers_or_starts_anew() -> None:
     cut = {"b", "c"}
 

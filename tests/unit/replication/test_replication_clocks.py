@@ -14,7 +14,7 @@ from peer.jobs.clocks import AGREE_S, DOUBT_S, Clocks
 from peer.jobs.setbacks import MAX_SPANS, STEP_S
 from peer.replication import messages
 from peer.replication.messages import FAILED, OK
-from peer.replication.timekeeper import EVERY_S, FORGET_S, KEEP_EVERY_S, PATIENCE_S, Timekeeper
+from peer.replication.timekeeper import ASKED_AT_REST, EVERY_S, FORGET_S, KEEP_EVERY_S, PATIENCE_S, Timekeeper
 from tests.support.replication.world import Peer, World, simulate
 from tests.support.waiting import until
 from tools.lab.sim.machine.env import WALL_START_S
@@ -320,6 +320,26 @@ def test_the_clocks_of_older_peers_are_read_from_their_reports():
         assert (days_off(world, a.env.wall_us()), cautious(a)) == (0, 0)
 
     simulate(scenario, founded=False)
+
+
+def test_at_rest_a_few_clocks_are_read_and_all_once_one_has_moved():
+    """Goal: the others' clocks move together and without a word, as after a pause of this virtual machine."""
+
+    async def scenario(world, a, *others):
+        await in_zones(world, *"abcdefghij")
+        keeping(a)
+        for peer in others:
+            Timekeeper(peer.replica, peer.rows)
+        await asyncio.sleep(2.5 * EVERY_S)
+        with world.when(int, messages.CLOCK) as asked:
+            await asyncio.sleep(3 * EVERY_S)
+        assert asked.hits == 3 * ASKED_AT_REST
+        for peer in others:
+            peer.env.skew_s = DAY_S
+        await asyncio.sleep(EVERY_S)
+        assert days_off(world, a.env.wall_us()) == 1
+
+    simulate(scenario, peers=10, founded=False)
 
 
 def test_answers_that_waited_for_a_paused_peer_are_no_readings():

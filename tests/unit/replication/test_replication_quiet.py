@@ -18,9 +18,11 @@ from peer.objects.references import NAMING
 from peer.replication import meta
 from peer.replication.agreement import identity
 from peer.replication.env import durable
+from peer.replication.healing.antientropy import PASS_EVERY_S
 from peer.replication.healing.service import Healing, HealingOptions
 from peer.replication.healing.storage import Storage
 from peer.replication.keys import HISTORY, OBJECT, UPLOAD
+from peer.replication.messages import COPY_DIGESTS, COPY_MARKS
 from tests.support.objects.tended import Cluster
 from tests.support.replication.chunks import LARGE, Store, name_of, simulate_stores
 from tests.support.replication.world import World
@@ -165,5 +167,35 @@ def test_the_last_commits_of_a_peer_are_stored_by_those_that_write_nothing() -> 
         await cluster.rests()
         stored = msgpack.unpackb(idle.disk.kept(b"boots"))
         assert max(seen for member, _, seen, _ in stored if member == busy.id) >= sequence
+
+    simulate(scenario)
+
+
+def test_owners_that_agree_exchange_one_digest_and_still_find_a_missed_write() -> None:
+    """Goal: a write that leaves no hint is fetched by the next pass, although its owner has kept the digest of before."""
+
+    async def scenario(cluster: Quiet) -> None:
+        world, (a, _, c) = cluster.stores[0].peer.world, (store.peer for store in cluster.stores)
+        await cluster.put(b"kept", LARGE[:100_000])
+        await asyncio.sleep(PASS_EVERY_S + 10)
+        with world.when(int, COPY_DIGESTS) as digests, world.when(int, COPY_MARKS) as marks:
+            await asyncio.sleep(PASS_EVERY_S)
+        assert (digests.hits, marks.hits) == (0, 6)
+        assert all(healing.anti_entropy.compared_s <= PASS_EVERY_S + 1 for healing in cluster.healing)
+        await a.plant(b"only here", world.ballot())
+        await until(lambda: c.holds() == b"only here", PASS_EVERY_S + 5)
+
+    simulate(scenario)
+
+
+def test_an_earlier_version_is_compared_by_partition() -> None:
+    async def scenario(cluster: Quiet) -> None:
+        old = cluster.stores[2].peer
+        old.world.network.earlier.add(old.id)
+        with old.world.when(int, COPY_MARKS, to=old) as marks:
+            await asyncio.sleep(PASS_EVERY_S + 10)
+            await old.plant(b"only here", old.world.ballot())
+            await until(lambda: old.world.holding(b"only here") == 3, PASS_EVERY_S + 5)
+        assert not marks.hits
 
     simulate(scenario)

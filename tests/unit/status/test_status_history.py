@@ -88,6 +88,11 @@ class World:
             del told[one]["durations"]
         return told
 
+    counters = infos
+
+    def living(self) -> list[str]:
+        return [one for one in self.ids if one not in self.dead]
+
     def _send(self, member: str, message: Any, deadline_s: float, done: Any) -> None:
         assert member not in self.old, "a version that does not know the question is not asked"
         if member in self.dead | self.silent:

@@ -371,8 +371,11 @@ def test_only_the_first_living_member_records_verdict_and_clock_skew() -> None:
     journal = Journal(Clock(), 1)
 
     class Cluster:
-        living = members
+        alive = members
         word, skew_s = "healthy", 0.0
+
+        def living(self) -> list[str]:
+            return [one.id for one in self.alive]
 
         async def refresh(self) -> None:
             pass
@@ -384,7 +387,7 @@ def test_only_the_first_living_member_records_verdict_and_clock_skew() -> None:
                 SimpleNamespace(of_member={}, others={}),
             )
             return SimpleNamespace(
-                living=self.living, answering=(), backups=[], skews=skews, epoch=epoch, disks=disks
+                living=self.alive, answering=(), backups=[], skews=skews, epoch=epoch, disks=disks
             )
 
         def verdict(self, snapshot: Any = None) -> dict[str, Any]:
@@ -404,7 +407,7 @@ def test_only_the_first_living_member_records_verdict_and_clock_skew() -> None:
         return [entry.code for entry in journal.since(before, 10)]
 
     assert look() == []
-    assert look(living=members[1:]) == ["verdict_healthy"]
+    assert look(alive=members[1:]) == ["verdict_healthy"]
     assert look() == []
     assert look(word="degraded", skew_s=-7.0) == ["verdict_degraded", "clock_skew"]
     told = {entry.code: entry.message for entry in journal.since((0, 0), 10)}
@@ -414,5 +417,5 @@ def test_only_the_first_living_member_records_verdict_and_clock_skew() -> None:
     )
     assert told["clock_skew"] == "the clock of b is 7 s behind the others"
     assert look(skew_s=-1.0) == ["clock_right"]
-    assert look(living=members) == []
-    assert look(living=members[1:]) == ["verdict_degraded"]
+    assert look(alive=members) == []
+    assert look(alive=members[1:]) == ["verdict_degraded"]

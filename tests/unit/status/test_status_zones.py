@@ -211,7 +211,10 @@ def test_only_a_stray_keeps_polling_quickly(machine: str, disks: list[str], poll
         polled.append(sum(slept))
         return snapshot
 
-    world.env, world.view.polled = SimpleNamespace(now=lambda: sum(slept), sleep=sleep), poll
+    world.env, world.view.polled = (
+        SimpleNamespace(now=lambda: sum(slept), sleep=sleep, until_tick_s=float),
+        poll,
+    )
     ids = [world.member(name).id for name in disks]
     board: Any = SimpleNamespace(members=lambda: ids, notice=lambda: SimpleNamespace(machine=[machine]))
     asyncio.run(watch(world, world.view, board, "m1"))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import nullcontext
 from dataclasses import replace
 from typing import Any
 
@@ -11,8 +12,9 @@ import pytest
 from peer.errors import Unavailable
 from peer.replication.agreement.proposals import renumbered
 from peer.replication.healing.chunksync import ChunkDataset
+from peer.replication.healing.handoff import WITHOUT_HINTS
 from peer.replication.hints import REGISTER
-from peer.replication.messages import HINTED, HINTS
+from peer.replication.messages import HINTED, HINTS, HINTS_KEPT
 from tests.support.replication.chunks import (
     BYTES,
     LARGE,
@@ -62,6 +64,28 @@ def test_a_write_missed_just_after_a_start_or_a_change_of_the_ring_is_fetched_so
         a.chunks.hints.missed(c.peer.id, KEY, (await a.peer.put(b"missed")).ballot)
         assert healers.kept == 1
         await until(lambda: a.chunks.hints.counts["delivered"], 2.5)
+
+    simulate_stores(scenario)
+
+
+@pytest.mark.parametrize("keeper", ["new", "earlier", "paused", "unheard"])
+def test_an_owner_stops_asking_at_rest_and_gets_a_new_hint_as_soon(keeper: str) -> None:
+    """Goal: within the longest pause of a peer that keeps asking. A keeper of an earlier version is still asked."""
+
+    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+        world.network.earlier |= {a.peer.id} if keeper == "earlier" else set()
+        healers = Healers(world, a, b, c)
+        await asyncio.sleep(60)
+        with world.when(int, HINTS, sender=c.peer, to=a.peer) as asked:
+            await asyncio.sleep(100)
+        assert bool(asked.hits) == (keeper == "earlier")
+        if keeper == "paused":
+            healers.workers[a].step = lambda: asyncio.sleep(1000)
+        with world.lost(HINTS_KEPT) if keeper in ("earlier", "unheard") else nullcontext():
+            a.chunks.hints.missed(c.peer.id, KEY, (await a.peer.put(b"missed")).ballot)
+            await asyncio.sleep(2)
+        with world.lost(HINTS_KEPT) if keeper == "earlier" else nullcontext():
+            await until(lambda: a.chunks.hints.counts["delivered"], WITHOUT_HINTS.most_s)
 
     simulate_stores(scenario)
 

@@ -112,6 +112,10 @@ class SimEnv:
             raise got
         return got
 
+    def until_tick_s(self, pause_s: float) -> float:
+        """Unchanged: a tick that all simulated peers shared would hide orders of events."""
+        return pause_s
+
     async def sleep(self, seconds: float) -> None:
         """Sleep in virtual time. If the peer is paused at the end, sleep on until it resumes."""
         future = self.future()

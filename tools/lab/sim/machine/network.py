@@ -260,6 +260,9 @@ class SimLink:
     def wire_level(self, member_id: str) -> int:
         return 0 if member_id in self._network.earlier else WIRE_LEVEL
 
+    def runs_at_least(self, member_id: str, release: tuple[int, int]) -> bool:
+        return member_id not in self._network.earlier
+
     def may_be_alive(self, member_id: str) -> bool:
         """False if this peer believes the member dead (`doubted`, `given_up`). The belief may be wrong either way."""
         pair = self._member, member_id
