@@ -1,41 +1,76 @@
-"""What three machines with four disks cost at their start and at rest."""
+"""What a disk costs at rest, in small and large clusters and beside other stores, and how a request's cost grows."""
 
 from __future__ import annotations
 
+import os
 import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 
-from tests.support.cluster.machine_world import MachineWorld
-from tests.support.cluster.throughput import proc_sum
+from tests.support.cluster import resting
+from tests.support.cluster.throughput import exact_cpu_s, proc_sum
 from tests.support.effort import few
-from tools.lab.bench.target import cpu_of_pid
+from tests.support.importing.other_stores import garage_in_homes, minio_in_homes
+from tests.support.network.homes import internet
+from tests.support.network.internet import Internet
+from tests.support.s3.comparison import Account
 
-SETTLE_S, IDLE_S = few(1, 360), few(2, 60)
+pytestmark = pytest.mark.figures
+OBJECTS, REQUESTS = few(50, 2000), few(10, 200)
+SETTLE_S, IDLE_S = few(1, 300), few(2, 120)
+Record = Callable[[str, object], None]
 
 
-@pytest.mark.figures
-def test_start_and_rest_of_three_machines_with_four_disks(
-    tmp_path: Path, record_property: Callable[[str, object], None]
-) -> None:
+def rest(net: Internet, account: Account, disks: int, record: Record) -> resting.Cost:
+    resting.fill(account, OBJECTS)
+    time.sleep(SETTLE_S)  # until the work that follows a start and writes has ended
+    cost = resting.cost(net, disks, IDLE_S)
+    for name, value in cost._asdict().items():
+        record(f"each idle disk: {name}", round(value, 1))
+    return cost
+
+
+def request_ms(net: Internet, idle_cpu_s: float, send: Callable[[int], object]) -> float:
+    """The CPU time of all machines for one request. `idle_cpu_s`: what they use in a second anyway."""
+    pids = net.pids()
+    began_s, before_s = time.monotonic(), exact_cpu_s(pids)
+    with ThreadPoolExecutor(4) as pool:
+        assert {reply.status for reply in pool.map(send, range(REQUESTS))} == {200}
+    time.sleep(1)  # the last copies
+    used_s = exact_cpu_s(pids) - before_s - idle_cpu_s * (time.monotonic() - began_s)
+    return round(1000 * used_s / REQUESTS, 1)
+
+
+@pytest.mark.parametrize(("machines", "disks"), [(3, 2), (3, 4), (12, 4)])
+def test_atoll(tmp_path: Path, record_property: Record, machines: int, disks: int) -> None:
     began_s = time.monotonic()
-    with MachineWorld(tmp_path, 3, 4, options=()) as world:
+    with internet(machines, **resting.LAN) as net, resting.atoll(tmp_path, net, disks) as world:
         record_property("from the start to healthy, s", round(time.monotonic() - began_s, 1))
-        assert world.machines[0].json_of("/v1/cluster")["epoch"]["number"] == 1
-        peers = [machine.peer_pid(disk) for machine in world.machines for disk in range(4)]
-        everybody = [*peers, *(machine.process.pid for machine in world.machines if machine.process)]
+        account, peers = resting.account_of(world), machines * disks
+        idle_cpu_s = rest(net, account, peers, record_property).cpu_ms_per_s * peers / 1000
+        record_property("PSS for each disk, MiB", proc_sum(net.pids(), "smaps_rollup", "Pss") // peers >> 10)
+        world.wait_healthy()
+        with world.client(0) as client:
+            client.remove_backup("usb")
+        requests = {
+            "put 4 KiB": lambda n: account.send("PUT", f"home/small/{n}", body=os.urandom(4096)),
+            "get 4 KiB": lambda n: account.send("GET", f"home/small/{n}"),
+            "put 1 MiB": lambda n: account.send("PUT", f"home/large/{n}", body=os.urandom(1 << 20)),
+            "get 1 MiB": lambda n: account.send("GET", f"home/large/{n}"),
+            "list 100 keys": lambda _: account.send("GET", "home", {"list-type": "2", "max-keys": "100"}),
+        }
+        for name, send in requests.items():
+            record_property(f"{name}, CPU ms", request_ms(net, idle_cpu_s, send))
 
-        def used() -> tuple[float, int]:
-            return sum(cpu_of_pid(pid) or 0.0 for pid in everybody), proc_sum(peers, "io", "write_bytes")
 
-        time.sleep(SETTLE_S)  # until the work that follows a start has ended
-        before = used()
-        time.sleep(IDLE_S)
-        after = used()
-        record_property("idle: share of a core", f"{(after[0] - before[0]) / IDLE_S:.1%}")
-        record_property("idle: bytes written", after[1] - before[1])
-        record_property(
-            "idle: PSS of a peer, MiB", proc_sum(peers, "smaps_rollup", "Pss") // len(peers) >> 10
-        )
+def test_minio_on_three_machines_with_two_disks(tmp_path: Path, record_property: Record) -> None:
+    with internet(**resting.LAN) as net, minio_in_homes(tmp_path, net, 2) as account:
+        rest(net, account, 6, record_property)
+
+
+def test_garage_on_three_machines_with_one_disk(tmp_path: Path, record_property: Record) -> None:
+    with internet(**resting.LAN) as net, garage_in_homes(tmp_path, net) as account:
+        rest(net, account, 3, record_property)
