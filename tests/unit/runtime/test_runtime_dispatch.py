@@ -73,6 +73,8 @@ VALID: dict[int, list[Any]] = {
     m.COPY_LEAVES: [1, 0, 3],
     m.COPY_LIST: [1, 0, 3, [1, 2], b""],
     m.COPY_FETCH: [1, 0, [KEY]],
+    m.COPY_MARKS: [1, ID],
+    m.HINTS_KEPT: [0, ID],
     m.HINTS: [1, ID, b"", 10],
     m.HINTED: [1, ID, [[b"\1" + KEY, BALLOT]]],
     m.HINT_KEEP: [1, ID, [[b"\1" + KEY, BALLOT]]],
