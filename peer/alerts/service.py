@@ -93,7 +93,7 @@ class Alerts:
             self._watched_s = self._env.now()
 
     async def _look_or_stand_by(self) -> None:
-        """ALERT-5."""
+        """Look, unless another peer does so in place of this one (ALERT-5)."""
         now_s, is_quiet = self._env.now(), False
         if now_s - self._watched_s < MISSED_LOOKS * self._look_s:
             self._polls.is_watcher = False

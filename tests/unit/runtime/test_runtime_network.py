@@ -10,7 +10,7 @@ def test_a_member_that_was_gone_before_the_start_does_not_keep_its_duties():
     now_s, living = 0.0, {}
     gossip = SimpleNamespace(is_alive=living.__contains__, get=living.get)
     network = Network(None, SimpleNamespace(membership=gossip))
-    network.connect(SimpleNamespace(env=SimpleNamespace(now=lambda: now_s)), None)
+    network.connect(SimpleNamespace(env=SimpleNamespace(now=lambda: now_s)), SimpleNamespace())
     assert network.may_be_alive("gone")
     now_s += UNMET_S
     assert not network.may_be_alive("gone") and network.may_be_alive("new")
