@@ -110,6 +110,17 @@ def test_one_peer_looks_for_each_receiver_and_a_fault_is_told_in_time(hooks: str
     play(scenario, hooks)
 
 
+def test_a_harmless_change_costs_only_a_few_looks() -> None:
+    async def scenario(site: Site) -> None:
+        await site.lookers()
+        site.polls.clear()
+        site.last.alerts.changed()
+        await asyncio.sleep(TIMES.hold_s)
+        assert 1 <= site.polls[site.last.me] / (len(site.peers) - 1) <= 2
+
+    play(scenario)
+
+
 def test_the_death_of_the_peer_that_looks_is_told_in_time() -> None:
     async def scenario(site: Site) -> None:
         await site.lookers()

@@ -21,11 +21,11 @@ from peer.replication.env import durable
 from peer.replication.healing.antientropy import PASS_EVERY_S
 from peer.replication.healing.service import Healing, HealingOptions
 from peer.replication.healing.storage import Storage
-from peer.replication.keys import HISTORY, OBJECT, UPLOAD
+from peer.replication.keys import HISTORY, OBJECT, UPLOAD, partition_in
 from peer.replication.messages import COPY_DIGESTS, COPY_MARKS
 from tests.support.objects.tended import Cluster
 from tests.support.replication.chunks import LARGE, Store, name_of, simulate_stores
-from tests.support.replication.world import World
+from tests.support.replication.world import KEY, World
 from tests.support.waiting import until
 
 HOUR_S, DAY_S = 4.0, 100.0
@@ -184,6 +184,21 @@ def test_owners_that_agree_exchange_one_digest_and_still_find_a_missed_write() -
         assert all(healing.anti_entropy.compared_s <= PASS_EVERY_S + 1 for healing in cluster.healing)
         await a.plant(b"only here", world.ballot())
         await until(lambda: c.holds() == b"only here", PASS_EVERY_S + 5)
+
+    simulate(scenario)
+
+
+def test_digests_that_are_built_anew_show_a_row_that_has_vanished() -> None:
+    """Goal: after a scrub neither the digests from before count, nor do two owners agree because both have none."""
+
+    async def scenario(cluster: Quiet) -> None:
+        a, _, c = peers = [store.peer for store in cluster.stores]
+        await a.put(b"kept")
+        await asyncio.sleep(2 * PASS_EVERY_S + 10)
+        del c.disk.tables["rows"][KEY]
+        for peer in peers:
+            peer.replica.register_dataset.digests.drop(partition_in(KEY))
+        await until(lambda: c.holds() == b"kept", PASS_EVERY_S + 5)
 
     simulate(scenario)
 
