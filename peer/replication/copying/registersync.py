@@ -72,7 +72,9 @@ class RegisterDataset:
 
     def lacks(self, key: bytes, version: bytes) -> bool:
         """Whether this peer should fetch this version: it is newer than the accepted one, and its row was not purged
-        here (FLOOR-3). A row that proves damaged here counts as absent."""
+        here (FLOOR-3). A row that proves damaged here, or has vanished, counts as absent."""
+        if self._acceptor.has_vanished(key):
+            return True
         held = self._acceptor.ballot_of(key)
         return version > held and not (held == NONE and version <= self._acceptor.floors.floor(key))
 
@@ -105,7 +107,8 @@ class RegisterDataset:
             pulled.bytes += len(key) + len(value) + len(side or b"") + 20
             if ballot is not None and not self.lacks(key, ballot):
                 continue  # this peer has received it in another way
-            if ballot is None or not (self._plain(key) or self.void_promises):
+            may_copy = self.void_promises or (self._plain(key) and not self._acceptor.has_vanished(key))
+            if ballot is None or not may_copy:
                 refused.append(key)
             else:
                 merges.append((key, merged := self._env.future()))

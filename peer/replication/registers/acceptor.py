@@ -581,6 +581,12 @@ class Acceptor:
         except Corrupt:
             return NONE
 
+    def has_vanished(self, key: bytes) -> bool:
+        """Whether the disk has lost a row whose ballot is still in memory."""
+        entry = self.promises.get(key)
+        is_committed = entry is not None and entry.ballot != NONE and key not in self._pending
+        return is_committed and self._rows.get("rows", key) is None
+
     def committed_ballot(self, key: bytes, row: bytes) -> bytes | None:
         """The committed accepted ballot of a stored row, without queued commits. This is what `on_commit` last
         reported. None if there was no row before a queued commit, DAMAGED if the row fails its checksum."""

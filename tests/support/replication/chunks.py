@@ -188,7 +188,7 @@ class WatchedRows:
         self._rows = rows
         self._files = files
         self.get, self.scan, self.heads, self.last = rows.get, rows.scan, rows.heads, rows.last
-        self.cache, self.together = rows.cache, rows.together
+        self.cache, self.together, self.around = rows.cache, rows.together, rows.around
 
     @property
     def format(self) -> int:

@@ -189,7 +189,8 @@ def test_owners_that_agree_exchange_one_digest_and_still_find_a_missed_write() -
 
 
 def test_digests_that_are_built_anew_show_a_row_that_has_vanished() -> None:
-    """Goal: after a scrub neither the digests from before count, nor do two owners agree because both have none."""
+    """Goal: after a scrub neither the digests from before count, nor do two owners agree because both have none. The
+    row's ballot is still in memory."""
 
     async def scenario(cluster: Quiet) -> None:
         a, _, c = peers = [store.peer for store in cluster.stores]
