@@ -188,18 +188,24 @@ def test_owners_that_agree_exchange_one_digest_and_still_find_a_missed_write() -
     simulate(scenario)
 
 
-def test_digests_that_are_built_anew_show_a_row_that_has_vanished() -> None:
+@pytest.mark.parametrize("during_pass", [False, True])
+def test_digests_that_are_built_anew_show_a_row_that_has_vanished(during_pass: bool) -> None:
     """Goal: after a scrub neither the digests from before count, nor do two owners agree because both have none. The
     row's ballot is still in memory."""
 
     async def scenario(cluster: Quiet) -> None:
         a, _, c = peers = [store.peer for store in cluster.stores]
+
+        def scrub() -> None:
+            for peer in peers:
+                peer.replica.register_dataset.digests.drop(partition_in(KEY))
+
         await a.put(b"kept")
         await asyncio.sleep(2 * PASS_EVERY_S + 10)
         del c.disk.tables["rows"][KEY]
-        for peer in peers:
-            peer.replica.register_dataset.digests.drop(partition_in(KEY))
-        await until(lambda: c.holds() == b"kept", PASS_EVERY_S + 5)
+        scrub()
+        with a.world.when(scrub if during_pass else int, COPY_MARKS):
+            await until(lambda: c.holds() == b"kept", PASS_EVERY_S + 5)
 
     simulate(scenario)
 
