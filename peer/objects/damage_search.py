@@ -127,11 +127,12 @@ class _Count:
 
     def advance(self) -> None:
         """Count the next page; if the rows are cold, once a thread has fetched it."""
-        if not self._rows.cache.cold:
+        replica = self._replica
+        prefix = damaged_space(replica.epoch.partition_power).prefix(0)
+        if not self._rows.cache.cold or replica.me not in replica.owners_of_row(prefix).everyone:
             self._advance()
         elif not self._fetching and (self._start or self._sequence != self._rows.sequence):
             self._fetching = True
-            prefix = damaged_space(self._replica.epoch.partition_power).prefix(0)
             page = partial(self._rows.scan, "rows", self._start or prefix, prefix_end(prefix), ROWS_A_PAGE)
             self._rows.cache.fetch(page, Lane.BACKGROUND, self._fetched)
 

@@ -137,6 +137,8 @@ class Audit:
         living member does not answer."""
         now = self._env.now()
         notes = list(takewhile(lambda note: note.due_s <= now, islice(self._notes, NOTES_A_STEP)))
+        if not notes:
+            return False
         try:
             await read_rows(
                 self._env, self._rows, lambda: [self._rows.get("rows", note.row) for note in notes]

@@ -140,6 +140,8 @@ class Orphans:
                 continue
             del self._queued[chunk]
             chunks.append(chunk)
+        if not chunks:
+            return 0, 0
         chunks = await read_rows(self._env, self._rows, partial(self._with_rows, chunks))
         mine = [chunk for chunk in chunks if self.owns(chunk)]
         tag = self._cluster.tag
