@@ -164,9 +164,7 @@ def plan_for(
         chain, event = one.chain, one.event
         if chain in busy:
             continue
-        if number < count - LANE_MOST or is_over(
-            event, target, now_us if cautious_us is None else cautious_us
-        ):
+        if number < count - LANE_MOST or is_over(one, target, now_us if cautious_us is None else cautious_us):
             plan.dropped.append(one)
         elif event.state != ANNOUNCED:
             if chain not in undecided:  # otherwise an earlier change may have to be sent first (NOTIFY-2)
@@ -180,10 +178,12 @@ def plan_for(
     return plan
 
 
-def is_over(event: Event, target: Target | None, now_us: int) -> bool:
+def is_over(one: Waiting, target: Target | None, now_us: int) -> bool:
     """Whether an event has to be dropped: its target is gone (None) or does not serve its tenant, or it is older than
-    KEPT_S (NOTIFY-3)."""
-    return target is None or not target.serves(event.tenant) or event.time_us < now_us - KEPT_S * 1e6
+    KEPT_S (NOTIFY-3). Its coordinator's clock may have been behind, so its place counts, too, unless that is ahead."""
+    place_us = counter_of(place_in_row(one.row))
+    time_us = max(one.event.time_us, place_us if place_us < now_us + KEPT_S * 1e6 else 0)
+    return target is None or not target.serves(one.event.tenant) or time_us < now_us - KEPT_S * 1e6
 
 
 class Sender(Worker):

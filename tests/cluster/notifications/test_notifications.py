@@ -384,6 +384,20 @@ def test_a_recreated_target_gets_only_later_events() -> None:
     simulate(scenario)
 
 
+def test_the_event_of_a_peer_whose_clock_is_behind_is_not_dropped_as_old() -> None:
+    async def scenario(world: World, it: Sending) -> None:
+        await it.put(it.a)
+        await it.drained(600)
+        env = it.replicas[0].env
+        right_us, env.wall_us = env.wall_us, lambda: right_us() - int(2 * KEPT_S * 1e6)
+        await it.put(it.a, b"late")
+        env.wall_us = right_us
+        await it.drained(600)
+        assert not sum(one.detail["dropped"] for one in it.senders) and len(it.receiver.got) == 2
+
+    simulate(scenario)
+
+
 def test_waiting_events_are_dropped_if_too_many_too_old_or_without_a_target(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
