@@ -7,7 +7,8 @@ command    one restore: observes, reports and executes; start reading here
 decisions  what it asks, its exit code, and what is left to do (pure)
 doubts     why a backup may lack something (pure)
 wording    the sentences for these two
-choice     which of a kit's backups is read (pure)
+choice     which of a kit's backups is read, and what the others have that it lacks (pure)
+holdings   observes a target for that
 survey     what every command that reads objects says first
 source     the target, which is only read; its failures as errors with the usual exit codes
 history    the files of one key, in bounded memory

@@ -54,7 +54,6 @@ class Command(Survey):
         reading: Sequence[str] = (),
         advises: bool = True,
         undelete: bool = False,
-        doubts: Sequence[Doubt] = (),
     ) -> None:
         """`files`: the options that give `atoll backup add` the keys and authorities of the source. `reading`: those that
         open it here. `advises`: say at the end how to go on with the backup."""
@@ -67,7 +66,6 @@ class Command(Survey):
         self._undeletes = undelete
         self._undeletion: Undeletion | None = None
         super().__init__(source, identities, at)
-        self._doubts += doubts
         self._acls = RevokedAcls(self._plan)
         self._plan.on_key = self._acls.add
         how = (

@@ -1,6 +1,6 @@
 """Reasons why a backup may lack something that was asked for. Pure functions; `wording` has the sentences.
 
-Every doubt is printed as a warning. It makes the exit code 7, unless a caller of `compare_others` only warns.
+Every doubt is printed as a warning. It makes the exit code 7, unless it is among the notes of a `choice.Verdict`.
 """
 
 from __future__ import annotations
@@ -24,10 +24,15 @@ class Kind(Enum):
     LEFT_OUT = auto()
     # The choice among the backups of a kit
     OTHER_IN_FUTURE = auto()
-    OTHER_HAS_MORE = auto()
     OTHER_WRITER = auto()
-    OTHER_IS_NEWER = auto()
+    OTHER_HAS_MORE = auto()
+    OTHER_HAS_FILES = auto()
+    OTHER_HAS_SETTINGS = auto()
+    OTHER_HAS_ACCOUNTS = auto()
+    OTHER_HAS_REVOKED = auto()
     OTHER_UNREADABLE = auto()
+    OTHER_UNKNOWN = auto()
+    OTHERS_UNNAMED = auto()
     # --undelete
     OTHER_DELETIONS = auto()
     LATE_DELETIONS = auto()

@@ -39,6 +39,7 @@ class Survey:
             self._claims = self._claims._replace(last_us=latest.time_us, at=claim)
         tell(self._about())
         if at_us is not None and self._claims and at_us < self._claims.first_us:
+            tell(f"warning: {doubt_text(doubt)}" for doubt in source.doubts)
             raise NotFound(
                 f"that time is before the first complete copy, of {when(self._claims.first_us)}; "
                 f"the earliest state is {at_option(self._earliest_us)}"

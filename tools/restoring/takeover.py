@@ -26,7 +26,6 @@ from tools.clikit.progress import Steps
 from tools.restoring.grants import narrowed, revived_access
 from tools.restoring.history import History
 from tools.restoring.plan import Plan, at_option, listed, when
-from tools.restoring.removals import last_change_us
 from tools.restoring.source import Source, spool_folder
 from tools.restoring.wording import MAX_LISTED
 
@@ -54,20 +53,6 @@ def check_takeover(source: Source, client: Client) -> str:
     change = change_between(earlier, snapshot_of(source, earlier)) if earlier else Change.NOT_NOTED
     warning = require_takeover(noted.state, change, str(source.address))
     return "; ".join(filter(None, (warning, _revived(source, noted.state), lacking_files(source, client))))
-
-
-def has_newer(other: Source, source: Source, bucket: str | None = None) -> bool:
-    """Whether another target of the same cluster, or a copy of this one, has a change after this one's last claim that
-    this one lacks. Raises if there is no backup."""
-    other.read(Marks.read)
-    claim, _ = source.latest_claim()
-    areas = [area for area in other.areas() if is_area(area) and bucket in (None, area)]
-    return any(
-        (changed_us := last_change_us(history)) > (claim.time_us if claim else 0)
-        and changed_us > last_change_us(source.history(history.name))
-        for area in areas
-        for history in other.histories(f"{area}/")
-    )
 
 
 def _revived(source: Source, state: RestoreState | None) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator
 
 from tools.clikit.output import count_text, size_text
@@ -13,6 +14,10 @@ MAX_LISTED = 100
 _STILL_COPYING = (
     "the backup was still copying changes of {names}, so files that belong together, as in a repository of restic,"
     " may not fit; "
+)
+_ANEW = (
+    "restore everything from that address into empty disks (--backup for setup, else --from), which names the buckets"
+    " that are then left to restore"
 )
 _DOUBTS = {
     Kind.NEVER_COMPLETE: "the first copy was never completed, so the backup may lack anything",
@@ -37,14 +42,37 @@ _DOUBTS = {
         "{name[0]} is read, but another cluster wrote {name[1]}, which may have changes that the first never got; to choose,"
         " give --from ADDRESS --identity KIT, or to setup --backup ADDRESS"
     ),
-    Kind.OTHER_IS_NEWER: (
-        "the backup at {name[0]} has later changes than the one that is read, so files may be missing or outdated, and"
-        " revoked keys may work again. To get those changes, give that address as --from, or to setup as --backup; a"
-        " restore of everything then needs empty disks"
-    ),
     Kind.OTHER_HAS_MORE: (
-        "{names} is not read, but has further or newer buckets; restore those by name, with that address as --from and"
-        " --identity KIT"
+        "the backup at {name[0]} has later changes or further files, which are left out. To get them, repeat this with"
+        " `{reading}`"
+    ),
+    Kind.OTHER_HAS_FILES: (
+        "the backup at {name[0]} has later changes or further files, which are left out, in {buckets}. To get them, run"
+        " for each: `atoll backup restore BUCKET {reading}`. That brings no links or shares, and leaves"
+        " the files that were deleted meanwhile"
+    ),
+    Kind.OTHER_HAS_SETTINGS: (
+        "by the backup at {name[0]}, settings were changed later, or the bucket was removed, for {buckets}. So a policy or"
+        " ACL may allow access that was revoked; check `atoll bucket policy BUCKET`. To get the later settings: "
+        + _ANEW
+    ),
+    Kind.OTHER_HAS_ACCOUNTS: (
+        "the backup at {name[0]} has later changes of accounts, so revoked keys, links and passwords may work again, and"
+        " new ones are missing. Revoke them anew, or get those accounts: " + _ANEW
+    ),
+    Kind.OTHER_HAS_REVOKED: (
+        "the backup at {name[0]} has later changes of accounts or policies than the one that is read, so more revoked"
+        " access may work again than is named here. `atoll backup restore --dry-run --from {place} --identity KIT`, with"
+        " the same --at, names it"
+    ),
+    Kind.OTHER_UNKNOWN: (
+        "the backup at {name[0]} cannot be read, and may have buckets, newer files or revocations that the one that is"
+        " read does not copy. Once it is mounted or reachable, `atoll backup ls --from {place} --identity KIT` lists its"
+        " buckets; restore those by name, with the same options"
+    ),
+    Kind.OTHERS_UNNAMED: (
+        "this backup copies only some buckets, and the kit of a drill names no other; `atoll backup ls --from KIT`, with"
+        " the real kit, shows where the rest is"
     ),
     Kind.OTHER_UNREADABLE: (
         "the backup at {name[0]} cannot be read. Unless you have only moved it, it may have newer files, and keys that it"
@@ -99,7 +127,11 @@ def target_at_text(target_at_us: int) -> str:
 
 
 def doubt_text(doubt: Doubt) -> str:
+    place, buckets = shlex.quote(doubt.names[0] if doubt.names else ""), list(doubt.names[1:])
     return _DOUBTS[doubt.kind].format(
+        place=place,
+        buckets=f"{count_text(len(buckets), 'bucket')}: {listed(buckets, MAX_LISTED)}",
+        reading=" ".join([f"--from {place} --identity KIT", *map(at_option, doubt.times_us)]),
         when=list(map(when, doubt.times_us)),
         at=list(map(at_option, doubt.times_us)),
         name=doubt.names,

@@ -65,7 +65,10 @@ def test_the_restore_command_compares_a_folder_with_the_backups_of_its_kit(site)
 def test_a_drill_from_a_stale_copy_does_not_end_with_its_own_kit(site):
     kit, folder, copy = burnt_after_a_copy(site)
     spare = site.machine("spare")
-    assert "has later changes" in spare.setup("--from", "-", "--drill", "--backup", copy, stdin=kit)
+    code, said = spare.attempt(
+        "setup", spare.disk, "--from", "-", "--drill", "-y", "--backup", copy, stdin=kit
+    )
+    assert code == PARTLY and "has later changes" in said, said
     drill_kit = take_kit(spare, "atoll-kit-drill")
     code, said = spare.attempt("setup", "--no-drill", "--yes")
     assert code and "also give its kit" in said, said
@@ -146,3 +149,57 @@ def test_target_at_warns_of_later_changes_and_promises_no_takeover(site):
         assert revived in spare.atoll("backup", "restore", *scope, "--from", "-", *then, "-n", stdin=kit)
     last_words = spare.atoll("setup", *END, stdin=kit).rpartition("ok: ")[2]
     assert revived in last_words and "not compared" in last_words and "has no backup" in last_words
+
+
+def with_a_second_backup_of_photos(site):
+    """`main` copies only photos, and `main-2` everything. Returns the server, the kit and both folders."""
+    server, kit, usb = found(site)
+    (site.home / "nas").mkdir()
+    server.setup("--from", "-", "--backup", nas := site.home / "nas/atoll", stdin=kit)
+    server.atoll("backup", "add", "main", "photos")
+    server.atoll("mb", "docs")
+    server.atoll("backup", "status", "--wait")
+    return server, take_kit(server, "atoll-kit-2"), usb, nas
+
+
+def follow_advice(machine, said, kit):
+    bucket, words = re.findall(r"in 1 bucket: (\S+)\. .*?`atoll (backup restore .*?)`", said)[-1]
+    machine.atoll(*words.replace("BUCKET", bucket).replace("KIT", "-").split(), "--yes", stdin=kit)
+
+
+def test_a_drill_ends_with_7_if_a_backup_of_one_bucket_has_newer_files(site):
+    server, kit, usb, nas = with_a_second_backup_of_photos(site)
+    (spare := site.machine("spare")).setup("--from", "-", "--drill", stdin=kit)
+    nas.parent.rename(site.home / "drawer")
+    store(server, "later")
+    server.power_off()
+    (site.home / "drawer").rename(nas.parent)
+    for _ in range(2):
+        code, said = spare.attempt("setup", *END, stdin=kit)
+        assert code == PARTLY and f"{usb} has later changes" in said and "of accounts" not in said, said
+    follow_advice(spare, said, kit)
+    assert names(spare) == {"first", "later"}
+
+
+def test_a_key_that_only_a_backup_of_one_bucket_shows_as_revoked_is_announced(site):
+    server, kit, usb, nas = with_a_second_backup_of_photos(site)
+    with server.client() as client:
+        client.create_user("ann")
+        key = client.create_access_key(user="ann").access_key
+        server.atoll("backup", "status", "--wait")
+        nas.parent.rename(site.home / "drawer")
+        client.revoke_access_key(key)
+    server.atoll("backup", "status", "main", "--wait")
+    server.power_off()
+    (site.home / "drawer").rename(nas.parent)
+    spare = site.machine("spare")
+    code, said = spare.attempt("setup", spare.disk, "--from", "-", "--drill", "--yes", stdin=kit)
+    assert code == PARTLY and f"{usb} has later changes of accounts" in said, said
+    code, said = spare.attempt("setup", *END, stdin=kit)
+    assert code == 6 and f"with --backup {usb}" in said, said
+
+    heir = site.machine("heir")
+    code, said = heir.attempt("setup", heir.disk, *END, "--backup", usb, stdin=kit)
+    assert code == PARTLY and "changes of accounts" not in said, said
+    follow_advice(heir, said, kit)
+    assert "docs" in heir.atoll("ls") and "revoked" in heir.atoll("key", "list", "--user", "ann", "--all")

@@ -70,6 +70,8 @@ class Disk:
         self._copied, self._claim_us, self._was_away = {}, 0, False
         self._serial = Serial(0, 0, 0)
         self.is_away = False
+        self.buckets = ()
+        """Those that it copies; empty for all."""
         self.complete_us = 0
         """The true time of its last claim."""
         _finish(
@@ -90,7 +92,7 @@ class Disk:
             self._was_away = True
             return
         for name, changed_us in cluster.changed_us.items():
-            if self._copied.get(name) != changed_us:
+            if self._copied.get(name) != changed_us and (not self.buckets or name[0] in self.buckets):
                 self.copy(cluster, *name)
         now_us = self._clock.tick()
         if self._was_away and self._claim_us < now_us:
@@ -98,7 +100,7 @@ class Disk:
         self.store.files.pop(self._serial.name("c"), None)
         self._serial = Serial(self._serial.number + 1, now_us, 0)
         _finish(self.store.put(self._serial.name("c"), b""))
-        _finish(marks.claim(self.store, now_us, cover=marks.Cover(now_us, now_us, now_us)))
+        _finish(marks.claim(self.store, now_us, self.buckets, cover=marks.Cover(now_us, now_us, now_us)))
         self._claim_us, self.complete_us, self._was_away = now_us, self._clock.true_us, False
 
     async def _prune(self):
@@ -253,9 +255,9 @@ def _in_turn(jobs, work, **_):
 
 
 @contextmanager
-def commands_in_memory():
-    """While this lasts, `World.atoll` works. `--from KIT` names both targets."""
-    kit = Kit(KIT, backups={name: Target(f"nas:/{name}") for name in "ab"})
+def commands_in_memory(places=("/a", "/b")):
+    """While this lasts, `World.atoll` works. `--from KIT` names these targets."""
+    kit = Kit(KIT, backups={place[1:]: Target(f"nas:{place}") for place in places})
     loop = asyncio.new_event_loop()
     replaced = {
         "tools.cli.backup.restore.open_source": functools.partial(_Source, loop),

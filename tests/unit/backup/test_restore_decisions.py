@@ -10,7 +10,7 @@ from peer.backup.target.listings import Listing
 from peer.backup.target.marks import Claim
 from peer.backup.target.names import Content, Gone, Record, Sent
 from peer.backup.target.store import Entry
-from tools.restoring.choice import LATE_US, Candidate, choose
+from tools.restoring.choice import Candidate, choose
 from tools.restoring.decisions import Ending, Result, ending_of, exit_code
 from tools.restoring.deletions import last_deletion
 from tools.restoring.history import History
@@ -49,29 +49,11 @@ def test_a_key_is_deleted_when_users_last_saw_it(steps):
         assert int(deletion.record.version) >= last_seen and not deletion.record.is_marker
 
 
-CLAIMS = st.none() | st.builds(
-    Claim, st.integers(1, 3 * LATE_US), st.sampled_from([(), ("a",), ("b",)]), st.just(())
-)
-CANDIDATES = st.lists(
-    st.builds(Candidate, st.text(), CLAIMS, st.sampled_from([0, 0, 9 * LATE_US])), min_size=1
-)
-
-
-@given(CANDIDATES, st.sampled_from(["a", None]))
-def test_no_other_backup_has_a_newer_state_unless_that_is_said(candidates, bucket):
-    best, doubts = choose(candidates, bucket)
-    for other in candidates:
-        if other is not best and other.claim and (bucket is None or other.claim.buckets != ("b",)):
-            assert doubts or max(other.claim.time_us, other.future_us) <= best.claim.time_us + LATE_US
-            has_all = not best.claim.buckets or best.claim.buckets == other.claim.buckets
-            assert doubts or bucket or has_all
-
-
 def test_a_backup_that_was_taken_over_does_not_pass_for_the_newest():
     taken, left = (
         Candidate(name, Claim(time_us, (), ()), writer=name) for name, time_us in (("new", 2), ("old", 1))
     )
-    assert choose([taken, left]).doubts and not choose([taken, left._replace(writer="new")]).doubts
+    assert choose([taken, left])[1] and not choose([taken, left._replace(writer="new")])[1]
 
 
 @given(COUNT, COUNT, COUNT, COUNT, st.booleans(), st.booleans())

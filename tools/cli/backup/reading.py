@@ -39,9 +39,10 @@ def ls(wanted: str | None, at: datetime | None, recursive: bool, **target: Any) 
     """
     from tools.restoring.browsing import Browsing
 
-    with opened(**target, bucket=split_target(wanted)[0] if wanted else None) as (source, identities):
+    named = _split(wanted, recursive) if wanted else None
+    with opened(**target, named=named, at=at, files=recursive) as (source, identities):
         work = Browsing(source, identities, at)
-        return work.objects(*_split(wanted, recursive), recursive=recursive) if wanted else work.buckets()
+        return work.objects(*named, recursive=recursive) if named else work.buckets()
 
 
 @click.command()
@@ -68,7 +69,7 @@ def get(
     """
     from tools.restoring.fetching import Fetching
 
-    with opened(**target, bucket=split_target(wanted)[0]) as (source, identities):
+    with opened(**target, named=_split(wanted, recursive), at=at) as (source, identities):
         work = Fetching(source, identities, at)
         scope = work.choose(*_split(wanted, recursive), version)
         if scope.folder:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import re
 import socket
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, closing, contextmanager
 from datetime import datetime
 from pathlib import Path
@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 from click.core import ParameterSource
 
-from peer.errors import AtollError, Invalid, NotFound
+from peer.errors import Invalid, NotFound
 from tools.cli.setup import kit as kits
 from tools.cli.setup.kit import Kit, Target
 from tools.clikit.common_options import confirms, connects, lists
@@ -26,7 +26,6 @@ from tools.clikit.session import connect, note, split_target, store_credentials
 
 if TYPE_CHECKING:
     from peer.backup.target.ciphers import Cipher
-    from tools.restoring.doubts import Doubt
     from tools.restoring.source import Source
 
 
@@ -69,13 +68,23 @@ def opened(
     ca: str | None,
     identity: str | None,
     target_at: datetime | None,
-    bucket: str | None = None,
+    named: tuple[str, str] | None = None,
+    at: datetime | None = None,
     *,
+    files: bool = True,
+    undeletes: bool = False,
     compares: bool = False,
 ) -> Iterator[tuple[Source, Cipher | None]]:
-    """`bucket`: of a kit's backups, choose one that has it. `compares`: if --identity is a kit, warn if its backups are
-    newer than `place`."""
-    doubts: list[Doubt] = []
+    """`named`, `at`, `files` and `undeletes` are those of `Wanted`; they decide among a kit's backups. `compares`: if
+    --identity is a kit, say what its backups have that `place` lacks."""
+    from tools.cli.backup.sources import choose_target, compare_others
+    from tools.restoring.choice import Verdict
+    from tools.restoring.holdings import Wanted
+    from tools.restoring.plan import us_of
+    from tools.restoring.wording import doubt_text
+
+    bucket, key = named or (None, "")
+    wanted, verdict = Wanted(bucket, key, us_of(at) if at else None, files, undeletes), Verdict([], [])
     others: list[Target] = []
     credentials, text = store_credentials(keys, ca), None if identity is None else kits.read_input(identity)
     if is_kit := _is_kit(place):
@@ -83,7 +92,7 @@ def opened(
         kit.backup_keys += [text] if text else []
         for store in (target for target in kit.backups.values() if credentials and not target.machine):
             store.credentials = (store.credentials or {}) | (credentials or {})
-        name, doubts = choose_target(kit, target_at, bucket)
+        name, verdict = choose_target(kit, target_at, wanted)
         target = kit.backups[name]
         place, credentials, text = target.place, target.credentials, _private_key(kit, target)
     elif text and kits.is_kit(text):
@@ -96,10 +105,14 @@ def opened(
             credentials, text = (target.credentials or {}) | (credentials or {}), _private_key(kit, target)
     try:
         with _opened(place, credentials, text, target_at) as (source, identities):
-            source.doubts = doubts
             if others:
                 source.open(identities)
-                _warn_of_others(source, others, bucket)
+                verdict = compare_others(source, others, target_at, wanted).verdict
+                if named:  # the user has asked for this place's files
+                    verdict = Verdict([], verdict.doubts + verdict.notes)
+            source.doubts = verdict.doubts
+            for doubt in verdict.notes:
+                note(clean(f"warning: {doubt_text(doubt)}"))
             yield source, identities
     except NotFound:
         if is_kit and place.startswith("/") and not os.path.isdir(f"{place}/.atoll"):
@@ -123,61 +136,6 @@ def opened_target(
     kit: Kit, target: Target, target_at: datetime | None
 ) -> AbstractContextManager[tuple[Source, Cipher | None]]:
     return _opened(target.place, target.credentials, _private_key(kit, target), target_at)
-
-
-def choose_target(kit: Kit, target_at: datetime | None, bucket: str | None = None) -> tuple[str, list[Doubt]]:
-    """The name of the kit's backup to read, and the doubts about that choice."""
-    from tools.restoring.choice import Candidate, choose
-
-    if not kit.backups:
-        raise Invalid(
-            f"this {kit.atoll} names no backup; give the kit that was written when the backup was added"
-        )
-    if len(kit.backups) == 1:
-        return next(iter(kit.backups)), []
-    candidates = {}
-    for name, target in kit.backups.items():
-        try:
-            with opened_target(kit, target, target_at) as (source, identities):
-                writer = source.open(identities).writer
-                candidates[name] = Candidate(
-                    target.place, *source.latest_claim(), writer.cluster if writer else ""
-                )
-        except AtollError as error:
-            note(f"warning: the backup {name} may be newer, but cannot be read: {error}")
-    if not candidates:
-        return next(iter(kit.backups)), []
-    best, doubts = choose(list(candidates.values()), bucket)
-    name = next(name for name, candidate in candidates.items() if candidate is best)
-    note(f"of the kit's backups, only {name} is read, at {best.place}")
-    return name, doubts
-
-
-def compare_others(source: Source, targets: Iterable[Target], bucket: str | None = None) -> Iterator[Doubt]:
-    """The other backups of the cluster that are newer than `source`, or cannot be read. It needs no private key."""
-    from tools.restoring.doubts import Doubt, Kind
-    from tools.restoring.takeover import has_newer
-
-    for target in (target for target in targets if target.place != str(source.address)):
-        try:
-            with _opened(target.place, target.credentials, None, None) as (other, _):
-                kind = Kind.OTHER_IS_NEWER if has_newer(other, source, bucket) else None
-        except AtollError:
-            kind = Kind.OTHER_UNREADABLE
-        if kind:
-            yield Doubt(kind, names=[target.place])
-
-
-def _warn_of_others(source: Source, targets: list[Target], bucket: str | None) -> None:
-    """Only a restore of everything brings back accounts, and so exits with 7."""
-    from tools.restoring.doubts import Kind
-    from tools.restoring.wording import doubt_text
-
-    for doubt in compare_others(source, targets, bucket):
-        if doubt.kind is Kind.OTHER_IS_NEWER and bucket is None and source.target_at_us is None:
-            source.doubts = [*source.doubts, doubt]
-        else:
-            note(clean(f"warning: {doubt_text(doubt)}"))
 
 
 @contextmanager
@@ -255,8 +213,9 @@ def restore(
 
     named = None if wanted is None else split_target(utf8_name(wanted))
     elsewhere = None if into is None else split_target(utf8_name(into))
-    bucket = named[0] if named else None
-    with opened(place, keys, ca, identity, target_at, bucket, compares=not damaged) as (source, identities):
+    with opened(
+        place, keys, ca, identity, target_at, named, at, files=not damaged, undeletes=undelete, compares=not damaged
+    ) as (source, identities):  # fmt: skip
         if damaged:
             source.open(identities)
             with connect() as client:

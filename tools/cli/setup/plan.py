@@ -376,7 +376,7 @@ class Plan:
         state.unread = sorted({*state.unread, *(one.place for one in kit.backups.values())} - {chosen.place})
         if state.unread:
             self.warnings.append(
-                f"the backup at {', '.join(state.unread)} is neither read nor continued; --backup chooses it"
+                f"the backup at {', '.join(state.unread)} is neither restored nor continued; --backup chooses it"
             )
         # --backup may name a stale copy, so the kit's own place is remembered, too.
         state.unread = sorted({one.place for one in self.old_backups} - {chosen.place})
@@ -389,8 +389,14 @@ class Plan:
     @property
     def old_backups(self) -> list[Target]:
         """All known places of the old cluster's backups. The kit of a drill names only the one that was restored."""
-        named = {target.place: target for target in self.base.backups.values()}
+        kits = filter(None, (self.facts.given, self.base))
+        named = {target.place: target for kit in kits for target in kit.backups.values()}
         return [*named.values(), *(Target(place) for place in self.state.unread if place not in named)]
+
+    @property
+    def may_have_unnamed_backups(self) -> bool:
+        """Whether all that is known of the old cluster comes from the kit of a drill."""
+        return self.base.drill and (self.state.source == self.base.check or not self.state.former)
 
     def leave_inherited(self) -> None:
         del self.kit.backups[self.state.inherits]

@@ -18,6 +18,8 @@ from tools.cli.setup.host import Host
 from tools.cli.setup.kit import CLUSTER, INVITATION, KEYS, MASTER, ROOT, Kit, Target
 from tools.cli.setup.options import FILES, KEY_COMMAND, NOT_IN_A_DRILL, Options
 from tools.cli.setup.state import Drill, State, Task, Work
+from tools.restoring.choice import Verdict
+from tools.restoring.doubts import Doubt, Kind
 
 
 class Refusal(Enum):
@@ -182,6 +184,20 @@ def choose_inheritance(
     if state.inherits not in kit.backups:
         return Refusal.DRILL_NEEDS_KIT
     return Inheritance.CHECK_OR_LEAVE if state.work.backup else Inheritance.CHECK
+
+
+_OF_THE_CHOICE = (Kind.OTHER_IN_FUTURE, Kind.OTHER_WRITER, Kind.OTHERS_UNNAMED)
+
+
+def topic_of(doubt: Doubt) -> str:
+    """Usually the place of another backup. "" for what only the first comparison finds."""
+    return "" if doubt.kind in _OF_THE_CHOICE else doubt.names[0]
+
+
+def lasting_topics(verdict: Verdict) -> set[str]:
+    """What an earlier comparison has found stays, unless this one could look at it again."""
+    unread = (Kind.OTHER_UNREADABLE, Kind.OTHER_UNKNOWN)
+    return {"", *(topic_of(doubt) for doubt in verdict.doubts + verdict.notes if doubt.kind in unread)}
 
 
 # --- the keys (SETUP-2)

@@ -12,22 +12,24 @@ from peer.errors import AtollError, Conflict, NotFound, Unavailable
 from peer.runtime.tls_options import links_url
 from ring.levels import READS
 from ring.space import survives
-from tools.cli.backup.restore import choose_target, compare_others, opened_target
+from tools.cli.backup.restore import opened_target
+from tools.cli.backup.sources import choose_target, compare_others, own_limits
 from tools.cli.setup import checks, proof, steps, system, words
 from tools.cli.setup.facts import Found, observe_cluster, observe_kits, observe_place
 from tools.cli.setup.host import PATIENCE_S, Host
 from tools.cli.setup.kit import MASTER, ROOT, assignment
 from tools.cli.setup.options import KEY_COMMAND
 from tools.cli.setup.plan import Plan
-from tools.cli.setup.rules import Change, Inheritance, Refusal, is_about_restore
+from tools.cli.setup.rules import Change, Inheritance, Refusal, is_about_restore, lasting_topics, topic_of
 from tools.cli.setup.state import Task, Work
 from tools.clikit.exits import DONE, PARTLY
 from tools.clikit.local_peer import local_client
 from tools.clikit.output import clean_lines, note, size_text
+from tools.restoring.choice import Verdict
 from tools.restoring.command import Command
 from tools.restoring.doubts import Kind
+from tools.restoring.holdings import Wanted
 from tools.restoring.plan import us_of
-from tools.restoring.source import Source
 from tools.restoring.takeover import check_takeover, later_files
 from tools.restoring.wording import doubt_text, target_at_text
 
@@ -48,7 +50,7 @@ class Run(ExitStack):
         super().__init__()
         self._plan, self._state, self._work = plan, plan.state, plan.work
         self._restore: Command | None = None
-        self._codes = [DONE]
+        self._reports_restore = False
 
     # --- before any change
 
@@ -84,10 +86,12 @@ class Run(ExitStack):
                 local_client(plan.host.peer, PATIENCE_S) as client,
             ):
                 source.open(identities)
-                self._refuse_newer_backup(source)
+                verdict, better = compare_others(source, plan.old_backups, None, self._wanted)
+                if better:
+                    raise words.newer_backup(better)
                 plan.warnings.extend(filter(None, [check_takeover(source, client)]))
-                if not plan.is_repeated:  # this comparison replaces what the drill's restore has found
-                    self._state.is_incomplete = False
+                limits = own_limits(source, self._wanted.at_us, may_have_others=plan.may_have_unnamed_backups)
+                self._take_verdict(verdict._replace(doubts=verdict.doubts + limits))
         except AtollError as error:
             if inheritance is Inheritance.CHECK:
                 raise words.takeover_refusal(error, target.place, self._state) from None
@@ -97,13 +101,28 @@ class Run(ExitStack):
             plan.leave_inherited()
             self._state.is_incomplete = True
 
+    @property
+    def _wanted(self) -> Wanted:
+        return Wanted(at_us=us_of(self._state.at) if self._state.at else None)
+
+    def _take_verdict(self, verdict: Verdict) -> None:
+        """CHOICE-1. The comparison at the end of a drill replaces what its restore has found."""
+        state, lasting = self._state, lasting_topics(verdict)
+        state.left_out = {topic: texts for topic, texts in state.left_out.items() if topic in lasting}
+        for doubt in verdict.doubts:
+            if (text := doubt_text(doubt)) not in (texts := state.left_out.setdefault(topic_of(doubt), [])):
+                texts.append(text)
+        state.is_incomplete &= self._plan.is_repeated
+        self._plan.warnings += map(doubt_text, verdict.notes)
+
     def _warn_of_restored_state(self) -> None:
         plan, state, work = self._plan, self._state, self._work
         if state.target_at:
             plan.warnings.append(target_at_text(us_of(state.target_at)))
+        self._reports_restore = True
+        plan.warnings += [text for texts in state.left_out.values() for text in texts]
         if state.is_incomplete:
             plan.warnings.append(words.INCOMPLETE)
-            self._codes.append(PARTLY)
         elif work.resumes and not (state.inherits or self._restore):
             plan.warnings.append(words.NOT_COMPARED)
         has_backup = plan.existing or (work.backup and not self._restore)
@@ -114,23 +133,6 @@ class Run(ExitStack):
     def _takes_over(self) -> bool:
         state = self._state
         return self._work.resumes and bool(state.inherits or (self._restore and not state.target_at))
-
-    def _refuse_newer_backup(self, source: Source) -> None:
-        """With disks in rotation, the last changes may be only on one that the drill has not read."""
-        for doubt in compare_others(source, self._plan.old_backups):
-            if doubt.kind is Kind.OTHER_IS_NEWER:
-                raise words.newer_backup(doubt.names[0])
-            self._plan.warnings.append(doubt_text(doubt))
-
-    def _warn_of_later_changes(self, source: Source, *, was_named: bool) -> None:
-        """Those that the restore leaves out. Unless the backup `was_named`, `choose_target` has compared the others."""
-        plan, state = self._plan, self._state
-        for doubt in compare_others(source, plan.old_backups) if was_named else ():
-            plan.warnings.append(doubt_text(doubt))
-            if self._takes_over and doubt.kind is Kind.OTHER_IS_NEWER:
-                self._codes.append(PARTLY)
-        if self._takes_over and state.at and (warning := later_files(source, us_of(state.at))):
-            plan.warnings.append(warning)
 
     def _decide_kit(self) -> None:
         plan = self._plan
@@ -145,23 +147,29 @@ class Run(ExitStack):
         plan, work, kit = self._plan, self._work, self._plan.kit
         if not kit.backups:
             raise words.error(Refusal.NO_BACKUP_IN_KIT, plan.facts, self._state)
-        was_named = bool(work.backup)
-        name, doubts = (work.backup, []) if was_named else choose_target(kit, self._state.target_at)
+        state, verdict = self._state, None
+        if not (name := work.backup):
+            name, verdict = choose_target(kit, state.target_at, self._wanted)
         plan.restore_only(name)
         try:
             source, identities = self.enter_context(
                 opened_target(kit, kit.backups[work.backup], self._state.target_at)
             )
-            self._restore = Command(
-                source, identities, self._state.at, [], ["--from", "KIT"], advises=False, doubts=doubts
-            )
+            self._restore = Command(source, identities, state.at, [], ["--from", "KIT"], advises=False)
         except AtollError:
             note(
                 "if the backup has moved, give --backup PLACE; if its credentials have changed, --backup-credentials-file"
             )
             raise
         self._restore.look(None, None)
-        self._warn_of_later_changes(source, was_named=was_named)
+        if verdict is None:
+            verdict = compare_others(source, plan.old_backups, state.target_at, self._wanted).verdict
+        if plan.may_have_unnamed_backups:
+            limits = own_limits(source, self._wanted.at_us, may_have_others=True)
+            verdict.doubts.extend(doubt for doubt in limits if doubt.kind is Kind.OTHERS_UNNAMED)
+        self._take_verdict(verdict)
+        if self._takes_over and state.at and (warning := later_files(source, us_of(state.at))):
+            plan.warnings.append(warning)
         if (ring := self._checked.afterwards) and self._restore.size > checks.room(ring):
             plan.warnings.append(
                 "the backup is larger than these disks; when they are full, add more and repeat this"
@@ -248,11 +256,13 @@ class Run(ExitStack):
             steps.switch_webhooks(host, "pause" if state.drill else "resume")
         if warning := steps.keep_profile(host):
             plan.warnings.append(warning)
-        codes = list(self._codes)
+        codes = []
         if plan.may_share_zone and (warning := steps.await_zone(host)):
             plan.warnings.append(warning)
             codes.append(PARTLY)
         codes.append(self._fill(host))
+        if self._reports_restore and not state.is_whole:
+            codes.append(PARTLY)
         has_kit = work.kit or plan.base.backups
         link = work.operator and steps.make_operator(host, work.operator)
         proven = proof.prove_storage(host, plan.kit if has_kit and not plan.gap else None)
@@ -297,7 +307,7 @@ class Run(ExitStack):
                 Task.UPDATE,
                 "",
             )
-            state.is_incomplete = max(code, *self._codes) != DONE
+            state.is_incomplete = code != DONE
             state.save()
         match plan.choice:
             case (Change.RESTART, name):

@@ -68,7 +68,9 @@ class State(msgspec.Struct, omit_defaults=True):
     at: datetime | None = None
     target_at: datetime | None = None
     is_incomplete: bool = False
-    """Whether the restore or the takeover has left something out. A repeated command does neither again."""
+    """Whether the restore or the takeover of the chosen backup has failed in part. A repeated command does neither again."""
+    left_out: dict[str, list[str]] = {}
+    """What that backup lacks of the others (CHOICE-1), in words, by `rules.topic_of`."""
     drill: bool = False
     """Peers read it, too, for `atoll status`."""
     inherits: str = ""
@@ -83,6 +85,11 @@ class State(msgspec.Struct, omit_defaults=True):
     @property
     def phase(self) -> Drill:
         return Drill.RUNNING if self.drill else Drill.ENDING if self.work.resumes else Drill.NONE
+
+    @property
+    def is_whole(self) -> bool:
+        """Whether the restored cluster has all that the old one's backups hold. Otherwise the exit code is 7."""
+        return not (self.is_incomplete or self.left_out)
 
     @property
     def kits_here(self) -> list[str]:

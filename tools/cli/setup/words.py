@@ -172,7 +172,7 @@ def shared_folder(name: str, zone: str) -> str:
 def newer_backup(place: str) -> AtollError:
     return Conflict(
         f"the backup at {place} has later changes than the one that this drill has read. To get them, restore anew on"
-        f" empty disks, with --backup {place}",
+        f" empty disks, with --backup {shlex.quote(place)}; that names any buckets that are then left to restore",
         code="OtherBackupIsNewer",
     )
 

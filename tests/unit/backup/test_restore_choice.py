@@ -1,0 +1,185 @@
+"""Goal (CHOICE-1): with a kit of several backups that copy different buckets, lag and go missing, a restore is
+
+complete  Exit code 0 means that each bucket is as new as any readable backup has it, and that no bucket is missing.
+advised   Otherwise the commands that it prints bring those files.
+quiet     A backup that has always copied everything gives exit code 0, whatever the others are.
+
+The command and the copier are the real ones. The reference knows only what each backup was told to copy, and when.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+import time
+from unittest.mock import patch
+
+import pytest
+from hypothesis import example, given, seed, settings
+from hypothesis import strategies as st
+
+from peer.backup.target.marks import Claim
+from peer.base.times import SECOND_US, iso_time
+from tests.support.effort import SEED, seconds
+from tests.support.restore.cluster import Bucket, Cluster
+from tests.support.restore.world import Disk, World, commands_in_memory
+from tools.restoring.choice import Aspect, Candidate, Holding, Subject, better_source, judge
+from tools.restoring.doubts import Kind
+
+PLACES, BUCKETS, KEYS = ("/a", "/b", "/c"), ("docs", "photos"), ("x", "y")
+PLACE, BUCKET, KEY = map(st.sampled_from, (PLACES, BUCKETS, KEYS))
+SCOPE = st.sampled_from([(), ("docs",), ("photos",), BUCKETS])
+STEP = st.one_of(
+    st.tuples(st.sampled_from(["put", "put", "rm"]), BUCKET, KEY),
+    st.tuples(st.just("rb"), BUCKET),
+    st.tuples(st.just("policy"), BUCKET),
+    st.tuples(st.just("scope"), PLACE, SCOPE),
+    st.tuples(st.just("away"), PLACE),
+)
+CASES = (
+    st.tuples(SCOPE, SCOPE, SCOPE),
+    st.lists(STEP, min_size=1, max_size=8),
+    st.none() | st.integers(0, 8),
+    st.none() | BUCKET,
+    st.sampled_from([None, None, *PLACES]),
+)
+
+
+class Story:
+    def __init__(self, scopes, steps):
+        self.world = world = World(versioned=False, is_folder=True)
+        world.cluster, world.disks = Cluster(world.clock), {}
+        for place, scope in zip(PLACES, scopes, strict=True):
+            world.disks[place] = Disk(world.clock, True)
+            world.disks[place].buckets = scope
+        self.times_us, self.states, self.copied, self.whole = [], [], [], set(PLACES)
+        for bucket in BUCKETS:
+            self._do("put", bucket, "x")
+        self._note()
+        for step in steps:
+            self._do(*step)
+            self._note()
+        world.burn()
+
+    def _do(self, verb, name, argument=None):
+        cluster, disks = self.world.cluster, self.world.disks
+        if verb == "scope":
+            disks[name].buckets = argument
+        elif verb == "away":
+            disks[name].is_away ^= True
+        elif verb == "put":
+            if name not in cluster.buckets:
+                cluster.buckets[name] = Bucket(cluster.touch(name), False, public=True)
+            cluster.store(name, argument, b"%d" % self.world.clock.true_us)
+        elif bucket := cluster.buckets.get(name):
+            for key in [key for key in bucket.keys if verb == "rb" or key == argument]:
+                cluster.delete(name, key)
+            if verb != "rm":
+                cluster.touch(name)
+                bucket.public = False
+            if verb == "rb":
+                del cluster.buckets[name]
+
+    def _note(self):
+        world = self.world
+        world.back_up()
+        self.times_us.append(world.clock.tick())
+        world.back_up()  # so that a claim follows that time
+        world.clock.true_us += SECOND_US
+        self.states.append(self.state())
+        here = {place: disk for place, disk in world.disks.items() if not disk.is_away}
+        self.copied.append({(place, one) for place, disk in here.items() for one in disk.buckets or BUCKETS})
+        self.whole &= {place for place, disk in here.items() if not disk.buckets}
+
+    def state(self):
+        """The key "" stands for the bucket's policy."""
+        cluster = self.world.cluster
+        files = {name: version.data for name, version in cluster.objects().items()}
+        return files | {(name, ""): bucket.public for name, bucket in cluster.buckets.items()}
+
+    def allowed(self, bucket, key, last, places):
+        """What the key has been since one of these backups last copied its bucket, up to the step `last`."""
+        steps = [n for n in range(last + 1) if any((place, bucket) in self.copied[n] for place in places)]
+        values = {state.get((bucket, key)) for state in self.states[max(steps, default=0) : last + 1]}
+        return values if steps else {*values, None}
+
+
+def check(scopes, steps, at, bucket, lost):
+    story, last = Story(scopes, steps), len(steps) if at is None else min(at, len(steps))
+    world, readable = story.world, set(PLACES) - {lost}
+    if lost:
+        world.disks[lost].store.files.clear()
+    words = [*filter(None, [bucket]), *(() if at is None else ("--at", iso_time(story.times_us[last])))]
+    ran = world.atoll("backup", "restore", "--from", "KIT", *words)
+    names = [(one, key) for one in BUCKETS if bucket in (None, one) for key in ("", *KEYS)]
+    state = story.state()
+    for name in names if ran.code == 0 else ():
+        assert state.get(name) in story.allowed(*name, last, readable), f"complete: {name}\n{ran.said}"
+        if name[1] == "" and story.states[last].get(name) is not None and name not in state:
+            is_lost = None not in story.allowed(*name, last, PLACES)
+            assert not is_lost or f"{lost} cannot be read" in ran.said, f"complete: {name}\n{ran.said}"
+    if story.whole & readable and (bucket is None or (bucket, "") in story.states[last]):
+        assert ran.code == 0, f"quiet\n{ran.said}"
+    if ran.code == 7 and not re.search("interrupted|after the one up to|before the first", ran.said):
+        advice = r"left out, in \d+ buckets?: (.*?)\. .*?`atoll (backup restore BUCKET .*?)`"
+        for buckets, command in dict.fromkeys(re.findall(advice, ran.said)):
+            for one in buckets.split(", "):
+                world.atoll(*shlex.split(command.replace("BUCKET", one)))
+        for options in dict.fromkeys(re.findall("repeat this with `(.*?)`", ran.said)):
+            world.atoll("backup", "restore", bucket, *shlex.split(options))
+        for name in names:
+            allowed = story.allowed(*name, last, readable)
+            if name[1] and None not in allowed:
+                assert story.state().get(name) in allowed, f"advised: {name}\n{ran.said}"
+
+
+@pytest.fixture(autouse=True)
+def in_memory(tmp_path, monkeypatch):
+    monkeypatch.setenv("ATOLL_CONFIG_HOME", str(tmp_path))
+    with commands_in_memory(PLACES), patch("tools.restoring.lag.Lag.ask"):
+        yield
+
+
+@settings(max_examples=60)
+@given(*CASES)
+@example(((), ("photos",), ("photos",)), [("away", "/a"), ("put", "photos", "y")], None, None, None)
+@example(((), ("photos",), ("photos",)), [("away", "/a"), ("policy", "photos")], None, None, None)
+@example((("docs",), (), ("docs",)), [("scope", "/a", ()), ("away", "/b"), ("rb", "docs")], 0, None, None)
+@example((("docs",), ("photos",), ("docs",)), [("put", "docs", "y")], None, None, "/b")
+def test_a_restore_from_several_backups_is_complete_advised_and_quiet(scopes, steps, at, bucket, lost):
+    check(scopes, steps, at, bucket, lost)
+
+
+@pytest.mark.soak
+def test_fresh_cases():
+    until_s, batches = time.monotonic() + seconds(5, 600), 0
+    while time.monotonic() < until_s:
+        seed(SEED + batches)(settings(max_examples=300, database=None)(given(*CASES)(check)))()
+        batches += 1
+    print(f"{300 * batches:,} cases")
+
+
+def test_only_a_change_of_accounts_counts_and_not_a_later_claim():
+    def backup(place, claimed_us, changed_us, *buckets):
+        holdings = {Subject(Aspect.ACCOUNTS): Holding(1, changed_us)}
+        return Candidate(place, Claim(claimed_us, buckets, ()), holdings=holdings)
+
+    source, idle, revoking = backup("nas", 10, 5), backup("usb", 99, 5, "a"), backup("usb", 12, 11, "a")
+    assert judge(source, [idle]) == ([], []) and better_source(source, [idle]) is None
+    assert [doubt.kind for doubt in judge(source, [revoking]).doubts] == [Kind.OTHER_HAS_ACCOUNTS]
+    assert better_source(source, [revoking]) is revoking
+
+
+def test_an_unreadable_backup_is_a_doubt_only_if_the_source_does_not_copy_all_that_is_wanted():
+    narrow = Candidate("nas", Claim(1, ("docs",), ()))
+    assert judge(narrow, [], ["usb"]).doubts and not judge(narrow, [], ["usb"], "docs").doubts
+    assert not judge(narrow._replace(claim=Claim(1, (), ())), [], ["usb"]).doubts
+
+
+def test_a_takeover_does_not_make_stale_files_the_newer_ones():
+    def backup(place, claimed_us, changed_us):
+        holdings = {Subject(Aspect.FILES, "a"): Holding(changed_us, changed_us)}
+        return Candidate(place, Claim(claimed_us, (), ()), writer=place, holdings=holdings)
+
+    taken, left = backup("nas", 99, 5), backup("usb", 12, 11)
+    assert judge(taken, [left]).doubts and not judge(left, [taken]).doubts
