@@ -9,6 +9,7 @@ doubts     why a backup may lack something (pure)
 wording    the sentences for these two
 choice     which of a kit's backups is read, and what the others have that it lacks (pure)
 holdings   observes a target for that
+comparing  observes all places of a kit, and applies `choice`
 survey     what every command that reads objects says first
 source     the target, which is only read; its failures as errors with the usual exit codes
 history    the files of one key, in bounded memory

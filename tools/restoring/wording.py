@@ -47,9 +47,9 @@ _DOUBTS = {
         " `{reading}`"
     ),
     Kind.OTHER_HAS_FILES: (
-        "the backup at {name[0]} has later changes or further files, which are left out, in {buckets}. To get them, run"
-        " for each: `atoll backup restore BUCKET {reading}`. That brings no links or shares, and leaves"
-        " the files that were deleted meanwhile"
+        "the backup at {name[0]} has later changes or further files, which are left out, in {buckets}. Revoked ACLs of"
+        " files may apply again. To get those changes, run for each: `atoll backup restore BUCKET {reading}`."
+        " That brings no links or shares, and leaves the files that were deleted meanwhile"
     ),
     Kind.OTHER_HAS_SETTINGS: (
         "by the backup at {name[0]}, settings were changed later, or the bucket was removed, for {buckets}. So a policy or"

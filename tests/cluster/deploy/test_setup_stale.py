@@ -202,4 +202,5 @@ def test_a_key_that_only_a_backup_of_one_bucket_shows_as_revoked_is_announced(si
     code, said = heir.attempt("setup", heir.disk, *END, "--backup", usb, stdin=kit)
     assert code == PARTLY and "changes of accounts" not in said, said
     follow_advice(heir, said, kit)
-    assert "docs" in heir.atoll("ls") and "revoked" in heir.atoll("key", "list", "--user", "ann", "--all")
+    assert "docs" in heir.atoll("ls")
+    assert ["revoked" in one.atoll("key", "list", "--user", "ann") for one in (spare, heir)] == [False, True]

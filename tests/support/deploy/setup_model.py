@@ -21,7 +21,6 @@ from peer.backup.target import ciphers
 from peer.errors import AtollError, Conflict, NotFound, Unavailable
 from peer.machine.looking import Seen
 from peer.objects.encryption.masters import fingerprint_of
-from tools.cli.backup.sources import Comparison
 from tools.cli.setup import checks, command, facts, proof, run, state, steps, system, words
 from tools.cli.setup import kit as kits
 from tools.cli.setup.host import Host
@@ -30,6 +29,7 @@ from tools.cli.setup.options import FILES
 from tools.cli.setup.plan import Answers
 from tools.cli.setup.state import State
 from tools.restoring.choice import Verdict
+from tools.restoring.comparing import Comparison
 
 DISK, HOME = Path("/mnt/disk"), "/home/ann"
 CREDENTIALS = {"access_key": "a", "secret_key": "s"}
@@ -252,7 +252,7 @@ class Edges:
                 "observe_cluster": self._cluster,
                 "observe_place": self._look,
                 "check_takeover": self._check_takeover,
-                "compare_others": lambda *_: Comparison(Verdict([], [])),
+                "compare": lambda *_: Comparison(Verdict([], [])),
                 "choose_target": lambda kit, *_: (self._newest(kit), Verdict([], [])),
                 "own_limits": lambda *_, **__: [],
                 "opened_target": self._opened,

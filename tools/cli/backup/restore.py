@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 from click.core import ParameterSource
 
-from peer.errors import Invalid, NotFound
+from peer.errors import AtollError, Invalid, NotFound, Unavailable
 from tools.cli.setup import kit as kits
 from tools.cli.setup.kit import Kit, Target
 from tools.clikit.common_options import confirms, connects, lists
@@ -26,6 +26,8 @@ from tools.clikit.session import connect, note, split_target, store_credentials
 
 if TYPE_CHECKING:
     from peer.backup.target.ciphers import Cipher
+    from tools.restoring.choice import Verdict
+    from tools.restoring.holdings import Wanted
     from tools.restoring.source import Source
 
 
@@ -77,11 +79,10 @@ def opened(
 ) -> Iterator[tuple[Source, Cipher | None]]:
     """`named`, `at`, `files` and `undeletes` are those of `Wanted`; they decide among a kit's backups. `compares`: if
     --identity is a kit, say what its backups have that `place` lacks."""
-    from tools.cli.backup.sources import choose_target, compare_others
     from tools.restoring.choice import Verdict
+    from tools.restoring.comparing import compare
     from tools.restoring.holdings import Wanted
     from tools.restoring.plan import us_of
-    from tools.restoring.wording import doubt_text
 
     bucket, key = named or (None, "")
     wanted, verdict = Wanted(bucket, key, us_of(at) if at else None, files, undeletes), Verdict([], [])
@@ -107,17 +108,22 @@ def opened(
         with _opened(place, credentials, text, target_at) as (source, identities):
             if others:
                 source.open(identities)
-                verdict = compare_others(source, others, target_at, wanted).verdict
-                if named:  # the user has asked for this place's files
-                    verdict = Verdict([], verdict.doubts + verdict.notes)
-            source.doubts = verdict.doubts
-            for doubt in verdict.notes:
-                note(clean(f"warning: {doubt_text(doubt)}"))
+                verdict = compare(source, others, open_source, target_at, wanted).verdict
+            _take_verdict(source, verdict, only_warns=bool(others and named))
             yield source, identities
     except NotFound:
         if is_kit and place.startswith("/") and not os.path.isdir(f"{place}/.atoll"):
             note("if the backup's disk is mounted elsewhere here, give --from FOLDER --identity KIT")
         raise
+
+
+def _take_verdict(source: Source, verdict: Verdict, *, only_warns: bool) -> None:
+    """`only_warns`: the user has asked for certain files of this very place."""
+    from tools.restoring.wording import doubt_text
+
+    source.doubts = [] if only_warns else verdict.doubts
+    for doubt in verdict.doubts * only_warns + verdict.notes:
+        note(clean(f"warning: {doubt_text(doubt)}"))
 
 
 def _is_kit(place: str) -> bool:
@@ -136,6 +142,38 @@ def opened_target(
     kit: Kit, target: Target, target_at: datetime | None
 ) -> AbstractContextManager[tuple[Source, Cipher | None]]:
     return _opened(target.place, target.credentials, _private_key(kit, target), target_at)
+
+
+def choose_target(kit: Kit, target_at: datetime | None, wanted: Wanted) -> tuple[str, Verdict]:
+    """The name of the kit's backup to read, and what that leaves out."""
+    from tools.restoring.choice import Verdict, choose
+    from tools.restoring.comparing import Places
+
+    if not kit.backups:
+        raise Invalid(
+            f"this {kit.atoll} names no backup; give the kit that was written when the backup was added"
+        )
+    if len(kit.backups) == 1:
+        return next(iter(kit.backups)), Verdict([], [])
+    places, names = Places(open_source, target_at, wanted), {}
+    for name, target in kit.backups.items():
+        try:
+            with opened_target(kit, target, target_at) as (source, identities):
+                source.open(identities)
+                places.add(source, target.place)
+            names[target.place] = name
+        except AtollError as error:
+            note(f"the backup {name} cannot be read: {error}")
+            if isinstance(error, Unavailable):
+                places.unreadable.append(target.place)
+            else:  # its names may be readable, as without its private key
+                places.look_at(target)
+    if not (candidates := [one for one in places.seen if one.place in names]):
+        return next(iter(kit.backups)), Verdict([], [])
+    best, doubts = choose(candidates, wanted.bucket, places.seen)
+    note(f"of the kit's backups, only {names[best.place]} is read, at {best.place}")
+    verdict = places.judge(best)
+    return names[best.place], verdict._replace(doubts=doubts + verdict.doubts)
 
 
 @contextmanager

@@ -12,8 +12,7 @@ from peer.errors import AtollError, Conflict, NotFound, Unavailable
 from peer.runtime.tls_options import links_url
 from ring.levels import READS
 from ring.space import survives
-from tools.cli.backup.restore import opened_target
-from tools.cli.backup.sources import choose_target, compare_others, own_limits
+from tools.cli.backup.restore import choose_target, open_source, opened_target
 from tools.cli.setup import checks, proof, steps, system, words
 from tools.cli.setup.facts import Found, observe_cluster, observe_kits, observe_place
 from tools.cli.setup.host import PATIENCE_S, Host
@@ -27,6 +26,7 @@ from tools.clikit.local_peer import local_client
 from tools.clikit.output import clean_lines, note, size_text
 from tools.restoring.choice import Verdict
 from tools.restoring.command import Command
+from tools.restoring.comparing import compare, own_limits
 from tools.restoring.doubts import Kind
 from tools.restoring.holdings import Wanted
 from tools.restoring.plan import us_of
@@ -86,7 +86,7 @@ class Run(ExitStack):
                 local_client(plan.host.peer, PATIENCE_S) as client,
             ):
                 source.open(identities)
-                verdict, better = compare_others(source, plan.old_backups, None, self._wanted)
+                verdict, better = compare(source, plan.old_backups, open_source, None, self._wanted)
                 if better:
                     raise words.newer_backup(better)
                 plan.warnings.extend(filter(None, [check_takeover(source, client)]))
@@ -163,7 +163,7 @@ class Run(ExitStack):
             raise
         self._restore.look(None, None)
         if verdict is None:
-            verdict = compare_others(source, plan.old_backups, state.target_at, self._wanted).verdict
+            verdict = compare(source, plan.old_backups, open_source, state.target_at, self._wanted).verdict
         if plan.may_have_unnamed_backups:
             limits = own_limits(source, self._wanted.at_us, may_have_others=True)
             verdict.doubts.extend(doubt for doubt in limits if doubt.kind is Kind.OTHERS_UNNAMED)

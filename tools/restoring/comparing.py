@@ -1,18 +1,15 @@
-"""Opens the places of a kit, and compares them by the rule of `tools.restoring.choice`."""
+"""Observes the places of a kit, and has `choice` compare them."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import closing
 from datetime import datetime
-from typing import NamedTuple
+from typing import NamedTuple, Protocol
 
 from peer.backup.target.ciphers import for_recipient
 from peer.backup.target.marks import Marks
-from peer.errors import AtollError, Invalid, Unavailable
-from tools.cli.backup import restore
-from tools.cli.setup.kit import Kit, Target
-from tools.clikit.session import note
+from peer.errors import AtollError
 from tools.restoring import choice
 from tools.restoring.choice import Candidate, Verdict
 from tools.restoring.doubts import Doubt, Kind, about_buckets
@@ -23,48 +20,33 @@ from tools.restoring.source import Source
 _ACCESS = (Kind.OTHER_HAS_ACCOUNTS, Kind.OTHER_HAS_SETTINGS)
 
 
+Opener = Callable[[str, dict[str, str] | None, datetime | None], Source]
+"""Takes a place, its credentials, and --target-at."""
+
+
+class Target(Protocol):
+    """A backup as a kit names it."""
+
+    encrypt_to: str | None
+    credentials: dict[str, str] | None
+
+    @property
+    def place(self) -> str: ...
+
+
 class Comparison(NamedTuple):
     verdict: Verdict
     better: str = ""
     """The place that a new restore of everything should read, if there is one."""
 
 
-def choose_target(kit: Kit, target_at: datetime | None, wanted: Wanted) -> tuple[str, Verdict]:
-    """The name of the kit's backup to read, and what that leaves out."""
-    if not kit.backups:
-        raise Invalid(
-            f"this {kit.atoll} names no backup; give the kit that was written when the backup was added"
-        )
-    if len(kit.backups) == 1:
-        return next(iter(kit.backups)), Verdict([], [])
-    places, names = _Places(target_at, wanted), {}
-    for name, target in kit.backups.items():
-        try:
-            with restore.opened_target(kit, target, target_at) as (source, identities):
-                source.open(identities)
-                places.add(source, target.place)
-            names[target.place] = name
-        except AtollError as error:
-            note(f"the backup {name} cannot be read: {error}")
-            if isinstance(error, Unavailable):
-                places.unreadable.append(target.place)
-            else:  # its names may be readable, as without its private key
-                places.look_at(target)
-    if not (candidates := [one for one in places.seen if one.place in names]):
-        return next(iter(kit.backups)), Verdict([], [])
-    best, doubts = choice.choose(candidates, wanted.bucket, places.seen)
-    note(f"of the kit's backups, only {names[best.place]} is read, at {best.place}")
-    verdict = places.judge(best)
-    return names[best.place], verdict._replace(doubts=doubts + verdict.doubts)
-
-
-def compare_others(
-    source: Source, targets: Sequence[Target], target_at: datetime | None, wanted: Wanted
+def compare(
+    source: Source, targets: Sequence[Target], opener: Opener, target_at: datetime | None, wanted: Wanted
 ) -> Comparison:
     """What `source` lacks of the other places. It needs no private key."""
     if not (others := [target for target in targets if target.place != str(source.address)]):
         return Comparison(Verdict([], []))
-    places = _Places(target_at, wanted)
+    places = Places(opener, target_at, wanted)
     own = places.add(source, str(source.address))
     for target in others:
         places.look_at(target)
@@ -86,11 +68,11 @@ def own_limits(source: Source, at_us: int | None, *, may_have_others: bool) -> l
     return doubts + [Doubt(Kind.OTHERS_UNNAMED)] * (may_have_others and bool(own.claim.buckets))
 
 
-class _Places:
+class Places:
     """What several targets hold."""
 
-    def __init__(self, target_at: datetime | None, wanted: Wanted) -> None:
-        self._target_at, self._began_us = target_at, now_us()
+    def __init__(self, opener: Opener, target_at: datetime | None, wanted: Wanted) -> None:
+        self._open, self._target_at, self._began_us = opener, target_at, now_us()
         self._wanted = wanted._replace(at_us=wanted.at_us or (us_of(target_at) if target_at else None))
         self._names_revoked = wanted.bucket is None and wanted.at_us is not None and not target_at
         self._newest: dict[str, Candidate] = {}
@@ -101,7 +83,7 @@ class _Places:
     def look_at(self, target: Target) -> None:
         as_of = None if target.place.startswith("/") else self._target_at  # a folder has no earlier versions
         try:
-            with closing(restore.open_source(target.place, target.credentials, as_of)) as source:
+            with closing(self._open(target.place, target.credentials, as_of)) as source:
                 self.add(source, target.place)
         except AtollError:
             self.unreadable.append(target.place)
