@@ -26,7 +26,7 @@ def site(tmp_path):
 def burnt_after_a_copy(site):
     """Returns the kit, the backup's folder, and a copy of it that lacks the file "later"."""
     server, kit, folder = found(site)
-    copy = shutil.copytree(folder, site.home / "copy/atoll")
+    copy = shutil.copytree(folder, site.home / "copy/atoll", ignore=shutil.ignore_patterns(".incoming"))
     store(server, "later")
     server.power_off()
     return kit, folder, copy
@@ -203,4 +203,4 @@ def test_a_key_that_only_a_backup_of_one_bucket_shows_as_revoked_is_announced(si
     assert code == PARTLY and "changes of accounts" not in said, said
     follow_advice(heir, said, kit)
     assert "docs" in heir.atoll("ls")
-    assert ["revoked" in one.atoll("key", "list", "--user", "ann") for one in (spare, heir)] == [False, True]
+    assert [key in one.atoll("key", "list", "--user", "ann") for one in (spare, heir)] == [True, False]

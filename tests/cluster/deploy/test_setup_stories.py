@@ -108,7 +108,8 @@ def test_a_drill_does_not_end_while_another_disk_has_later_changes(site):
     server.power_off()
     (site.home / "drawer").rename(other)
     spare = site.machine("spare")
-    spare.setup("--from", "-", "--drill", "--backup", other / "atoll", stdin=kit)
+    drill = ("setup", spare.disk, "--from", "-", "--drill", "--yes", "--backup", other / "atoll")
+    assert spare.attempt(*drill, stdin=kit).code == 7
     code, said = spare.attempt("setup", "--from", "-", "--no-drill", "--yes", stdin=kit)
     assert code and f"on empty disks, with --backup {folder}" in said, said
     spare.power_off()
