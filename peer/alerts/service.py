@@ -82,7 +82,8 @@ class Alerts:
 
     def _pause_s(self) -> float:
         """With something to tell, a pause must not be shortened (ALERT-3)."""
-        return self._env.until_tick_s(self._look_s) if self._is_quiet else self._look_s
+        pause_s = max(self._look_s, self._cluster.rest_s)
+        return self._env.until_tick_s(pause_s) if self._is_quiet else pause_s
 
     def changed(self) -> None:
         """The ring, a member or this peer's condition has changed: look at the next turn."""

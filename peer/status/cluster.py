@@ -40,6 +40,7 @@ from ring.zones import Quorum
 
 DISK_FULL = "the disk is below its free-space floor"
 DISK_READ_ONLY = "the disk is read-only"
+REST_FACTOR, MAX_REST_S = 20, 30.0
 
 
 class ClusterView:
@@ -67,6 +68,7 @@ class ClusterView:
         self._located: Located | None = None
         self._version = version
         self._started_s = time.monotonic()
+        self._rested_s = 0.0
         self.widened: Callable[[], list[str]] = list
         """Returns the buckets whose Deny binds more since this peer was upgraded."""
         replica.serve(messages.Info, self._infos.on_info, votes=False)
@@ -242,7 +244,16 @@ class ClusterView:
 
     def verdict(self, snapshot: Snapshot | None = None) -> records.Health:
         """The cluster's health, from `snapshot` or else a new one. Raises Unavailable before this peer has a ring."""
-        return verdict(snapshot or self.snapshot(), self._partitions, self.waits_for())
+        began_s = time.monotonic()
+        health = verdict(snapshot or self.snapshot(), self._partitions, self.waits_for())
+        self._rested_s = began_s + min(MAX_REST_S, REST_FACTOR * (time.monotonic() - began_s))
+        return health
+
+    @property
+    def rest_s(self) -> float:
+        """The least pause of a loop that judges the cluster. A verdict blocks the event loop, and on an overloaded
+        machine the faults that this causes would make the next one longer still."""
+        return self._rested_s - time.monotonic()
 
     def safe_without(self, name: str) -> bool:
         """Whether every other peer still reaches a majority and k fragments of every partition, if the member or machine

@@ -41,7 +41,10 @@ class HealthJournal:
 
     async def watch(self) -> NoReturn:
         """Run `check` every EVERY_S, until cancelled."""
-        await every(self._replica.env, EVERY_S, self.check, "a look at the verdict", at_once=False)
+        await every(self._replica.env, self._pause_s, self.check, "a look at the verdict", at_once=False)
+
+    def _pause_s(self) -> float:
+        return self._replica.env.until_tick_s(max(EVERY_S, self._cluster.rest_s))
 
     async def check(self) -> None:
         """If this peer is the living member with the lowest id, poll the peers and write what has changed since the

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
+from itertools import count
 from types import SimpleNamespace
 
 import msgpack
@@ -13,6 +14,7 @@ from peer.alerts.service import Alerts
 from peer.alerts.teller import TIMES
 from peer.errors import Unavailable
 from peer.replication.messages import decode
+from peer.status import cluster
 from peer.status.cluster import ClusterView
 from tests.support.status.machines import Machines
 from tools.lab.sim.machine.loop import VirtualLoop
@@ -84,6 +86,11 @@ class Site:
         return set(self.polls)
 
 
+@pytest.fixture(autouse=True)
+def quick_verdicts(monkeypatch) -> None:
+    monkeypatch.setattr(cluster, "time", SimpleNamespace(monotonic=float))
+
+
 def play(scenario, hooks: str = "aaaa") -> None:
     async def main() -> None:
         site = Site(hooks)
@@ -108,6 +115,20 @@ def test_one_peer_looks_for_each_receiver_and_a_fault_is_told_in_time(hooks: str
         assert await site.lookers() == first and len(site.told) == len(first)
 
     play(scenario, hooks)
+
+
+def test_a_verdict_that_takes_long_puts_the_next_look_off_but_not_the_alert(monkeypatch) -> None:
+    """Goal: overloaded peers that judged each other without a rest never got to meet in gossip."""
+    clock = count(step=2.0)
+    monkeypatch.setattr(cluster, "time", SimpleNamespace(monotonic=lambda: next(clock)))
+
+    async def scenario(site: Site) -> None:
+        site.full.add(site.last.member(site.last.me).name)
+        await asyncio.sleep(TIMES.hold_s + 3 * cluster.MAX_REST_S)
+        assert site.told == [("a", True)]
+        assert site.polls[site.first.me] / (len(site.peers) - 1) < 10
+
+    play(scenario)
 
 
 def test_a_harmless_change_costs_only_a_few_looks() -> None:
