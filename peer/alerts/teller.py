@@ -12,6 +12,8 @@ ALERT-3  Of peers that reach each other, one sends, and the others learn what it
 ALERT-4  After a failure the turn passes to the next peer, and the pause grows with the failures of all.
 ALERT-5  A peer that has nothing to tell says so in its polls. Peers whose turn comes after it then do not look, as long as
     they had nothing to tell either, and know of no change of the ring or its members.
+ALERT-6  Each look asks all peers, so a peer does not look while `max_lookers` living ones come before it. Unless one of
+    them says that it has nothing to tell, it checks every `spare_s` whether they can still send.
 """
 
 from __future__ import annotations
@@ -33,6 +35,8 @@ class Times(NamedTuple):
     asleep_s: float = 45.0
     """A peer that has not looked for so long was frozen, and knows no more than one that has just started."""
     retry: Backoff = Backoff(15.0, 900.0)
+    max_lookers: int = 6
+    spare_s: float = 300.0
 
 
 TIMES: Final = Times()
@@ -107,6 +111,10 @@ class Teller:
     def stand_by(self, now_s: float) -> None:
         """In place of a look, while another peer has nothing to tell (ALERT-5)."""
         self._looked_s = now_s
+
+    def step_aside(self) -> None:
+        """In place of a look, while enough others look (ALERT-6). This peer then holds up no other."""
+        self.stance, self._looked_s = self.stance._replace(seasoned=False), -math.inf
 
     def sent(self, news: News, now_s: float) -> None:
         self.stance = self.stance._replace(sending=False)

@@ -1,4 +1,4 @@
-"""At rest one peer looks for faults, and no alert is later for that (ALERT-5). Time is virtual."""
+"""At rest one peer looks for faults, and no alert is later for that (ALERT-5, ALERT-6). Time is virtual."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import msgpack
 import pytest
 
 from peer.alerts.service import Alerts
-from peer.alerts.teller import TIMES
+from peer.alerts.teller import Times
 from peer.errors import Unavailable
 from peer.replication.messages import decode
 from peer.status import cluster
@@ -19,6 +19,7 @@ from peer.status.cluster import ClusterView
 from tests.support.status.machines import Machines
 from tools.lab.sim.machine.loop import VirtualLoop
 
+TIMES = Times(max_lookers=3, spare_s=120.0)
 DUE_S = TIMES.hold_s + 2 * TIMES.look_s
 """A fault is seen at the next look, and told at the first after `hold_s`."""
 
@@ -34,7 +35,9 @@ class Peer(Machines):
         receiver = SimpleNamespace(
             id=hook, name=hook, send=lambda message, _: site.receive(self, hook, message)
         )
-        self.alerts = Alerts(self, notes, self.view, SimpleNamespace(note=lambda *_: None), [receiver], None)
+        self.alerts = Alerts(
+            self, notes, self.view, SimpleNamespace(note=lambda *_: None), [receiver], None, TIMES
+        )
         self.task = asyncio.create_task(self.alerts.watch())
 
     def report(self):
@@ -64,9 +67,8 @@ class Peer(Machines):
 
 
 class Site:
-    counts = (1, 1, 1, 1)
-
     def __init__(self, hooks: str) -> None:
+        self.counts = (1,) * len(hooks)
         self.dead, self.full, self.polls, self.told, self.refused = set(), set(), Counter(), [], set()
         ids = sorted(one.id for one in Machines(*self.counts).epoch.members)
         self.peers = {member: Peer(self, member, hook) for member, hook in zip(ids, hooks, strict=True)}
@@ -164,3 +166,22 @@ def test_the_turn_passes_on_if_the_peer_that_looks_cannot_send() -> None:
         assert site.told == [("a", True)]
 
     play(scenario)
+
+
+@pytest.mark.parametrize("fate", ["sends", "dies", "is refused"])
+def test_of_many_peers_only_the_first_look_unless_they_fail(fate: str) -> None:
+    async def scenario(site: Site) -> None:
+        assert await site.lookers() == {site.first.me}
+        first = list(site.peers.values())[: TIMES.max_lookers]
+        site.full.add(site.last.member(site.last.me).name)
+        if fate == "dies":
+            for peer in first:
+                peer.task.cancel()
+                site.dead.add(peer.member(peer.me).name)
+        site.refused.update(first if fate == "is refused" else ())
+        site.polls.clear()
+        await asyncio.sleep(TIMES.spare_s + 3 * DUE_S if fate == "is refused" else DUE_S)
+        assert site.told == [("a", True)]
+        assert fate != "sends" or site.polls.keys() == {peer.me for peer in first}
+
+    play(scenario, "a" * (TIMES.max_lookers + 1))
