@@ -36,7 +36,8 @@ class Resignation:
             parts.running.resigning, self._spare_s = None, now_s
             if now_s >= self._prepare_s:
                 settled_s = min(MAX_PREPARE_S, (now_s - self._began_s) / 10)
-                self._prepare_s = now_s + max(EVERY_S * len(self._release.ring.members), settled_s)
+                members = len(self._release.ring.members)  # each asks all others
+                self._prepare_s = now_s + max(EVERY_S * members * max(1, members / 10), settled_s)
                 await self._release.prepare()
             return
         need = await self._need()

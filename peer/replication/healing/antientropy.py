@@ -105,6 +105,7 @@ class AntiEntropy(Worker):
         self._former = former
         self._seen: Epoch | None = None
         self._shared: tuple[Epoch | None, _Shared] = None, {}
+        self._gains: tuple[Epoch | None, bool] = None, False
         self._partitions_at_first = 0
         """How many partitions' chunks had to be fetched after the last change of the ring."""
         self._comparisons_at_first = 0
@@ -484,7 +485,11 @@ class AntiEntropy(Worker):
         left = self._comparisons_left()
         about = ceil(self._partitions_at_first * left / self._comparisons_at_first) if left else 0
         epoch = self._epoch()
-        return about or int(epoch is not None and epoch is not self._seen and self._may_gain(epoch))
+        if about or epoch is None or epoch is self._seen:
+            return about
+        if self._gains[0] is not epoch:  # every report asks, until the first step
+            self._gains = epoch, self._may_gain(epoch)
+        return int(self._gains[1])
 
     def _may_gain(self, epoch: Epoch) -> bool:
         """Whether `_plan_fetches` may find chunks to fetch in this epoch, for which it has not run yet."""

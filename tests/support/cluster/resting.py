@@ -6,7 +6,7 @@ import threading
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import NamedTuple
@@ -16,7 +16,9 @@ from tests.support.cluster.throughput import exact_cpu_s, proc_sum
 from tests.support.network.homes import in_homes
 from tests.support.network.internet import Internet
 from tests.support.s3.comparison import Account
+from tests.support.waiting import wait_until
 
+START_S = 900
 MONTH_S = 30 * 86_400
 LAN = {"mbit": 1000, "round_trip_s": 0.0}
 
@@ -47,14 +49,23 @@ def _receiver(host: str) -> Iterator[str]:
         server.shutdown()
 
 
+def _is_healthy(world: MachineWorld) -> bool:
+    return (world.machines[0].json_of("/v1/cluster") or {}).get("verdict") == "healthy"
+
+
 @contextmanager
-def atoll(directory: Path, net: Internet, disks: int, module: str = "tools.cli") -> Iterator[MachineWorld]:
+def atoll(directory: Path, net: Internet, disks: int) -> Iterator[MachineWorld]:
     """With the usual ring, `--code auto`, alerts, and a backup to a folder of the first machine."""
     with _receiver(net.own_address) as url:
         world = in_homes(directory, net, disks, ["--code", "auto", "--alert", url], ring=())
-        for machine in world.machines:
-            machine.module = module
-        with world, world.client(0) as client:
+        with closing(world), world.client(0) as client:
+            for machine in world.machines:
+                machine.start()
+            # Many peers keep the cores busy for minutes, and each question would add to that.
+            wait_until(
+                lambda: time.sleep(5) or all(one.is_ready() for one in world.machines), "ready", START_S
+            )
+            wait_until(lambda: time.sleep(5) or _is_healthy(world), "healthy", START_S)
             (folder := directory / "backup").mkdir()
             client.set_backup("usb", f"m1:{folder}", plain=True)
             yield world

@@ -15,7 +15,7 @@ import shlex
 import struct
 import subprocess
 import sys
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Self
 
@@ -69,6 +69,8 @@ class Internet:
             self._relay = stack.enter_context(
                 subprocess.Popen(command, stdin=subprocess.PIPE, pass_fds=devices)
             )
+            with suppress(PermissionError):  # a real line does not wait for its users' processors
+                os.setpriority(os.PRIO_PROCESS, self._relay.pid, -10)
             self.delay(self._round_trip_s)
             self.shape(self._mbit)
             self._stack = stack.pop_all()

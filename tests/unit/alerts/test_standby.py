@@ -133,15 +133,15 @@ def test_a_verdict_that_takes_long_puts_the_next_look_off_but_not_the_alert(monk
     play(scenario)
 
 
-def test_a_harmless_change_costs_only_a_few_looks() -> None:
+def test_a_harmless_change_costs_one_look() -> None:
     async def scenario(site: Site) -> None:
         await site.lookers()
         site.polls.clear()
         site.last.alerts.changed()
         await asyncio.sleep(TIMES.hold_s)
-        assert 1 <= site.polls[site.last.me] / (len(site.peers) - 1) <= 2
+        assert site.polls[site.last.me] == len(site.peers) - 1
 
-    play(scenario)
+    play(scenario, "aaa")
 
 
 def test_the_death_of_the_peer_that_looks_is_told_in_time() -> None:
