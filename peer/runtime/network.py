@@ -85,11 +85,7 @@ class Network:
 
     def _all_expect_late_writes(self) -> bool:
         members = self._running.membership
-        return members is not None and all(
-            release_of(view.version) >= LATE_WRITES_SINCE
-            for view in members.members()
-            if members.is_alive(view.id)
-        )
+        return members is not None and min(map(release_of, members.versions())) >= LATE_WRITES_SINCE
 
     def hello(self) -> Hello:
         """The greeting in which this peer describes itself when a connection opens. Until the peer has an epoch, it

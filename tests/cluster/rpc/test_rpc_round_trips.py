@@ -71,14 +71,10 @@ def test_a_call_on_a_slow_line_outlasts_its_deadline_by_the_lines_delay(run, mon
     run(main())
 
 
-@pytest.mark.parametrize(
-    ("version", "is_alive", "extends"),
-    [("0.25.0", True, False), ("0.26.0", True, False), ("0.25.0", False, True), ("0.100.0rc1", True, True)],
-)
-def test_no_deadline_is_extended_beside_an_earlier_version(version, is_alive, extends) -> None:
+@pytest.mark.parametrize(("version", "extends"), [("0.25.0", False), ("0.26.0", False), ("0.100.0rc1", True)])
+def test_no_deadline_is_extended_beside_an_earlier_version(version, extends) -> None:
     """Goal (JOURNAL-2): its backup leader could miss a write that is acknowledged so late."""
-    views = [SimpleNamespace(id="me", version=__version__), SimpleNamespace(id="other", version=version)]
-    gossip = SimpleNamespace(members=lambda: views, is_alive=lambda member: member == "me" or is_alive)
+    gossip = SimpleNamespace(versions=lambda: {__version__, version})
     peers = SimpleNamespace()
     Network(None, SimpleNamespace(membership=gossip)).connect(None, peers)
     assert peers.may_extend() == extends
