@@ -12,6 +12,7 @@ from peer.backup.target.marks import CLAIMED_US, Claim, Marks
 from peer.backup.target.names import ACCOUNTS, BUCKETS, folder_of, is_area, key_of, prefix_of
 from tools.clikit.progress import Steps
 from tools.restoring.choice import Aspect, Candidate, Holding, Subject
+from tools.restoring.deletions import last_deletion
 from tools.restoring.grants import LINKS
 from tools.restoring.history import History
 from tools.restoring.source import DAY_US, Source
@@ -97,8 +98,9 @@ def _holding(history: History, wanted: Wanted, began_us: int | None) -> Holding:
         at_us = began_us  # it has changed while the targets were listed
     digest = sum(summand_of(history.name, record.version) for record, _ in history.at(at_us))
     changed_us = _last_us(history, at_us or began_us)
-    is_deleted = wanted.undeletes and changed_us > 0 and not history.current(at_us)
-    return Holding(digest, changed_us, is_deleted and not history.name.startswith("."))
+    is_deleted = wanted.undeletes and not (history.name.startswith(".") or history.current(at_us))
+    deletion = last_deletion(history, at_us) if is_deleted else None
+    return Holding(digest, changed_us, deletion.record.version if deletion else "")
 
 
 def _last_us(history: History, until_us: int | None) -> int:
@@ -110,5 +112,5 @@ def _sum(one: Holding, other: Holding) -> Holding:
     return Holding(
         (one.digest or 0) + (other.digest or 0),
         max(one.changed_us, other.changed_us),
-        one.has_deleted or other.has_deleted,
+        max(one.deleted, other.deleted),
     )

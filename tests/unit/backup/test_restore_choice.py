@@ -159,6 +159,16 @@ def test_fresh_cases():
     print(f"{300 * batches:,} cases")
 
 
+@pytest.mark.parametrize("away", PLACES)
+@pytest.mark.parametrize("key", KEYS)
+def test_undelete_finds_a_file_that_came_and_went_while_a_disk_was_away(away, key):
+    """Goal: the disk that is back has an older deletion, and is as complete as the others."""
+    gap = [("put", "photos", key), ("rm", "photos", key)]
+    story = Story([()] * 3, [("rm", "photos", "x"), ("away", away), *gap, ("away", away)])
+    ran = story.world.atoll("backup", "restore", "photos", "--undelete", "--from", "KIT")
+    assert (ran.code, story.state().get(("photos", key))) == (0, story.states[3]["photos", key]), ran.said
+
+
 def test_only_a_change_of_accounts_counts_and_not_a_later_claim():
     def backup(place, claimed_us, changed_us, *buckets):
         holdings = {Subject(Aspect.ACCOUNTS): Holding(1, changed_us)}
