@@ -20,7 +20,7 @@ from tests.support.s3.comparison import Account
 
 pytestmark = pytest.mark.figures
 OBJECTS, REQUESTS = few(50, 2000), few(10, 200)
-SETTLE_S, IDLE_S = few(1, 300), few(2, 120)
+SETTLE_S, IDLE_S = few(1, 180), few(2, 120)
 Record = Callable[[str, object], None]
 
 
@@ -46,9 +46,7 @@ def request_ms(net: Internet, idle_cpu_s: float, send: Callable[[int], object]) 
 
 @pytest.mark.parametrize(("machines", "disks"), [(3, 2), (3, 4), (12, 4)])
 def test_atoll(tmp_path: Path, record_property: Record, machines: int, disks: int) -> None:
-    began_s = time.monotonic()
     with internet(machines, **resting.LAN) as net, resting.atoll(tmp_path, net, disks) as world:
-        record_property("from the start to healthy, s", round(time.monotonic() - began_s, 1))
         account, peers = resting.account_of(world), machines * disks
         idle_cpu_s = rest(net, account, peers, record_property).cpu_ms_per_s * peers / 1000
         record_property("PSS for each disk, MiB", proc_sum(net.pids(), "smaps_rollup", "Pss") // peers >> 10)

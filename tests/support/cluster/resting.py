@@ -7,18 +7,19 @@ import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
+from functools import partial
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import NamedTuple
 
-from tests.support.cluster.machine_world import ACCESS, SECRET, MachineWorld
+from tests.support.cluster.machine_world import ACCESS, SECRET, Machine, MachineWorld
 from tests.support.cluster.throughput import exact_cpu_s, proc_sum
 from tests.support.network.homes import in_homes
 from tests.support.network.internet import Internet
 from tests.support.s3.comparison import Account
 from tests.support.waiting import wait_until
 
-START_S = 900
+CALM_CORES, CALM_TRIES = 1.2, 10
 MONTH_S = 30 * 86_400
 LAN = {"mbit": 1000, "round_trip_s": 0.0}
 
@@ -49,26 +50,40 @@ def _receiver(host: str) -> Iterator[str]:
         server.shutdown()
 
 
-def _is_healthy(world: MachineWorld) -> bool:
-    return (world.machines[0].json_of("/v1/cluster") or {}).get("verdict") == "healthy"
+def _has_joined(machine: Machine) -> bool:
+    time.sleep(0.1)
+    return all((disk / "peer.json").exists() for disk in machine.disks)
+
+
+def _is_calm(net: Internet) -> bool:
+    before_s = exact_cpu_s(pids := net.pids())
+    time.sleep(3)
+    return exact_cpu_s(pids) - before_s < 3 * CALM_CORES
 
 
 @contextmanager
 def atoll(directory: Path, net: Internet, disks: int) -> Iterator[MachineWorld]:
     """With the usual ring, `--code auto`, alerts, and a backup to a folder of the first machine."""
-    with _receiver(net.own_address) as url:
-        world = in_homes(directory, net, disks, ["--code", "auto", "--alert", url], ring=())
-        with closing(world), world.client(0) as client:
-            for machine in world.machines:
-                machine.start()
-            # Many peers keep the cores busy for minutes, and each question would add to that.
-            wait_until(
-                lambda: time.sleep(5) or all(one.is_ready() for one in world.machines), "ready", START_S
-            )
-            wait_until(lambda: time.sleep(5) or _is_healthy(world), "healthy", START_S)
-            (folder := directory / "backup").mkdir()
+    world = in_homes(directory, net, disks, ["--code", "auto"], ring=())
+    with _receiver(net.own_address) as url, closing(world):
+        for machine in world.machines:
+            machine.start()
+        for machine in world.machines:
+            wait_until(partial(_has_joined, machine), f"{machine.name} has joined")
+        # Dozens of peers that meet each other at once are too much for two cores.
+        for machine in world.machines:
+            machine.kill()
+        for number, machine in enumerate(world.machines):
+            machine.start("--alert", url)
+            wait_until(partial(machine.json_of, "/health"), f"{machine.name} answers")
+            if 2 * (number + 1) > len(world.machines):
+                wait_until(machine.is_ready, f"{machine.name} is ready")
+                any(_is_calm(net) for _ in range(CALM_TRIES))
+        world.wait_healthy()
+        (folder := directory / "backup").mkdir()
+        with world.client(0) as client:
             client.set_backup("usb", f"m1:{folder}", plain=True)
-            yield world
+        yield world
 
 
 def account_of(world: MachineWorld) -> Account:
