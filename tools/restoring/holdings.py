@@ -1,7 +1,8 @@
-"""Observes a target for `choice`. It reads only names, needs no private key, and keeps a few numbers for each bucket."""
+"""Observes a target for `choice`. It reads only names, needs no private key, and keeps little of each bucket."""
 
 from __future__ import annotations
 
+import heapq
 import time
 from collections.abc import Iterable, Iterator
 from itertools import chain
@@ -16,6 +17,9 @@ from tools.restoring.deletions import last_deletion
 from tools.restoring.grants import LINKS
 from tools.restoring.history import History
 from tools.restoring.source import DAY_US, Source
+
+MAX_DELETED = 20_000
+"""So many deleted files are compared for `--undelete`, the newest ones."""
 
 
 class Wanted(NamedTuple):
@@ -40,13 +44,21 @@ def observe(source: Source, wanted: Wanted, began_us: int) -> Candidate:
     if wanted.at_us is not None:
         claim, at_us = _claim_at(source, wanted.at_us, claim, marks.pruned_us)
     holdings: dict[Subject, Holding] = {}
+    deleted: list[tuple[str, str]] = []  # a heap of (version, key)
     with Steps("compared") as steps:
         for subject, history in _histories(source, wanted):
             key = _holding(history, wanted, None if is_clock_slow else began_us)
             if subject.aspect is Aspect.ACCOUNTS and key_of(history.name)[1].startswith(LINKS):
                 key = key._replace(digest=0)  # a backup has only the links to its own buckets
             holdings[subject] = _sum(holdings.get(subject, Holding()), key)
+            is_wanted = wanted.undeletes and subject.aspect is Aspect.FILES
+            if is_wanted and (deletion := last_deletion(history, wanted.at_us)):
+                add = heapq.heappush if len(deleted) < MAX_DELETED else heapq.heappushpop
+                add(deleted, (deletion.record.version, history.name))
             steps.advance(1)
+    if deleted and wanted.bucket:
+        files = Subject(Aspect.FILES, wanted.bucket)
+        holdings[files] = holdings[files]._replace(deleted={key: version for version, key in deleted})
     if marks.marker.fingerprint == "plain" and (accounts := Subject(Aspect.ACCOUNTS)) in holdings:
         holdings[accounts] = holdings[accounts]._replace(digest=None)
     writer = marks.writer.cluster if marks.writer else ""
@@ -98,9 +110,7 @@ def _holding(history: History, wanted: Wanted, began_us: int | None) -> Holding:
         at_us = began_us  # it has changed while the targets were listed
     digest = sum(summand_of(history.name, record.version) for record, _ in history.at(at_us))
     changed_us = _last_us(history, at_us or began_us)
-    is_deleted = wanted.undeletes and not (history.name.startswith(".") or history.current(at_us))
-    deletion = last_deletion(history, at_us) if is_deleted else None
-    return Holding(digest, changed_us, deletion.record.version if deletion else "")
+    return Holding(digest, changed_us)
 
 
 def _last_us(history: History, until_us: int | None) -> int:
@@ -109,8 +119,4 @@ def _last_us(history: History, until_us: int | None) -> int:
 
 
 def _sum(one: Holding, other: Holding) -> Holding:
-    return Holding(
-        (one.digest or 0) + (other.digest or 0),
-        max(one.changed_us, other.changed_us),
-        max(one.deleted, other.deleted),
-    )
+    return Holding((one.digest or 0) + (other.digest or 0), max(one.changed_us, other.changed_us))

@@ -169,6 +169,14 @@ def test_undelete_finds_a_file_that_came_and_went_while_a_disk_was_away(away, ke
     assert (ran.code, story.state().get(("photos", key))) == (0, story.states[3]["photos", key]), ran.said
 
 
+def test_a_later_deletion_does_not_hide_a_file_that_only_another_disk_has():
+    gap = [("put", "photos", "y"), ("rm", "photos", "y")]
+    later = [("put", "photos", "x"), ("rm", "photos", "x")]
+    story = Story([()] * 3, [("away", "/c"), *gap, ("away", "/c"), *later])
+    ran = story.world.atoll("backup", "restore", "photos", "--undelete", "--from", "KIT")
+    assert ran.code == 7 or ("photos", "y") in story.state(), ran.said
+
+
 def test_only_a_change_of_accounts_counts_and_not_a_later_claim():
     def backup(place, claimed_us, changed_us, *buckets):
         holdings = {Subject(Aspect.ACCOUNTS): Holding(1, changed_us)}
