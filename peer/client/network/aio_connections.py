@@ -37,7 +37,7 @@ class Patience:
         self._set_timer(self._silence_s, self._overdue)
 
     def _overdue(self) -> None:
-        self.renew() if self._waiting.may_wait_again() else self.expire()
+        self.renew() if self._waiting.is_excused(self._silence_s) else self.expire()
 
     def _set_timer(self, delay_s: float, callback: Callable[[], None]) -> None:
         if self._timer is not None:

@@ -9,6 +9,7 @@ the request.
 from __future__ import annotations
 
 import http.client
+import math
 import os
 import select
 import socket
@@ -26,7 +27,7 @@ from peer.client.content.bodies import BodyError, Source
 from peer.client.forks import in_child
 from peer.client.network.slots import Slots, most_connections
 from peer.client.protocol.attempts import AttemptError, Fate
-from peer.client.protocol.pulse import Waiting
+from peer.client.protocol.pulse import MAX_SPIN_UP_S, Waiting
 from peer.client.protocol.wire import STREAM_SILENCE_S, Request
 from peer.client.trust import refusal, trust
 
@@ -217,7 +218,8 @@ class Connections:
         """Send the request on this connection, and read the head of the answer, which may come before the whole body
         was sent. Raises AttemptError (Fate.LOST), and BodyError if reading `body` fails."""
         try:
-            connection.sock.settimeout(request.silence_s)
+            connection.sock.settimeout(request.silence_s + MAX_SPIN_UP_S)
+            waiting.silence_s = request.silence_s
             connection.putrequest(request.method, request.path, skip_accept_encoding=True)
             for name, value in headers.items():
                 connection.putheader(name, value.encode())
@@ -228,7 +230,8 @@ class Connections:
                     connection.putheader("Content-Length", str(len(request.body or b"")))
                 connection.endheaders(request.body)
             waiting.expect()
-            response = _response(connection, waiting)
+            response = connection.getresponse()
+            waiting.silence_s = math.inf
             waiting.rest()
             if connection.sock is not None:
                 connection.sock.settimeout(STREAM_SILENCE_S)
@@ -386,16 +389,6 @@ def _readable(connection: http.client.HTTPConnection) -> bool:
     watch = select.poll()
     watch.register(connection.sock, select.POLLIN)
     return bool(watch.poll(0))
-
-
-def _response(connection: http.client.HTTPConnection, waiting: Waiting) -> http.client.HTTPResponse:
-    """Read the head of the answer. The socket's timeout begins anew while disks spin up (PULSE-4)."""
-    while True:
-        try:
-            return connection.getresponse()
-        except TimeoutError:
-            if not waiting.may_wait_again():
-                raise
 
 
 def _early_answer(connection: http.client.HTTPConnection) -> http.client.HTTPResponse | None:

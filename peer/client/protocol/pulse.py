@@ -18,6 +18,7 @@ time until they answer.
 from __future__ import annotations
 
 import json
+import math
 import threading
 from collections.abc import Callable
 from contextlib import suppress
@@ -42,6 +43,7 @@ would have answered, so unread downloads must hold all connections."""
 LONG_S = 5.0
 """When a request has waited for this long, its peer is probed even if it answers other requests (PULSE-4)."""
 MAX_SPIN_UP_S = 2 * SPIN_UP_S
+OVERDUE_CHECKS = 2
 TICK_S = 0.1
 """How often waiting requests are checked."""
 PROBE = Request("GET", "/health", "probe", Repeat.FREELY, silence_s=PROBE_S)
@@ -60,7 +62,8 @@ class Waiting:
     pulse calls `give_up`."""
 
     __slots__ = (
-        "_begins", "_is_excused", "_pulse", "_queued_s", "can_give_up", "give_up", "given_up", "since_s", "url",
+        "_begins", "_excused_s", "_pulse", "_queued_s", "can_give_up", "give_up", "given_up", "overdue_checks",
+        "silence_s", "since_s", "url",
     )  # fmt: skip
 
     def __init__(
@@ -71,7 +74,10 @@ class Waiting:
         self.can_give_up = can_give_up
         self._begins = begins
         self._queued_s = 0.0
-        self._is_excused = False
+        self._excused_s = -math.inf
+        self.silence_s = math.inf
+        """A deadline that the watcher enforces, for a blocking socket, whose own timeout cannot be extended."""
+        self.overdue_checks = 0
         self.since_s: float | None = None
         self.url = url
         self.given_up = False
@@ -108,16 +114,26 @@ class Waiting:
 
     def excuse(self) -> None:
         """Note that the peer waits for disks that spin up."""
-        self._is_excused = True
+        self._excused_s = self._pulse.clock()
 
-    def may_wait_again(self) -> bool:
-        """Call it when the request's deadline has passed. Returns whether the deadline begins anew (PULSE-4)."""
-        is_excused, self._is_excused = self._is_excused, False
-        return is_excused and self.waited_s(self._pulse.clock()) < MAX_SPIN_UP_S
+    def is_excused(self, silence_s: float) -> bool:
+        """Whether a request whose deadline of `silence_s` has passed waits on (PULSE-4)."""
+        now = self._pulse.clock()
+        return now - self._excused_s < silence_s and self.waited_s(now) < MAX_SPIN_UP_S
+
+    def check_deadline(self, now: float) -> None:
+        """For the watcher. After a pause of this process, the answer gets one tick to be read."""
+        if self.overdue_checks >= OVERDUE_CHECKS:
+            return
+        is_overdue = self.waited_s(now) >= self.silence_s and not self.is_excused(self.silence_s)
+        self.overdue_checks = self.overdue_checks + 1 if is_overdue else 0
+        if self.overdue_checks == OVERDUE_CHECKS:
+            self.give_up()
 
     def reason(self, problem: Exception) -> Exception:
-        """The error to report for a failed request: a ConnectionError that says that the peer is silent, if the request
-        was given up for that; else `problem`."""
+        """The error to report for a failed request: `problem`, unless the watcher has broken it off."""
+        if self.overdue_checks >= OVERDUE_CHECKS:
+            return TimeoutError("timed out")
         return ConnectionError("it does not answer, not even a health check") if self.given_up else problem
 
     def waited_s(self, now: float) -> float:
@@ -217,6 +233,8 @@ class Pulse:
                 if not peer.waiting and not peer.probing and (not peer.misses or url not in known):
                     del self._peers[url]  # it has no requests, and is not silent or has left the cluster
             for url, peer in self._peers.items():
+                for one in list(peer.waiting):
+                    one.check_deadline(now)
                 late = [one for one in list(peer.waiting) if one.waited_s(now) >= SILENT_S]
                 if peer.misses and self._book.others_answer(url):
                     for one in late:
