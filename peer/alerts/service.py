@@ -50,11 +50,13 @@ class Alerts:
         self._progress = Progress(times.hold_s)
         self._polls = cluster.polls
         self._polls.on_watcher = self._on_watcher
-        self._before: set[str] = set()  # the members that name the same receivers, and come before this one
-        self._able: set[str] = set()  # those of them whose messages have not failed
+        # The members that name the same receivers and come before this one, each with its boot, since a restart may
+        # change its receivers; and those of them whose messages have not failed.
+        self._predecessors: dict[str, int | None] = {}
+        self._working: set[str] = set()
         self._watched_s = -math.inf  # when one of them last had nothing to tell
         self._looked_s = -math.inf
-        self._has_news = True  # whether this peer may have something to tell
+        self._must_poll = True  # since the last look that found nothing to tell
 
     def report(self) -> dict[str, AlertReport]:
         """By the id of each receiver, this peer's stance."""
@@ -90,22 +92,26 @@ class Alerts:
 
     def changed(self) -> None:
         """The ring, a member or this peer's condition has changed: look at the next turn."""
-        self._has_news = True
+        self._must_poll = True
+
+    def _is_predecessor(self, member: str) -> bool:
+        boot = self._predecessors.get(member)
+        return boot is not None and boot == self._cluster.boot_of(member)
 
     def _on_watcher(self, member: str) -> None:
-        if member in self._before:
+        if self._is_predecessor(member):
             self._watched_s = self._env.now()
 
     async def _look_or_stand_by(self) -> None:
         """Look, unless other peers do so in place of this one (ALERT-5, ALERT-6)."""
         now_s, times, is_watcher = self._env.now(), self._times, False
-        are_enough = sum(map(self._cluster.lives, self._able)) >= times.max_lookers
+        are_enough = sum(map(self._is_predecessor, self._working)) >= times.max_lookers
         try:
             if are_enough and now_s - max(self._looked_s, self._watched_s) < times.spare_s:
                 for teller in self._tellers.values():
                     teller.step_aside()
-                self._has_news = True
-            elif not self._has_news and now_s - self._watched_s < MISSED_LOOKS * self._look_s:
+                self._must_poll = True
+            elif not self._must_poll and now_s - self._watched_s < MISSED_LOOKS * self._look_s:
                 for teller in self._tellers.values():
                     teller.stand_by(now_s)
             else:
@@ -115,7 +121,7 @@ class Alerts:
             self._polls.is_watcher = is_watcher
 
     async def _look(self) -> None:
-        self._has_news = True  # also if it fails
+        self._must_poll = True  # also if it fails
         # With nothing to tell, the poll of the health journal on the same tick is recent enough.
         await self._cluster.refresh(anew=not self._polls.is_watcher)
         snapshot, now_s = self._cluster.snapshot(), self._env.now()
@@ -136,13 +142,14 @@ class Alerts:
                 others & _stances(snapshot, one).keys() for one in self.receivers
             )
         self._note_others(snapshot)
-        self._looked_s, self._has_news = now_s, not self._is_quiet
+        self._looked_s, self._must_poll = now_s, not self._is_quiet
         self._keep()
 
     def _note_others(self, snapshot: Snapshot) -> None:
         stances = [_stances(snapshot, receiver) for receiver in self.receivers]
-        self._before = {member for member in snapshot.infos if member < snapshot.me}.intersection(*stances)
-        self._able = {member for member in self._before if not any(one[member].failures for one in stances)}
+        before = {one.id for one in snapshot.answering if one.id < snapshot.me}.intersection(*stances)
+        self._predecessors = {member: self._cluster.boot_of(member) for member in before}
+        self._working = {member for member in before if not any(one[member].failures for one in stances)}
 
     async def _send(self, receiver: Receiver, news: News, cluster: Cluster, snapshot: Snapshot) -> None:
         """Whatever fails, the teller must learn the outcome: until then no peer sends."""

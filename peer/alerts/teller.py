@@ -97,6 +97,8 @@ class Teller:
         self.stance = self.stance._replace(seasoned=now_s - self._awake_s >= self._times.hold_s)
         differing = set(faults).symmetric_difference(self.stance.told.faults)
         self._differs_s = {fault: self._differs_s.get(fault, now_s) for fault in differing}
+        if not differing:  # nothing is left to send
+            self.stance = self.stance._replace(failures=0)
         if not self._has_turn(others, now_s) or (news := self._due(set(faults), now_s, wall_us)) is None:
             return None
         self.stance = self.stance._replace(sending=True)

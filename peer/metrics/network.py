@@ -92,7 +92,7 @@ def _datagrams(told: dict[str, int]) -> Families:
 def of_loop(lag: LoopLag) -> Families:
     """The families about delays of the event loop, which delay all answers of a peer."""
     yield histogram(
-        "atoll_event_loop_lag_seconds", "Delay of a timer that is due four times a second.", [],
+        "atoll_event_loop_lag_seconds", "Delay of a timer that is due twice a second.", [],
         [((), lag.late)],
     )  # fmt: skip
     yield counters(

@@ -91,8 +91,8 @@ class Mover:
         self._host = Host(self.records, objects.renames, asyncio.Semaphore(MAX_FILES_AT_ONCE), on_file)
         self._runs: dict[bytes, Run] = {}
         self._beats: dict[bytes, tuple[int, float]] = {}
-        self._none_at = -1  # the commit as of which no move was running
         """The last beat of each running move, and when this peer first saw it."""
+        self._idle_sequence = -1  # the commit as of which no move was running
 
     # --- starting
 
@@ -251,14 +251,14 @@ class Mover:
         await every(self._env, WATCH_S, self._look, "a look at the moves", at_once=False)
 
     async def _look(self) -> None:
-        if (sequence := self._replica.rows.sequence) == self._none_at:
+        if (sequence := self._replica.rows.sequence) == self._idle_sequence:
             return
         prefix = self.records.running.row(b"")
         is_owner = self._replica.me in self._replica.owners_of_row(prefix).everyone
         if is_owner:
             await warm_rows(self._env, self._replica.rows, lambda: list(self._own.live(prefix)))
         rows = [row[PREFIX_BYTES:] for row, _ in self._own.live(prefix)] if is_owner else []
-        self._none_at = sequence if is_owner and not rows else -1
+        self._idle_sequence = sequence if is_owner and not rows else -1
         self._beats = {row: self._beats[row] for row in rows if row in self._beats}
         for row in rows:
             with suppress(AtollError):

@@ -341,7 +341,7 @@ class Replica:
         """Whether another member is known to answer READ_RANGE."""
         return self._net.wire_level(member) >= RANGE_WIRE
 
-    def can_rest(self, member: str) -> bool:
+    def knows_idle_messages(self, member: str) -> bool:
         """Whether another member is known to answer COPY_MARKS, and to send and answer HINTS_KEPT."""
         return self._net.runs_at_least(member, (0, 27))
 

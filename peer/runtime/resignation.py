@@ -37,7 +37,7 @@ class Resignation:
             if now_s >= self._prepare_s:
                 settled_s = min(MAX_PREPARE_S, (now_s - self._began_s) / 10)
                 members = len(self._release.ring.members)  # each asks all others
-                self._prepare_s = now_s + max(EVERY_S * members * max(1, members / 10), settled_s)
+                self._prepare_s = now_s + max(EVERY_S * members * min(max(1, members / 10), 5), settled_s)
                 await self._release.prepare()
             return
         need = await self._need()

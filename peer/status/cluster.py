@@ -62,7 +62,7 @@ class ClusterView:
         self._replica = replica
         self._members = members
         self._own_info = info
-        self.polls = self._infos = Infos(replica, info, self.lives)
+        self.polls = Infos(replica, info, self.lives)
         self._partitions = Partitions(replica.owners_of)
         self._ring = RingView()
         self._located: Located | None = None
@@ -71,7 +71,7 @@ class ClusterView:
         self._rested_s = 0.0
         self.widened: Callable[[], list[str]] = list
         """Returns the buckets whose Deny binds more since this peer was upgraded."""
-        replica.serve(messages.Info, self._infos.on_info, votes=False)
+        replica.serve(messages.Info, self.polls.on_info, votes=False)
 
     # --- members
 
@@ -88,6 +88,12 @@ class ClusterView:
         """Whether a member's state in gossip is "alive" or "suspect"."""
         return self.state(member) in LIVING
 
+    def boot_of(self, member: str) -> int | None:
+        """The number of a living member's start, by gossip."""
+        members = self._members()
+        view = members.get(member) if members is not None else None
+        return view.boot if view is not None and view.state in LIVING else None
+
     def living(self) -> list[str]:
         """The ids of the living members, sorted. Raises Unavailable before this peer has a ring."""
         return sorted(member.id for member in self._replica.epoch.members if self.lives(member.id))
@@ -95,16 +101,16 @@ class ClusterView:
     async def refresh(self, anew: bool = False) -> None:
         """Ask the living peers for their state; without `anew`, only if that was not done a moment ago. Raises
         Unavailable before this peer has a ring."""
-        await self._infos.refresh(anew)
+        await self.polls.refresh(anew)
 
     async def counters(self) -> dict[str, Report]:
         """As `infos`, but a report may have only the counters of requests. Only whole ones pass around a cut link."""
         members = self._members()
-        return await (self.infos() if members and members.links.unreached() else self._infos.counted())
+        return await (self.infos() if members and members.links.unreached() else self.polls.counted())
 
     def snapshot(self) -> Snapshot:
         """What this peer knows about every member now. Raises Unavailable before this peer has a ring."""
-        members, infos, epoch = self._members(), self._infos, self._replica.epoch
+        members, infos, epoch = self._members(), self.polls, self._replica.epoch
         views = {view.id: view for view in members.members()} if members is not None else {}
         told = {member.id: infos.of(member.id) for member in epoch.everybody}
         current = infos.answered | {self._replica.me}
@@ -118,19 +124,19 @@ class ClusterView:
 
     async def polled(self) -> Snapshot:
         """A `snapshot` after a `refresh`."""
-        await self._infos.refresh()
+        await self.polls.refresh()
         return self.snapshot()
 
     async def infos(self, anew: bool = False) -> dict[str, Report]:
         """Poll the living peers. Return member id -> what that peer reports about itself, for those that answered, this
         one included. A poll that has just run or is under way is reused, so the answers may be a second old. With
         `anew`, a new poll is made."""
-        await self._infos.refresh(anew)
-        return {member.id: self._infos.of(member.id) for member in self.snapshot().answering}
+        await self.polls.refresh(anew)
+        return {member.id: self.polls.of(member.id) for member in self.snapshot().answering}
 
     async def all_answer(self) -> bool:
         """Whether every member answers, and knows what its disk holds."""
-        await self._infos.refresh()
+        await self.polls.refresh()
         return all_answer(self.snapshot())
 
     def find(self, name: str) -> Member:
@@ -183,7 +189,7 @@ class ClusterView:
     async def members_without_backups(self) -> list[str]:
         """The members whose version cannot take part in a backup, each as "name (version)". One that does not answer
         is judged by its last report, or else by whether gossip knows it with another version than this one."""
-        await self._infos.refresh(anew=True)
+        await self.polls.refresh(anew=True)
         snapshot, found = self.snapshot(), []
         for member in in_order(snapshot.epoch.members):
             info, view = snapshot.info(member.id), snapshot.views.get(member.id)
@@ -195,9 +201,9 @@ class ClusterView:
     def used_bytes(self, member: str) -> int | None:
         """Bytes of chunks that a member holds, as it reported last. None if it never reported. Also None if it is not
         living or did not answer just now, because an old answer may be far off."""
-        if not self.lives(member) or member in self._infos.silent:
+        if not self.lives(member) or member in self.polls.silent:
             return None
-        return self._infos.of(member).get("used_bytes")
+        return self.polls.of(member).get("used_bytes")
 
     # --- health
 
@@ -276,7 +282,7 @@ class ClusterView:
     async def can_spare_me(self) -> bool:
         """As `safe_without` for this peer, whose database is damaged. It does not wait for recoding to end, because it
         may be what holds that up."""
-        await self._infos.refresh()
+        await self.polls.refresh()
         return self._can_spare((self._replica.me,), recoding=True)
 
     def _can_spare(self, gone: tuple[str, ...], *, recoding: bool) -> bool:
@@ -309,7 +315,7 @@ class ClusterView:
 
     async def overview(self, *, named: bool = False) -> records.Cluster:
         """The answer of /v1/cluster. Raises Unavailable before this peer has a ring, and the errors of `overview_of`."""
-        await self._infos.refresh()
+        await self.polls.refresh()
         return self.overview_of(self.snapshot(), named=named)
 
     def overview_of(self, snapshot: Snapshot, *, named: bool = False) -> records.Cluster:
@@ -433,7 +439,7 @@ class ClusterView:
 
     async def ring(self) -> records.Ring:
         """Poll the living peers (`refresh`), and return the answer of /v1/cluster/ring."""
-        await self._infos.refresh()
+        await self.polls.refresh()
         return self.ring_of(self.snapshot())
 
     def ring_of(self, snapshot: Snapshot) -> records.Ring:
@@ -442,7 +448,7 @@ class ClusterView:
 
     async def views(self) -> records.Views:
         """The answer of /v1/cluster/views: for each peer, the members that it does not believe alive."""
-        await self._infos.refresh()
+        await self.polls.refresh()
         return self.views_of(self.snapshot())
 
     def views_of(self, snapshot: Snapshot) -> records.Views:
@@ -474,14 +480,14 @@ class ClusterView:
 
     async def nodes(self) -> list[records.Node]:
         """For /v1/cluster/nodes: all members of the ring."""
-        await self._infos.refresh()
+        await self.polls.refresh()
         return self._nodes(self.snapshot())
 
     async def node(self, name: str) -> records.NodeInFull:
         """One node with the details that it reports about itself, such as `process`. These are null if it does not
         answer. `name` and the errors are those of `find`."""
         member = self.find(name)
-        info = await self._infos.asked(member.id) or {}
+        info = await self.polls.asked(member.id) or {}
         member = self.find(member.id)  # it may have left the ring meanwhile
         node = next(one for one in self._nodes(self.snapshot()) if one["id"] == member.id)
         return {

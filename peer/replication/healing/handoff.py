@@ -76,9 +76,7 @@ class Handoff(Worker):
         self._pass_again_s = 0.0
         self._passing = b""
         self.detail = self._hints.counts
-        self._put_off_s: dict[
-            str, float
-        ] = {}  # member with the pause QUIET_S -> when it would be due otherwise
+        self._put_off_s: dict[str, float] = {}  # member with the pause QUIET_S -> its usual time
         self._is_telling = False
         self._hints.on_kept = self._on_kept
         replica.serve(messages.HintsKept, self._on_told, votes=False)
@@ -95,7 +93,7 @@ class Handoff(Worker):
         if self._is_telling:
             self.env.call_later(TELL_S, self._tell_targets)
         for member in list(self._hints.kept):
-            if member != replica.me and replica.may_be_alive(member) and replica.can_rest(member):
+            if member != replica.me and replica.may_be_alive(member) and replica.knows_idle_messages(member):
                 replica.send(member, messages.HintsKept(0, replica.me), ASK_S, lambda _: None)
 
     def _on_told(self, message: messages.HintsKept, reply: Reply[Ack]) -> None:
@@ -226,7 +224,11 @@ class Handoff(Worker):
             backoff = WITH_HINTS if found else WITHOUT_HINTS
             self._pause_s[member] = backoff.after(self._pause_s.get(member, 0.0))
             self._due_s[member] = self.env.now() + self._pause_s[member]
-            if self._pause_s[member] == WITHOUT_HINTS.most_s and not left and self._replica.can_rest(member):
+            if (
+                self._pause_s[member] == WITHOUT_HINTS.most_s
+                and not left
+                and self._replica.knows_idle_messages(member)
+            ):
                 self._put_off_s[member] = self._due_s[member]
                 self._due_s[member] += QUIET_S
         else:

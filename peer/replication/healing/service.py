@@ -128,7 +128,7 @@ class Healing:
 
         chunks.on_bad_copy, chunks.on_bad_fragment = self._bad_copy, self._bad_fragment
         replica.copies.is_far = replica.preference.is_far
-        self.anti_entropy.has_marks = replica.can_rest
+        self.anti_entropy.has_marks = replica.knows_idle_messages
         replica.copies.on_pulled = self.anti_entropy.pulled
         self.scrub.on_pass = self._scrubbed
         self._serve()

@@ -21,6 +21,7 @@ from tests.support.s3.comparison import Account
 pytestmark = pytest.mark.figures
 OBJECTS, REQUESTS = few(50, 2000), few(10, 200)
 SETTLE_S, IDLE_S = few(1, 180), few(2, 120)
+MAX_PEERS_PER_CORE = 16
 Record = Callable[[str, object], None]
 
 
@@ -44,8 +45,10 @@ def request_ms(net: Internet, idle_cpu_s: float, send: Callable[[int], object]) 
     return round(1000 * used_s / REQUESTS, 1)
 
 
-@pytest.mark.parametrize(("machines", "disks"), [(3, 2), (3, 4), (12, 4)])
+@pytest.mark.parametrize(("machines", "disks"), [(3, 2), (6, 4), (12, 4)])
 def test_atoll(tmp_path: Path, record_property: Record, machines: int, disks: int) -> None:
+    if machines * disks > MAX_PEERS_PER_CORE * os.cpu_count():
+        pytest.skip("so many peers cannot start on so few cores")
     with internet(machines, **resting.LAN) as net, resting.atoll(tmp_path, net, disks) as world:
         account, peers = resting.account_of(world), machines * disks
         idle_cpu_s = rest(net, account, peers, record_property).cpu_ms_per_s * peers / 1000

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
+from dataclasses import replace
 from itertools import count
 from types import SimpleNamespace
 
@@ -40,6 +41,9 @@ class Peer(Machines):
         )
         self.task = asyncio.create_task(self.alerts.watch())
 
+    def get(self, member):
+        return replace(super().get(member), boot=1 + self.site.boots[member])
+
     def report(self):
         return {**self._report(self.me), "alerts": self.alerts.report()}
 
@@ -68,6 +72,7 @@ class Peer(Machines):
 
 class Site:
     def __init__(self, hooks: str) -> None:
+        self.boots = Counter()
         self.counts = (1,) * len(hooks)
         self.dead, self.full, self.polls, self.told, self.refused = set(), set(), Counter(), [], set()
         ids = sorted(one.id for one in Machines(*self.counts).epoch.members)
@@ -168,7 +173,18 @@ def test_the_turn_passes_on_if_the_peer_that_looks_cannot_send() -> None:
     play(scenario)
 
 
-@pytest.mark.parametrize("fate", ["sends", "dies", "is refused"])
+def test_the_peers_rest_again_after_a_fault_that_could_not_be_told() -> None:
+    async def scenario(site: Site) -> None:
+        site.refused.update(site.peers.values())
+        site.full.add(site.last.member(site.last.me).name)
+        await asyncio.sleep(2 * DUE_S)
+        site.full.clear()
+        assert await site.lookers() == {site.first.me} and not site.told
+
+    play(scenario)
+
+
+@pytest.mark.parametrize("fate", ["sends", "dies", "is refused", "gets another receiver"])
 def test_of_many_peers_only_the_first_look_unless_they_fail(fate: str) -> None:
     async def scenario(site: Site) -> None:
         assert await site.lookers() == {site.first.me}
@@ -178,10 +194,15 @@ def test_of_many_peers_only_the_first_look_unless_they_fail(fate: str) -> None:
             for peer in first:
                 peer.task.cancel()
                 site.dead.add(peer.member(peer.me).name)
+        if fate == "gets another receiver":
+            for peer in first:
+                peer.task.cancel()
+                site.boots[peer.me] += 1
+                site.peers[peer.me] = Peer(site, peer.me, "b")
         site.refused.update(first if fate == "is refused" else ())
         site.polls.clear()
         await asyncio.sleep(TIMES.spare_s + 3 * DUE_S if fate == "is refused" else DUE_S)
-        assert site.told == [("a", True)]
+        assert site.told.count(("a", True)) == 1
         assert fate != "sends" or site.polls.keys() == {peer.me for peer in first}
 
     play(scenario, "a" * (TIMES.max_lookers + 1))

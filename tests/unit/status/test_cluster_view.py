@@ -435,10 +435,10 @@ def test_reports_and_clock_offsets_of_former_members_are_dropped() -> None:
     peers.told()
     epoch = peers.replica.epoch
     epoch.members = epoch.everybody = epoch.members[:2]
-    peers.view._infos.offsets["three"] = 1.0
+    peers.view.polls.offsets["three"] = 1.0
     peers.told()
-    assert not peers.view._infos.of("three") and peers.view._infos.of("two")
-    assert "three" not in peers.view._infos.offsets
+    assert not peers.view.polls.of("three") and peers.view._infos.of("two")
+    assert "three" not in peers.view.polls.offsets
 
 
 def test_recover_epoch_is_advised_only_if_a_peer_lost_its_database() -> None:
