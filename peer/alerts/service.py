@@ -103,7 +103,7 @@ class Alerts:
             self._watched_s = self._env.now()
 
     async def _look_or_stand_by(self) -> None:
-        """Look, unless other peers do so in place of this one (ALERT-5, ALERT-6)."""
+        """Look, unless other peers do so in place of this one (ALERT-7, ALERT-8)."""
         now_s, times, is_watcher = self._env.now(), self._times, False
         are_enough = sum(map(self._is_predecessor, self._working)) >= times.max_lookers
         try:

@@ -10,9 +10,9 @@ ALERT-2  Its end is told once it has been absent for a time from `calm_s`, which
 ALERT-3  Of peers that reach each other, one sends, and the others learn what it has sent. A message is repeated only if
     its sender dies before another peer has looked, or does not get the receiver's answer.
 ALERT-4  After a failure the turn passes to the next peer, and the pause grows with the failures of all.
-ALERT-5  A peer that has nothing to tell says so in its polls. Peers whose turn comes after it then do not look, as long as
+ALERT-7  A peer that has nothing to tell says so in its polls. Peers whose turn comes after it then do not look, as long as
     they had nothing to tell either, and know of no change of the ring or its members.
-ALERT-6  Each look asks all peers, so a peer does not look while `max_lookers` living ones come before it. Unless one of
+ALERT-8  Each look asks all peers, so a peer does not look while `max_lookers` living ones come before it. Unless one of
     them says that it has nothing to tell, it checks every `spare_s` whether they can still send.
 """
 
@@ -111,11 +111,11 @@ class Teller:
         return stance.seasoned and not (self._differs_s or stance.sending or stance.failures)
 
     def stand_by(self, now_s: float) -> None:
-        """In place of a look, while another peer has nothing to tell (ALERT-5)."""
+        """In place of a look, while another peer has nothing to tell (ALERT-7)."""
         self._looked_s = now_s
 
     def step_aside(self) -> None:
-        """In place of a look, while enough others look (ALERT-6). This peer then holds up no other."""
+        """In place of a look, while enough others look (ALERT-8). This peer then holds up no other."""
         self.stance, self._looked_s = self.stance._replace(seasoned=False), -math.inf
 
     def sent(self, news: News, now_s: float) -> None:

@@ -653,7 +653,7 @@ class Info(Request[InfoOk], code=INFO, grows=True):
 
     about: Annotated[str, f.text] = ""
     known: f.Value = b""  # asks for a delta: the name of the report that the sender has
-    watcher: Annotated[str, f.text] = ""  # the sender, if its alerts have nothing to tell (ALERT-5)
+    watcher: Annotated[str, f.text] = ""  # the sender, if its alerts have nothing to tell (ALERT-7)
     counters: f.Flag = False  # the counters of requests are enough
 
 

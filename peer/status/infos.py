@@ -42,7 +42,7 @@ class Infos:
         self.counters = own
         """Returns the part of `own` that counts requests."""
         self.is_watcher = False
-        """Whether polls say that this peer's alerts have nothing to tell (ALERT-5)."""
+        """Whether polls say that this peer's alerts have nothing to tell (ALERT-7)."""
         self.on_watcher: Callable[[str], None] = lambda member: None
         """Is called with a member whose poll says so."""
         self._asked_s = -1e9

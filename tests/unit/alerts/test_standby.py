@@ -1,4 +1,4 @@
-"""At rest one peer looks for faults, and no alert is later for that (ALERT-5, ALERT-6). Time is virtual."""
+"""At rest one peer looks for faults, and no alert is later for that (ALERT-7, ALERT-8). Time is virtual."""
 
 from __future__ import annotations
 

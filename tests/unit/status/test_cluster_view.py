@@ -437,7 +437,7 @@ def test_reports_and_clock_offsets_of_former_members_are_dropped() -> None:
     epoch.members = epoch.everybody = epoch.members[:2]
     peers.view.polls.offsets["three"] = 1.0
     peers.told()
-    assert not peers.view.polls.of("three") and peers.view._infos.of("two")
+    assert not peers.view.polls.of("three") and peers.view.polls.of("two")
     assert "three" not in peers.view.polls.offsets
 
 
