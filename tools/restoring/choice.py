@@ -39,9 +39,11 @@ class Holding(NamedTuple):
     """Of the keys and versions; 0 if there are none. None if it leaves some out, as a plain backup does of accounts."""
     changed_us: int = 0
     """The last change. Only this shows one in place, as of an ACL or an access key."""
-    deleted: Mapping[str, str] = MappingProxyType({})
-    """By key, the version that was deleted last, if those are wanted. One that came and went while a backup was away is
-    only in the others."""
+    contents: Mapping[str, str] = MappingProxyType({})
+    """For --undelete: by key, the newest version that it ever had. One that came and went while a backup was away is
+    only in the others, which may not have seen it go."""
+    omitted: str = ""
+    """Up to this version, `contents` leaves keys out."""
 
 
 class Candidate(NamedTuple):
@@ -151,7 +153,7 @@ def _gaps(source: Candidate, everyone: Sequence[Candidate]) -> Iterator[tuple[Ca
 def _is_ahead(one: Candidate, other: Candidate, subject: Subject) -> bool:
     """Whether `one` may have a change that `other` lacks."""
     own, theirs = one.holding(subject), other.holding(subject)
-    if any(version > theirs.deleted.get(key, "") for key, version in own.deleted.items()):
+    if any(version > theirs.contents.get(key, theirs.omitted) for key, version in own.contents.items()):
         return True
     if own.digest == theirs.digest == 0:
         return False

@@ -101,7 +101,7 @@ def removed_top(history: History, at_us: int | None) -> Deletion | None:
     """The newest version, if it was removed for good and an older one has taken its place."""
     if history.files <= 2 or (current := history.current(at_us)) is None:
         return None
-    newest = _newest_content(history, at_us)
+    newest = newest_content(history, at_us)
     if newest is None or newest.slot == current[0].slot or newest.version < current[0].version:
         return None
     until_us = next(span.until_us for span in history.spans() if span.file == newest)
@@ -168,7 +168,7 @@ def may_be_meant(group: Group, chosen: Group | None, now_us: int) -> bool:
 
 def _deletion_before(history: History, at_us: int | None) -> Deletion | None:
     """For a key that has no object at that time."""
-    if (newest := _newest_content(history, at_us)) is None:
+    if (newest := newest_content(history, at_us)) is None:
         return None
     time_us = _deleted_since(history, at_us)
     marker = max((record for record, _ in history.at(time_us)), key=attrgetter("version"), default=None)
@@ -178,7 +178,7 @@ def _deletion_before(history: History, at_us: int | None) -> Deletion | None:
     return Deletion(time_us or newest.time_us, newest, newest.time_us)
 
 
-def _newest_content(history: History, at_us: int | None) -> Record | None:
+def newest_content(history: History, at_us: int | None) -> Record | None:
     """Also if it was removed. Versions that share a slot count in the order in which they were stored."""
     slots = groupby(_contents(history, at_us), attrgetter("slot"))
     return max((deque(records, maxlen=1)[0] for _, records in slots), key=attrgetter("version"), default=None)

@@ -13,13 +13,13 @@ from peer.backup.target.marks import CLAIMED_US, Claim, Marks
 from peer.backup.target.names import ACCOUNTS, BUCKETS, folder_of, is_area, key_of, prefix_of
 from tools.clikit.progress import Steps
 from tools.restoring.choice import Aspect, Candidate, Holding, Subject
-from tools.restoring.deletions import last_deletion
+from tools.restoring.deletions import newest_content
 from tools.restoring.grants import LINKS
 from tools.restoring.history import History
 from tools.restoring.source import DAY_US, Source
 
-MAX_DELETED = 20_000
-"""So many deleted files are compared for `--undelete`, the newest ones."""
+MAX_CONTENTS = 100_000
+"""So many files are compared for `--undelete`, the newest ones."""
 
 
 class Wanted(NamedTuple):
@@ -44,7 +44,8 @@ def observe(source: Source, wanted: Wanted, began_us: int) -> Candidate:
     if wanted.at_us is not None:
         claim, at_us = _claim_at(source, wanted.at_us, claim, marks.pruned_us)
     holdings: dict[Subject, Holding] = {}
-    deleted: list[tuple[str, str]] = []  # a heap of (version, key)
+    contents: list[tuple[str, str]] = []  # a heap of (version, key)
+    omitted = ""
     with Steps("compared") as steps:
         for subject, history in _histories(source, wanted):
             key = _holding(history, wanted, None if is_clock_slow else began_us)
@@ -52,13 +53,14 @@ def observe(source: Source, wanted: Wanted, began_us: int) -> Candidate:
                 key = key._replace(digest=0)  # a backup has only the links to its own buckets
             holdings[subject] = _sum(holdings.get(subject, Holding()), key)
             is_wanted = wanted.undeletes and subject.aspect is Aspect.FILES
-            if is_wanted and (deletion := last_deletion(history, wanted.at_us)):
-                add = heapq.heappush if len(deleted) < MAX_DELETED else heapq.heappushpop
-                add(deleted, (deletion.record.version, history.name))
+            if is_wanted and (content := newest_content(history, wanted.at_us)):
+                heapq.heappush(contents, (content.version, history.name))
+                if len(contents) > MAX_CONTENTS:
+                    omitted = max(omitted, heapq.heappop(contents)[0])
             steps.advance(1)
-    if deleted and wanted.bucket:
-        files = Subject(Aspect.FILES, wanted.bucket)
-        holdings[files] = holdings[files]._replace(deleted={key: version for version, key in deleted})
+    if contents and wanted.bucket:
+        files, by_key = Subject(Aspect.FILES, wanted.bucket), {key: version for version, key in contents}
+        holdings[files] = holdings[files]._replace(contents=by_key, omitted=omitted)
     if marks.marker.fingerprint == "plain" and (accounts := Subject(Aspect.ACCOUNTS)) in holdings:
         holdings[accounts] = holdings[accounts]._replace(digest=None)
     writer = marks.writer.cluster if marks.writer else ""

@@ -177,6 +177,17 @@ def test_a_later_deletion_does_not_hide_a_file_that_only_another_disk_has():
     assert ran.code == 7 or ("photos", "y") in story.state(), ran.said
 
 
+def test_undelete_names_the_disk_with_a_file_whose_deletion_no_disk_has_seen():
+    """Goal: it was stored while one disk was away, and deleted while the disks were swapped."""
+    swap = [("away", "/a"), ("away", "/b"), ("rm", "photos", "y"), ("away", "/c")]
+    story = Story([()] * 3, [("away", "/c"), ("put", "photos", "y"), *swap])
+    ran = story.world.atoll("backup", "restore", "photos", "--undelete", "--from", "KIT")
+    if ran.code == 7:
+        options = re.findall("repeat this with `(.*?)`", ran.said)[0]
+        story.world.atoll("backup", "restore", "photos", "--undelete", *shlex.split(options))
+    assert ("photos", "y") in story.state(), ran.said
+
+
 def test_only_a_change_of_accounts_counts_and_not_a_later_claim():
     def backup(place, claimed_us, changed_us, *buckets):
         holdings = {Subject(Aspect.ACCOUNTS): Holding(1, changed_us)}
