@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import threading
 import time
+from collections import Counter
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from functools import partial
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -107,13 +108,19 @@ def cost(net: Internet, disks: int, for_s: float) -> Cost:
     pids = net.pids()
 
     def used() -> tuple[float, ...]:
-        threads = [int(task.name) for pid in pids for task in Path(f"/proc/{pid}/task").iterdir()]
-        wakeups = proc_sum(threads, "status", "voluntary_ctxt_switches")
-        written = proc_sum(pids, "io", "write_bytes")
-        return time.monotonic(), exact_cpu_s(pids), wakeups, net.sent_bytes(), written
+        return time.monotonic(), exact_cpu_s(pids), net.sent_bytes(), proc_sum(pids, "io", "write_bytes")
 
-    before = used()
+    def waits() -> Counter[int]:
+        """By thread, since one may end."""
+        found = Counter[int]()
+        for thread in (int(task.name) for pid in pids for task in Path(f"/proc/{pid}/task").iterdir()):
+            with suppress(OSError):
+                found[thread] = proc_sum([thread], "status", "voluntary_ctxt_switches")
+        return found
+
+    before, waits_before = used(), waits()
     time.sleep(for_s)
-    took_s, cpu_s, wakeups, sent, written = (now - then for now, then in zip(used(), before, strict=True))
+    took_s, cpu_s, sent, written = (now - then for now, then in zip(used(), before, strict=True))
+    wakeups = (waits() - waits_before).total()
     each = 1 / took_s / disks
     return Cost(1000 * cpu_s * each, wakeups * each, sent * each * MONTH_S / 1e9, int(written / disks))
