@@ -9,7 +9,7 @@ from dataclasses import dataclass
 class Options:
     round_s: float = 2.0
     refresh_s: float = 15.0
-    """A leader reads the rows this often, in case it has missed a wake-up. Other peers do so more seldom."""
+    """A peer that knows of a backup reads the rows this often, in case it has missed a wake-up."""
     absent_s: float = 15.0
     """How long a leader waits for a silent journal that it needs, before it compares instead."""
     look_s: float = 300.0

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import math
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -49,7 +48,6 @@ from peer.reports.backups import BackupReport, CheckReport, SettingsReport
 log = logging.getLogger(__name__)
 
 WAKE_S: Final = 2.0
-FOLLOWER_PERIODS: Final = 4
 LOCATE_S: Final = 10.0
 
 OpenStore = Callable[[Address, Credentials | None, bool], Store]
@@ -126,7 +124,7 @@ class Backups:
                 await part.target.store.close()
 
     async def wake(self) -> None:
-        """Have all living peers read the rows anew. One that misses this does so within a minute."""
+        """Have all living peers read the rows anew. One that misses this does so within `refresh_s`."""
         with suppress(AtollError):
             await self._refresh()
         await self._tell_others(changed=True)
@@ -273,17 +271,15 @@ class Backups:
         with suppress(AtollError):
             if self._rows.scan("rows", prefix, prefix_end(prefix), 1):
                 self._outdated.set()
-        read_s = -math.inf
+        due_s = 0.0
         while True:
             if not self.known:
                 await self._outdated.wait()
-            leads = any(part.task for part in self._parts.values())
-            refresh_s = self._options.refresh_s * (1 if leads else FOLLOWER_PERIODS)
-            if self._outdated.is_set() or self._env.now() >= read_s + refresh_s:
+            if self._outdated.is_set() or self._env.now() >= due_s:
                 self._outdated.clear()
                 try:
                     await self._refresh()
-                    read_s = self._env.now()
+                    due_s = self._env.now() + self._options.refresh_s
                 except AtollError as error:
                     self._outdated.set()
                     log.debug("the backups cannot be read: %s", error)
