@@ -201,6 +201,7 @@ def test_a_new_epoch_or_a_chunk_that_cannot_be_fetched_needs_another_comparison(
             assert machine.mirror(first).is_whole
             with pytest.MonkeyPatch.context() as patch:
                 patch.setattr(first.live_replica.copies, "pull_unconfirmed", pull)
+                patch.setattr(first.live_replica.copies, "marks", failing)  # or the digests would agree
                 if is_new:
                     await first.change_ring(lambda base: rekeyed(base, world.cluster.epoch, "root", "secret"))
                 await asyncio.sleep(70)
