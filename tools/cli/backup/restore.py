@@ -89,21 +89,14 @@ def opened(
     others: list[Target] = []
     credentials, text = store_credentials(keys, ca), None if identity is None else kits.read_input(identity)
     if is_kit := _is_kit(place):
-        kit = kits.read(place)
-        kit.backup_keys += [text] if text else []
-        for store in (target for target in kit.backups.values() if credentials and not target.machine):
-            store.credentials = (store.credentials or {}) | (credentials or {})
+        kit = _completed(kits.read(place), credentials, text)
         name, verdict = choose_target(kit, target_at, wanted)
         target = kit.backups[name]
         place, credentials, text = target.place, target.credentials, _private_key(kit, target)
     elif text and kits.is_kit(text):
         kit = kits.parse(text, "--identity")
         others = list(kit.backups.values()) if compares else []
-        text = "\n".join(key for key in kit.backup_keys if "-----BEGIN " not in key) or "".join(
-            kit.backup_keys
-        )
-        for target in (target for target in kit.backups.values() if target.place == place.rstrip("/")):
-            credentials, text = (target.credentials or {}) | (credentials or {}), _private_key(kit, target)
+        credentials, text = _access_from(kit, place, credentials)
     try:
         with _opened(place, credentials, text, target_at) as (source, identities):
             if others:
@@ -117,12 +110,34 @@ def opened(
         raise
 
 
+def _completed(kit: Kit, credentials: dict[str, str] | None, private_key: str | None) -> Kit:
+    """The kit, with the keys that the options give."""
+    kit.backup_keys += [private_key] if private_key else []
+    for target in kit.backups.values():
+        if credentials and not target.machine:
+            target.credentials = (target.credentials or {}) | credentials
+    return kit
+
+
+def _access_from(
+    kit: Kit, place: str, credentials: dict[str, str] | None
+) -> tuple[dict[str, str] | None, str | None]:
+    """The credentials and private key for a place. One that the kit does not name may have been moved there."""
+    for target in kit.backups.values():
+        if target.place == place.rstrip("/"):
+            return (target.credentials or {}) | (credentials or {}), _private_key(kit, target)
+    lines = [key for key in kit.backup_keys if "-----BEGIN " not in key]
+    return credentials, "\n".join(lines) or "".join(kit.backup_keys)
+
+
 def _take_verdict(source: Source, verdict: Verdict, *, only_warns: bool) -> None:
     """`only_warns`: the user has asked for certain files of this very place."""
     from tools.restoring.wording import doubt_text
 
-    source.doubts = [] if only_warns else verdict.doubts
-    for doubt in verdict.doubts * only_warns + verdict.notes:
+    if only_warns:
+        verdict = verdict._replace(doubts=[], notes=verdict.doubts + verdict.notes)
+    source.doubts = verdict.doubts
+    for doubt in verdict.notes:
         note(clean(f"warning: {doubt_text(doubt)}"))
 
 
