@@ -44,6 +44,8 @@ class Holding(NamedTuple):
     only in the others, which may not have seen it go."""
     omitted: str = ""
     """Up to this version, `contents` leaves keys out."""
+    contents_digest: int = 0
+    """Of `contents` and of what it leaves out."""
 
 
 class Candidate(NamedTuple):
@@ -124,6 +126,12 @@ def judge(
         Doubt(kind, [at_us] if at_us else [], [place, *filter(None, buckets)])
         for (kind, place, at_us), buckets in found.items()
     ]
+    named = {place for _, place, _ in found}
+    doubts += [
+        Doubt(Kind.OTHER_NOT_COMPARED, [other.at_us] if other.at_us else [], [other.place])
+        for other in others
+        if bucket and other.place not in named and _may_differ_in_omitted(source, other, bucket)
+    ]
     if source.copies(bucket):
         return Verdict(doubts, [Doubt(Kind.OTHER_UNREADABLE, names=[place]) for place in unreadable])
     return Verdict(doubts + [Doubt(Kind.OTHER_UNKNOWN, names=[place]) for place in unreadable], [])
@@ -167,6 +175,11 @@ def _is_ahead(one: Candidate, other: Candidate, subject: Subject) -> bool:
         return True
     differs = None not in (own.digest, theirs.digest) and own.digest != theirs.digest
     return differs and max(one.complete_us(subject.bucket), own.changed_us) > complete_us
+
+
+def _may_differ_in_omitted(source: Candidate, other: Candidate, bucket: str) -> bool:
+    own, theirs = (one.holding(Subject(Aspect.FILES, bucket)) for one in (source, other))
+    return bool(own.omitted or theirs.omitted) and theirs.contents_digest not in (0, own.contents_digest)
 
 
 def _is_removed(one: Candidate, bucket: str) -> bool:

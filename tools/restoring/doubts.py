@@ -30,6 +30,7 @@ class Kind(Enum):
     OTHER_HAS_SETTINGS = auto()
     OTHER_HAS_ACCOUNTS = auto()
     OTHER_HAS_REVOKED = auto()
+    OTHER_NOT_COMPARED = auto()
     OTHER_UNREADABLE = auto()
     OTHER_UNKNOWN = auto()
     OTHERS_UNNAMED = auto()

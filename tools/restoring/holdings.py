@@ -19,7 +19,7 @@ from tools.restoring.history import History
 from tools.restoring.source import DAY_US, Source
 
 MAX_CONTENTS = 100_000
-"""So many files are compared for `--undelete`, the newest ones."""
+"""So many files are compared one by one for `--undelete`, the newest ones."""
 
 
 class Wanted(NamedTuple):
@@ -45,7 +45,7 @@ def observe(source: Source, wanted: Wanted, began_us: int) -> Candidate:
         claim, at_us = _claim_at(source, wanted.at_us, claim, marks.pruned_us)
     holdings: dict[Subject, Holding] = {}
     contents: list[tuple[str, str]] = []  # a heap of (version, key)
-    omitted = ""
+    omitted, contents_digest = "", 0
     with Steps("compared") as steps:
         for subject, history in _histories(source, wanted):
             key = _holding(history, wanted, None if is_clock_slow else began_us)
@@ -55,12 +55,15 @@ def observe(source: Source, wanted: Wanted, began_us: int) -> Candidate:
             is_wanted = wanted.undeletes and subject.aspect is Aspect.FILES
             if is_wanted and (content := newest_content(history, wanted.at_us)):
                 heapq.heappush(contents, (content.version, history.name))
+                contents_digest += summand_of(history.name, content.version)
                 if len(contents) > MAX_CONTENTS:
                     omitted = max(omitted, heapq.heappop(contents)[0])
             steps.advance(1)
     if contents and wanted.bucket:
         files, by_key = Subject(Aspect.FILES, wanted.bucket), {key: version for version, key in contents}
-        holdings[files] = holdings[files]._replace(contents=by_key, omitted=omitted)
+        holdings[files] = holdings[files]._replace(
+            contents=by_key, omitted=omitted, contents_digest=contents_digest
+        )
     if marks.marker.fingerprint == "plain" and (accounts := Subject(Aspect.ACCOUNTS)) in holdings:
         holdings[accounts] = holdings[accounts]._replace(digest=None)
     writer = marks.writer.cluster if marks.writer else ""

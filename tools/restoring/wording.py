@@ -46,6 +46,10 @@ _DOUBTS = {
         "the backup at {name[0]} has later changes or further files, which are left out. To get them, repeat this with"
         " `{reading}`"
     ),
+    Kind.OTHER_NOT_COMPARED: (
+        "the backup at {name[0]} may have further deleted files: the two differ, and have too many files to compare them"
+        " all. Name a smaller folder, or repeat this with `{reading}`"
+    ),
     Kind.OTHER_HAS_FILES: (
         "the backup at {name[0]} has later changes or further files, which are left out, in {buckets}. Revoked ACLs of"
         " files may apply again. To get those changes, run for each: `atoll backup restore BUCKET {reading}`."

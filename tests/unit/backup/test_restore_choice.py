@@ -188,6 +188,21 @@ def test_undelete_names_the_disk_with_a_file_whose_deletion_no_disk_has_seen():
     assert ("photos", "y") in story.state(), ran.said
 
 
+@pytest.mark.parametrize("swapped", [True, False])
+def test_undelete_of_more_files_than_are_compared_one_by_one(swapped):
+    """Goal: as above, but newer files displace that one from the comparison. Equal disks still give exit code 0."""
+    away, back = [("away", "/c")] * swapped, [("away", place) for place in PLACES] * swapped
+    newer = [("put", "photos", "z"), ("put", "photos", "x")]
+    steps = [*away, ("put", "photos", "y"), *newer, *back[:2], ("rm", "photos", "y"), *back[2:]]
+    story = Story([()] * 3, steps)
+    with patch("tools.restoring.holdings.MAX_CONTENTS", 1):
+        ran = story.world.atoll("backup", "restore", "photos", "--undelete", "--from", "KIT")
+        assert ran.code == (7 if swapped else 0), ran.said
+        for options in re.findall("repeat this with `(.*?)`", ran.said)[:1]:
+            story.world.atoll("backup", "restore", "photos", "--undelete", *shlex.split(options))
+    assert ("photos", "y") in story.state(), ran.said
+
+
 def test_only_a_change_of_accounts_counts_and_not_a_later_claim():
     def backup(place, claimed_us, changed_us, *buckets):
         holdings = {Subject(Aspect.ACCOUNTS): Holding(1, changed_us)}
