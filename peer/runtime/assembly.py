@@ -372,7 +372,7 @@ class Assembly:
         self.api_port = self.s3_port = None
         if self._shared is not None:
             seat = Seat(self._shared, self.me, self._fitness)
-            self.changes.on_any.append(seat.changed)
+            self.changes.on_readiness.append(seat.changed)
             self.api_port, self.s3_port = SharedPort(seat, API), SharedPort(seat, S3)
 
     def _surfaces(self) -> None:

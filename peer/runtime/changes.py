@@ -13,6 +13,7 @@ from peer.runtime.identity_files import follow_root_key
 from peer.status.local.about import about
 from peer.status.local.sources import Sources
 from peer.status.local.vitals import DEGRADED, IDLE, WAKING
+from peer.status.standing import LIVING
 from peer.status.timeline.events import Events
 from peer.status.timeline.reporter import Reporter
 from peer.storage.datadir import DataDir
@@ -30,6 +31,9 @@ class Changes:
         self._directory = directory
         self.on_any: list[Callable[[], None]] = []
         """Called after each change of the ring, of a member, or of this peer's flags."""
+        self.on_readiness: list[Callable[[], None]] = []
+        """As `on_any`, but of a member only if it dies or returns. Suspicions must be cheap: overload brings many."""
+        self._living: set[str] = set()
 
     def connect(
         self, sources: Sources, book: AddressBook, peers: Peers, events: Events, reporter: Reporter
@@ -45,8 +49,8 @@ class Changes:
         self._reporter = reporter
         self._replica.identity.on_old_copy = self._old_copy
 
-    def _tell_any(self) -> None:
-        for listener in self.on_any:
+    def _tell_any(self, *, affects_readiness: bool = True) -> None:
+        for listener in self.on_any + self.on_readiness if affects_readiness else self.on_any:
             listener()
 
     def _old_copy(self, member_id: str) -> None:
@@ -76,10 +80,12 @@ class Changes:
         """Pass gossip's news of another member to status, healing and the order in which replicas are asked. If the
         member is alive, end the back-off for dialling it. If it knows a newer epoch, fetch that in the background."""
         self._ask_later(view.id, view.flags)
-        self._note_disk(view.id, view.flags if view.state in ("alive", "suspect") else frozenset())
+        lives, lived = view.state in LIVING, view.id in self._living
+        (self._living.add if lives else self._living.discard)(view.id)
+        self._note_disk(view.id, view.flags if lives else frozenset())
         self._events.member(view)
         self._reporter.member(view)
-        self._tell_any()
+        self._tell_any(affects_readiness=lives != lived)
         if view.state == "alive":
             self._peers.heard_of(view.id)
         elif view.state != "suspect":

@@ -20,7 +20,7 @@ compared only with the present holders: the coder of a former one sends what it 
 
 from __future__ import annotations
 
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -200,7 +200,8 @@ class AntiEntropy(Worker):
         seats = epoch.seats
         if seats is None or len(unsure) < seats.code.k:
             return False
-        return any(self._me in row and len(unsure.intersection(row)) >= seats.code.k for row in seats.rows)
+        shared = Counter(chain.from_iterable(self._shared_with(member, FRAGMENTS) for member in unsure))
+        return max(shared.values(), default=0) >= seats.code.k
 
     @property
     def compared_s(self) -> float | None:
