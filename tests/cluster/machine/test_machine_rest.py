@@ -21,7 +21,9 @@ from tests.support.s3.comparison import Account
 pytestmark = pytest.mark.figures
 OBJECTS, REQUESTS = few(50, 2000), few(10, 200)
 SETTLE_S, IDLE_S = few(1, 180), few(2, 120)
-MAX_PEERS_PER_CORE = 16
+MAX_PEERS_PER_CORE = 24
+RINGS = {"usual": (), "small": ("--partition-power", "8")}
+"""Two cores cannot take 40 peers through a change of the usual ring. At rest its size hardly matters."""
 Record = Callable[[str, object], None]
 
 
@@ -45,11 +47,13 @@ def request_ms(net: Internet, idle_cpu_s: float, send: Callable[[int], object]) 
     return round(1000 * used_s / REQUESTS, 1)
 
 
-@pytest.mark.parametrize(("machines", "disks"), [(3, 2), (6, 4), (12, 4)])
-def test_atoll(tmp_path: Path, record_property: Record, machines: int, disks: int) -> None:
+@pytest.mark.parametrize(
+    ("machines", "disks", "ring"), [(3, 2, "usual"), (3, 2, "small"), (6, 4, "small"), (12, 4, "small")]
+)
+def test_atoll(tmp_path: Path, record_property: Record, machines: int, disks: int, ring: str) -> None:
     if machines * disks > MAX_PEERS_PER_CORE * os.cpu_count():
         pytest.skip("so many peers cannot start on so few cores")
-    with internet(machines, **resting.LAN) as net, resting.atoll(tmp_path, net, disks) as world:
+    with internet(machines, **resting.LAN) as net, resting.atoll(tmp_path, net, disks, RINGS[ring]) as world:
         account, peers = resting.account_of(world), machines * disks
         idle_cpu_s = rest(net, account, peers, record_property).cpu_ms_per_s * peers / 1000
         record_property("PSS for each disk, MiB", proc_sum(net.pids(), "smaps_rollup", "Pss") // peers >> 10)

@@ -5,22 +5,22 @@ from __future__ import annotations
 import threading
 import time
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager, suppress
-from functools import partial
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import NamedTuple
 
-from tests.support.cluster.machine_world import ACCESS, SECRET, Machine, MachineWorld
+from tests.support.cluster.machine_world import ACCESS, SECRET, MachineWorld
 from tests.support.cluster.throughput import exact_cpu_s, proc_sum
 from tests.support.network.homes import in_homes
 from tests.support.network.internet import Internet
 from tests.support.s3.comparison import Account
 from tests.support.waiting import wait_until
 
-CALM_CORES, CALM_TRIES = 1.2, 10
+FOUNDERS, JOIN_S = 3, 600
+CALM_CORES, CALM_S = 0.9, 5
 MONTH_S = 30 * 86_400
 LAN = {"mbit": 1000, "round_trip_s": 0.0}
 
@@ -51,35 +51,23 @@ def _receiver(host: str) -> Iterator[str]:
         server.shutdown()
 
 
-def _has_joined(machine: Machine) -> bool:
-    time.sleep(0.1)
-    return all((disk / "peer.json").exists() for disk in machine.disks)
-
-
 def _is_calm(net: Internet) -> bool:
     before_s = exact_cpu_s(pids := net.pids())
-    time.sleep(3)
-    return exact_cpu_s(pids) - before_s < 3 * CALM_CORES
+    time.sleep(CALM_S)
+    return exact_cpu_s(pids) - before_s < CALM_S * CALM_CORES
 
 
 @contextmanager
-def atoll(directory: Path, net: Internet, disks: int) -> Iterator[MachineWorld]:
-    """With the usual ring, `--code auto`, alerts, and a backup to a folder of the first machine."""
-    world = in_homes(directory, net, disks, ["--code", "auto"], ring=())
+def atoll(directory: Path, net: Internet, disks: int, ring: Iterable[str] = ()) -> Iterator[MachineWorld]:
+    """With the code 4+2, alerts, and a backup to a folder of the first machine."""
+    world = in_homes(directory, net, disks, ["--code", "4+2"], ring, founders=FOUNDERS)
     with _receiver(net.own_address) as url, closing(world):
-        for machine in world.machines:
-            machine.start()
-        for machine in world.machines:
-            wait_until(partial(_has_joined, machine), f"{machine.name} has joined")
-        # Dozens of peers that meet each other at once are too much for two cores.
-        for machine in world.machines:
-            machine.kill()
-        for number, machine in enumerate(world.machines):
+        # Further machines join one by one: dozens of peers that meet each other at once are too much for two cores.
+        for number, machine in enumerate(world.machines, 1):
             machine.start("--alert", url)
-            wait_until(partial(machine.json_of, "/health"), f"{machine.name} answers")
-            if 2 * (number + 1) > len(world.machines):
-                wait_until(machine.is_ready, f"{machine.name} is ready")
-                any(_is_calm(net) for _ in range(CALM_TRIES))
+            if number >= FOUNDERS:
+                wait_until(machine.is_ready, f"{machine.name} is ready", JOIN_S)
+                wait_until(lambda: _is_calm(net), f"{machine.name} has joined", JOIN_S)
         world.wait_healthy()
         (folder := directory / "backup").mkdir()
         with world.client(0) as client:

@@ -29,11 +29,21 @@ def internet(homes: int = 3, **line: float) -> Iterator[Internet]:
 
 
 def in_homes(
-    directory: Path, net: Internet, disks: int = 2, options: Iterable[str] = (), ring: Iterable[str] = FEW
+    directory: Path,
+    net: Internet,
+    disks: int = 2,
+    options: Iterable[str] = (),
+    ring: Iterable[str] = FEW,
+    founders: int | None = None,
 ) -> MachineWorld:
-    """A world with a machine in each home. Entering it starts them."""
+    """A world with a machine in each home. Entering it starts them. All but the first `founders` join."""
     world = MachineWorld(directory, len(net.homes), disks)
-    join = ["--join", ",".join(map(net.address, net.homes)), "--cluster-key-file", str(world.key_file)]
+    join = [
+        "--join",
+        ",".join(map(net.address, net.homes[:founders])),
+        "--cluster-key-file",
+        str(world.key_file),
+    ]
     for home, before in enumerate(world.machines):
         machine = Machine(before.place, DEFAULT_PORT, disks, before.environment, net.lan_address(home))
         machine.within = net.within(home)
