@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from contextlib import closing, suppress
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
+from peer.base.ticks import until_tick_s
 from peer.errors import Unavailable
 from peer.replication.messages import OK, STALE, Log, decode
 from peer.replication.selection import Preference
@@ -30,6 +32,7 @@ from peer.status.timeline.reporter import Reporter
 from ring.changes import completed, drained, joint_of
 from ring.members import ACTIVE
 from tests.support.status.rings import FINAL, JOINT, PEERS
+from tools.lab.sim.machine.loop import VirtualLoop
 
 
 class Clock:
@@ -117,6 +120,29 @@ def about(**parts: Any) -> dict[str, Any]:
     for part, told in parts.items():
         info[part] = info.get(part, {}) | told if isinstance(told, dict) else told
     return info
+
+
+@pytest.mark.parametrize(("works", "pause_s"), [(True, 1), (False, 10)])
+def test_an_idle_peer_is_looked_at_seldom_and_on_ticks(works: bool, pause_s: int) -> None:
+    loop, looks_s = VirtualLoop(), []
+    env = SimpleNamespace(
+        now=loop.time, sleep=asyncio.sleep, until_tick_s=lambda pause_s: until_tick_s(loop.time(), pause_s)
+    )
+
+    def info() -> dict[str, Any]:
+        looks_s.append(loop.time())
+        return about()
+
+    async def watch() -> None:
+        await asyncio.sleep(0.3)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(30):
+                await Reporter(Journal(Clock(), 1)).watch(env, info, loop.time if works else int)
+
+    with closing(loop):
+        began_s = loop.time()
+        loop.run_until_complete(watch())
+    assert [at_s - began_s for at_s in looks_s] == pytest.approx([0.3, *range(pause_s, 31, pause_s)])
 
 
 def worker(name: str, state: str, done: int = 0, **detail: int) -> dict[str, Any]:
