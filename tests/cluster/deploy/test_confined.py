@@ -86,6 +86,22 @@ def confined(root: Path) -> list[str]:
     return [sys.executable, str(ROOT / "tests/support/deploy/unit_sandbox.py"), str(UNIT), str(root)]
 
 
+def test_the_unit_lets_a_password_thread_lower_its_priority_but_not_raise_it(tmp_path: Path) -> None:
+    script = """
+import os
+from peer.accounts.signin.passwords import NICE, _lower_priority
+before = os.getpriority(os.PRIO_PROCESS, 0)
+_lower_priority()
+assert os.getpriority(os.PRIO_PROCESS, 0) == max(before, NICE)
+try:
+    os.setpriority(os.PRIO_PROCESS, 0, -1)
+except PermissionError:
+    print("refused")
+"""
+    command = [*confined(tmp_path), sys.executable, "-c", script]
+    assert subprocess.check_output(command, env=peer_environment(), text=True, timeout=120) == "refused\n"
+
+
 class ConfinedWorld(ClusterWorld):
     """Peers that run with the unit's restrictions, each with its data where the unit expects them."""
 
