@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import hashlib
 import json
+import os
+import re
 import shlex
+import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -19,6 +23,9 @@ from tools.clikit.rules import COMMAND, excludes, output
 from tools.clikit.session import client_of, resolve
 
 REGION = "us-east-1"
+PUBLIC = Path("/usr/local/share/atoll")
+"""Has the copies of CA files that all users may read."""
+_CERTIFICATE = re.compile(rb"-----BEGIN ((?:TRUSTED |X509 )?CERTIFICATE)-----[^-]+-----END \1-----")
 
 
 @click.command("env")
@@ -32,7 +39,9 @@ def env() -> None:
     eval "$(atoll env)"
     aws s3 ls
 
-    They contain the secret key, so do not print them where others can read them. This command needs an access key;
+    On a server that setup has made, use `eval "$(sudo atoll env)"`.
+
+    The variables contain the secret key, so do not print them where others can read them. This command needs an access key;
     `atoll login` is not enough.
     """
     profile, addresses = s3_access("env")
@@ -47,12 +56,46 @@ def env() -> None:
     if addresses[0].startswith("http:"):
         values["AWS_ALLOW_HTTP"] = "true"  # without it, obstore, deltalake and polars refuse http
     if profile.ca_file:
-        values["AWS_CA_BUNDLE"] = str(Path(profile.ca_file).absolute())
+        values["AWS_CA_BUNDLE"] = str(for_caller(Path(profile.ca_file).absolute()))
     form = current().output
     if form in ("json", "jsonl"):
         write(json.dumps(values))
     else:
         write("\n".join(f"export {name}={shlex.quote(value or '')}" for name, value in values.items()))
+
+
+def for_caller(ca_file: Path) -> Path:
+    """Under sudo, the variables are for a user who may not read root's files. That user gets a copy of the certificates."""
+    if os.environ.get("SUDO_UID", "0") == "0" or os.name != "posix" or os.geteuid():
+        return ca_file
+    try:
+        return ca_file if _is_public(ca_file) else _publish(ca_file)
+    except OSError as error:
+        click.echo(
+            f"warning: only root may read {ca_file}, and {PUBLIC} takes no copy: {error.strerror}", err=True
+        )
+        click.echo("  copy its certificates to a file of yours, and name that in AWS_CA_BUNDLE", err=True)
+        return ca_file
+
+
+def _is_public(file: Path) -> bool:
+    folders = {*file.parents, *file.resolve().parents}
+    return bool(file.stat().st_mode & 0o004) and all(folder.stat().st_mode & 0o001 for folder in folders)
+
+
+def _publish(ca_file: Path) -> Path:
+    """The copy of a file always has the same name. It lacks all but certificates, as a PEM file may hold a key, too."""
+    certificates = b"".join(match[0] + b"\n" for match in _CERTIFICATE.finditer(ca_file.read_bytes()))
+    copy = PUBLIC / f"ca-{hashlib.sha256(bytes(ca_file)).hexdigest()[:8]}.pem"
+    umask = os.umask(0o022)
+    try:
+        PUBLIC.mkdir(parents=True, exist_ok=True)
+    finally:
+        os.umask(umask)
+    with tempfile.TemporaryDirectory(dir=PUBLIC) as folder:
+        (part := Path(folder, copy.name)).write_bytes(certificates)
+        part.chmod(0o644)
+        return part.replace(copy)
 
 
 def s3_access(command: str, profile: Profile | None = None) -> tuple[Profile, list[str]]:
