@@ -50,9 +50,13 @@ def main() -> NoReturn:
         package = (error.name or "").partition(".")[0]
         if package in PACKAGES:
             raise
+        is_on_server = Path(sys.prefix, "libexec", "atoll").exists()  # from `make install`
+        remedy = (
+            "sudo make install && sudo atoll setup" if is_on_server else "pip install -r requirements.txt"
+        )
         print(
             f"atoll: the Python package {package or '(unknown)'} is missing or broken: {error}\n"
-            "  install the versions that Atoll is tested with, in its checkout: pip install -r requirements.txt",
+            f"  install the versions that Atoll is tested with, in its checkout: {remedy}",
             file=sys.stderr,
         )
         sys.exit(1)

@@ -3,13 +3,15 @@
 # Each state of the source gets a directory of its own, so a running service keeps its files.
 set -eu
 umask 022
-python=$1 link=/usr/local/bin/atoll
-sources="pyproject.toml README.md LICENSE requirements.txt requirements-media.txt atoll gossip peer ring tools tui"
+python=$1 link=/usr/local/bin/atoll clone=$PWD
+sources="pyproject.toml README.md LICENSE requirements.txt requirements-media.txt deploy/launcher.sh atoll gossip peer ring tools tui"
 fail() { echo "$1" >&2; exit 1; }
 
 [ "$(id -u)" = 0 ] || fail "This needs root: sudo make install"
 "$python" -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null ||
   fail "Atoll needs Python 3.11 or newer, with venv. On Debian or Ubuntu: sudo apt install python3-venv"
+# Not a link such as python3, which the next release of the distribution points to another version.
+python=$("$python" -c 'import os, sys; print(os.path.realpath(sys.executable))')
 base=$("$python" -c 'import sys; print(sys.base_prefix, *sys.version_info[:2])')
 case $base in /root/* | /home/*)
   fail "A service cannot use a Python in a home directory. Try: sudo make install PYTHON=/usr/bin/python3" ;;
@@ -24,7 +26,8 @@ cd "$copy"
 digest=$({ echo "$base"; find . -type f -exec sha256sum {} + | LC_ALL=C sort; } | sha256sum | cut -c1-8)
 home=/opt/atoll-$(sed -n 's/^__version__ = "\(.*\)".*/\1/p' peer/__init__.py)-$digest
 
-if [ ! -e "$home/.installed" ]; then
+is_intact() { [ -e "$home/.installed" ] && [ -x "$home/bin/atoll" ] && "$home/bin/python" -I -c 'import atoll, msgspec' 2>/dev/null; }
+if ! is_intact; then
   echo "Installing into $home ..."
   "$python" -m venv --clear "$home"
   install() { PYTHONWARNINGS=ignore "$home/bin/python" -m pip install --quiet --disable-pip-version-check "$@"; }
@@ -32,9 +35,14 @@ if [ ! -e "$home/.installed" ]; then
   install --require-hashes --only-binary :all: --requirement requirements-media.txt 2>/dev/null ||
     echo "Atoll runs without previews of HEIC and videos: their decoders could not be installed."
   install --no-deps --no-build-isolation .
+  mkdir "$home/libexec"
+  mv "$home/bin/atoll" "$home/libexec"
+  ln -s "$("$python" -c 'import os; print(os.__file__)')" "$home/.stdlib"
+  sed "s|@HOME@|$home|" deploy/launcher.sh >"$home/bin/atoll"
+  chmod +x "$home/bin/atoll"
   sync -f "$home"
-  touch "$home/.installed"
 fi
+printf '%s\n' "$clone" >"$home/.installed"
 mkdir -p "$(dirname $link)"
 ln -sfn "$home/bin/atoll" $link
 

@@ -275,6 +275,14 @@ groups:
           summary: "{{ $value | humanizePercentage }} of new large chunks are stored as copies, not as fragments"
           description: They take more space until they are coded. Look for a disk that is down, full or slow.
           runbook: docs/troubleshoot.md#where-to-look
+      - alert: AtollCannotRestart
+        expr: max by (job) (atoll_cluster_conditions{code="cannot_restart"}) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: A peer runs, but could not start again
+          description: Its Python or its files are gone. Install Atoll anew there; `atoll status` says how.
+          runbook: docs/troubleshoot.md#health-codes
       - alert: AtollCodecSlow
         expr: max by (job) (atoll_cluster_conditions{code="codec_slow"}) > 0
         for: 10m

@@ -23,6 +23,7 @@ WORDS: Final = {
     "disk": "a disk of {} is out of use",
     "cut_off": "a peer reaches too few others to answer",
     "encryption_key": "the master key is missing",
+    "cannot_restart": "Atoll could not start again on {}",
     "link_down": "a network link is broken",
     "disk_read_only": "a disk is read-only",
     "requests_failing": "requests keep failing",
@@ -85,6 +86,7 @@ def faults_in(
     found |= {f"disk {one['machine']}" for one in conditions if one["code"] in OF_DISKS}
     silent = snapshot.machines.keys() - {one.zone for one in snapshot.answering}
     found |= {f"disk {machine}" for machine in silent}.intersection(told)
+    found |= _cannot_restart(snapshot, told)
     if cluster["verdict"] == "unavailable":  # backups and requests fail for the same cause
         return found | {fault for fault in told if fault.partition(" ")[0] not in ("down", "disk")}
     found |= OF_REASONS.intersection(one["code"] for one in cluster["reasons"])
@@ -101,6 +103,15 @@ def faults_in(
     if down:
         found |= {*OF_REASONS, *SPACE}.intersection(told)
     return found
+
+
+def _cannot_restart(snapshot: Snapshot, told: Collection[str]) -> set[str]:
+    """The fault of a machine stays while it does not answer: it may have failed to start."""
+    broken = {one.zone for one in snapshot.answering if snapshot.info(one.id).get("start_problem")}
+    silent = snapshot.machines.keys() - {one.zone for one in snapshot.answering}
+    return {f"cannot_restart {name}" for name in broken} | {f"cannot_restart {name}" for name in silent} & {
+        *told
+    }
 
 
 def _of_verdict(cluster: Cluster, told: Collection[str], advances: bool) -> set[str]:

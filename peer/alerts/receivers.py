@@ -6,6 +6,7 @@ import asyncio
 import hashlib
 import json
 import re
+from importlib import import_module
 from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
@@ -22,6 +23,9 @@ from peer.outgoing.webhook import Webhooks
 
 RECEIVERS_MOST: Final = 16
 DEADLINE_S: Final = 25.0
+_FOR_WEBHOOKS: Final = ("encodings.idna",)
+_FOR_MAILS: Final = (*_FOR_WEBHOOKS, "aiosmtplib", "email.policy")
+"""Modules that would be imported at the first message. That may have to say that Python's files are gone."""
 _QUOTED: Final = re.compile(r"""(?<![^\s,])(['"])(\S+?)\1(?![^\s,])""")
 """An address in the quotes that a shell needs, as people copy it into a file."""
 
@@ -67,6 +71,8 @@ class Receiver:
         self.id = hashlib.sha256(address.encode()).hexdigest()[:16]
         """The same on every peer that names it."""
         self.name = f"the webhook at {urlsplit(address).hostname}" if _is_url(address) else address
+        for module in _FOR_WEBHOOKS if _is_url(address) else _FOR_MAILS:
+            import_module(module)
 
     async def send(self, message: Message, wall_us: int) -> str:
         """Send once. Return "" if it was accepted, otherwise the problem."""

@@ -16,12 +16,17 @@ PUBLIC_KEY: Final = "`age-keygen -o new.key` prints a PUBLIC-KEY; keep new.key e
 
 EXPIRED: Final = "its TLS certificate has expired"
 RENEWAL: Final = "replace the files of --tls-cert and --tls-key; no restart is needed"
+REINSTALL: Final = (
+    "Before {machine} or its Atoll restarts, run there in a clone of Atoll:"
+    " `sudo make install`, then `sudo atoll setup`."
+)
 REMEDIES: Final[Mapping[str, str]] = {
     "no_quorum": "Start the peers that are down. They find each other, even at new addresses.",
     "fragments_unreadable": "Start the peers that are down. Do not remove them: their fragments are needed.",
     "objects_damaged": "Run `atoll repair damaged`. It lists the objects, and says how to restore them.",
     "link_down": "Check cables, routes and firewalls between the machines.",
     "cut_off": "Until the network is repaired, send clients to machines that reach the others.",
+    "cannot_restart": "Install Atoll anew for {peers}, with a Python that works. Only then restart it.",
     "requests_failing": "Read the log of {peers}, then restart it. If requests fail again, downgrade Atoll.",
     "disk_not_mounted": "Mount the disk. `atoll serve` notices it by itself.",
     "disk_waiting": "See the log of `atoll serve` for the command that takes the disk into use.",

@@ -254,6 +254,8 @@ class Report(TypedDict, total=False):
     """Whether it stores metadata and small objects. It may do so while it refuses chunks."""
     codec: str
     """What computes its fragments; "" until it has needed one."""
+    start_problem: str
+    """Why its program could not start again; "" if nothing is known."""
     machine: MachineReport
     disks: list[DiskReport]
     """All disks of its machine; none unless it runs under `atoll serve`."""

@@ -13,7 +13,7 @@ from collections.abc import Iterable, Sequence
 from ipaddress import ip_address, ip_network
 
 from peer.base.addresses import is_address, is_loopback
-from peer.base.remedies import EXPIRED
+from peer.base.remedies import EXPIRED, REINSTALL
 from peer.base.times import iso_time
 from peer.base.words import counted
 from peer.reports.records import Certificate, Reason
@@ -88,7 +88,18 @@ def warnings_of(reports: Iterable[Reported]) -> list[Reason]:
     if any(info.get("old_seals") for _, info, _ in reports):
         message = "the replacement of the cluster key is not finished: the old key still opens stored secrets"
         found.append({"code": "cluster_key", "message": message})
-    return found + _refusing(reports) + _dropping(reports)
+    return found + _cannot_restart(reports) + _refusing(reports) + _dropping(reports)
+
+
+def _cannot_restart(reports: Iterable[Reported]) -> list[Reason]:
+    found = []
+    for name, info, _ in reports:
+        if why := info.get("start_problem"):
+            warning = _sentence("cannot_restart", name, f"{name}: Atoll could not start again: {why}")
+            if (machine := info.get("machine")) and machine.get("service"):
+                warning["remedy"] = REINSTALL.format(machine=machine["name"])
+            found.append(warning)
+    return found
 
 
 def hanging(reports: Iterable[Reported]) -> list[str]:

@@ -28,6 +28,8 @@ STARTING = (("starting", "addresses and commands appear here when the cluster is
 def atoll_command() -> str:
     """The command that runs this installation of Atoll from another terminal, whatever its PATH is."""
     script = Path(sys.argv[0])
+    if script.parent == Path(sys.prefix, "libexec"):  # behind the launcher of `make install`
+        script = Path(sys.prefix, "bin", script.name)
     if script.name == "atoll" and script.exists():
         return "atoll" if _on_every_path(script) else str(script.absolute())
     return f"{sys.executable} -m atoll"

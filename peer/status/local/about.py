@@ -18,6 +18,7 @@ from peer.reports.report import DiskReport, MachineReport, Report
 from peer.status import distances
 from peer.status.capacity.room import file_system
 from peer.status.local.arrivals import ARRIVALS
+from peer.status.local.installation import start_problem
 from peer.status.local.interface import interface_of
 from peer.status.local.sources import Sources
 from peer.status.placement.ringview import bitmap
@@ -90,6 +91,7 @@ def about(sources: Sources) -> Report:
         "full": full_disk(full, rows.roomy, rows.stranded_bytes),
         "takes_rows": rows.roomy and not rows.read_only,
         "codec": erasure.loaded(),
+        "start_problem": start_problem(),
         "disks": [cast(DiskReport, disk._asdict()) for disk in disks],
     }
 

@@ -26,6 +26,7 @@ _SERIOUS: Final = {
     "chunks_damaged": "{disk} {has} damaged data",
     "rows_damaged": "{disk} {has} damaged metadata",
     "old_version": "Atoll is too old on {machine}",
+    "cannot_restart": "Atoll could not start again on {machine}",
     "recovering": "{place} {is} recovering",
     "backup_failing": "",
     "backup_held": "",

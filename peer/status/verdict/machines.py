@@ -37,6 +37,7 @@ OF_A_MACHINE: Final = frozenset(
         "encryption_key",
         "disk_full",
         "codec_slow",
+        "cannot_restart",
     }
 )
 """Codes that are told once if all peers of a machine have them in the same words."""

@@ -172,7 +172,7 @@ def test_three_machines_that_were_made_by_the_manual_of_0_20_2_are_adopted_and_u
     second.sh(
         f"({upgrade}) >said 2>&1 & until grep -q 'waiting until the other' said; do kill -0 $!; sleep 1; done"
     )
-    assert second.sh("pkill -f 'bin/atoll [s]etup'; systemctl show -p MainPID atoll") == before
+    assert second.sh("pkill -f '/atoll [s]etup'; systemctl show -p MainPID atoll") == before
     third.sh("systemctl start atoll")
 
     assert "no recovery kit is written" in second.sh(upgrade)

@@ -286,6 +286,7 @@ STORIES: list[tuple[dict[str, str], list[str]]] = [
     (puts(0, 0), []),
     (puts(50, 50), ["AtollStoredAsCopies"]),
     (conditions("warning", "link_lossy"), ["AtollLinkBroken"]),
+    (conditions("warning", "cannot_restart"), ["AtollCannotRestart"]),
     (conditions("warning", "codec_slow"), ["AtollCodecSlow"]),
     (backup("complete", "3+0x40"), []),
     (backup("copying", "0+300x40"), []),

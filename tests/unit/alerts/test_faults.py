@@ -191,3 +191,26 @@ def test_a_dead_peer_that_was_removed_is_not_said_to_be_back() -> None:
 
 def test_a_fault_of_a_later_version_can_end() -> None:
     assert Cluster(1, 1, 1).message(["fan_broken m1"]).lines[0] == "Resolved: fan_broken m1."
+
+
+def test_a_machine_that_could_not_restart_is_told_once_and_stays_so_while_it_is_down() -> None:
+    cluster = Machines(2, 2, 2)
+    machine = {
+        "supervisor": "s",
+        "name": "m2",
+        "host_name": "m2",
+        "given": False,
+        "zone": "m2",
+        "service": True,
+    }
+    for name in ("m2-1", "m2-2"):
+        cluster.more[name] = {"start_problem": "its Python is gone", "machine": machine}
+    status = cluster.told()
+    assert (told := faults_in(status, cluster.view.snapshot(), ())) == {"cannot_restart m2"}
+    assert status["summary"]["title"] == "Working, but Atoll could not start again on m2"
+    (advice,) = status["summary"]["advice"]
+    assert "m2" in advice and "`sudo make install`, then `sudo atoll setup`" in advice
+    cluster.dead |= {"m2-1", "m2-2"}
+    assert told < faults_in(cluster.told(), cluster.view.snapshot(), told)
+    cluster.dead, cluster.more = set(), {}
+    assert not faults_in(cluster.told(), cluster.view.snapshot(), told)

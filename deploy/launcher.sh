@@ -1,0 +1,18 @@
+#!/bin/sh
+# The command `atoll` of `make install`. It is a shell script, so that it can still speak when its Python is gone.
+home=@HOME@
+
+# Starting Python twice would slow down every command, so only the service does.
+if [ -x "$home/bin/python" ] && [ -e "$home/.stdlib" ] &&
+  { [ "${1:-}" != serve ] || "$home/bin/python" -P -c 'import ctypes, sqlite3, ssl, zlib, msgspec'; }; then
+  exec "$home/libexec/atoll" "$@"
+fi
+cat >&2 <<END
+atoll: the Python that Atoll was installed with is gone or broken, as after an upgrade of the system. Your data is not affected.
+To repair that, run these in a clone of Atoll (it was installed from $(cat "$home/.installed")):
+  sudo make install
+  sudo atoll setup
+END
+# After 2, systemd does not try again.
+[ "${1:-}" != serve ] || exit 2
+exit 1

@@ -1,0 +1,122 @@
+"""A program whose Python goes away: what the running service notices and sends, and what the command says afterwards."""
+
+from __future__ import annotations
+
+import itertools
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from aiosmtpd.controller import Controller
+from aiosmtpd.handlers import Message
+
+from peer.status.local.installation import LOOK_S, RETRY_S, TRIAL, Installation
+from tests import ROOT
+from tests.support.api.webhook_world import Hook
+from tests.support.cluster.machine_world import MachineWorld
+from tests.support.ports import free_port
+from tests.support.waiting import wait_until
+
+WORKS = f'exec {sys.executable} "$@"'
+LACKS_PACKAGES = f'exec {sys.executable} -S "$@"'
+"""As when `python3` becomes another version, which looks for packages in another folder."""
+
+
+def program(path: Path, script: str) -> Path:
+    path.parent.mkdir(exist_ok=True)
+    (new := path.with_suffix(".new")).write_text(f"#!/bin/sh\n{script}\n")
+    new.chmod(0o755)
+    return new.replace(path)
+
+
+def await_problem(installation: Installation, words: str, times: itertools.count) -> None:
+    def holds() -> bool:
+        problem = installation.problem(next(times))
+        return words in problem and bool(words) == bool(problem)
+
+    wait_until(holds, f"the problem is {words!r}")
+
+
+def test_each_cause_is_noticed_and_so_is_its_end(tmp_path: Path) -> None:
+    python, own, libraries = (program(tmp_path / name, WORKS) for name in ("python", "own", "libraries"))
+    lacking = tmp_path / "lacking"
+    program(python, usual := f"[ ! -e {lacking} ] || exit 127")
+    installation, times = Installation(str(python), str(own), [str(libraries)]), itertools.count(step=RETRY_S)
+    for change, words in (
+        (python.unlink, "its Python is gone"),
+        (lambda: program(python, LACKS_PACKAGES), "has changed"),
+        (lambda: program(python, WORKS), ""),
+        (own.unlink, "its files are gone"),
+        (lambda: (program(python, usual), own.touch()), ""),
+        (lambda: (lacking.touch(), libraries.unlink()), "is broken"),
+        (lacking.unlink, ""),  # no watched file changes
+    ):
+        change()
+        await_problem(installation, words, times)
+
+
+def test_a_trial_needs_a_change_and_one_that_is_killed_is_repeated(tmp_path: Path) -> None:
+    runs = tmp_path / "runs"
+    python = program(tmp_path / "python", f"echo >> {runs}")
+    installation, times = Installation(str(python), __file__, []), itertools.count(step=LOOK_S)
+    assert not any(installation.problem(next(times)) for _ in range(100)) and not runs.exists()
+    program(python, f"echo >> {runs}; kill -9 $$")
+
+    def is_repeated() -> bool:
+        assert not installation.problem(next(times))
+        return runs.exists() and len(runs.read_text()) > 2
+
+    wait_until(is_repeated)
+
+
+@pytest.mark.parametrize("fault", ["", "python", "stdlib", "packages"])
+def test_the_command_runs_atoll_or_names_the_two_commands(tmp_path: Path, fault: str) -> None:
+    text = (ROOT / "deploy/launcher.sh").read_text()
+    assert TRIAL in text
+    launcher = program(tmp_path / "bin/atoll", text.replace("@HOME@", str(tmp_path)))
+    program(tmp_path / "libexec/atoll", 'printf "%s|" "$@"; exit 7')
+    if fault != "python":
+        program(tmp_path / "bin/python", LACKS_PACKAGES if fault == "packages" else WORKS)
+    (tmp_path / ".stdlib").symlink_to("gone" if fault == "stdlib" else os.__file__)
+    (tmp_path / ".installed").write_text("/home/ann/my clone\n")
+    for word, code in {"serve": 2, **({} if fault == "packages" else {"status": 1})}.items():
+        done = subprocess.run([launcher, word, "a b"], capture_output=True, text=True, timeout=120)
+        if fault:
+            assert done.stderr.endswith("/home/ann/my clone):\n  sudo make install\n  sudo atoll setup\n")
+        assert (done.returncode, done.stdout) == ((code, "") if fault else (7, f"{word}|a b|"))
+
+
+class Inbox(Message):
+    def __init__(self) -> None:
+        super().__init__()
+        self.subjects: list[str] = []
+
+    def handle_message(self, message) -> None:
+        self.subjects.append(" ".join(message["Subject"].split()))
+
+
+@pytest.mark.slow
+def test_a_machine_without_its_python_still_sends_its_first_mail_and_webhook(tmp_path: Path) -> None:
+    python, inbox, port = program(tmp_path / "python", WORKS), Inbox(), free_port()
+    (mail := Controller(inbox, hostname="127.0.0.1", port=port)).start()
+    try:
+        with Hook() as hook, MachineWorld(tmp_path, disks=2, start=False) as world:
+            (machine,) = world.machines
+            machine.module, machine.within = (
+                "tests.support.cluster.pythonless",
+                ["env", f"PYTHON_LINK={python}"],
+            )
+            receivers = f"ann@example.org,{hook.url.replace('127.0.0.1', 'localhost')}"
+            machine.start("--smtp", f"smtp://localhost:{port}", "--alert", receivers)
+            world.wait_healthy()
+            python.unlink()
+            title = "Working, but Atoll could not start again on m1"
+            wait_until(lambda: any(one.endswith(title) for one in inbox.subjects), "a mail")
+            wait_until(lambda: any("cannot_restart m1" in got.body["begun"] for got in hook.got), "a webhook")
+            assert "To do: Install Atoll anew for m1" in world.atoll("status", "--plain").stdout
+            program(python, WORKS)
+            wait_until(lambda: any("cannot_restart m1" in got.body["over"] for got in hook.got), "its end")
+    finally:
+        mail.stop()
