@@ -47,6 +47,7 @@ FIELDS_BYTES = 64 << 10
 """The most bytes of all fields before the file."""
 FIELDS_MOST = 100
 FILE = "file"
+FILENAME = "${filename}"
 UNSIGNED = frozenset(("awsaccesskeyid", "signature", "policy", "x-amz-signature", FILE))
 """Fields that the policy need not mention."""
 IGNORED = ("x-ignore-", HEADER_PREFIX)
@@ -121,14 +122,14 @@ async def _fields(reader: MultipartReader, body: Body) -> tuple[dict[str, str], 
 async def _store(call: S3Call, fields: dict[str, str], part: FormPart, filename: str) -> web.StreamResponse:
     """Check the sender's rights, store the form's file, and answer as the form asks. If the form has a policy, first
     check it and its signature; otherwise the upload is anonymous. Sets the sender, the key and the headers of `call`
-    from the fields. `${filename}` in the key stands for `filename` without its directories."""
+    from the fields."""
     if not fields.get("key"):
         raise S3Error(
             "InvalidArgument",
             "Bucket POST must contain a field named 'key'.  If it is specified, please check the order of the fields.",
             ArgumentName="key",
         )
-    fields["key"] = fields["key"].replace("${filename}", filename.rpartition("/")[2])
+    fields = expanded(fields, filename)
     call.key = fields["key"].encode()
     token = fields.get("x-amz-security-token", "")
     access_key = await known_sender(call, lambda secret_of: authenticate_form(fields, secret_of), token)
@@ -144,6 +145,14 @@ async def _store(call: S3Call, fields: dict[str, str], part: FormPart, filename:
     await enter(call, Action.PutObject)
     answer = await store(call, S3Body(call, call.signed, sizes.most, _File(part, sizes.least)))
     return _answer(call, fields, answer)
+
+
+def expanded(fields: Mapping[str, str], filename: str) -> dict[str, str]:
+    """The fields with `${filename}` replaced by the file's name, without its directories. The policy judges these."""
+    name = re.split(r"[/\\]", filename)[-1]
+    if sum(value.count(FILENAME) for value in fields.values()) * len(name) > FIELDS_BYTES:
+        raise S3Error("MaxPostPreDataLengthExceeded")
+    return {field: value.replace(FILENAME, name) for field, value in fields.items()}
 
 
 def _headers(fields: Mapping[str, str]) -> CIMultiDict[str]:

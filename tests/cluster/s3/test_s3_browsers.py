@@ -145,6 +145,27 @@ def test_a_form_uploads_what_its_policy_allows(cluster: ClusterWorld, box: str, 
     assert s3.list_objects_v2(Bucket=box)["KeyCount"] == 1
 
 
+def test_the_name_of_the_file_is_put_into_every_field_before_the_policy_judges_it(
+    cluster: ClusterWorld, s3: Any, box: str
+) -> None:
+    fields = {"x-amz-meta-name": "${filename}", "Content-Disposition": 'attachment; filename="${filename}"'}
+    conditions = [["starts-with", "$x-amz-meta-name", "cat"], ["starts-with", "$Content-Disposition", ""]]
+    fields = s3.generate_presigned_post(box, "in/${filename}", fields, conditions)["fields"]
+
+    def send(name: str, **more: str) -> Answer:
+        return ask(cluster, "POST", f"/{box}", *form(fields | more, b"x", name))
+
+    for name in ("cat.jpg", "pets/cat.jpg", "C:\\My pets\\cat.jpg"):
+        assert send(name).status == 204
+        got = s3.head_object(Bucket=box, Key="in/cat.jpg")
+        assert got["Metadata"] == {"name": "cat.jpg"}
+        assert got["ContentDisposition"] == 'attachment; filename="cat.jpg"'
+    assert send("dog.jpg").status == 403
+    assert send("cat%0D%0ASet-Cookie: a").status == 400
+    assert b"MaxPostPreData" in send("cat" * 300, **{"x-ignore-a": "${filename}" * 100}).body
+    assert s3.list_objects_v2(Bucket=box)["KeyCount"] == 1
+
+
 def test_an_unsigned_form_uploads_only_to_a_publicly_writable_bucket(
     cluster: ClusterWorld, s3: Any, box: str
 ) -> None:
