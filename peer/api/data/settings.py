@@ -29,9 +29,10 @@ def _declare(setting: Setting[Any]) -> None:
         return own.show(value) if own else value
 
     async def put(call: Call, bucket: str, body: Any = None) -> Any:
-        if setting is BLOCK and not call.request.body_exists:  # it would turn every switch off
-            raise invalid_argument("send the switches as JSON, or DELETE the block")
         value = own.parse(await read_json(call)) if own else body
+        is_empty = not (call.request.body_exists and call.request.content.total_bytes)  # also if chunked
+        if setting is BLOCK and is_empty:  # it would turn every switch off
+            raise invalid_argument("send the switches as JSON, or DELETE the block")
         if setting is ENCRYPTION and value.encrypted:
             call.audit("bucket.encrypt", bucket)
             await encrypt_bucket(call.context, call.objects, bucket, may_end_backup=call.principal.operator)

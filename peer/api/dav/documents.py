@@ -34,13 +34,19 @@ _NOT_XML: Final = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\uff
 # --- reading
 
 
-async def read_document(call: Call, root: str) -> ElementTree.Element | None:
-    """The request's XML, whose root must be `DAV + root`; None without a body."""
+async def read_short_body(call: Call) -> bytes:
+    """Authenticates the sender again if the body was slow to arrive."""
     env = call.context.replica.env
     began_s = env.now()
     body = await read_body(call, MAX_BYTES)
     if env.now() - began_s >= SLOW_BODY_S:
         need_same(call.principal, await sender(call))
+    return body
+
+
+async def read_document(call: Call, root: str) -> ElementTree.Element | None:
+    """The request's XML, whose root must be `DAV + root`; None without a body."""
+    body = await read_short_body(call)
     if not body.strip():
         return None
     try:

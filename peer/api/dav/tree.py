@@ -12,6 +12,7 @@ from peer.access.facts import Does
 from peer.api.context import Call
 from peer.api.dav import failures, folders, placeholders, saving, visible
 from peer.api.dav.dates import Unmodified, conditions_of
+from peer.api.dav.documents import read_short_body
 from peer.api.dav.files import FOLDER_METHODS
 from peer.api.dav.folders import VACANT, Folder
 from peer.api.dav.guard import Guard
@@ -31,7 +32,7 @@ from peer.objects.heads import Head
 
 async def mkcol(call: Call, place: Place) -> web.Response:
     call.subject = place.bucket, place.prefix, None
-    if call.request.body_exists:
+    if call.request.content_length or await read_short_body(call):  # a chunked body may be empty
         raise Invalid("MKCOL takes no body; send none", code="UnsupportedMediaType", status=415)
     if await find(call, replace(place, slash=False)):
         raise MethodNotAllowed(call.method, FOLDER_METHODS)

@@ -302,7 +302,8 @@ def test_the_public_access_block_refuses_a_public_policy_on_the_api(peer: Cluste
     assert atoll("mb", "blocked", "--shards", "1").code == 0
     block = b'{"block_public_policy": true}'
     assert atoll("bucket", "setting", "blocked", "public-access-block", "--set", "-", stdin=block).code == 0
-    assert peer.call("PUT", "/v1/buckets/blocked/public-access-block").code == "InvalidArgument"
+    for empty in (None, iter(())):  # the second is sent chunked
+        assert peer.call("PUT", "/v1/buckets/blocked/public-access-block", empty).code == "InvalidArgument"
     refused = atoll("bucket", "policy", "blocked", "--public", "")
     assert refused.code == 4 and "BlockPublicPolicy" in refused.err
     assert atoll("bucket", "policy", "blocked").code == 3

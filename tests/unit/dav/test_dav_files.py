@@ -273,3 +273,8 @@ def test_a_lock_taken_during_an_upload_stops_it_and_its_empty_file_leaves_no_ver
     assert patch(drive, WINDOWS, key=editor[1]) == patch(drive, TIME) == 423
     assert patch(drive, WINDOWS) == [200, 200]  # as Office sends it, without the token
     assert sizes(drive) == [3]
+
+
+def test_mkcol_takes_a_chunked_body_only_if_it_is_empty(dav):
+    assert dav.ask("MKCOL", "box/d", chunks(b"x", b""), **CHUNKED).status == 415
+    assert dav.ask("MKCOL", "box/d", chunks(b""), **CHUNKED).status == 201
