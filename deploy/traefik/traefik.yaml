@@ -1,6 +1,8 @@
 # Traefik with TLS in front of three peers. Copy this file and atoll.yaml to /etc/traefik/, and put your addresses,
 # names and certificate into atoll.yaml. Start every peer with
 #   --trusted-proxies ADDRESS_OF_TRAEFIK --public-url https://files.example.org
+#
+# For Traefik 3.6.7 or later. Before 3.6.4, `encodedCharacters` is unknown, and 3.6.5 ignores it.
 
 global:
   checkNewVersion: false

@@ -145,11 +145,28 @@ def test_nothing_changes_even_if_headers_are_dropped(
         for where in ((S3,), (S3, "/box"), (FILES,), (FILES, "/dav/box")):
             assert faults(doctor(proxy, *where)) == {fault}
         logged = {tuple(line.split(" ", 2)) for line in (proxy.home / "sent.log").read_text().splitlines()}
-        writes = [request for request in logged if request[1] not in ("GET", "PROPFIND")]
+        writes = [request for request in logged if request[1] not in ("GET", "HEAD", "PROPFIND")]
         assert bool(writes) == (fault == "conditions")
         for host, method, target in writes:  # again, complete and without any of their headers
             assert proxy.call(host, method, target, b"").status >= 400
     assert stored() == before
+
+
+def test_a_cache_that_turns_head_into_get_is_found(lone: Machines, doctor: Doctor) -> None:
+    """As Cloudflare does, for some endings only."""
+    edits = {
+        r"\A": "proxy_cache_path cache keys_zone=static:1m; map $uri $zone { ~[.]jpg$ static; default off; }",
+        "(?=proxy_http_version)": "proxy_cache $zone;",
+    }
+    with proxy_for(lone, "nginx", edits=edits) as proxy:
+        (row,) = [row for row in doctor(proxy, S3) if row["state"] != "ok"]
+        assert row["check"] == "HEAD" and "Cloudflare" in row["remedy"]
+
+
+def test_what_a_new_caddy_drops_is_named(lone: Machines, doctor: Doctor) -> None:
+    with proxy_for(lone, "caddy", edits={"(?=header_up)": "header_up -x-amz-meta-a_b.c\n"}) as proxy:
+        (row,) = [row for row in doctor(proxy, S3) if row["state"] != "ok"]
+        assert row["state"] == "warning" and "with _ or ." in row["message"] and "2.11.4" in row["remedy"]
 
 
 def test_a_proxy_that_refuses_all_uploads_does_not_pass(lone: Machines, doctor: Doctor) -> None:

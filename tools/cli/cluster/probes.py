@@ -9,6 +9,7 @@ from __future__ import annotations
 import base64
 import html
 import re
+import secrets
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Mapping
@@ -39,7 +40,10 @@ REMEDIES = {
     " `MergeSlashes Off`; Traefik: `sanitizePath: false`, and allow all `encodedCharacters`",
     "host": "nginx: `proxy_set_header Host $http_host;`; Apache: `ProxyPreserveHost On`; Caddy: no `header_up Host`;"
     " Traefik: `passHostHeader: true`",
-    "metadata": "nginx: `ignore_invalid_headers off;`",
+    "metadata": "nginx: `ignore_invalid_headers off;`; Caddy: from 2.11.4 it drops all such headers, and from 2.11.5 it"
+    " passes those that you list in `expected_underscore_headers` and `expected_dot_headers` (see deploy/caddy)",
+    "HEAD": "Cloudflare: add a cache rule that bypasses the cache for this host name, or set its record to DNS only;"
+    " nginx: `proxy_cache off;`",
     "encoding": "Caddy: `compression off` in `transport http`; Traefik: the routers `as-stored` of deploy/traefik",
     "large body": "nginx: `client_max_body_size 0;`; Apache: `LimitRequestBody 0`; Caddy: no `request_body`;"
     " Traefik: no `buffering`",
@@ -103,7 +107,7 @@ class Address:
         return connection
 
     def read(self, method: str, target: str, headers: Mapping[str, str] = {}) -> Answer:
-        assert method in ("GET", "PROPFIND")
+        assert method in ("GET", "HEAD", "PROPFIND")
         with closing(self._open(method, target, headers)) as connection, connection.getresponse() as answer:
             if answer.status >= 500 and "x-request-id" not in answer.msg:
                 raise HTTPException(f"the proxy answers {answer.status}")
@@ -204,11 +208,12 @@ class S3Tour(Tour):
         return {
             "names": self.names,
             "headers": self.headers,
+            "HEAD": self.head,
             "large body": self.announced_body,
             "conditions": self.conditions,
         }
 
-    def get(self, target: str, headers: Mapping[str, str] = {}) -> Answer:
+    def get(self, target: str, headers: Mapping[str, str] = {}, method: str = "GET") -> Answer:
         """A header with an empty value is signed as absent. The query must be in canonical form."""
         access_key, secret = self.address.keys()
         path, _, query = target.partition("?")
@@ -216,10 +221,10 @@ class S3Tour(Tour):
         signed = {"host": self.address.host, "x-amz-content-sha256": UNSIGNED, "x-amz-date": date, **headers}
         names, scope = ";".join(sorted(signed)), f"{date[:8]}/us-east-1/s3/aws4_request"
         lines = "".join(f"{name}:{signed[name]}\n" for name in sorted(signed))
-        text = text_to_sign(date, scope, f"GET\n{path}\n{query}\n{lines}\n{names}\n{UNSIGNED}")
+        text = text_to_sign(date, scope, f"{method}\n{path}\n{query}\n{lines}\n{names}\n{UNSIGNED}")
         signature = signature_of(signing_key(secret, date[:8], "us-east-1"), text)
         proof = f"{V4} Credential={access_key}/{scope}, SignedHeaders={names}, Signature={signature}"
-        answer = self.address.read("GET", target, signed | {"authorization": proof})
+        answer = self.address.read(method, target, signed | {"authorization": proof})
         codes = answer.all("Code") if answer.status >= 400 else []
         if {"InvalidAccessKeyId", "RequestTimeTooSkewed", "SlowDown"}.intersection(codes):
             raise Unusable(f"the peer answers {codes[0]}")
@@ -258,9 +263,27 @@ class S3Tour(Tour):
                     yield _fault(
                         check, "the proxy asks for gzip itself, and so unpacks objects stored with it"
                     )
+            elif check == "metadata" and not arrived:
+                # Caddy passes only names that are listed, so no setting of it passes this one.
+                is_caddy = "Caddy" in f"{answer.headers.get_all('server')} {answer.headers.get_all('via')}"
+                message = (
+                    "the proxy drops headers with _ or . in their names, so uploads with such metadata fail"
+                )
+                yield _fault(check, message, WARNING if is_caddy else PROBLEM)
             elif arrived != value:
                 change = f"turns {name}: {value} into {arrived}" if arrived else f"drops the header {name}"
                 yield _fault(check, f"the proxy {change}, so signatures fail")
+
+    def head(self) -> Iterator[Finding]:
+        """A cache may fetch what looks like a static file with GET. The name is new, so that no cache has it."""
+        target = f"{self.root}{NOWHERE}/{secrets.token_hex(8)}.jpg"
+        if (status := self.get(target, method="HEAD").status) in (403, 405) and self.get(
+            target
+        ).status != status:
+            yield _fault(
+                "HEAD",
+                f"HEAD of a .jpg gets {status}, unlike GET: the proxy refuses it, or turns it into GET, so signatures fail",
+            )
 
     def files(self) -> Iterator[str]:
         for bucket in self.get(self.root).all("Name")[:MAX_LISTINGS]:
