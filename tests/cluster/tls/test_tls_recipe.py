@@ -1,9 +1,13 @@
-"""The manual's script gets and renews a certificate with lego, from a Pebble and a DNS server on this machine."""
+"""The manual's script gets and renews a certificate with lego, from a Pebble and a DNS server on this machine.
+
+It tries the lego that is on the PATH, of version 4 or 5.
+"""
 
 from __future__ import annotations
 
 import json
 import os
+import re
 import shutil
 import socket
 import ssl
@@ -55,11 +59,18 @@ def pebble(tmp_path: Path) -> Iterator[ssl.SSLContext]:
         tmp_path / "provider",
         f"""printf '{{"host":"%s","value":"%s"}}' "$2" "$3" | curl -fsS -d @- http://127.0.0.1:{records}/set-txt""",
     )
+    servers = f"--server https://127.0.0.1:{acme}/dir --dns.resolvers 127.0.0.1:{dns}"
+    is_5 = re.search(r"version v?5\.", subprocess.check_output(["lego", "--version"], text=True))
+    words = (
+        f'"$@" {servers} --dns.propagation.wait 1s ${{DAYS:+--renew-days $DAYS --no-random-sleep}}'
+        if is_5
+        else f'{servers} --dns.disable-cp "$@" ${{DAYS:+--days $DAYS --no-random-sleep}}'
+    )
     program(
         tmp_path / "lego",
         f"export LEGO_CA_CERTIFICATES={ca} EXEC_PATH={provider} EXEC_POLLING_INTERVAL=1\n"
-        f"exec {shutil.which('lego')} --server https://127.0.0.1:{acme}/dir --dns.resolvers 127.0.0.1:{dns}"
-        ' --dns.disable-cp "$@" ${DAYS:+--days $DAYS --no-random-sleep}',
+        f'[ "$1" != --help ] || exec {shutil.which("lego")} --help\n'
+        f"exec {shutil.which('lego')} {words}",
     )
     environment = {"PATH": os.environ["PATH"], "PEBBLE_VA_NOSLEEP": "1", "PEBBLE_WFE_NONCEREJECT": "0"}
     with ExitStack() as stack:
@@ -82,7 +93,7 @@ def test_a_renewal_reaches_the_running_server(tmp_path: Path, pebble: ssl.SSLCon
     (etc := tmp_path / "etc").mkdir()
     text = MANUAL.read_text().partition("#!/bin/sh -e\n")[2].partition("```")[0]
     for theirs, ours in {
-        "\nlego ": f"\n{tmp_path}/lego ",
+        " lego ": f" {tmp_path}/lego ",
         "--dns desec": "--dns exec",
         "example.org": "home.test",
         "/var/lib/lego": f"{tmp_path}/state",
