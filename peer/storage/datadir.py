@@ -316,7 +316,7 @@ def _check(path: Path) -> list[Concern]:
     names = {entry.name for entry in path.iterdir()}
     new = not names & _OURS
     if new and names - HARMLESS:
-        some = ", ".join(sorted(names)[:3])
+        some = ", ".join(sorted(names - HARMLESS)[:3])
         raise StartupError(
             f"{path} holds files that do not belong to a peer ({some}); give an empty directory"
         )

@@ -58,7 +58,7 @@ class Command(Survey):
         """`files`: the options that give `atoll backup add` the keys and authorities of the source. `reading`: those that
         open it here. `advises`: say at the end how to go on with the backup."""
         self._advises = advises
-        self.is_finished = False
+        self.is_finished = self.is_refused = False
         """Whether another run would restore nothing more."""
         self._reading = reading
         self._lag: Lag | None = None
@@ -252,7 +252,7 @@ class Command(Survey):
         if self._undeletion and (files := self._undeletion.count_late()):
             self._doubts.append(Doubt(Kind.LATE_DELETIONS, files=files))
         result = self._result(work)
-        self.is_finished = result.is_finished
+        self.is_finished, self.is_refused = result.is_finished, result.is_refused
         tell(self._warnings())
         tell(self._lag.ways_back() if self._lag else ())
         tell(self._undeletion.left_out(self._reading) if self._undeletion else ())

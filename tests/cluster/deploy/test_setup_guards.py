@@ -8,13 +8,16 @@ import subprocess
 from pathlib import Path
 from types import SimpleNamespace
 
+import click
 import pytest
 
 from peer.errors import AtollError
+from peer.machine import mounts
 from tests.support.deploy.stand_in import Site
-from tools.cli.setup import checks, host, system
+from tools.cli.setup import checks, command, firewall, host, steps, system
 from tools.cli.setup import kit as kits
 from tools.cli.setup.kit import CLUSTER, MASTER
+from tools.clikit import session
 
 
 @pytest.fixture
@@ -153,3 +156,123 @@ def test_the_service_does_not_get_the_files_of_root(tmp_path, monkeypatch):
         with pytest.raises(AtollError, match="belongs to root"):
             system.own(tmp_path, "peer.json", [tmp_path])
     assert not runs
+
+
+def converse(machine, monkeypatch, *replies, words=()):
+    for module in (command, session):
+        monkeypatch.setattr(module, "can_ask", lambda: True)
+    monkeypatch.setattr(click.termui, "hidden_prompt_func", input)
+    return attempt(machine, *words, stdin="".join(f"{reply}\n" for reply in replies))
+
+
+def test_a_wrong_answer_is_asked_for_again_at_once(machine, monkeypatch, tmp_path):
+    names = ("my nas", "", "nas.test", "no-such.pem", "", "none")
+    backups = ("usb", tmp_path / "unmounted/atoll", tmp_path / "usb/atoll")
+    said = converse(machine, monkeypatch, *names, "n", *backups, "ann", "none", "a/b", "ann", "y").said
+    assert said.count("Once more") == 6 and said.count("Encrypt all") == 1 and "power has failed" in said
+    kit = kits.read(str(machine.home / "atoll-kit"))
+    assert "//nas.test:" in kit.options["public-url"] and MASTER not in kit.secrets
+    assert kit.backups["main"].place == str(backups[-1])
+
+
+def test_answers_outlive_a_failed_trial_and_a_refused_plan(machine, monkeypatch, tmp_path):
+    (tmp_path / "usb/letter").touch()
+    first = ("", "n", tmp_path / "usb", "", "ann", "y", "")
+    second = ("", "", tmp_path / "usb/atoll", "", "", "n", "y")
+    said = converse(machine, monkeypatch, *first, *second, "", "", "", "", "", "y").said
+    assert "other files" in said and "power has failed" in said and said.count("operator      ann") == 3
+    kit = kits.read(str(machine.home / "atoll-kit"))
+    assert MASTER not in kit.secrets and kit.backups["main"].place == str(tmp_path / "usb/atoll")
+
+
+def test_a_flag_is_completed_by_a_question_and_a_wrong_disk_comes_before_any(machine, monkeypatch):
+    words = ("--alert", "ann@home.test", "--backup", "https://s3.home.test/copy", "--dry-run")
+    done = converse(
+        machine, monkeypatch, "", "", "key", "secret", "smtp://ann@home.test", "pw", "", words=words
+    )
+    assert not done.code and "Once more" not in done.said, done.said
+    for name in ("lost+found", "notes"):
+        (machine.disk / name).mkdir()
+    said = converse(machine, monkeypatch).said
+    assert "do not belong to a peer (notes)" in said and "Name under" not in said
+
+
+@pytest.fixture
+def mount(machine, monkeypatch, tmp_path):
+    """Makes a folder seem to be on a disk of its own, on a machine that is no trial."""
+    toml, points = machine.etc / "atoll.toml", {machine.disk: Path("/mnt/disk1")}
+    toml.write_text(toml.read_text().replace("trial = true\n", ""))
+
+    def place_of(path):
+        point = next(point for folder, point in points.items() if path.is_relative_to(folder))
+        return mounts.place_of(path)._replace(mount=point, listed_mount=mounts._listed_mount(point))
+
+    for module in (checks, mounts):
+        monkeypatch.setattr(module, "FSTAB", tmp_path / "fstab")
+    monkeypatch.setattr(checks, "place_of", place_of)
+    monkeypatch.setattr(checks, "shares_disk", lambda *_: False)
+    return lambda folder, point: points.update({folder: Path(point)})
+
+
+def test_a_new_place_directly_below_the_root_is_refused_and_a_used_one_is_not(machine, mount, tmp_path):
+    before, backup = machine.files(), ("--backup", tmp_path / "usb/atoll", "--yes")
+    mount(tmp_path / "usb", "/backup")
+    assert "mount it at /mnt/backup, and give" in attempt(machine, *backup).said
+    mount(machine.disk, "/data")
+    assert "mount it at /mnt/data, and give" in attempt(machine, "--yes").said and machine.files() == before
+
+    mount(machine.disk, "/var")
+    mount(tmp_path / "usb", "/mnt/usb")
+    assert "directly below" not in attempt(machine, *backup).said and machine.calls == ["start"]
+    mount(machine.disk, "/data")
+    mount(tmp_path / "usb", "/backup")
+    (machine.disk / "peer.json").write_text('{"id": "0123456789abcdef"}')
+    (machine.disk / "cluster.key").write_text((machine.etc / "key").read_text())
+    said = attempt(machine, *backup).said
+    assert "warning: the disk at /data" in said and "warning: the disk at /backup" in said, said
+    assert machine.calls == ["start"] * 2
+
+
+@pytest.mark.parametrize("point", [r"/mnt/my\040disk", r"/mnt/my\040disk/"])
+@pytest.mark.parametrize("flags", ["defaults", "defaults,nofail"])
+def test_nofail_is_found_however_fstab_spells_the_mount_point(machine, mount, tmp_path, point, flags):
+    mount(machine.disk, "/mnt/my disk")
+    (tmp_path / "fstab").write_text(f"UUID=1 {point} ext4 {flags} 0 2\n")
+    done = attempt(machine, "--dry-run")
+    assert not done.code and "will be missing" not in done.said
+    assert ("the options defaults,nofail" in done.said) == (flags == "defaults")
+
+
+def squashed(*_, **__):
+    raise PermissionError(1, "Operation not permitted")
+
+
+def test_a_share_that_squashes_root_is_refused_before_any_change(machine, monkeypatch, tmp_path):
+    before = machine.files(), sorted(tmp_path.rglob("*"))
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "getuid", lambda: os.geteuid() + 1)  # the service's
+        patch.setattr(system, "refuse_hidden", lambda *_: None)
+        patch.setattr(os, "chown", squashed)
+        assert "no_root_squash" in attempt(machine, "--backup", tmp_path / "usb/atoll", "--yes").said
+    monkeypatch.setattr(os, "fchown", squashed)
+    assert "give another --kit" in attempt(machine, "--yes").said
+    assert (machine.files(), sorted(tmp_path.rglob("*"))) == before
+
+
+def test_a_backup_on_such_a_share_does_not_stop_an_upgrade(tmp_path, monkeypatch, capsys):
+    (marker := tmp_path / steps.MARKER).parent.mkdir(exist_ok=True)
+    marker.touch()
+    monkeypatch.setattr(system, "user_id", lambda: os.geteuid() + 1)
+    monkeypatch.setattr(system, "own", squashed)
+    kit, state = kits.Kit(kits.KIT), SimpleNamespace(folders=[str(tmp_path)])
+    steps.own_folders(SimpleNamespace(kit=kit, state=state, work=SimpleNamespace(backup="")))
+    assert "keeps its owner" in capsys.readouterr().err
+
+
+def test_the_plan_names_the_firewalls_command_and_the_limit_of_a_mirror(machine, monkeypatch, tmp_path):
+    monkeypatch.setattr(firewall, "is_loopback", lambda _: False)
+    machine.firewall["ufw"] = "Status: active"
+    (tmp_path / "second").mkdir()
+    said = attempt(machine, tmp_path / "second", "--dry-run").said
+    assert f"sudo ufw allow {machine.port + 1}/tcp" in said and "/udp" not in said
+    assert "1 disk; if the machine starts without it" in said

@@ -10,7 +10,9 @@ import pytest
 
 from tests.support.deploy.stand_in import Site
 from tests.support.deploy.stories import found, names, store, take_kit
+from tools.cli.setup.words import PUT_ASIDE
 from tools.clikit.exits import DEGRADED, PARTLY
+from tools.restoring.command import Command
 
 pytestmark = pytest.mark.slow
 END = ("--from", "-", "--no-drill", "--yes")
@@ -204,3 +206,40 @@ def test_a_key_that_only_a_backup_of_one_bucket_shows_as_revoked_is_announced(si
     follow_advice(heir, said, kit)
     assert "docs" in heir.atoll("ls")
     assert [key in one.atoll("key", "list", "--user", "ann") for one in (spare, heir)] == [True, False]
+
+
+def test_a_drill_that_is_refused_for_good_names_a_way_that_works(site, monkeypatch):
+    server, kit, _ = found(site)
+    spare = site.machine("spare")
+    drill = ("setup", spare.disk, "--from", "-", "--drill", "--yes")
+    with monkeypatch.context() as patch:
+        patch.setattr(Command, "run", lambda *_, **__: open(site.home / "no/file"))  # noqa: SIM115
+        assert "run the command again" in spare.attempt(*drill, stdin=kit).said
+    spare.atoll("mb", "meanwhile")
+    code, said = spare.attempt(*drill, stdin=kit)
+    assert code and "command again" not in said and PUT_ASIDE in said, said
+    spare.reinstall()
+    shutil.rmtree(spare.disk)
+    spare.disk.mkdir()
+
+    with monkeypatch.context() as patch:
+        run = Command.run
+        patch.setattr(Command, "run", lambda *a, **k: run(*a, **k) + open(site.home / "no/file"))  # noqa: SIM115
+        spare.attempt(*drill, stdin=kit)
+    assert names(spare) == {"first"}
+    server.atoll("rm", "-r", "--versions", "photos", "--yes")
+    server.atoll("rb", "photos", "--yes")
+    server.atoll("backup", "status", "--wait")
+    code, said = spare.attempt(*drill, stdin=kit)
+    assert code and "command again" not in said and PUT_ASIDE in said, said
+
+
+def test_a_disk_and_a_backup_are_moved_behind_links_as_setup_advises(site):
+    server, kit, folder = found(site)
+    server.power_off()
+    for path in (server.disk, folder.parent):
+        path.symlink_to(path.rename(path.with_name("moved")))
+    server.atoll("setup", "--yes")
+    store(server, "later")
+    assert names(server) == {"first", "later"}
+    assert "later" in server.atoll("backup", "ls", "photos/", "--from", "-", stdin=kit)

@@ -215,6 +215,7 @@ class Edges:
             directories=[],
             is_running=False,
             check_folder=self._reach,
+            check_replaceable=nothing,
             check_kit=nothing,
         )
         edges = {
@@ -236,7 +237,7 @@ class Edges:
             Host: {
                 "ring": lambda _: self._ring(),
                 "for_people": lambda _, url: url,
-                "peer": SimpleNamespace(host="0.0.0.0", tls=None, tls_cert=None),
+                "peer": SimpleNamespace(host="0.0.0.0", tls=None, tls_cert=None, public_url=""),
             },
             command: {
                 "os": os,
@@ -458,7 +459,7 @@ class Edges:
             self._step()
             return 0
 
-        return SimpleNamespace(look=lambda *_: None, size=0, run=restore, is_finished=True)
+        return SimpleNamespace(look=lambda *_: None, size=0, run=restore, is_finished=True, is_refused=False)
 
     def _check_takeover(self, medium: Medium, *_) -> str:
         cluster = self.machine.cluster

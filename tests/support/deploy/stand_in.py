@@ -59,6 +59,8 @@ class Machine:
         self.name, self.disk, self.system = place.name, place / "disk", place / "system"
         self.home, self.etc = self.system / "home", self.system / "etc"
         self.address, self.port = address, port
+        self.firewall: dict[str, str] = {}
+        """What `ufw` and `firewall-cmd` print."""
         self._service: subprocess.Popen | None = None
         self._listener: Listener | None = None
         self.disk.mkdir(parents=True)
@@ -155,6 +157,8 @@ class Machine:
                 return "-.mount"
             case ("journalctl", *_):
                 return (self.system / "log").read_text()[-2000:]
+            case ("env", _, _, program, *_):
+                return self.firewall.get(program, "")
             case ("cat", *_):
                 return _RUN(*words, **more)
             case _:

@@ -1,6 +1,7 @@
 """`atoll setup`: from mounted disks to a running service.
 
-command    options and questions; start reading here
+command    options; start reading here
+questions  asks for what they leave open
 run        runs setup: plan, confirm, apply, verify
 
 Observe:
@@ -19,6 +20,7 @@ plan       applies the rules, and computes the options and the kit
 Report and execute:
 words      the sentences for the rules' decisions
 checks     preflight checks, and the ring that a plan leads to
+firewall   the ports that ufw or firewalld blocks
 steps      carries a plan out
 proof      tries the result
 system     the user, the unit and systemd

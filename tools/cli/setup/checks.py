@@ -7,6 +7,8 @@ import re
 import secrets
 import tempfile
 import time
+from collections.abc import Collection
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -35,17 +37,18 @@ from ring.epoch import Epoch
 from ring.levels import READS
 from ring.space import usable_bytes
 from tools.cli.machine.serve_command import machines_in
-from tools.cli.setup import options, system
+from tools.cli.setup import firewall, options, system, words
 from tools.cli.setup.host import ring_of
 from tools.cli.setup.kit import CLUSTER, MASTER, Target
 from tools.cli.setup.options import SMTP_PASSWORD
 from tools.cli.setup.plan import Plan
 from tools.cli.setup.state import Task
-from tools.cli.setup.words import INVITE
 
 EARLIEST_S = 1_767_225_600
 """2026-01-01: a clock before that is not set."""
 MAX_STEPS = 16
+SOME_UID = 1
+"""Stands for the user of the service until that exists."""
 RESERVED = 0.05
 """The part that ext4 keeps for root."""
 _MOUNT_IT = "mount a disk there; setup formats and mounts nothing"
@@ -75,6 +78,13 @@ class Checked:
         self._peer = survey.peer
         self._check_options()
         self.afterwards = self._afterwards(survey.machine.code)
+        plan.warnings += firewall.warnings(plan.host, self._peer, has_other_machines=self._has_other_machines)
+
+    @property
+    def _has_other_machines(self) -> bool:
+        hosts = {member.host for member in self.ring.members} if self.ring else set()
+        machines = self._plan.base.machines if self._plan.task is Task.REVIVE else {}
+        return bool(self._plan.options.get("join")) or len(hosts) > 1 or len(machines) > 1
 
     def _check_machine(self) -> None:
         plan, service = self._plan, system.service()
@@ -153,6 +163,7 @@ class Checked:
         """`must`: the system's disk will not do."""
         system.refuse_hidden(path, "mount the disk below /mnt")
         place = place_of(path)
+        in_fstab = str(place.mount).replace(" ", r"\040")
         if place.mount == Path("/"):
             is_mount_point = place.listed_mount.strip("/") or re.match("/(mnt|media)/", str(path))
             if (
@@ -168,8 +179,8 @@ class Checked:
                 raise Invalid(f"{path} {why}; {_MOUNT_IT}")
             keyed = ", beside the master key" * (MASTER in self._plan.kit.secrets)
             self._warn(f"{path} is on the system's disk{keyed}, and would not survive a reinstallation")
-        elif place.listed_mount == str(place.mount):
-            line = rf"(?m)^\s*[^#\s]+\s+{re.escape(place.listed_mount)}/?\s+\S+\s+(\S+)"
+        elif Path(place.listed_mount) == place.mount:
+            line = rf"(?m)^\s*[^#\s]+\s+{re.escape(in_fstab)}/?\s+\S+\s+(\S+)"
             flags = ",".join(re.findall(line, system.text_in(FSTAB) or "")).split(",")
             if "x-systemd.automount" not in flags and ("noauto" in flags or "nofail" not in flags):
                 self._warn(
@@ -179,7 +190,7 @@ class Checked:
             place.pool.startswith("zfs") or system.service(system.mount_unit(place.mount))["FragmentPath"]
         ):
             self._warn(
-                f"{place.mount} will be missing after a reboot; add it to {FSTAB}, with defaults,nofail"
+                f"{place.mount} will be missing after a reboot; add {in_fstab} to {FSTAB}, with defaults,nofail"
             )
 
     def _with_secrets(self) -> PeerConfig:
@@ -240,6 +251,24 @@ class Checked:
         if not folder.parent.is_dir():
             raise Invalid(f"{folder.parent} does not exist; mount the backup's disk, or create that folder")
 
+    def check_replaceable(self, used_folders: Collection[str]) -> None:
+        """Refuse a new place on a disk that the unit would pin. One that is in use only gets a warning."""
+        plan, host = self._plan, self._plan.host
+        in_use = {path: host.is_installed and path in host.listed for path in host.seen}
+        in_use |= {path: True for path, seen in host.seen.items() if seen.member}
+        in_use |= {Path(rows): bool(host.disk)} if (rows := plan.options.get("rows")) else {}
+        for folder in plan.state.folders:
+            in_use[Path(folder)] = folder in used_folders or os.path.exists(Path(folder, marks.MARKER))
+        pinned: dict[Path, bool] = {}
+        for path, is_used in in_use.items():
+            with suppress(OSError):  # a disk that has failed
+                if system.is_pinned(mount := system.mount_point(place_of(path))):
+                    pinned[mount] = pinned.get(mount) or is_used
+        for mount, is_used in pinned.items():
+            if not (is_used or plan.task is Task.REVIVE or plan.options.get("trial")):
+                raise Invalid(words.pinned(mount, is_in_use=False))
+            self._warn(words.pinned(mount, is_in_use=True))
+
     def check_kit(self) -> None:
         path = Path(self._plan.work.kit)
         folders = (*self._plan.host.seen, *map(Path, self._plan.state.folders))
@@ -249,6 +278,7 @@ class Checked:
             with tempfile.TemporaryFile(dir=path.parent) as file:
                 if os.fstat(file.fileno()).st_mode & 0o077:
                     raise Invalid(f"others can read all files in {path.parent}; give another --kit")
+                os.fchown(file.fileno(), system.sudo_uid(), -1)  # NFS may refuse that to root
         except OSError as error:
             raise Invalid(f"{path} cannot be written: {error.strerror}; give another --kit") from None
 
@@ -273,7 +303,7 @@ async def try_target(target: Target) -> None:
         )
     if not address.folder:
         await need_allowed(address, target.local)
-    if exists := not address.folder or os.path.exists(address.folder):
+    if not address.folder or os.path.exists(address.folder):
         store = guarded_store(address, credentials, target.local)
         try:
             if await marks.Marks.find(store):
@@ -287,10 +317,22 @@ async def try_target(target: Target) -> None:
             await store.close()
     await marks.refuse_nested(address, lambda above: guarded_store(above, credentials, target.local))
     if address.folder:
-        with tempfile.TemporaryDirectory(
-            dir=address.folder if exists else Path(address.folder).parent
-        ) as scratch:
+        await _try_folder(Path(address.folder))
+
+
+async def _try_folder(folder: Path) -> None:
+    """Root must be able to write there, and to give the folder to the service."""
+    uid = system.user_id()
+    try:
+        with tempfile.TemporaryDirectory(dir=folder if os.path.exists(folder) else folder.parent) as scratch:
             await guarded_store(Address(folder=scratch), None, False).probe()
+            if os.stat(scratch).st_uid != uid:
+                os.chown(scratch, SOME_UID if uid is None else uid, -1)
+    except PermissionError:
+        raise Invalid(
+            f"root may not give {folder} to the user {system.USER}. Export an NFS folder with no_root_squash, and"
+            " format a disk with ext4, XFS or btrfs; or back up to an S3 bucket"
+        ) from None
 
 
 def refuse_living(plan: Plan, drill: bool | None) -> None:
@@ -299,8 +341,9 @@ def refuse_living(plan: Plan, drill: bool | None) -> None:
     keys = kit.keys(CLUSTER) + [key.partition("=")[2] for key in kit.earlier_keys if key.startswith(CLUSTER)]
     for place in () if drill else plan.state.former:
         if (ring := ring_of([place], keys)) and ring.cluster_id != plan.host.cluster:
+            invite = words.INVITE.format(place.rpartition(":")[0])
             raise Conflict(
-                f"the cluster of this kit still runs. To add this machine to it: {INVITE.format(place.rpartition(':')[0])}"
+                f"the cluster of this kit still runs. To add this machine to it: {invite}"
                 "\nTo try a restore beside it, give --drill. To replace it, stop all its machines first"
             )
 

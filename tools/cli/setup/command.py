@@ -1,4 +1,4 @@
-"""The options and questions of `atoll setup`."""
+"""The options of `atoll setup`."""
 
 from __future__ import annotations
 
@@ -6,28 +6,31 @@ import os
 import stat
 import sys
 import termios
-from contextlib import nullcontext
+from collections.abc import Callable
+from contextlib import ExitStack, nullcontext
 from datetime import date
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import click
 
-from peer.alerts.receivers import addresses_in
 from peer.backup.target.ciphers import for_identities
 from peer.base.addresses import is_loopback
 from peer.errors import AtollError, Conflict, Denied, Invalid
-from tools.cli.setup import checks, system
+from tools.cli.setup import checks, firewall, system
 from tools.cli.setup import kit as kits
 from tools.cli.setup.facts import observe
 from tools.cli.setup.host import machines_of, observe_host
 from tools.cli.setup.kit import INVITATION, MASTER, ROOT, Kit, read_input
 from tools.cli.setup.options import KEY_COMMAND, SHARED, SMTP_PASSWORD
 from tools.cli.setup.plan import Answers, Plan
+from tools.cli.setup.questions import ONCE_MORE, Questions, receivers
 from tools.cli.setup.run import Run
 from tools.cli.setup.state import State, Task
-from tools.cli.setup.words import INVITE
+from tools.cli.setup.words import INVITE, RESTORE_REFUSED
 from tools.clikit.common_options import Folder, confirms, current
+from tools.clikit.exits import UnsafeRefusal, sentence
 from tools.clikit.moments import PastTime
 from tools.clikit.output import clean_lines, note
 from tools.clikit.rules import Case, excludes, needs
@@ -115,24 +118,65 @@ def _set_up(directories: tuple[Path, ...], source: str | None, answers: Answers,
     os.umask(0o022)
     given = None if source is None else kits.read(source)
     with nullcontext() if dry_run else system.lock():
-        plan = _begin(directories, source, given, answers)
+        begin = partial(_begin, directories, source, given)
+        plan = begin(answers)
         if source == "-" and can_ask():
             termios.tcflush(sys.stdin, termios.TCIFLUSH)  # an Enter after the paste is no answer
-        if can_ask() and not (current().yes or plan.is_repeated):
-            _ask(plan, answers)
-        plan.decide(answers)
+        asks = can_ask() and not (current().yes or plan.is_repeated)
+        if asks and plan.task is Task.RESTORE and answers.drill is None:
+            question = "Is the old cluster gone for good? Then this one takes over its backup and alerts"
+            answers.drill = not click.confirm(question, err=True)
+        if asks and plan.task is Task.FOUND:
+            run = _interview(begin, answers, plan.facts.user, dry_run)
+        else:
+            run = _prepare(plan, answers, dry_run)
+        with run:
+            return 0 if dry_run else _carry_out(run)
+
+
+def _interview(begin: Callable[[Answers], Plan], flags: Answers, user: str, dry_run: bool) -> Run:
+    """Ask and prepare until all is well, or the user gives up."""
+
+    def check(answers: Answers) -> None:
+        (plan := begin(answers)).decide(answers)
         with Run(plan) as run:
             run.check()
-            click.echo(clean_lines("\n".join([*run.lines(), *(run.files() if dry_run else ())])))
-            if dry_run:
-                return 0
+
+    questions = Questions(flags, user, check)
+    while True:
+        answers = questions.ask()
+        try:
+            return _prepare(begin(answers), answers, dry_run)
+        except UnsafeRefusal:
+            if not click.confirm("Change an answer?", err=True):
+                raise
+        except (AtollError, OSError) as error:  # such as a wrong password, which only a trial shows
+            if not click.confirm(clean_lines(f"{sentence(error)}\nTry again?"), default=True, err=True):
+                raise
+        note(ONCE_MORE)
+
+
+def _prepare(plan: Plan, answers: Answers, dry_run: bool) -> Run:
+    """Check the plan, show it, and have it confirmed. The caller closes the run."""
+    plan.decide(answers)
+    with ExitStack() as on_failure:
+        run = on_failure.enter_context(Run(plan))
+        run.check()
+        click.echo(clean_lines("\n".join([*run.lines(), *(run.files() if dry_run else ())])))
+        if not dry_run:
             confirm("Go on?")
             run.try_others()
-            try:
-                return run.carry_out()
-            except (AtollError, OSError, KeyboardInterrupt):
-                note("setup is not finished; when the cause below is removed, run the same command again")
-                raise
+        on_failure.pop_all()
+    return run
+
+
+def _carry_out(run: Run) -> int:
+    try:
+        return run.carry_out()
+    except (AtollError, OSError, KeyboardInterrupt) as error:
+        if not (isinstance(error, AtollError) and error.code == RESTORE_REFUSED):
+            note("setup is not finished; fix the cause below, and run the command again")
+        raise
 
 
 def _begin(directories: tuple[Path, ...], source: str | None, given: Kit | None, answers: Answers) -> Plan:
@@ -177,55 +221,11 @@ def _answers(
     )
     answers.kit = answers.kit and answers.kit.expanduser().absolute()
     if alert:
-        secrets["alert"] = _receivers(alert)
+        secrets["alert"] = receivers(alert)
     if answers.identity:
         for_identities(text := read_input(answers.identity))
         answers.identity = "\n".join(line for line in text.strip().splitlines() if not line.startswith("#"))
     return answers
-
-
-def _receivers(text: str) -> str:
-    text = os.path.abspath(text) if os.path.isfile(text) else text
-    return ",".join(addresses_in(text, mails=True)) or "off"
-
-
-def _ask(plan: Plan, answers: Answers) -> None:
-    """Ask for what no flag has said."""
-    secrets = answers.secrets
-    if plan.task is Task.RESTORE and answers.drill is None:
-        question = "Is the old cluster gone for good? Then this one takes over its backup and alerts"
-        answers.drill = not click.confirm(question, err=True)
-    if plan.task is not Task.FOUND:
-        return
-    if not answers.name:
-        answers.name = _prompt("Name under which people reach it, such as files.example.org", "its address")
-        if answers.name and "tls-cert" not in secrets and (file := _prompt("  File with its certificate")):
-            secrets["tls-cert"] = read_input(file).strip()
-            secrets["tls-key"] = read_input(
-                _prompt("  File with the certificate's key", file) or file
-            ).strip()
-    if answers.encrypt is None:
-        answers.encrypt = click.confirm("Encrypt all that is stored?", default=True, err=True)
-    answers.backup = answers.backup or _prompt("Backup: a folder on another disk, or https://HOST/BUCKET")
-    if "://" in (answers.backup or "") and "access_key" not in (answers.credentials or ()):
-        keys = {"access_key": _secret("  Its access key"), "secret_key": _secret("  Its secret key")}
-        answers.credentials = (answers.credentials or {}) | keys
-    if "alert" not in secrets and (text := _prompt("Alerts: a mail address, or the URL of a webhook")):
-        secrets["alert"] = _receivers(text)
-    if any("@" in to and ":" not in to for to in secrets.get("alert", "").split(",")):
-        answers.smtp = answers.smtp or _prompt("  Mail server, as smtp://USER@HOST")
-        if "@" in (answers.smtp or "") and SMTP_PASSWORD not in secrets:
-            secrets[SMTP_PASSWORD] = _secret("  Its password")
-    answers.operator = answers.operator or _prompt("Your user name", plan.facts.user)
-
-
-def _prompt(question: str, default: str = "none") -> str | None:
-    answer: str = click.prompt(question, default=default, err=True).strip().strip("'\"")
-    return None if answer.lower() in (default.lower(), "", "none", "no", "n") else answer
-
-
-def _secret(question: str) -> str:
-    return str(click.prompt(question, hide_input=True, err=True)).strip()
 
 
 def _invite() -> int:
@@ -251,5 +251,7 @@ def _invite() -> int:
         invitation = Kit(INVITATION, str(date.today()), host.cluster, machines_of(client))
     invitation.options = {name: value for name, value in host.options.items() if name in SHARED}
     invitation.secrets = {name: text for name, text in host.secrets.items() if name not in private}
+    for warning in firewall.warnings(host, host.first_peer, has_other_machines=True):
+        note(f"warning: {warning}")
     click.echo(invitation.text(), nl=False)
     return 0

@@ -23,6 +23,7 @@ from peer.machine.settings import MachineConfig
 from peer.machine.supervisor import LOOK_S
 from peer.objects.encryption.masters import masters_in
 from peer.runtime import settings
+from peer.runtime.advertise import is_own
 from peer.status.local.vpn import lan_addresses, vpn_of
 from peer.storage.datadir import KEY_FILE, PEER_FILE, ROOT_FILE, read_cluster_keys
 from ring.epoch import Epoch
@@ -69,16 +70,25 @@ class Host:
         return settings.PeerConfig(data=self.disk, **settings.merged({}, self.seen[self.disk].options))
 
     @property
-    def lan_address(self) -> str:
-        """Where people reach it. That is what it advertises, unless this is on a VPN."""
-        advertised = self.peer.advertised_host
-        lan = lan_addresses(six=":" in advertised) if vpn_of(advertised) else []
-        return next(iter(lan), advertised)
+    def first_peer(self) -> settings.PeerConfig:
+        """`peer`, with the machine's first port for peers."""
+        ports = (seen.options.get("peer_port", self.peer.peer_port) for seen in self.seen.values())
+        return replace(self.peer, peer_port=min(ports))
+
+    def has_lost(self, address: str) -> bool:
+        """Whether the disks remember this as the machine's own address, and it has another one now."""
+        return any(seen.own_address == address != "" for seen in self.seen.values()) and not is_own(address)
+
+    def lan_address(self, peer: settings.PeerConfig) -> str:
+        """Where people reach it. That is what it advertises, unless this is on a VPN, or lost."""
+        advertised = peer.advertised_host
+        is_elsewhere = vpn_of(advertised) or (settings.is_wildcard(peer.host) and self.has_lost(advertised))
+        return next(iter(lan_addresses(six=":" in advertised) if is_elsewhere else []), advertised)
 
     def for_people(self, url: str) -> str:
         peer = self.peer
         before, after = (
-            address_text(host, peer.api_port) for host in (peer.advertised_host, self.lan_address)
+            address_text(host, peer.api_port) for host in (peer.advertised_host, self.lan_address(peer))
         )
         return url if peer.public_url else url.replace(f"//{before}", f"//{after}", 1)
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, suppress
 
 from peer import __version__
-from peer.base.addresses import is_loopback
+from peer.base.addresses import host_of, is_loopback
 from peer.errors import AtollError, Conflict, NotFound, Unavailable
 from peer.runtime.tls_options import links_url
 from ring.levels import READS
@@ -69,8 +69,10 @@ class Run(ExitStack):
         self._check_inheritance()
         if is_about_restore(self._state, plan.facts.given, plan.answers.drill):
             self._warn_of_restored_state()
+        used_folders = set(self._state.folders)
         for folder in plan.take_folders():
             self._checked.check_folder(folder)
+        self._checked.check_replaceable(used_folders)
         if plan.knows_backups:
             self._decide_kit()
 
@@ -187,7 +189,7 @@ class Run(ExitStack):
                 f"about {size_text(checks.room(ring))} in all, as {f'code {ring.code}' if ring.code else copies}"
             )
             is_mirror = len(ring.members) == ring.table.width == 2 and len(plan.host.seen) == 2
-            rows["may fail"] = "1 disk" if is_mirror else str(survives(ring))
+            rows["may fail"] = words.MIRROR if is_mirror else str(survives(ring))
         if plan.task.founds:
             rows["encryption"] = "on" if MASTER in kit.secrets else "off"
         if plan.knows_backups:
@@ -296,12 +298,7 @@ class Run(ExitStack):
         """Restore, and add or take over the backup."""
         plan, work, state, code = self._plan, self._work, self._state, DONE
         if self._restore:
-            with local_client(host.peer, PATIENCE_S, host.secrets[ROOT]) as client:
-                if MASTER in host.secrets:  # it may have been given after the founding
-                    client.encryption(new_buckets=True)
-                code = self._restore.run(client, JOBS, dry_run=False)
-            if not self._restore.is_finished:
-                raise Unavailable("the restore is not finished")
+            code = self._run_restore(self._restore, host)
             state.inherits, work.task, work.backup = (
                 "" if self._state.target_at else work.backup,
                 Task.UPDATE,
@@ -327,14 +324,32 @@ class Run(ExitStack):
             state.inherits = ""
         return code
 
+    def _run_restore(self, restore: Command, host: Host) -> int:
+        with local_client(host.peer, PATIENCE_S, host.secrets[ROOT]) as client:
+            if MASTER in host.secrets:  # it may have been given after the founding
+                client.encryption(new_buckets=True)
+            try:
+                code = restore.run(client, JOBS, dry_run=False)
+            except Conflict as error:
+                if error.code != "ClusterNotEmpty":
+                    raise
+                raise words.restore_refused(str(error)) from None
+        if restore.is_refused:
+            raise words.restore_refused("this restore cannot be repeated, for the reason above")
+        if not restore.is_finished:
+            raise Unavailable("the restore is not finished")
+        return code
+
     def _last_words(self, host: Host, link: str) -> Iterator[str]:
         yield from (f"warning: {warning}" for warning in self._plan.warnings)
         if self._ring and self._ring.format_level < READS:
             yield "When all machines run this version: sudo atoll ring upgrade"
         if self._work.task is Task.JOIN and host.peer.tls_cert:
-            yield f"Add {host.lan_address} to the DNS records of your certificate, and renew it here, too."
+            yield f"Add {host.lan_address(host.peer)} to the DNS records of your certificate, and renew it here, too."
         if is_loopback(host.peer.host) and not host.peer.public_url:
             yield "Only this machine reaches Atoll. For others, with TLS: sudo atoll setup --name NAME-OR-ADDRESS"
+        if host.has_lost(named := host_of(host.peer.public_url)):
+            yield f"Links lead to {named}, which this machine no longer has: sudo atoll setup --name NAME-OR-ADDRESS"
         if self._work.task is Task.REVIVE and not self._plan.own:
             yield "Encryption is as it was. For more, run setup again with --operator, --backup or --alert."
         if self._state.drill:

@@ -75,7 +75,7 @@ def write_kit(plan: Plan) -> None:
     """SETUP-2. It belongs to the user of sudo, who will fetch it."""
     plan.state.save()
     path = plan.work.kit
-    system.put(Path(path), plan.kit.text(), 0o600, (int(os.environ.get("SUDO_UID", -1)), -1))
+    system.put(Path(path), plan.kit.text(), 0o600, (system.sudo_uid(), -1))
     if kits.read(path) != plan.kit:
         raise AtollError(f"{path} does not hold what was written to it; remove it, and give another --kit")
     plan.state.kits.append(path)
@@ -136,8 +136,19 @@ def own_folders(plan: Plan) -> None:
     new = plan.kit.backups.get(plan.work.backup)
     for folder in map(Path, plan.state.folders):
         is_anothers = os.path.exists(folder / MARKER) and (folder / MARKER).lstat().st_uid != system.user_id()
-        if is_anothers or (new and new.place == str(folder)):
-            system.own(folder, MARKER, [folder.resolve()])
+        try:
+            if is_anothers or (new and new.place == str(folder)):
+                system.own(folder, MARKER, [folder.resolve()])
+        except Conflict:
+            raise
+        except (AtollError, PermissionError) as error:
+            if not is_anothers:
+                raise
+            # On a share that maps all users to one, the service can write all the same.
+            note(
+                f"warning: {folder} keeps its owner ({error}). If its backup fails, mount it writable, and export an"
+                " NFS folder with no_root_squash; then run setup again"
+            )
 
 
 def _starting() -> str:

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any, TextIO
 
 from peer.errors import AtollError, Conflict, Invalid
-from peer.machine.mounts import place_of
+from peer.machine.mounts import Place, place_of
 from peer.storage.durable import sync_directory
 
 USER = "atoll"
@@ -28,6 +28,8 @@ DROP_IN = Path("/etc/systemd/system/atoll.service.d/setup.conf")
 PROGRAM = Path(sysconfig.get_path("scripts"), "atoll")
 HIDDEN = ("/home", "/root", "/run/user", "/tmp", "/var/tmp", "/dev")
 """The unit does not see these."""
+SYSTEM_MOUNTS = ("/var", "/usr", "/opt")
+"""The service cannot run without these anyway."""
 COMMAND_S, CHOWN_S = 120, 24 * 3600
 
 
@@ -87,6 +89,11 @@ def user_id() -> int | None:
     return None
 
 
+def sudo_uid() -> int:
+    """For chown: -1 without sudo."""
+    return int(os.environ.get("SUDO_UID", -1))
+
+
 def make_user() -> tuple[int, int]:
     """Return the ids of the user and its group."""
     if user_id() is None:
@@ -115,13 +122,23 @@ def refuse_hidden_program() -> None:
     refuse_hidden(Path(sys.executable).resolve(), "run `sudo make install PYTHON=/usr/bin/python3`")
 
 
+def mount_point(place: Place) -> Path:
+    """Also of a disk that is not mounted now."""
+    return max(place.mount, Path(place.listed_mount or "/"))
+
+
+def is_pinned(mount: Path) -> bool:
+    """Whether `units` must name a path on this disk itself. The service then keeps the disk after `umount`."""
+    return len(mount.parts) == 2 and str(mount) not in SYSTEM_MOUNTS
+
+
 def units(directories: Iterable[Path]) -> dict[Path, str]:
     """The unit and its drop-in, for a service that writes to these directories."""
     writable, mounts = set(), set()
     for path in directories:
         with suppress(OSError):  # a disk that has failed
             place = place_of(path)
-            mount = max(place.mount, Path(place.listed_mount or "/"))
+            mount = mount_point(place)
             mounts |= {mount_unit(mount)} - {"-.mount"}
             # Above the mount point, so that the disk can be replaced while the service runs.
             path = mount.parent if len(mount.parts) > 2 else place.real

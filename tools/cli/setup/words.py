@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Iterator, Mapping
+from pathlib import Path
 
 from peer.errors import AtollError, Conflict, Invalid, Unavailable
 from tools.cli.setup import system
@@ -30,6 +31,9 @@ INCOMPLETE = (
     " backup was damaged, unreadable, partial or outdated. `atoll backup check --from KIT --all` names damaged"
     " files, and `atoll backup restore BUCKET --from ...` gets files from another copy"
 )
+MIRROR = "1 disk; if the machine starts without it, Atoll waits for a command that `atoll status` prints"
+RESTORE_REFUSED = "RestoreRefused"
+"""The code of an error that no repetition removes."""
 PASTED = "-"
 """In place of the path of a kit that is in no file."""
 _START_ANEW = f"If all its disks are lost for good, put its files aside first: {PUT_ASIDE}"
@@ -166,6 +170,32 @@ def shared_folder(name: str, zone: str) -> str:
     return (
         f"any machine of the zone {zone} may write the backup {name}, and fails unless it has the same folder; share"
         " that between them, or back up to an S3 bucket"
+    )
+
+
+def restore_refused(why: str) -> AtollError:
+    return Conflict(
+        f"{why}.\nThis setup cannot be finished. Copy out what you have stored here since, and run: {PUT_ASIDE}\nThen"
+        " repeat the command with empty disks",
+        code=RESTORE_REFUSED,
+    )
+
+
+def pinned(mount: Path, *, is_in_use: bool) -> str:
+    better = Path("/mnt", "disk" if mount == Path("/mnt") else mount.name)
+    problem = (
+        f"the disk at {mount} is mounted directly below /, where the service does not notice that it is replaced, and"
+        " may not start once it has failed"
+    )
+    if not is_in_use:
+        return f"{problem}; mount it at {better}, and give that path"
+    if better.is_relative_to(mount):  # no link can take its place
+        return (
+            f"{problem}; run `systemctl stop atoll` before you unmount it, and start the service afterwards"
+        )
+    return (
+        f"{problem}. To move it: run `systemctl stop atoll`, mount it at {better}, also in /etc/fstab, and run"
+        f" `rmdir {shlex.quote(str(mount))} && ln -s {shlex.join([str(better), str(mount)])} && atoll setup`"
     )
 
 
