@@ -1,8 +1,18 @@
-"""Trust in the certificate authorities that an operator names."""
+"""Trust in the certificate authorities that an operator names, and when a certificate is overdue for renewal."""
 
 from __future__ import annotations
 
 import ssl
+from typing import Final
+
+EXPIRES_SOON_S: Final = 14 * 86_400
+SHORT_LIVED_S: Final = 7 * 86_400
+
+
+def expires_soon(left_s: float, lifetime_s: float) -> bool:
+    """Whether automatic renewal would have replaced a certificate by now. That usually happens with a third of its
+    lifetime left, so one that lasts only days is not overdue from its start."""
+    return left_s < (lifetime_s / 4 if lifetime_s <= SHORT_LIVED_S else EXPIRES_SOON_S)
 
 
 def as_named(context: ssl.SSLContext) -> ssl.SSLContext:

@@ -107,8 +107,6 @@ class Board:
         self.booked_s = memoryview(mmap.mmap(-1, 16)).cast("d")
         """`Bandwidth.booked_s` of all peers."""
         self.id = secrets.token_hex(8)
-        self.secret = secrets.token_bytes(32)
-        """Known only to the processes of this machine, until the supervisor ends."""
 
     def enter(self, slot: int, member: str) -> None:
         """The peer in this slot runs as the member with this id."""

@@ -223,6 +223,8 @@ class Certificate(TypedDict):
     not_after: Annotated[str, about(format="date-time")]
     expires_in_s: int
     """By this peer's clock."""
+    lifetime_s: NotRequired[int]
+    """From the start of its validity to `not_after`. Older peers leave it out."""
     fingerprint: Fingerprint
     """SHA-256 of the certificate."""
     authority: Fingerprint | None

@@ -209,10 +209,9 @@ class Peer:
 
     def _with_tls_options(self, make: Callable[..., T]) -> T:
         parts, keys = self._parts, self._parts.cluster_keys
-        secret = b"" if parts.sources.board is None else parts.sources.board.secret
         return make(
             parts.machine_config, [keys.in_use, *keys.new], self._replica.epoch.cluster_id, self._directory.path,
-            secret, lambda: parts.env.wall_us() / 1e6,
+            parts.sources.board is not None, lambda: parts.env.wall_us() / 1e6,
         )  # fmt: skip
 
     def _use_keys(self) -> None:

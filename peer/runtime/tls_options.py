@@ -20,9 +20,6 @@ from peer.tls.certificates import Certificates, Files, Issued, Pair
 
 log = logging.getLogger(__name__)
 
-RENEWED_AT = 2 / 3
-"""The part of a certificate's life after which it is renewed at the latest."""
-
 
 def check(config: PeerConfig) -> None:
     """Raise StartupError if the certificate files that the options name cannot be used. An expired certificate passes.
@@ -43,7 +40,7 @@ def certificates(
     cluster_keys: Sequence[bytes],
     cluster_id: str,
     directory: Path,
-    machine_secret: bytes = b"",
+    shares_port: bool = False,
     clock: Callable[[], float] = time.time,
 ) -> Certificates | None:
     """The certificates that the options ask for; None without TLS.
@@ -51,30 +48,30 @@ def certificates(
     For `--tls auto` this also writes the authority's certificate to DIR/ca.pem, which operators give to clients; if
     that fails, it is only logged. Raises StartupError if the certificate is unusable.
 
-    Peers with the same `machine_secret` show the same certificate, because a browser accepts one for each address.
+    `shares_port`: under `atoll serve`, whose peers show the same certificate, as a browser accepts one for each address.
     """
     if config.tls_cert is not None and config.tls_key is not None:
         return Certificates(Files(config.tls_cert, config.tls_key), clock)
     if not config.tls:
         return None
-    return Certificates(issued(config, cluster_keys, cluster_id, directory, machine_secret, clock), clock)
+    return Certificates(issued(config, cluster_keys, cluster_id, directory, shares_port, clock), clock)
 
 
 def issued(
-    config: PeerConfig, cluster_keys: Sequence[bytes], cluster_id: str, directory: Path, machine_secret: bytes,
+    config: PeerConfig, cluster_keys: Sequence[bytes], cluster_id: str, directory: Path, shares_port: bool,
     clock: Callable[[], float],
 ) -> Issued:  # fmt: skip
     """The certificates of the first key's authority. DIR/ca.pem gets the authorities of all keys, so that clients can
     trust a new one before it is in use."""
-    from peer.tls.authority import LIFE, Authority  # X.509 takes 2 MiB, which a peer without TLS saves
+    from peer.tls.authority import RENEWAL, Authority  # X.509 takes 2 MiB, which a peer without TLS saves
 
     authority, *coming = (Authority(key, cluster_id) for key in cluster_keys)
-    every_s = RENEWED_AT * LIFE.total_seconds()
+    every_s = RENEWAL.total_seconds()
 
     def issue(now_s: float) -> Pair:
         """It is valid from the beginning of its period, so also if the clock is set back within that."""
-        names = names_of(replace(config, name=config.zone) if machine_secret else config)
-        return authority.issue(names, now_s // every_s * every_s, secret=machine_secret)
+        names = names_of(replace(config, name=config.zone) if shares_port else config)
+        return authority.issue(names, now_s // every_s * every_s)
 
     path, pem = directory / CA_FILE, b"".join(one.pem for one in (authority, *coming))
     try:
@@ -107,4 +104,4 @@ def _lan_names(config: PeerConfig) -> list[str]:
     if not (is_wildcard(config.host) and is_address(advertised)) or is_loopback(advertised):
         return []
     lan = lan_addresses(six=":" in config.host)
-    return [] if advertised in lan else [*lan, f"{socket.gethostname().partition('.')[0]}.local"]
+    return [] if advertised in lan else [*sorted(lan), f"{socket.gethostname().partition('.')[0]}.local"]

@@ -8,11 +8,13 @@ software is a warning, too. If it makes copies go missing or requests fail, a re
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from ipaddress import ip_address, ip_network
 
 from peer.base.addresses import is_address, is_loopback
+from peer.base.authorities import expires_soon
 from peer.base.remedies import EXPIRED, REINSTALL
 from peer.base.times import iso_time
 from peer.base.words import counted
@@ -25,9 +27,6 @@ Reported = tuple[str, Report, Iterable[str]]
 LEAST_TOLD_S = 1.0
 REFUSES_LONG_S = 300.0
 """There is a warning after a target has refused notifications for this long. Before that it may be restarting."""
-EXPIRES_SOON_S = 14 * 86_400
-"""There is a warning this long before a certificate expires. Automatic renewal would have replaced it by then, so an
-operator has to act."""
 
 
 def reasons_of(reports: Iterable[Reported]) -> list[Reason]:
@@ -183,7 +182,7 @@ def _certificate(told: Certificate | None) -> str:
         return f"{until}, and clients refuse it; replace the files of --tls-cert and --tls-key"
     if address := told.get("lacks"):
         return f"its TLS certificate is not for its new address {address}, so clients refuse it there"
-    if left_s < EXPIRES_SOON_S:
+    if expires_soon(left_s, told.get("lifetime_s", math.inf)):
         return f"its TLS certificate expires on {day}, in {left_s / 86_400:.1f} days; have it renewed"
     return ""
 

@@ -14,9 +14,9 @@ from __future__ import annotations
 
 import hashlib
 import ipaddress
-import secrets
 from collections.abc import Iterable
 from datetime import UTC, datetime, timedelta
+from functools import partial
 
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
@@ -27,6 +27,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 from peer.tls.certificates import Pair, fingerprint_of
 
 LABEL = b"atoll: key of the certificate authority, ECDSA P-256, 1"
+SERVER_LABEL = b"atoll: key of a server certificate, ECDSA P-256, 1"
 ORDER = 0xFFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC632551
 """The order of P-256's base point (SP 800-186, 3.2.1.3)."""
 SCALAR_BYTES = 48
@@ -34,7 +35,10 @@ SCALAR_BYTES = 48
 BEGIN = datetime(2020, 1, 1, tzinfo=UTC)
 END = datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)
 """This date means "no expiry" (RFC 5280, 4.1.2.5). Only a new cluster key replaces an authority."""
-LIFE = timedelta(days=90)
+RENEWAL = timedelta(days=365)
+"""Browsers and apps ask again about each new certificate, so renewals are rare."""
+LIFE = timedelta(days=396)
+"""Apple's systems refuse more than 825 days, and for a public authority more than 398."""
 BACKDATED = timedelta(days=1)
 """A certificate is valid from this long before it is issued, because clients' clocks may be behind."""
 COMMON_NAME_CHARACTERS = 64
@@ -45,7 +49,8 @@ class Authority:
 
     def __init__(self, cluster_key: bytes, cluster_id: str) -> None:
         """Derive the authority's private key from the cluster's key and id, and make its self-signed certificate."""
-        self._key = _derived(cluster_key, cluster_id.encode(), LABEL)
+        self._derive = partial(_derived, cluster_key, cluster_id.encode())
+        self._key = self._derive(LABEL)
         self.certificate = self._own_certificate(cluster_id)
         self.pem = self.certificate.public_bytes(serialization.Encoding.PEM)
         self.fingerprint = fingerprint_of(self.certificate)
@@ -70,19 +75,17 @@ class Authority:
         )
         return builder.sign(self._key, hashes.SHA256(), ecdsa_deterministic=True)
 
-    def issue(self, names: Iterable[str], now_s: float, life: timedelta = LIFE, secret: bytes = b"") -> Pair:
-        """Issue a server certificate with a new key for these DNS names and IP addresses, valid from BACKDATED before
+    def issue(self, names: Iterable[str], now_s: float, life: timedelta = LIFE) -> Pair:
+        """Issue a server certificate for these DNS names and IP addresses, valid from BACKDATED before
         `now_s` until `life` after it.
 
         `now_s` is the time in seconds since 1970. A DNS name is left out if it is empty, or has characters other than
-        ASCII letters, digits and `-._*`. With a `secret`, equal arguments give the same certificate and key.
+        ASCII letters, digits and `-._*`. Key and serial number are derived from the cluster key and the arguments.
+        So a restart gives the same certificate, and two different ones never share a serial number.
         """
         alternatives = list(dict.fromkeys(filter(None, map(_alternative, names))))
         purpose = hashlib.sha256(repr(([name.value for name in alternatives], now_s, life)).encode()).digest()
-        key, now = (
-            _derived(secret or secrets.token_bytes(32), None, purpose),
-            datetime.fromtimestamp(now_s, UTC),
-        )
+        key, now = self._derive(SERVER_LABEL + purpose), datetime.fromtimestamp(now_s, UTC)
         subject = x509.SubjectKeyIdentifier.from_public_key(key.public_key())
         mine = x509.SubjectKeyIdentifier.from_public_key(self._key.public_key())
         certificate = (
@@ -106,7 +109,7 @@ class Authority:
         return Pair(certificate.public_bytes(serialization.Encoding.PEM) + self.pem, encoded)
 
 
-def _derived(secret: bytes, salt: bytes | None, purpose: bytes) -> ec.EllipticCurvePrivateKey:
+def _derived(secret: bytes, salt: bytes, purpose: bytes) -> ec.EllipticCurvePrivateKey:
     derived = HKDF(hashes.SHA256(), SCALAR_BYTES, salt=salt, info=purpose).derive(secret)
     return ec.derive_private_key(int.from_bytes(derived) % (ORDER - 1) + 1, ec.SECP256R1())
 

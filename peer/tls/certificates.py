@@ -129,6 +129,7 @@ class Certificates:
             self._context, self._leaf = context_of(pair)
         except Unusable as error:
             raise StartupError(f"TLS: {error}") from None
+        self._expires = expiry_of(pair)
         self._failed: Hashable = None
         self.problem = ""
         """Why the newest certificate is not in use; "" if it is."""
@@ -149,7 +150,7 @@ class Certificates:
     @property
     def expires_at_s(self) -> float:
         """When the certificate in use expires, in seconds since 1970."""
-        return self._leaf.not_valid_after_utc.timestamp()
+        return self._expires.timestamp()
 
     @property
     def names(self) -> list[str]:
@@ -164,8 +165,9 @@ class Certificates:
         return {
             "mode": self._source.mode,
             "names": self.names,
-            "not_after": self._leaf.not_valid_after_utc.strftime("%Y-%m-%dT%H:%M:%SZ"),
-            "expires_in_s": round(_left_s(self._leaf, self._clock())),
+            "not_after": self._expires.strftime("%Y-%m-%dT%H:%M:%SZ"),
+            "expires_in_s": round(self.expires_at_s - self._clock()),
+            "lifetime_s": round(self.expires_at_s - self._leaf.not_valid_before_utc.timestamp()),
             "fingerprint": fingerprint_of(self._leaf),
             "authority": fingerprint_of(x509.load_pem_x509_certificate(authority)) if authority else None,
             "problem": self.problem,
@@ -210,7 +212,8 @@ class Certificates:
         if stamp == self._stamp and not asked and not self.problem:
             return
         try:
-            context, leaf = context_of(self._source.load())
+            pair = self._source.load()
+            context, leaf = context_of(pair)
             self._refuse_worse(leaf)
         except Unusable as error:
             # The two files are not replaced at the same moment: the first failure may come from an old and a new one,
@@ -223,7 +226,7 @@ class Certificates:
             self._stamp, self._failed, self.problem = stamp, None, str(error)
             return
         self._stamp, self._failed, self.problem = stamp, None, ""
-        self._context, self._leaf = context, leaf
+        self._context, self._leaf, self._expires = context, leaf, expiry_of(pair)
         self.counts["reloads"] += 1
         log.info("new connections use the certificate %s, valid until %s", fingerprint_of(leaf), _day(leaf))
 
@@ -276,6 +279,16 @@ def context_of(pair: Pair) -> tuple[ssl.SSLContext, x509.Certificate]:
     except ssl.SSLError as error:
         raise Unusable(f"the certificate cannot be used: {error.reason or error}") from None
     return context, leaf
+
+
+def expiry_of(pair: Pair) -> datetime:
+    """When a usable certificate expires, or its issuer if that is in the chain and expires first. Certificates further
+    up do not count, since clients often know another path from there."""
+    from cryptography import x509
+
+    leaf, *others = x509.load_pem_x509_certificates(pair.chain)
+    issuers = [one.not_valid_after_utc for one in others if one.subject == leaf.issuer]
+    return min(leaf.not_valid_after_utc, max(issuers, default=leaf.not_valid_after_utc))
 
 
 def fingerprint_of(certificate: x509.Certificate) -> str:

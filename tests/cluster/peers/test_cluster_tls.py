@@ -379,7 +379,7 @@ def test_new_certificate_files_are_loaded_without_interrupting_a_download(
     put_pair(tmp_path, authority.issue("127.0.0.1"))
     wait_until(lambda: shown_by(given)["serialNumber"] != first)
     second = shown_by(given)["serialNumber"]
-    put_pair(tmp_path, authority.issue("127.0.0.1", days=5))
+    put_pair(tmp_path, authority.issue("127.0.0.1", days=5, since_days=85))
     given.signal(0, signal.SIGHUP)
     wait_until(lambda: shown_by(given)["serialNumber"] != second)
     assert received + answer.read() == BIG

@@ -503,7 +503,7 @@ def a_peer_lacks_the_master_key(you: Operator) -> None:
 def a_certificate_expires(you: Operator) -> None:
     authority = new_authority()
     (you.home / "ca.pem").write_bytes(authority.pem)
-    certificate, key = put_pair(you.home, authority.issue("127.0.0.1", days=3))
+    certificate, key = put_pair(you.home, authority.issue("127.0.0.1", days=3, since_days=87))
     files = {"ATOLL_TLS_CERT": str(certificate), "ATOLL_TLS_KEY": str(key)}
     you.peers(1, replicas=1, ca_file=you.home / "ca.pem", environment=files)
     you.advice("tls_certificate", "Renew the certificate of peer-1")

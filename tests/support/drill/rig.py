@@ -167,7 +167,7 @@ class Rig(ExitStack):
 
     def certify(self, host: Host, days: float = 90) -> None:
         if self.authority:
-            put_pair(host.place, self.authority.issue(host.host, days=days))
+            put_pair(host.place, self.authority.issue(host.host, days=days, since_days=30))
 
     def start(self, host: Host) -> None:
         files = ["--tls-cert", host.place / "cert.pem", "--tls-key", host.place / "key.pem"]

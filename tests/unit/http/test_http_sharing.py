@@ -147,16 +147,12 @@ def test_the_merged_page_has_each_family_once_and_no_series_twice() -> None:
     assert totals == {"1": 1, "2": 2, 'n"3': 3}
 
 
-@pytest.mark.parametrize(
-    ("secrets", "same"), [((b"a", b"a"), True), ((b"a", b"b"), False), ((b"", b""), False)]
-)
-def test_only_the_peers_of_one_machine_show_the_same_certificate(
-    tmp_path: Path, secrets: tuple[bytes, bytes], same: bool
-) -> None:
+@pytest.mark.parametrize("shares_port", [True, False])
+def test_only_the_peers_of_one_machine_show_the_same_certificate(tmp_path: Path, shares_port: bool) -> None:
     leaves = []
-    for name, secret in zip(("one", "two"), secrets, strict=True):
+    for name in ("one", "two"):
         config = PeerConfig(data=tmp_path, name=name, zone="nas", tls="auto")
-        found = tls_options.certificates(config, [bytes(32)], "c" * 32, tmp_path, secret)
+        found = tls_options.certificates(config, [bytes(32)], "c" * 32, tmp_path, shares_port)
         assert found is not None and found.info()["expires_in_s"] > 29 * 86400
         leaves.append(found._leaf)
-    assert (leaves[0] == leaves[1]) == (leaves[0].public_key() == leaves[1].public_key()) == same
+    assert (leaves[0] == leaves[1]) == (leaves[0].public_key() == leaves[1].public_key()) == shares_port

@@ -6,7 +6,7 @@ from __future__ import annotations
 import os
 import ssl
 from datetime import UTC, datetime
-from functools import partial
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
@@ -15,10 +15,10 @@ from cryptography import x509
 from peer.errors import Invalid, StartupError
 from peer.runtime.preflight import refuse_options
 from peer.runtime.settings import PeerConfig, merged
-from peer.runtime.tls_options import RENEWED_AT, check, names_of
+from peer.runtime.tls_options import certificates, check, names_of
 from peer.status import reasons
 from peer.tls.authority import LIFE, Authority
-from peer.tls.certificates import Certificates, Files, Issued, Pair, Unusable, context_of, names_in
+from peer.tls.certificates import Certificates, Files, Pair, Unusable, context_of, names_in
 from tests.support.network.certificates import key_pem, new_authority, new_key, put_pair
 
 KEY = bytes(range(32))
@@ -96,28 +96,54 @@ def test_invalid_wildcard_and_duplicate_names_are_left_out_of_a_certificate() ->
     assert not {"::", "", "Büro, 2. Stock"} & set(found)
 
 
-def test_a_certificate_is_renewed_when_a_third_of_its_life_is_left() -> None:
-    """Goal: a certificate is renewed when a third of its life is left, and after a clock that was ahead is set right."""
+def started(home: Path, clock: list[float], key: bytes = KEY, **options: str) -> Certificates:
+    """What a peer of `atoll serve --tls auto` shows after a start."""
+    config = PeerConfig(data=home, tls="auto", **{"name": "nas-disk1", "zone": "nas", **options})
+    shown = certificates(config, [key], "c" * 32, home, True, lambda: clock[0])
+    assert shown is not None
+    return shown
+
+
+def test_a_certificate_is_renewed_yearly_and_never_comes_near_its_end(tmp_path: Path) -> None:
+    """Goal: also after a clock that was ahead is set right. The authority does not expire."""
     clock = [NOW_S]
-    authority = Authority(KEY, "c")
-    source = Issued(
-        partial(authority.issue, ["localhost"]),
-        authority.pem,
-        RENEWED_AT * LIFE.total_seconds(),
-        lambda: clock[0],
-    )
-    shown = Certificates(source, lambda: clock[0])
-    seen = {shown.info()["fingerprint"]}
-    for _ in range(365):
+    shown, renewed = started(tmp_path, clock), []
+    for day in range(4 * 365):
         clock[0] += DAY_S
+        before = shown.info()["fingerprint"]
         shown.reload()
-        assert shown.info()["expires_in_s"] >= (1 - RENEWED_AT) * LIFE.total_seconds() - DAY_S
-        assert not reasons.warnings_of([("peer-1", {"tls": shown.info()}, ())])
-        seen.add(shown.info()["fingerprint"])
-    assert 365 // 61 <= len(seen) <= 365 // 59 + 2 and shown.counts["reloads"] == len(seen) - 1
+        info = shown.info()
+        renewed += [day] * (info["fingerprint"] != before)
+        assert info["expires_in_s"] >= 30 * DAY_S and info["lifetime_s"] <= 398 * DAY_S
+        assert not reasons.warnings_of([("peer-1", {"tls": info}, ())])
+    assert [after - before for before, after in pairwise(renewed)] == [365] * 3
     clock[0] -= 3000 * DAY_S  # it had been wrong
     shown.reload()
     assert 0 < shown.info()["expires_in_s"] <= LIFE.total_seconds()
+    assert Authority(KEY, "c").certificate.not_valid_after_utc.year == 9999
+
+
+def test_a_restart_keeps_the_certificate_and_stores_no_key(tmp_path: Path) -> None:
+    first, later = started(tmp_path, [NOW_S]), started(tmp_path, [NOW_S + 30 * DAY_S], name="nas-disk2")
+    assert first.info()["fingerprint"] == later.info()["fingerprint"]
+    assert [path.name for path in tmp_path.iterdir()] == ["ca.pem"]
+
+
+def test_different_certificates_share_neither_serial_number_nor_key(tmp_path: Path) -> None:
+    """Goal: Firefox refuses, without a way around it, a certificate that repeats issuer and serial number."""
+    leaves = [
+        one._leaf
+        for one in (
+            started(tmp_path, [NOW_S]),
+            started(tmp_path, [NOW_S], key=bytes(32)),
+            started(tmp_path, [NOW_S + 365 * DAY_S]),
+            started(tmp_path, [NOW_S], zone="other"),
+        )
+    ]
+    leaves += [Authority(key, "c" * 32).certificate for key in (KEY, bytes(32))]
+    assert len({one.issuer for one in leaves}) == 1
+    assert len({one.serial_number for one in leaves}) == len(leaves)
+    assert len({one.public_key().public_numbers().x for one in leaves}) == len(leaves)
 
 
 # --- given files
@@ -231,6 +257,24 @@ def test_a_warning_is_given_before_and_after_a_certificate_expires(tmp_path: Pat
     late = Certificates(Files(*paths), lambda: clock[0])
     assert late.info()["expires_in_s"] < 0
     assert reasons.warnings_of([("p", {"tls": None}, ()), ("q", {}, ())]) == []
+
+
+def test_an_issuer_that_expires_before_its_certificate_is_warned_of(tmp_path: Path) -> None:
+    authority = new_authority()  # it lasts 400 days
+    certificate, key = authority.issue("localhost", days=800)
+    files = Files(*put_pair(tmp_path, (certificate + authority.pem, key)))
+    shown = Certificates(files, lambda: datetime.now(UTC).timestamp() + 390 * DAY_S)
+    (warning,) = reasons.warnings_of([("p", {"tls": shown.info()}, ())])
+    assert "in 10.0 days" in warning["message"]
+
+
+@pytest.mark.parametrize(("days", "warns"), [(5, False), (2, False), (1, True)])
+def test_a_six_day_certificate_is_warned_of_only_when_its_renewal_is_overdue(
+    tmp_path: Path, days: int, warns: bool
+) -> None:
+    pair = new_authority().issue("localhost", days=days, since_days=6 - days)
+    shown = Certificates(Files(*put_pair(tmp_path, pair)))
+    assert bool(reasons.warnings_of([("p", {"tls": shown.info()}, ())])) == warns
 
 
 def test_old_protocols_are_refused(files: Files) -> None:

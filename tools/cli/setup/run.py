@@ -43,6 +43,14 @@ _TITLES = {
     Task.RESTORE: "Restore the backup into a new cluster on {name}",
 }
 _NEW_BACKUP = "add one at a new place: sudo atoll setup --from KIT --backup PLACE"
+_RENEWAL = """\
+Atoll uses a copy of your certificate, so renewing the original is not enough. After each renewal, run as root:
+  install -C -o {user} -m 600 NEW-CERTIFICATE {certificate}
+  install -C -o {user} -m 600 NEW-KEY {key}
+No restart is needed. Status and --alert warn you two weeks before it expires. docs/security.md automates this."""
+_OWN_CERTIFICATE = """\
+Your browser warns, because the certificate is Atoll's own. It warns again when that is renewed, once a year; Chrome
+does so every week. A free public certificate avoids this, and most phone apps need one: see docs/security.md."""
 
 
 class Run(ExitStack):
@@ -346,6 +354,8 @@ class Run(ExitStack):
             yield "When all machines run this version: sudo atoll ring upgrade"
         if self._work.task is Task.JOIN and host.peer.tls_cert:
             yield f"Add {host.lan_address(host.peer)} to the DNS records of your certificate, and renew it here, too."
+        if "tls-cert" in self._plan.files:
+            yield _RENEWAL.format(user=system.USER, certificate=host.peer.tls_cert, key=host.peer.tls_key)
         if is_loopback(host.peer.host) and not host.peer.public_url:
             yield "Only this machine reaches Atoll. For others, with TLS: sudo atoll setup --name NAME-OR-ADDRESS"
         if host.has_lost(named := host_of(host.peer.public_url)):
@@ -357,4 +367,4 @@ class Run(ExitStack):
         url = host.for_people(link or links_url(host.peer))
         yield f"\nSign in as {self._work.operator}: {url}" if link else f"\nThe page: {url}"
         if link and host.peer.tls:
-            yield "Your browser warns once, because the certificate is Atoll's own."
+            yield _OWN_CERTIFICATE

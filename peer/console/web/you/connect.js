@@ -10,7 +10,6 @@ import { ask, request } from "../link/api.js";
 import { home } from "../link/members.js";
 import { copyable, dialog, field } from "../ui/dialog.js";
 import { choice } from "./choice.js";
-import { saveButton } from "./save.js";
 
 /** @typedef {{name: string, title?: string, folders?: string[]}} Drive */
 
@@ -33,8 +32,21 @@ const placesIn = ({ name, title, folders }) =>
     `${title || name}${folder && ` / ${folder}`}`,
   ]);
 
-/** What a file manager or app asks for. @param {any} key @param {Drive[]} all The drives of the key's user. */
-export function forDevice(key, all) {
+/** Never offer `ca.pem` for a device: whoever has a data disk could then impersonate any site to it. */
+const aboutOwnCertificate = () => [
+  note(
+    "This server has no public certificate. If the app offers to trust this one server's certificate, accept that. " +
+      "If it refuses the server, open this page in the device's browser, and press Upload.",
+  ),
+  note(
+    "Do not install a certificate on the device, or switch its checks off. All apps work once an operator gets a free " +
+      "public certificate: see “Let's Encrypt” in the manual's page on security.",
+  ),
+];
+
+/** What a file manager or app asks for. @param {any} key @param {Drive[]} all The drives of the key's user.
+ * @param {boolean} hasOwnAuthority */
+export function forDevice(key, all, hasOwnAuthority) {
   const only = key.grants?.[0]?.bucket;
   const places = all.filter((drive) => !only || drive.name === only).flatMap(placesIn);
   const path = signal(places[0]?.[0] ?? "/dav/");
@@ -52,6 +64,7 @@ export function forDevice(key, all) {
     note(`A phone cannot reach ${hostname}. Put the server's address in your network in its place.`),
     !isSecureContext &&
     note("Without https, others on the network can read this password, and some devices refuse to connect."),
+    ...(hasOwnAuthority ? aboutOwnCertificate() : []),
   ];
 }
 
@@ -71,8 +84,7 @@ export async function connect(bucket) {
   const ca = await authority();
   const content = [
     h("p", {}, "Choose WebDAV in the app, and enter these. The password is shown only now."),
-    ...forDevice(key, drives.value ?? []),
-    ca && h("p", {}, "If the device does not trust the server, install this certificate: ", saveButton("ca.pem", ca)),
+    ...forDevice(key, drives.value ?? [], ca !== ""),
     note("To disconnect the device, revoke its key under “Access keys” in your account."),
   ];
   await dialog("Enter this in the app", content, () => true, { does: "I have it", wide: true, told: true });

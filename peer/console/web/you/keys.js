@@ -56,10 +56,10 @@ async function tell(made, title, all) {
       copyable("Access key", made.access_key),
       copyable("Secret", made.secret_key),
       h("p", {}, saveButton(`atoll-key-${made.access_key.slice(-6).toLowerCase()}.json`, `${file}\n`)),
-      ca ? h("p", {}, "Save the cluster's certificate, too, as ca.pem: ", saveButton("ca.pem", ca)) : "",
       h("h3", {}, "For a file manager or phone app (WebDAV)"),
-      ...forDevice(made, all),
+      ...forDevice(made, all, given.ca),
       h("h3", {}, "To paste into a terminal"),
+      ca ? h("p", {}, "These commands read ca.pem. Save it, but do not install it: ", saveButton("ca.pem", ca)) : "",
       ...lines(given).map(([name, line]) => copyable(name, line)),
       h(
         "p",
