@@ -5,11 +5,12 @@ A fault is a code, or a code and its subject: "degraded", "down nas-1-disk2". Pe
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
+from peer.alerts.early import DISK_WARNINGS, SHORT_DAYS, SLACK, early_faults
 from peer.base.remedies import remedy
-from peer.base.words import names, with_verb
+from peer.base.words import counted, names, with_verb
 from peer.reports.records import Cluster
 from peer.status.members import Snapshot
 from peer.status.standing import FILLING, NEARLY_FULL, used_part
@@ -36,6 +37,12 @@ WORDS: Final = {
     "backup_held": "the backup {} is held",
     "backup_late": "the backup {} is late",
     "degraded": "the cluster is degraded",
+    "tls_certificate": "the TLS certificate of {} needs attention",
+    "disk_unreliable": "damage keeps appearing on {}",
+    "disk_slow": "{} is slow",
+    "room_short": "the room lasts less than a month",
+    "backup_filling": "the backup {} is running out of room",
+    "backup_certificate": "a certificate of the backup {} expires soon",
 }
 """By code, the worst first."""
 OF_REASONS: Final = frozenset(
@@ -63,8 +70,7 @@ OF_REPAIRS: Final = frozenset(
 )
 """Reasons that end by themselves, unless the work stalls."""
 SPACE: Final = {"filling": FILLING, "nearly_full": NEARLY_FULL}
-SLACK: Final = 0.03
-"""A disk must get so much emptier before its fault ends."""
+MORE_ROOM: Final = "Add a disk, or delete data; `atoll du` shows where the space went."
 
 
 class Message(NamedTuple):
@@ -90,6 +96,7 @@ def faults_in(
     if cluster["verdict"] == "unavailable":  # backups and requests fail for the same cause
         return found | {fault for fault in told if fault.partition(" ")[0] not in ("down", "disk")}
     found |= OF_REASONS.intersection(one["code"] for one in cluster["reasons"])
+    found |= early_faults(cluster, snapshot, told)
     found |= {f"{one['code']} {backup.name}" for backup in snapshot.backups for one in backup.troubles()}
     # Status does not call a backup late while it stands still, but it has not caught up.
     stopped = (backup for backup in snapshot.backups if backup.state in ("failing", "held"))
@@ -133,19 +140,33 @@ def _used_parts(cluster: Cluster, snapshot: Snapshot) -> dict[str, float]:
     return parts
 
 
-def message_of(cluster: Cluster, snapshot: Snapshot, begun: Sequence[str], over: Sequence[str]) -> Message:
-    """What has changed, then what status says. Like a viewer's status, it names no bucket or key."""
-    summary = cluster["summary"]
-    full = {name: part for name, part in _used_parts(cluster, snapshot).items() if part >= FILLING}
+def _about_room(cluster: Cluster, full: Mapping[str, float], is_short: bool) -> tuple[str, str]:
+    """What is wrong with the room, and what to do; "" if nothing. Status has no warning for this."""
     for_room = cluster["room"].get("remedy") if "room" in cluster else None
-    advice = list(summary["advice"])
-    if full and cluster["verdict"] != "unavailable":  # deleting needs a majority
-        advice.append(for_room or remedy("disk_full", disks(cluster, full)))
-    title = summary["title"]
-    if full and cluster["verdict"] == "healthy" and not any(cause.is_serious for cause in leading(cluster)):
+    if full:
         fullest = [name for name, part in full.items() if part >= NEARLY_FULL]
         which = with_verb(disks(cluster, fullest or full))
-        title = f"Working, but {which} {'nearly full' if fullest else 'filling up'}"
+        todo = for_room or remedy("disk_full", disks(cluster, full))
+        return f"{which} {'nearly full' if fullest else 'filling up'}", todo
+    days = cluster["room"].get("full_in_days") if "room" in cluster else None
+    if days and (is_short or days < SHORT_DAYS):
+        return f"the disks will be full in about {counted(days, 'day')}", for_room or MORE_ROOM
+    return "", ""
+
+
+def message_of(
+    cluster: Cluster, snapshot: Snapshot, begun: Sequence[str], over: Sequence[str], still: Sequence[str] = ()
+) -> Message:
+    """What has changed, or in a reminder what is `still` wrong; then what status says. Like a viewer's status, it names
+    no bucket or key."""
+    summary = cluster["summary"]
+    full = {name: part for name, part in _used_parts(cluster, snapshot).items() if part >= FILLING}
+    shortage, for_room = _about_room(cluster, full, "room_short" in still)
+    title, advice = summary["title"], list(summary["advice"])
+    if shortage and cluster["verdict"] != "unavailable":  # deleting needs a majority
+        advice.append(for_room)
+    if shortage and cluster["verdict"] == "healthy" and not any(one.is_serious for one in leading(cluster)):
+        title = f"Working, but {shortage}"
     members = {f"down {node['name']}" for node in cluster["nodes"]}
     removed = [
         fault.removeprefix("down ") for fault in over if fault.startswith("down ") and fault not in members
@@ -153,7 +174,7 @@ def message_of(cluster: Cluster, snapshot: Snapshot, begun: Sequence[str], over:
     lines = [
         *(
             f"{word}: {'; '.join(_phrases(cluster, some))}."
-            for word, some in (("New", begun), ("Resolved", over))
+            for word, some in (("New", begun), ("Resolved", over), ("Still", still))
             if some
         ),
         *([f"{with_verb(removed)} no longer in the ring."] if removed else []),
@@ -166,7 +187,7 @@ def message_of(cluster: Cluster, snapshot: Snapshot, begun: Sequence[str], over:
         *(f"- {one['message']} ({one['code']})" for one in (*cluster["reasons"], *cluster["warnings"])),
         *(f"- {name} is {100 * part:.0f} % full" for name, part in full.items()),
     ]
-    return Message(title, lines, begun, over)
+    return Message(f"Reminder: {title}" if still else title, lines, begun, over)
 
 
 def _phrases(cluster: Cluster, faults: Collection[str]) -> Iterator[str]:
@@ -180,4 +201,6 @@ def _phrases(cluster: Cluster, faults: Collection[str]) -> Iterator[str]:
             some = some[-1:]
         elif code == "down":
             some = places(cluster, some)
+        elif code in DISK_WARNINGS:
+            some = disks(cluster, some)
         yield (words.replace("{} is", "{} are") if len(some) > 1 else words).format(names(some)).strip()

@@ -5,10 +5,12 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Final, NoReturn
 
+from peer.alerts.channel import Channel
 from peer.alerts.faults import Message, faults_in, message_of
 from peer.alerts.progress import Progress
 from peer.alerts.receivers import Receiver
@@ -19,8 +21,7 @@ from peer.errors import AtollError, NotFound
 from peer.jobs.env import Env
 from peer.jobs.loops import every
 from peer.replication.meta import Notes
-from peer.reports.records import Cluster
-from peer.reports.report import AlertReport
+from peer.reports.report import AlertReport, StanceReport
 from peer.status.cluster import ClusterView
 from peer.status.members import Snapshot
 from peer.status.timeline.journal import ADMIN, INFO, WARNING, Journal
@@ -30,6 +31,8 @@ log = logging.getLogger("atoll.alerts")
 TRIAL: Final = "@alert"
 """Stands for the receivers where a target of notifications is tested. No target can have this name."""
 ROW: Final = b"alerts"
+LATER: Final = "/later"
+"""Follows a receiver's id in the key of its second record (ALERT-9)."""
 MISSED_LOOKS: Final = 2.5
 """A peer looks again if its watcher has said nothing for so many periods."""
 
@@ -43,7 +46,7 @@ class Alerts:
     ) -> None:  # fmt: skip
         self._env, self._notes, self._cluster, self._journal = env, notes, cluster, journal
         self.receivers, self._board, self._times = receivers, board, times
-        self._tellers: dict[str, Teller] = {}
+        self._channels: dict[str, Channel] = {}
         self._kept: dict[str, Told] = {}
         self._keeping: asyncio.Task[None] | None = None
         self._members = 1
@@ -59,22 +62,29 @@ class Alerts:
         self._must_poll = True  # since the last look that found nothing to tell
 
     def report(self) -> dict[str, AlertReport]:
-        """By the id of each receiver, this peer's stance."""
+        """By the id of each receiver, this peer's stances."""
         return {
-            id: AlertReport(told=told, sending=sending, seasoned=seasoned, failures=failures)
-            for id, teller in self._tellers.items()
-            for told, sending, seasoned, failures in [teller.stance]
+            id: {**_report(channel.tellers[0]), "later": _report(channel.tellers[1])}
+            for id, channel in self._channels.items()
         }
 
     async def watch(self) -> NoReturn:
         """Run until cancelled."""
         me = self._cluster.peer()["id"]
         self._kept = {id: _told(*told) for id, told in self._notes.load(ROW, {}).items()}
-        self._tellers = {
-            one.id: Teller(me, self._kept.get(one.id, Told()), self._env.now(), self._times)
-            for one in self.receivers
-        }
+        for receiver in self.receivers:
+            records = [self._kept.get(key, Told()) for key in _keys(receiver.id)]
+            self._channels[receiver.id] = Channel(me, records, self._env.now(), self._times)
         await every(self._env, self._pause_s, self._look_or_stand_by, "a look for alerts")
+
+    @property
+    def _tellers(self) -> dict[str, Teller]:
+        """By the key of their stored record."""
+        return {
+            key: teller
+            for id, channel in self._channels.items()
+            for key, teller in zip(_keys(id), channel.tellers, strict=True)
+        }
 
     @property
     def _look_s(self) -> float:
@@ -128,34 +138,38 @@ class Alerts:
         cluster, self._members = self._cluster.overview_of(snapshot), len(snapshot.epoch.members)
         advances = self._progress.advances(snapshot, now_s)
         for receiver in self.receivers:
-            teller, stances = self._tellers[receiver.id], _stances(snapshot, receiver)
-            for stance in stances.values():
-                teller.learn(stance.told, now_s)
-            living = {member: stance for member, stance in stances.items() if snapshot.lives(member)}
-            faults = faults_in(cluster, snapshot, teller.stance.told.faults, advances=advances)
-            if news := teller.look(faults, living, now_s, self._env.wall_us()):
-                self._env.spawn(self._send(receiver, news, cluster, snapshot), "alert")
+            channel, stances = self._channels[receiver.id], _stances(snapshot, receiver)
+            channel.learn(stances, now_s)
+            living = [{id: one for id, one in some.items() if snapshot.lives(id)} for some in stances]
+            faults = faults_in(cluster, snapshot, channel.told, advances=advances)
+            for teller, news in channel.look(faults, living, now_s, self._env.wall_us()):
+                still = [] if news.begun or news.over else sorted(faults & channel.told)
+                compose = partial(message_of, cluster, snapshot, news.begun, news.over, still)
+                self._env.spawn(self._send(receiver, teller, news, compose), "alert")
         if self._board is not None:
             zone = next(one.zone for one in snapshot.epoch.members if one.id == snapshot.me)
             others = {one.id for one in snapshot.living if one.zone != zone}
             self._board.others_alert[0] = all(
-                others & _stances(snapshot, one).keys() for one in self.receivers
+                others & _stances(snapshot, one)[0].keys() for one in self.receivers
             )
         self._note_others(snapshot)
         self._looked_s, self._must_poll = now_s, not self._is_quiet
         self._keep()
 
     def _note_others(self, snapshot: Snapshot) -> None:
-        stances = [_stances(snapshot, receiver) for receiver in self.receivers]
+        """An older peer lacks the second stance, so it looks in place of no newer one."""
+        stances = [some for receiver in self.receivers for some in _stances(snapshot, receiver)]
         before = {one.id for one in snapshot.answering if one.id < snapshot.me}.intersection(*stances)
         self._predecessors = {member: self._cluster.boot_of(member) for member in before}
         self._working = {member for member in before if not any(one[member].failures for one in stances)}
 
-    async def _send(self, receiver: Receiver, news: News, cluster: Cluster, snapshot: Snapshot) -> None:
+    async def _send(
+        self, receiver: Receiver, teller: Teller, news: News, compose: Callable[[], Message]
+    ) -> None:
         """Whatever fails, the teller must learn the outcome: until then no peer sends."""
-        teller, problem = self._tellers[receiver.id], "the software has failed"
+        problem = "the software has failed"
         try:
-            message = message_of(cluster, snapshot, news.begun, news.over)
+            message = compose()
             problem = await receiver.send(message, news.told.stamp_us)
         finally:
             teller.failed() if problem else teller.sent(news, self._env.now())
@@ -206,10 +220,27 @@ def _told(stamp_us: int, faults: Sequence[str], ends: int, *_: object) -> Told:
     return Told(stamp_us, tuple(faults), ends)
 
 
-def _stances(snapshot: Snapshot, receiver: Receiver) -> dict[str, Stance]:
-    """Of the other members that name the receiver, by their last reports."""
-    return {
-        member: Stance(_told(*told["told"]), told["sending"], told["seasoned"], told["failures"])
+def _keys(receiver_id: str) -> tuple[str, str]:
+    return receiver_id, receiver_id + LATER
+
+
+def _report(teller: Teller) -> StanceReport:
+    told, sending, seasoned, failures = teller.stance
+    return StanceReport(told=told, sending=sending, seasoned=seasoned, failures=failures)
+
+
+def _stance(report: StanceReport) -> Stance:
+    return Stance(_told(*report["told"]), report["sending"], report["seasoned"], report["failures"])
+
+
+def _stances(snapshot: Snapshot, receiver: Receiver) -> tuple[dict[str, Stance], dict[str, Stance]]:
+    """For each of the two tellers, those of the other members that name the receiver, by their last reports."""
+    reports = {
+        member: report
         for member, info in snapshot.infos.items()
-        if member != snapshot.me and (told := info.get("alerts", {}).get(receiver.id))
+        if member != snapshot.me and (report := info.get("alerts", {}).get(receiver.id))
+    }
+    first = {member: _stance(report) for member, report in reports.items()}
+    return first, {
+        member: _stance(report["later"]) for member, report in reports.items() if "later" in report
     }

@@ -37,9 +37,12 @@ class Times(NamedTuple):
     retry: Backoff = Backoff(15.0, 900.0)
     max_lookers: int = 6
     spare_s: float = 300.0
+    remind_s: float = 7 * 86_400.0
 
 
 TIMES: Final = Times()
+_REMINDER: Final = ""
+"""A reminder waits like a fault of this name, so that peers which stand by look, and learn of it (ALERT-7)."""
 
 
 class Told(NamedTuple):
@@ -63,7 +66,7 @@ class Stance(NamedTuple):
 
 
 class News(NamedTuple):
-    """A message to send, and the record that follows if it arrives."""
+    """A message to send, and the record that follows if it arrives. In a reminder nothing has begun or is over."""
 
     begun: list[str]
     over: list[str]
@@ -88,14 +91,23 @@ class Teller:
             self._told_s, self._differs_s = now_s, {}
 
     def look(
-        self, faults: Collection[str], others: Mapping[str, Stance], now_s: float, wall_us: int
+        self,
+        faults: Collection[str],
+        others: Mapping[str, Stance],
+        now_s: float,
+        wall_us: int,
+        *,
+        remind: bool = False,
     ) -> News | None:
-        """`others`: the living peers that name this receiver, just asked. `learn` their records first."""
+        """`others`: the living peers that name this receiver, just asked. `learn` their records first. With `remind`,
+        a message is due even if nothing has changed."""
         if now_s - self._looked_s > self._times.asleep_s:
             self._awake_s, self._differs_s = now_s, {}
         self._looked_s = now_s
         self.stance = self.stance._replace(seasoned=now_s - self._awake_s >= self._times.hold_s)
         differing = set(faults).symmetric_difference(self.stance.told.faults)
+        if remind:
+            differing.add(_REMINDER)
         self._differs_s = {fault: self._differs_s.get(fault, now_s) for fault in differing}
         if not differing:  # nothing is left to send
             self.stance = self.stance._replace(failures=0)
@@ -103,6 +115,10 @@ class Teller:
             return None
         self.stance = self.stance._replace(sending=True)
         return news
+
+    def is_stale(self, now_s: float, wall_us: int) -> bool:
+        """Whether the last message is `remind_s` old. The wall clock spans restarts; the other one a wrong stamp."""
+        return max(now_s - self._told_s, (wall_us - self.stance.told.stamp_us) / 1e6) >= self._times.remind_s
 
     @property
     def is_quiet(self) -> bool:
@@ -149,4 +165,6 @@ class Teller:
             return News(begun, over, Told(stamp_us, tuple(sorted(faults)), ends + 1))
         if any(now_s - self._differs_s[fault] >= times.hold_s for fault in begun):
             return News(begun, [], Told(stamp_us, tuple(sorted({*faults, *last.faults})), ends))
+        if now_s - self._differs_s.get(_REMINDER, math.inf) >= times.hold_s:
+            return News([], [], Told(stamp_us, last.faults, ends))
         return None

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import os
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -31,7 +32,7 @@ from peer.backup.records import Backup, BackupTable, Progress, is_backup_row, is
 from peer.backup.restore.watch import RestoreWatch
 from peer.backup.target import listings
 from peer.backup.target.folder_store import FolderStore
-from peer.backup.target.store import Address, Credentials, Store
+from peer.backup.target.store import Address, Credentials, Store, expiry_of
 from peer.backup.worker import BackupWorker
 from peer.errors import AtollError, Unavailable
 from peer.objects.heads import Bucket, bucket_names
@@ -43,15 +44,25 @@ from peer.replication.messages import ACK, Ack, Answer, BackupPullOk, Failed, It
 from peer.replication.quorum import Poll, call
 from peer.replication.record import Array, Record
 from peer.replication.replica import Replica
-from peer.reports.backups import BackupReport, CheckReport, SettingsReport
+from peer.reports.backups import FILLING, BackupReport, CheckReport, SettingsReport
 
 log = logging.getLogger(__name__)
 
 WAKE_S: Final = 2.0
 LOCATE_S: Final = 10.0
+WATCHED_PART: Final = FILLING - 0.05
+"""An alert about a filling folder ends above this."""
 
 OpenStore = Callable[[Address, Credentials | None, bool], Store]
 """Gets address, credentials, and whether the address may be a local one."""
+
+
+def _used_part(folder: Path) -> float:
+    """Of the blocks or the inodes of its file system, whichever is fuller. Some file systems report no total."""
+    space = os.statvfs(folder)
+    usable = space.f_blocks - space.f_bfree + space.f_bavail  # as `df` counts
+    counts = (space.f_bavail, usable), (space.f_favail, space.f_files)
+    return round(max((1 - free / total for free, total in counts if total > 0), default=0.0), 2)
 
 
 @dataclass(slots=True)
@@ -73,6 +84,9 @@ class _Part:
     same_disk: bool = False
     located_us: int | None = None
     """`Progress.compared_us` when `same_disk` was found out."""
+    used_part: float = 0.0
+    measured_at: tuple[int, int] | None = None
+    """`Progress.compared_us` and the bytes sent when `used_part` was measured."""
 
 
 class Backups:
@@ -215,6 +229,7 @@ class Backups:
             pruning_refused=leader.pruning_refused if leader else "", asked_us=stored.asked_us,
             asked_all=stored.asked_all, checking=checks[0].copy() if checks else None,
             checked=cast(CheckReport | None, stored.checked), same_disk=part.same_disk,
+            used_part=part.used_part, expires_s=expiry_of(target.store) if target and leader else 0,
         )  # fmt: skip
 
     def _waiting(self) -> int:
@@ -302,6 +317,7 @@ class Backups:
                     leader.register.follow(stored.get(name, Progress()))
                 for name, backup in found.items():
                     await self._locate(backup, self._parts[name])
+                    await self._measure(backup, self._parts[name])
         except AtollError:
             self._outdated.set()
             raise
@@ -319,6 +335,19 @@ class Backups:
             with suppress(AtollError, TimeoutError):
                 async with asyncio.timeout(LOCATE_S):
                     part.same_disk = await FolderStore(backup.address).examine(self._on_data_disk)
+
+    async def _measure(self, backup: Backup, part: _Part) -> None:
+        """Find out how full a folder's disk is: when it was just used, and to see a warning end."""
+        state = part.progress.compared_us, part.target.sent_bytes if part.target else 0
+        is_here = part.located_us is not None and not part.same_disk
+        if not is_here or (state == part.measured_at and part.used_part < WATCHED_PART):
+            return
+        part.measured_at = state
+        try:
+            async with asyncio.timeout(LOCATE_S):
+                part.used_part = await FolderStore(backup.address).examine(_used_part)
+        except (AtollError, TimeoutError):
+            part.used_part = 0.0
 
     def _follow(self, found: dict[str, Backup], stored: dict[str, Progress]) -> None:
         for name, before in self.known.items():

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import ssl
 from typing import Final
 
@@ -9,7 +10,7 @@ EXPIRES_SOON_S: Final = 14 * 86_400
 SHORT_LIVED_S: Final = 7 * 86_400
 
 
-def expires_soon(left_s: float, lifetime_s: float) -> bool:
+def expires_soon(left_s: float, lifetime_s: float = math.inf) -> bool:
     """Whether automatic renewal would have replaced a certificate by now. That usually happens with a third of its
     lifetime left, so one that lasts only days is not overdue from its start."""
     return left_s < (lifetime_s / 4 if lifetime_s <= SHORT_LIVED_S else EXPIRES_SOON_S)

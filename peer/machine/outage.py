@@ -40,8 +40,9 @@ class Outage:
             (job, sent), self._sending = self._sending, None
             teller.sent(sent, now_s) if job.value else teller.failed()
         faults = ["no_disk"] if problems else () if serving else teller.stance.told.faults
-        if news := teller.look(faults, {}, now_s, 0):
-            self._sending = self._children.job(partial(_tell, options, problems)), news
+        remind = bool(problems and teller.stance.told.faults) and teller.is_stale(now_s, 0)
+        if news := teller.look(faults, {}, now_s, 0, remind=remind):
+            self._sending = self._children.job(partial(_tell, options, problems, remind)), news
 
     def last_word(self, options: PeerConfig, problems: Sequence[str]) -> Child:
         """Tell it at once, as the supervisor is about to end. Returns the job to wait for."""
@@ -49,9 +50,11 @@ class Outage:
         return self._children.job(partial(_tell, options, problems))
 
 
-def _tell(options: PeerConfig, problems: Sequence[str]) -> bool:
+def _tell(options: PeerConfig, problems: Sequence[str], is_reminder: bool = False) -> bool:
     """Whether any receiver has got the message."""
-    if problems:
+    if is_reminder:
+        message = Message(f"Reminder: No disk of {options.zone} can be used", problems)
+    elif problems:
         message = Message(f"No disk of {options.zone} can be used", problems, begun=["no_disk"])
     else:
         message = Message(f"{options.zone} is serving again", ["See `atoll status`."], over=["no_disk"])

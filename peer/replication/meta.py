@@ -53,6 +53,7 @@ _WHAT = {
     b"scrub": "how far everything was checked",
     b"scrub/ended": "when everything was last checked",
     b"damage/walked": "whether its objects were checked after an override",
+    b"damage/found": "when damage was last found",
     b"garbage/walk": "how far garbage was looked for",
     b"upkeep/walk": "how far its buckets were looked after",
     b"growth": "the used space of the last days",

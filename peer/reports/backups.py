@@ -2,6 +2,8 @@
 
 from typing import Final, NotRequired, TypedDict
 
+FILLING: Final = 0.85
+"""From this `used_part` on, status warns."""
 BEING_RESTORED: Final = "what is not yet restored of the bucket "
 """Precedes the name of a closed bucket in `left_out`."""
 
@@ -90,6 +92,10 @@ class BackupReport(TypedDict):
     """Deletions and pruning wait for an operator, after `recover epoch` (BACKUP-3); or all does, by the cause newer."""
     same_disk: NotRequired[bool]
     """Whether its folder is on a disk of this peer's data."""
+    used_part: NotRequired[float]
+    """How full the disk of its folder was when this peer last looked; 0 if that is not known, or it is a data disk."""
+    expires_s: NotRequired[int]
+    """When the store's certificate expires, in seconds since 1970, if that is soon; else 0."""
     waiting: int
     """Keys that wait to be copied."""
     oldest: str

@@ -124,13 +124,18 @@ class Backlog(TypedDict):
     """Events that were given up lately (NOTIFY-3)."""
 
 
-class AlertReport(TypedDict):
+class StanceReport(TypedDict):
     """The peer's `Stance` towards one receiver of alerts (`peer.alerts.teller`)."""
 
     told: tuple[int, tuple[str, ...], int]
     sending: bool
     seasoned: bool
     failures: int
+
+
+class AlertReport(StanceReport):
+    later: NotRequired[StanceReport]
+    """For reminders, and the faults that versions up to 0.27 do not know (ALERT-9)."""
 
 
 class Fault(TypedDict):
@@ -237,6 +242,8 @@ class Report(TypedDict, total=False):
     """Absent if its version cannot take part in backups."""
     damage: str
     """What is wrong with the structure of its database."""
+    damage_found_s: list[int]
+    """The last times at which it has found damage on its disk, in seconds since 1970."""
     failing: list[Fault]
     """The newest first."""
     growth: list[Sample]

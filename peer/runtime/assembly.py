@@ -85,6 +85,7 @@ from peer.s3.server import S3Server
 from peer.status.cluster import ClusterView
 from peer.status.endpoints import Endpoints
 from peer.status.local.about import about, counters
+from peer.status.local.damage_log import DamageLog
 from peer.status.local.sources import Running, Sources
 from peer.status.local.vitals import SLOW, Vitals
 from peer.status.placement.lookup import Lookup
@@ -358,6 +359,8 @@ class Assembly:
         self.running.alerts = self.alerts.report
         self.changes.on_any.append(self.alerts.changed)
         self.sampler = Sampler(self.env, notes, lambda: self.rows.sequence, self.cluster.polled)
+        damage_log = DamageLog(self.env, notes)
+        self.reporter.on_damage, self.running.damage_found_s = damage_log.note, lambda: damage_log.found_s
         self.running.growth = lambda: self.sampler.samples
         self.changes.connect(self.sources, self.book, self.peers, self.events, self.reporter)
 

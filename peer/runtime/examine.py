@@ -16,7 +16,6 @@ import socket
 import sqlite3
 import sys
 import tempfile
-import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -26,6 +25,7 @@ from typing import Final, NamedTuple
 
 from peer import __version__
 from peer.base.addresses import address_text, covers, host_of, named_url, with_host
+from peer.base.authorities import expires_soon
 from peer.base.system import exists
 from peer.errors import AtollError, StartupError
 from peer.reports.records import Certificate
@@ -46,7 +46,6 @@ PROBLEM: Final = "problem"
 FEW_OPEN_FILES = 4096
 """Fewer open files are reported. A peer needs two for each client that reads, a few for each other peer, and some
 hundred for segments."""
-EXPIRES_SOON_S = 14 * 86_400.0
 TRIED_BYTES = 64 * 1024
 CONNECT_S = 2.0
 CALLED_MOST = 64
@@ -262,10 +261,10 @@ def _certificate(config: PeerConfig) -> Finding:
         return Finding("certificate", OK, "the peer makes and renews its certificate itself")
     try:
         tls_options.check(config)
-        left_s = Certificates(Files(config.tls_cert, config.tls_key)).expires_at_s - time.time()
+        info = Certificates(Files(config.tls_cert, config.tls_key)).info()
     except StartupError as error:
         return Finding("certificate", PROBLEM, str(error), "put the files of --tls-cert and --tls-key right")
-    if left_s < EXPIRES_SOON_S:
+    if expires_soon(left_s := info["expires_in_s"], info["lifetime_s"]):
         when = "has expired" if left_s <= 0 else f"expires in {left_s / 86_400:.1f} days"
         state = PROBLEM if left_s <= 0 else WARNING
         return Finding(

@@ -13,7 +13,7 @@ from peer.base.remedies import PUBLIC_KEY, remedy
 from peer.base.times import SECOND_US, iso_time
 from peer.base.words import counted
 from peer.reports.advice import Advice, Step, advice, step
-from peer.reports.backups import BEING_RESTORED, BackupReport, SettingsReport
+from peer.reports.backups import BEING_RESTORED, FILLING, BackupReport, SettingsReport
 from peer.reports.records import BackupState, BackupSummary, Look, Reason
 from peer.reports.report import Report
 from peer.status.standing import ACT, FINE, MIND
@@ -115,6 +115,7 @@ class Standing:
         self._was_us = 0 if report["complete_us"] else report.get("was_complete_us", 0)
         self.problem, self._cause = report["problem"], report["cause"]
         self.same_disk = report.get("same_disk", False)
+        self.used_part = report.get("used_part", 0.0)
         machine = report["machine"]
         self._orphaned = bool(machine and machines) and machine not in machines
         if self._orphaned:
@@ -262,7 +263,7 @@ class Standing:
     @property
     def remedy(self) -> str:
         todos = [todo for _, todo in self._faults.values()] + [remedy("backup_same_disk")] * self.same_disk
-        return " ".join(dict.fromkeys(todos))
+        return " ".join(dict.fromkeys(todos + [one["remedy"] for one in self._early_warnings()]))
 
     def warnings(self) -> list[Reason]:
         warnings, code = self.troubles(), "backup_same_disk"
@@ -270,7 +271,24 @@ class Standing:
             warnings.append(
                 {"code": code, "message": f"the backup {self.name} {_SAME_DISK}", "remedy": remedy(code)}
             )
-        return warnings
+        return warnings + self._early_warnings()
+
+    def _early_warnings(self) -> list[Reason]:
+        """What will stop the backup, unless someone acts."""
+        whys = {}
+        if self.used_part >= FILLING and self._cause != "full":
+            whys["backup_filling"] = f"is running out of room: its disk is {100 * self.used_part:.0f} % full"
+        if (expires_s := self.report.get("expires_s")) and self._cause != "tls":
+            day = iso_time(expires_s * SECOND_US)[:10]
+            whys["backup_certificate"] = f"will stop on {day}: its store's certificate or CA file expires"
+        return [
+            {
+                "code": code,
+                "message": f"the backup {self.name} {why}",
+                "remedy": remedy(code).replace("NAME", self.name),
+            }
+            for code, why in whys.items()
+        ]
 
     def troubles(self) -> list[Reason]:
         """The warnings that raise alerts."""
@@ -353,6 +371,7 @@ def standings(infos: Iterable[Report], machines: Collection[str] = (), stuck: st
     chosen = [max(told[name], key=_weight) for name in sorted(told)]
     for standing in chosen:  # each peer knows only its own disk
         standing.same_disk = any(other.same_disk for other in told[standing.name])
+        standing.used_part = max(other.used_part for other in told[standing.name])
         standing.stand_in = next((other.name for other in chosen if standing.is_covered_by(other)), None)
     return chosen
 

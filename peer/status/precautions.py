@@ -31,7 +31,10 @@ def missing(snapshot: Snapshot) -> list[Reason]:
 
 def alerts(snapshot: Snapshot) -> AlertSummary | None:
     stances = [
-        pair for peer in snapshot.answering for pair in snapshot.info(peer.id).get("alerts", {}).items()
+        (receiver, stance)
+        for peer in snapshot.answering
+        for receiver, report in snapshot.info(peer.id).get("alerts", {}).items()
+        for stance in (report, report.get("later", report))
     ]
     if not stances:
         return None

@@ -20,6 +20,7 @@ from peer.base.times import iso_time
 from peer.base.words import counted
 from peer.reports.records import Certificate, Reason
 from peer.reports.report import Backlog, Fault, Report
+from peer.status.local import damage_log
 
 Reported = tuple[str, Report, Iterable[str]]
 """A peer's name, what it reports about itself ({} if it did not answer just now), and its flags in gossip."""
@@ -57,8 +58,8 @@ def reasons_of(reports: Iterable[Reported]) -> list[Reason]:
 
 
 def warnings_of(reports: Iterable[Reported]) -> list[Reason]:
-    """Warnings for peers with a slow disk, a blocked event loop, failing software, a TLS certificate that needs
-    attention or a missing master key, and for notification targets that have refused events for long."""
+    """Warnings for peers with a slow or unreliable disk, a blocked event loop, failing software, a TLS certificate
+    that needs attention or a missing master key, and for notification targets that have refused events for long."""
     reports = list(reports)
     found = []
     for name, info, flags in reports:
@@ -72,6 +73,9 @@ def warnings_of(reports: Iterable[Reported]) -> list[Reason]:
             found.append(_sentence("disk_slow", name, f"{name}: {which} {how}"))
         elif why := _gossip("slow", flags):
             found.append(_sentence("disk_slow", name, f"{name}: disk slow ({why})"))
+        if damage_log.recurs(info.get("damage_found_s", ()), info.get("wall_us", 0) // 1_000_000):
+            how_often = f"at least {damage_log.TIMES} times in {damage_log.WINDOW_DAYS} days"
+            found.append(_sentence("disk_unreliable", name, f"{name}: damage was found {how_often}"))
         if blocked := condition.get("blocked"):
             what = "stopped" if blocked["stopped"] else "event loop blocked"
             when = f", {blocked['ago_s']:.0f} s ago" if blocked["ago_s"] >= LEAST_TOLD_S else ""

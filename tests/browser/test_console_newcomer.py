@@ -90,6 +90,20 @@ def test_the_page_gives_the_command_for_the_first_operator(browser: Browser, tmp
             wait_until(lambda: page.reload() and "Operators make" in until(page, "Sign in"), "it is gone")
 
 
+@pytest.mark.slow
+def test_no_device_is_told_to_install_the_authority(browser: Browser, tmp_path: Path) -> None:
+    with MachineWorld(tmp_path, start=False) as world:
+        machine = world.machines[0].start("--tls", "auto", "--registration", "off")
+        wait_until(lambda: "ready: serving" in machine.log, "ready")
+        with page_of(browser, url := machine.url.replace("http:", "https:")) as page:
+            become_operator(page, machine)
+            page.goto(f"{url}/#/")
+            press(page, "Connect a phone or app")
+            press(page, "Continue")
+            text = shows(page, "Do not install a certificate")
+            assert "public certificate" in text and "press Upload" in text and "ca.pem" not in text
+
+
 def test_a_user_gets_an_invitation_a_bucket_and_a_key(browser: Browser, tmp_path: Path, mail_server) -> None:
     smtp, mails = mail_server
     with MachineWorld(tmp_path, start=False) as world, world.client() as root:

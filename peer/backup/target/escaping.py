@@ -20,7 +20,7 @@ import msgspec
 
 from peer.backup.target.marks import CLAIMS, ROOT, TRIAL
 from peer.backup.target.records import close
-from peer.backup.target.store import Entry, Store, TargetError
+from peer.backup.target.store import Entry, Store, TargetError, expiry_of
 
 MARK: Final = f"{ROOT}names/escaped"
 _FOR_OLDER: Final = (
@@ -39,6 +39,10 @@ class EscapingStore:
         self._writes = writes
         self._escapes: bool | None = None
         self._deciding = asyncio.Lock()
+
+    @property
+    def expires_s(self) -> int:
+        return expiry_of(self._store)
 
     async def put(self, name: str, data: bytes) -> None:
         if name.startswith(CLAIMS) and await self._renew_mark():

@@ -18,17 +18,19 @@ import time
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
+from functools import lru_cache
 from pathlib import Path
 from typing import IO, Any, Final, NamedTuple
 from urllib.parse import quote
 
 import aiohttp
 from aiohttp.abc import AbstractResolver, AbstractStreamWriter
+from aiohttp.connector import Connection
 from yarl import URL
 
 from peer.backup.target.s3_faults import Fault, Refusal, fault_of
 from peer.backup.target.store import Address, Credentials, TargetError
-from peer.base.authorities import as_named
+from peer.base.authorities import as_named, expires_soon
 from peer.base.sigv4 import UNSIGNED, V4, signature_of, signing_key, text_to_sign
 from peer.base.system import TCP_USER_TIMEOUT
 from peer.errors import invalid_argument
@@ -157,6 +159,21 @@ class Answer(NamedTuple):
     body: bytes
 
 
+class _Connector(aiohttp.TCPConnector):
+    """Shows the certificate of each connection that it hands out. A short answer has given its own back at once."""
+
+    on_certificate: Callable[[Mapping[str, Any]], None]
+
+    async def connect(self, *arguments: Any, **options: Any) -> Connection:
+        connection = await super().connect(*arguments, **options)
+        if connection.transport and (certificate := connection.transport.get_extra_info("peercert")):
+            self.on_certificate(certificate)
+        return connection
+
+
+_seconds_of = lru_cache(16)(ssl.cert_time_to_seconds)
+
+
 class Bucket:
     def __init__(
         self,
@@ -183,7 +200,11 @@ class Bucket:
         named = re.match(r"s3[.-]([a-z]{2}-[a-z-]+-[0-9]+)\.", self._host)
         self._region = credentials.region or (named[1] if named else "us-east-1")
         self._trust = _trusting(credentials.ca) if credentials.ca else True
+        authorities = self._trust.get_ca_certs() if isinstance(self._trust, ssl.SSLContext) else []
+        self._trusted_until_s = max((_seconds_of(str(one["notAfter"])) for one in authorities), default=0)
         self._session: aiohttp.ClientSession | None = None
+        self.expires_s = 0
+        """See `expiry_of`."""
 
     async def ask(self, request: Request) -> Answer:
         """Send a request until it succeeds or its attempts are used up. Raises Fault."""
@@ -295,14 +316,25 @@ class Bucket:
             made.setsockopt(socket.IPPROTO_TCP, TCP_USER_TIMEOUT, int(2000 * STALL_S))
         return made
 
+    def _note_expiry(self, certificate: Mapping[str, Any]) -> None:
+        """Requests fail once the certificate has expired, or the last authority of the CA file."""
+        ends_s, now_s = _seconds_of(certificate["notAfter"]), self._now_s()
+        if expires_soon(ends_s - now_s, ends_s - _seconds_of(certificate["notBefore"])):
+            self.expires_s = ends_s
+        elif self._trusted_until_s and expires_soon(self._trusted_until_s - now_s):
+            self.expires_s = self._trusted_until_s
+        else:
+            self.expires_s = 0
+
     def _connected(self) -> aiohttp.ClientSession:
         if self._session is None:
-            connector = aiohttp.TCPConnector(
+            connector = _Connector(
                 ssl=self._trust,
                 limit=0,  # callers bound their requests, and a wait for a connection would look like a slow store
                 resolver=self._resolver() if self._resolver else None,
                 socket_factory=self._socket,
             )
+            connector.on_certificate = self._note_expiry
             self._session = aiohttp.ClientSession(
                 connector=connector,
                 timeout=aiohttp.ClientTimeout(connect=CONNECT_S),

@@ -50,6 +50,10 @@ class S3Store:
         self._prefix = prefix
         self._spool = spool
 
+    @property
+    def expires_s(self) -> int:
+        return self._bucket.expires_s
+
     async def put(self, name: str, data: bytes) -> None:
         with self._doing("write", name), closing(Body(self._spool)) as body:
             await body.add(data)

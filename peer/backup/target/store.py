@@ -87,6 +87,12 @@ class Store(Protocol):
     async def close(self) -> None: ...
 
 
+def expiry_of(store: Store) -> int:
+    """When its certificate expires, in seconds since 1970, if that was soon at the last request; else 0. Only stores
+    that may speak TLS have this attribute."""
+    return getattr(store, "expires_s", 0)
+
+
 def parts_of(name: str) -> list[str]:
     """The parts of a name. One that could lead out of the target is refused."""
     parts = name.split("/")

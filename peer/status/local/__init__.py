@@ -7,5 +7,6 @@ installation  whether this program could start again
 interface     its IP and MAC address
 vpn           which of its addresses are on a VPN
 vitals        the condition of disk and event loop, as flags in gossip
+damage_log    when it has found damage on its disk
 looplag       detects that the event loop stands still
 """

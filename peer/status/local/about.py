@@ -82,6 +82,7 @@ def about(sources: Sources) -> Report:
         "losses": running.losses(),
         "old_seals": running.old_seals(),
         "damage": running.damage,
+        "damage_found_s": running.damage_found_s(),
         "failing": FAILURES.latest(),
         "growth": running.growth(),
         "used_bytes": files.get("live_bytes", 0) + in_rows,

@@ -66,6 +66,7 @@ class Running:
     backups: Callable[[], list[BackupReport]] = list
     restore: Callable[[], RestoreReport | None] = lambda: None
     losses: Callable[[], LossReport] = LossReport
+    damage_found_s: Callable[[], list[int]] = list
     growth: Callable[[], list[Sample]] = list
     old_seals: Callable[[], bool] = bool
     forgetful: set[str] = field(default_factory=set)

@@ -44,6 +44,8 @@ class Reporter:
     def __init__(self, journal: Journal) -> None:
         """Write to `journal`. No member, epoch, flag or fault is known yet."""
         self._journal = journal
+        self.on_damage: Callable[[], None] = lambda: None
+        """Is called when the disk has returned wrong bytes."""
         self._states: dict[str, tuple[str, int]] = {}  # member -> the state and start last written
         self._epoch: Epoch | None = None
         self._flags: frozenset[str] = frozenset()
@@ -140,6 +142,8 @@ class Reporter:
         self._damage("chunks", told["damaged"], _growth(earlier, counts, "quarantined", "lost"))
         rows = sum(_detail(info, "scrub", one) - _detail(before, "scrub", one) for one in BAD_ROWS if before)
         self._damage("rows", told["damaged_rows"], rows)
+        if rows > 0 or _growth(earlier, counts, "quarantined") > 0:
+            self.on_damage()
         self._missing(before.get("healing", {}).get("missing", 0), told["missing"])
         self._certificate(before.get("tls"), info.get("tls"))
         self._evicted(_detail(before, "eviction", "removed"), _detail(info, "eviction", "removed"))

@@ -6,52 +6,18 @@ import os
 import re
 import shutil
 import subprocess
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from tests import ROOT
+from tests.support.alerts.machines import BODY, TOLD_S, hasty, heard_by, standing, start, told, write
 from tests.support.api.alert_servers import get, server
 from tests.support.api.webhook_world import Hook
 from tests.support.cluster.machine_world import Machine, MachineWorld
 from tests.support.faults.loop_disks import Shelf, cut_off
 from tests.support.ports import free_port
 from tests.support.waiting import wait_until
-
-TOLD_S = 240.0
-BODY = bytes(range(256)) * 1000
-
-
-@contextmanager
-def hasty(home: Path, machines: int, disks: int = 1) -> Iterator[MachineWorld]:
-    with MachineWorld(home, machines, disks, start=False) as world:
-        for machine in world.machines:
-            machine.module = "tests.support.cluster.alert_world"
-        yield world
-
-
-def start(world: MachineWorld) -> None:
-    for machine in world.machines:
-        machine.start()
-    world.wait_healthy()
-
-
-def standing(hook: Hook) -> set[str]:
-    """The faults that the webhook knows of. Fails if it was told anything twice."""
-    known: set[str] = set()
-    for body in [got.body for got in hook.got]:
-        assert known.isdisjoint(body["begun"]) and known.issuperset(body["over"]), hook.got
-        known = known.union(body["begun"]).difference(body["over"])
-    return known
-
-
-def told(hook: Hook, *faults: str) -> Any:
-    """Wait until the webhook knows of exactly these faults, and return its last message."""
-    wait_until(lambda: standing(hook) == {*faults}, f"it is told {faults}", TOLD_S)
-    return hook.got[-1].body if hook.got else None
 
 
 def test_each_event_is_told_once_also_without_a_majority_and_after_a_restart(tmp_path: Path) -> None:
@@ -103,17 +69,11 @@ def test_a_machine_that_returns_alone_after_a_power_cut_tells_that_storage_is_of
         world.machines[0].module = "tests.support.cluster.alert_world"
         world.machines[0].start("--alert", hook.url)
         message = told(hook, "unavailable", "degraded", "down m2-disk1", "down m3-disk1")
-        assert message["title"].endswith("Storage is offline") and len(hook.got) == 1
+        assert message["title"].endswith("Storage is offline") and len(heard_by(hook)) == 1
 
 
 def has_stored(machine: Machine, fault: str) -> bool:
     return any(fault.encode() in path.read_bytes() for path in (machine.disks[0] / "rows").glob("atoll.db*"))
-
-
-def write(machine: Machine) -> None:
-    with suppress(OSError):
-        machine.call("PUT", "/v1/buckets/kept")
-        machine.call("PUT", "/v1/buckets/kept/objects/a", os.urandom(16) + BODY)
 
 
 @pytest.mark.slow

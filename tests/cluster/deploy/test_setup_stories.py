@@ -12,6 +12,7 @@ import pytest
 
 from tests.support.deploy.stand_in import Site
 from tests.support.deploy.stories import found, names, store, take_kit
+from tests.support.network.certificates import new_authority, put_pair
 from tests.support.waiting import wait_until
 from tools.cli.setup import steps
 from tools.cli.setup.kit import KEYS, parse
@@ -207,3 +208,26 @@ def test_one_command_restarts_a_backup_in_an_emptied_bucket(site):
     other.atoll("rm", "-r", "copy/", "--yes")
     assert "ok: the backup main was read" in server.setup("--from", "-", "--backup", place, stdin=kit)
     assert "first" in server.atoll("backup", "ls", "photos/", "--from", "-", stdin=kit)
+
+
+@pytest.mark.slow
+def test_a_given_certificate_is_renewed_by_the_lines_that_setup_prints(site):
+    server, authority = site.machine("nas-1"), new_authority()
+
+    def issue(**days: int):
+        certificate, key = authority.issue(server.address, **days)
+        return put_pair(site.home, (certificate + authority.pem, key))
+
+    chain, key = issue(days=10, since_days=80)
+    said = server.setup("--tls-cert", chain, "--tls-key", key)
+
+    def warns() -> bool:
+        with server.client() as client:
+            return any(one["code"] == "tls_certificate" for one in client.cluster().raw["warnings"])
+
+    assert "browser warns" not in said and warns()
+    issue()
+    for placeholder, new in (("NEW-CERTIFICATE", chain), ("NEW-KEY", key)):
+        (copy,) = re.findall(rf"install .* {placeholder} (\S+)", said)
+        shutil.copyfile(new, copy)
+    wait_until(lambda: not warns(), "it is renewed")

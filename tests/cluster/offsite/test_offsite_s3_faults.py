@@ -24,7 +24,7 @@ from hypothesis import strategies as st
 from peer.backup.target import s3_requests, s3_store
 from peer.backup.target.opening import open_store
 from peer.backup.target.s3_past import PastStore
-from peer.backup.target.store import Address, Credentials, Store, TargetError
+from peer.backup.target.store import Address, Credentials, Store, TargetError, expiry_of
 from peer.errors import Invalid
 from peer.outgoing.guard import Resolver, guarded_socket
 from tests.support.backup.scripted_store import (
@@ -165,6 +165,27 @@ def test_the_guard_judges_each_connection() -> None:
         twice, OK, sockets=lambda info: guarded_socket(next(local), info), resolver=Resolver
     )
     assert (error.cause, len(heard)) == ("forbidden", 1) and "--local" in str(error)
+
+
+@pytest.mark.parametrize(
+    ("days", "since_days", "later_days", "ends_in_days"),
+    [(15, 75, 0, None), (13, 77, 0, 13), (0.4, 0.1, 0, None), (800, 1, 390, 400)],
+    ids=["far", "near", "short-lived", "its authority"],
+)
+def test_the_store_knows_if_its_certificate_expires_soon(
+    tmp_path, days, since_days, later_days, ends_in_days
+):
+    authority, tls = new_authority(), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(*put_pair(tmp_path, authority.issue("127.0.0.1", days=days, since_days=since_days)))
+
+    async def expiry(store: Store) -> int:
+        await put(store)
+        return expiry_of(store)
+
+    keys, now_s = replace(KEYS, ca=authority.pem.decode()), time()
+    clock_us = lambda: int((now_s + later_days * 86_400) * 1e6)  # noqa: E731
+    expires_s, _ = outcome(expiry, OK, tls=tls, scheme="https", keys=keys, clock_us=clock_us)
+    assert (round((expires_s - now_s) / 86_400) if expires_s else None) == ends_in_days
 
 
 def test_only_the_given_authority_is_trusted(tmp_path: Path) -> None:

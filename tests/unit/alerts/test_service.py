@@ -9,8 +9,9 @@ from typing import Any
 import pytest
 
 from peer.alerts import service
+from peer.alerts.channel import Channel
 from peer.alerts.faults import Message
-from peer.alerts.teller import Teller, Times, Told
+from peer.alerts.teller import Times, Told
 from tests.support.status.machines import Machines
 
 
@@ -21,7 +22,7 @@ def test_a_message_that_cannot_be_worded_passes_the_turn_on(monkeypatch: pytest.
     env: Any = SimpleNamespace(now=lambda: 0.0, wall_us=lambda: 1, spawn=lambda work, _: spawned.append(work))
     receiver: Any = SimpleNamespace(id="hook", send=None)
     alerts = service.Alerts(env, None, cluster.view, None, [receiver], None, times)  # type: ignore[arg-type]
-    alerts._tellers = {"hook": Teller(cluster.me, Told(), 0.0, times)}
+    alerts._channels = {"hook": Channel(cluster.me, [Told(), Told()], 0.0, times)}
     monkeypatch.setattr(service, "message_of", lambda *_: 1 / 0)
 
     async def look_until_it_sends() -> None:

@@ -3,112 +3,18 @@
 from __future__ import annotations
 
 import asyncio
-from collections import Counter
-from dataclasses import replace
 from itertools import count
 from types import SimpleNamespace
 
-import msgpack
 import pytest
 
-from peer.alerts.service import Alerts
-from peer.alerts.teller import Times
-from peer.errors import Unavailable
-from peer.replication.messages import decode
 from peer.status import cluster
-from peer.status.cluster import ClusterView
-from tests.support.status.machines import Machines
-from tools.lab.sim.machine.loop import VirtualLoop
-
-TIMES = Times(max_lookers=3, spare_s=120.0)
-DUE_S = TIMES.hold_s + 2 * TIMES.look_s
-"""A fault is seen at the next look, and told at the first after `hold_s`."""
-
-
-class Peer(Machines):
-    """One member's view of `site`, with real polls and alerts."""
-
-    def __init__(self, site: Site, member: str, hook: str) -> None:
-        super().__init__(*site.counts)
-        self.site, self.me, self.dead, self.full = site, member, site.dead, site.full
-        self.view = ClusterView(self, lambda: self, self.report, "1")
-        notes = SimpleNamespace(load=lambda _, default: default, keep=lambda *_: asyncio.sleep(0))
-        receiver = SimpleNamespace(
-            id=hook, name=hook, send=lambda message, _: site.receive(self, hook, message)
-        )
-        self.alerts = Alerts(
-            self, notes, self.view, SimpleNamespace(note=lambda *_: None), [receiver], None, TIMES
-        )
-        self.task = asyncio.create_task(self.alerts.watch())
-
-    def get(self, member):
-        return replace(super().get(member), boot=1 + self.site.boots[member])
-
-    def report(self):
-        return {**self._report(self.me), "alerts": self.alerts.report()}
-
-    def send(self, member, message, _deadline_s, done) -> None:
-        self.site.polls[self.me] += 1
-        if self.member(member).name in self.dead:
-            return done(Unavailable("no answer"))
-        asked = decode(msgpack.unpackb(msgpack.packb(message)))
-        asyncio.get_running_loop().call_later(0.001, self.site.peers[member].view.polls.on_info, asked, done)
-        return None
-
-    def now(self) -> float:
-        return asyncio.get_running_loop().time()
-
-    def until_tick_s(self, pause_s: float) -> float:
-        return pause_s
-
-    def spawn(self, work, _name):
-        return asyncio.create_task(work)
-
-    def failed(self, what, error):
-        raise error
-
-    sleep = staticmethod(asyncio.sleep)
-
-
-class Site:
-    def __init__(self, hooks: str) -> None:
-        self.boots = Counter()
-        self.counts = (1,) * len(hooks)
-        self.dead, self.full, self.polls, self.told, self.refused = set(), set(), Counter(), [], set()
-        ids = sorted(one.id for one in Machines(*self.counts).epoch.members)
-        self.peers = {member: Peer(self, member, hook) for member, hook in zip(ids, hooks, strict=True)}
-        self.first, *_, self.last = self.peers.values()
-
-    async def receive(self, sender: Peer, hook: str, message) -> str:
-        if sender in self.refused:
-            return "refused"
-        self.told.append((hook, bool(message.begun)))
-        return ""
-
-    async def lookers(self) -> set[str]:
-        """Those that poll once all is quiet."""
-        await asyncio.sleep(TIMES.hold_s + 6 * TIMES.look_s)
-        self.polls.clear()
-        await asyncio.sleep(TIMES.asleep_s + TIMES.look_s)
-        return set(self.polls)
+from tests.support.alerts.site import DUE_S, SLOW, TIMES, Peer, Site, play
 
 
 @pytest.fixture(autouse=True)
 def quick_verdicts(monkeypatch) -> None:
     monkeypatch.setattr(cluster, "time", SimpleNamespace(monotonic=float))
-
-
-def play(scenario, hooks: str = "aaaa") -> None:
-    async def main() -> None:
-        site = Site(hooks)
-        try:
-            await scenario(site)
-        finally:
-            for peer in site.peers.values():
-                peer.task.cancel()
-            await asyncio.wait([peer.task for peer in site.peers.values()])
-
-    VirtualLoop().run_until_complete(main())
 
 
 @pytest.mark.parametrize("hooks", ["aaaa", "abab"])
@@ -206,3 +112,14 @@ def test_of_many_peers_only_the_first_look_unless_they_fail(fate: str) -> None:
         assert fate != "sends" or site.polls.keys() == {peer.me for peer in first}
 
     play(scenario, "a" * (TIMES.max_lookers + 1))
+
+
+def test_the_peer_that_looks_reminds_and_the_others_learn_of_it_and_rest_again() -> None:
+    async def scenario(site: Site) -> None:
+        site.more["m2-1"] = SLOW
+        await asyncio.sleep(TIMES.remind_s + 3 * DUE_S)
+        assert [title.startswith("Reminder: ") for title in site.titles] == [False, True]
+        assert await site.lookers() == {site.first.me}
+        assert len({peer.alerts.report()["a"]["later"]["told"] for peer in site.peers.values()}) == 1
+
+    play(scenario, "aa")

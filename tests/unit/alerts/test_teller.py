@@ -1,13 +1,15 @@
-"""Goal (ALERT-1 to ALERT-4): what a receiver gets from several tellers, in virtual time."""
+"""Goal (ALERT-1 to ALERT-4, ALERT-10): what a receiver gets from several tellers, in virtual time."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from peer.alerts.channel import Channel
 from peer.alerts.teller import TIMES, News, Teller, Told
 from tests.support.effort import examples
 
@@ -257,3 +259,73 @@ def test_each_side_of_a_partition_tells_once_and_the_end_is_told_once(reaches: b
     world.peers[0].side = 0
     world.run(600, ())
     assert sorted(world.said[:-1]) == [DOWN, *[("unavailable",)] * reaches] and world.said[-1] == ()
+
+
+class Weeks:
+    """Peers with both tellers, which look every half hour. Each day one of them restarts."""
+
+    STEP_S, TIMES = 1800, TIMES._replace(asleep_s=HOUR_S)
+
+    def __init__(self, count: int, skew_s: int = 0) -> None:
+        self.now_s, self.skew_s, self.up = 0, skew_s, True
+        self.channels = {name: Channel(name, [Told(), Told()], 0, self.TIMES) for name in "abc"[:count]}
+        self.got: list[tuple[float, News]] = []
+
+    def run(self, days: float, faults: Collection[str]) -> None:
+        for _ in range(int(days * DAY_S) // self.STEP_S):
+            self.now_s += self.STEP_S
+            for name in self.channels:
+                self._look(name, faults)
+            if self.now_s % DAY_S == 12 * HOUR_S:
+                name = sorted(self.channels)[self.now_s // DAY_S % len(self.channels)]
+                records = [teller.stance.told for teller in self.channels[name].tellers]
+                self.channels[name] = Channel(name, records, self.now_s, self.TIMES)
+
+    def _look(self, name: str, faults: Collection[str]) -> None:
+        others = [
+            {other: one.tellers[index].stance for other, one in self.channels.items() if other != name}
+            for index in (0, 1)
+        ]
+        self.channels[name].learn(others, self.now_s)
+        wall_us = (1000 * DAY_S + self.now_s + self.skew_s * (name == "b")) * 10**6
+        for teller, news in self.channels[name].look(faults, others, self.now_s, wall_us):
+            self.got += [(self.now_s / DAY_S, news)] * self.up
+            teller.sent(news, self.now_s) if self.up else teller.failed()
+
+    @property
+    def reminded(self) -> list[int]:
+        return [int(day) for day, news in self.got if not (news.begun or news.over)]
+
+
+@pytest.mark.parametrize(("count", "fault"), [(1, "degraded"), (2, "room_short")])
+def test_a_fault_that_stays_is_recalled_weekly_by_one_peer_in_spite_of_restarts(
+    count: int, fault: str
+) -> None:
+    weeks = Weeks(count)
+    weeks.run(15, [fault])
+    assert weeks.reminded == [7, 14] and len(weeks.got) == 3
+
+
+def test_any_message_puts_the_reminder_off_and_none_follows_the_end() -> None:
+    weeks = Weeks(1)
+    weeks.run(3, ["room_short"])
+    weeks.run(8, ["room_short", "filling"])
+    weeks.run(8, [])
+    assert weeks.reminded == [10]
+
+
+def test_a_reminder_waits_for_a_receiver_that_is_down_and_comes_once() -> None:
+    weeks = Weeks(3)
+    weeks.run(6, DOWN)
+    weeks.up = False
+    weeks.run(3, DOWN)
+    weeks.up = True
+    weeks.run(8, DOWN)
+    assert weeks.reminded == [9, 16]
+
+
+@pytest.mark.parametrize("skew_s", [400 * DAY_S, -400 * DAY_S])
+def test_a_wrong_clock_causes_no_flood_of_reminders(skew_s: int) -> None:
+    weeks = Weeks(3, skew_s)
+    weeks.run(30, DOWN)
+    assert 3 <= len(weeks.reminded) <= 6

@@ -1,0 +1,106 @@
+"""Peers with real polls and alerts, in virtual time."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from dataclasses import replace
+from types import SimpleNamespace
+
+import msgpack
+
+from peer.alerts.service import Alerts
+from peer.alerts.teller import Times
+from peer.errors import Unavailable
+from peer.replication.messages import decode
+from peer.status.cluster import ClusterView
+from tests.support.status.machines import Machines
+from tools.lab.sim.machine.loop import VirtualLoop
+
+TIMES = Times(max_lookers=3, spare_s=120.0, remind_s=600.0)
+DUE_S = TIMES.hold_s + 2 * TIMES.look_s
+"""A fault is seen at the next look, and told at the first after `hold_s`."""
+SLOW = {"condition": {"slow": {"operation": "fsync", "took_s": 3}}}
+
+
+class Peer(Machines):
+    """One member's view of `site`, with real polls and alerts."""
+
+    def __init__(self, site: Site, member: str, hook: str, alerts: type[Alerts] = Alerts) -> None:
+        super().__init__(*site.counts)
+        self.site, self.me, self.dead, self.full = site, member, site.dead, site.full
+        self.more = site.more
+        self.view = ClusterView(self, lambda: self, self.report, "1")
+        notes = SimpleNamespace(load=lambda _, default: default, keep=lambda *_: asyncio.sleep(0))
+        receiver = SimpleNamespace(
+            id=hook, name=hook, send=lambda message, _: site.receive(self, hook, message)
+        )
+        self.alerts = alerts(
+            self, notes, self.view, SimpleNamespace(note=lambda *_: None), [receiver], None, TIMES
+        )
+        self.task = asyncio.create_task(self.alerts.watch())
+
+    def get(self, member):
+        return replace(super().get(member), boot=1 + self.site.boots[member])
+
+    def report(self):
+        return {**self._report(self.me), "alerts": self.alerts.report()}
+
+    def send(self, member, message, _deadline_s, done) -> None:
+        self.site.polls[self.me] += 1
+        if self.member(member).name in self.dead:
+            return done(Unavailable("no answer"))
+        asked = decode(msgpack.unpackb(msgpack.packb(message)))
+        asyncio.get_running_loop().call_later(0.001, self.site.peers[member].view.polls.on_info, asked, done)
+        return None
+
+    def now(self) -> float:
+        return asyncio.get_running_loop().time()
+
+    def until_tick_s(self, pause_s: float) -> float:
+        return pause_s
+
+    def spawn(self, work, _name):
+        return asyncio.create_task(work)
+
+    def failed(self, what, error):
+        raise error
+
+    sleep = staticmethod(asyncio.sleep)
+
+
+class Site:
+    def __init__(self, hooks: str) -> None:
+        self.boots, self.more, self.titles = Counter(), {}, []
+        self.counts = (1,) * len(hooks)
+        self.dead, self.full, self.polls, self.told, self.refused = set(), set(), Counter(), [], set()
+        ids = sorted(one.id for one in Machines(*self.counts).epoch.members)
+        self.peers = {member: Peer(self, member, hook) for member, hook in zip(ids, hooks, strict=True)}
+        self.first, *_, self.last = self.peers.values()
+
+    async def receive(self, sender: Peer, hook: str, message) -> str:
+        if sender in self.refused:
+            return "refused"
+        self.told.append((hook, bool(message.begun)))
+        self.titles.append(message.title)
+        return ""
+
+    async def lookers(self) -> set[str]:
+        """Those that poll once all is quiet."""
+        await asyncio.sleep(TIMES.hold_s + 6 * TIMES.look_s)
+        self.polls.clear()
+        await asyncio.sleep(TIMES.asleep_s + TIMES.look_s)
+        return set(self.polls)
+
+
+def play(scenario, hooks: str = "aaaa") -> None:
+    async def main() -> None:
+        site = Site(hooks)
+        try:
+            await scenario(site)
+        finally:
+            for peer in site.peers.values():
+                peer.task.cancel()
+            await asyncio.wait([peer.task for peer in site.peers.values()])
+
+    VirtualLoop().run_until_complete(main())
