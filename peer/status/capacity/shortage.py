@@ -92,7 +92,32 @@ def steps_for_room(snapshot: Snapshot) -> list[Step]:
     frees = any(_returning(snapshot, one) for one in used if one not in tight)
     if _is_moving(snapshot) or (not disks and (frees or any(_sheds(snapshot, one.id) for one in tight))):
         return [WAIT]
+    disks = _with_fewer_copies(snapshot, load, rooms, disks)
     return disks and either(disks, "you would rather store less", [step("delete")])
+
+
+def _with_fewer_copies(
+    snapshot: Snapshot, load: Load, rooms: Mapping[Member, int], disks: list[Step]
+) -> list[Step]:
+    """`disks`, and a cheaper alternative if the first new disks would only raise the number of copies."""
+    copies = snapshot.epoch.replicas
+    fewer = _new_disks(snapshot, load._replace(replicas=copies), rooms) if copies < load.replicas else []
+    if not 0 < _count(fewer) < _count(disks):
+        return disks
+    remark = (
+        f"the first new disks raise the copies to {load.replicas} and add no room, however large they are"
+    )
+    keep = step("run", purpose="first fix that number", command=f"atoll ring set-replicas {copies}")
+    case = (
+        "one copy is enough, although any failed disk then loses data"
+        if copies == 1
+        else f"{copies} copies are enough"
+    )
+    return either([*disks[:-1], disks[-1] | {"purpose": remark}], case, [keep, *fewer])
+
+
+def _count(disks: list[Step]) -> int:
+    return sum(one["count"] for one in disks)
 
 
 def _returning(snapshot: Snapshot, member: Member) -> int:

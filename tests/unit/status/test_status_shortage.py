@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from itertools import takewhile
 from typing import Any
 
 import pytest
 
-from ring.changes import Arrival, admitted, rebalanced
+from ring.changes import Arrival, admitted, rebalanced, with_replicas
 from ring.levels import READS
 from ring.space import usable_bytes
 from tests.support.status.machines import SETTLED, Machines
@@ -69,7 +70,8 @@ def test_the_advised_disks_give_room(counts: tuple[int, ...], code: str, most: i
     world = Full(*counts, code=code)
     if own:
         world.add("m1", 1, int(own * world.size))
-    steps = [one for one in world.steps() if one["do"] == "add_disks"]
+    first = takewhile(lambda one: "otherwise" not in one, world.steps())
+    steps = [one for one in first if one["do"] == "add_disks"]
     assert (own or steps) and sum(one["count"] for one in steps) <= most
     for one in steps:
         world.add(one["machine"], one["count"], one["bytes"])
@@ -77,9 +79,25 @@ def test_the_advised_disks_give_room(counts: tuple[int, ...], code: str, most: i
     assert world.told()["room"]["bytes"] > (0.2 if steps else 0) * world.data_bytes
 
 
+@pytest.mark.parametrize(("larger", "copies"), [(0, 1), (3, 2)])
+def test_one_more_disk_gives_room_if_the_copies_stay(larger: int, copies: int) -> None:
+    """Goal: for a single full disk, also after a `larger` one has only become its mirror."""
+    world = Full(1)
+    if larger:
+        world.add("m1", 1, larger * world.size)
+    many, keep, one, _ = world.steps()
+    assert "add no room" in many["purpose"] and many["count"] > one["count"] == 1
+    assert keep["command"] == f"atoll ring set-replicas {copies}" and keep["otherwise"]
+    world.epoch = with_replicas(world.epoch, copies)
+    assert world.steps()[0] == one
+    world.add("m1", 1, one["bytes"])
+    assert not world.steps() and world.epoch.replicas == copies
+    assert world.told()["room"]["bytes"] > 0.2 * world.data_bytes
+
+
 def test_the_space_of_the_disk_itself_comes_before_new_disks() -> None:
     world = Full(2)
-    assert [one["do"] for one in world.steps()] == ["add_disks", "delete"]
+    assert [one["do"] for one in world.steps()] == ["add_disks", "run", "add_disks", "delete"]
     world.data_bytes //= 2
     world.foreign["m1-2"] = world.size // 2
     first, instead = world.steps()
