@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import mmap
+import os
 import secrets
 import socket
 import struct
@@ -16,6 +17,7 @@ from enum import IntEnum
 from typing import Final, Literal, NamedTuple
 
 from peer.base.accepting import resolve, unusable_port
+from peer.base.remedies import SERVICE_CONFIG
 
 SLOTS: Final = 64
 BACKLOG: Final = 4096
@@ -56,13 +58,15 @@ class Standing(IntEnum):
 
 class DiskNotice(NamedTuple):
     """One disk as the supervisor sees it. `member`: the id of the member that is or was there, or "". `problem` and
-    `remedy` are "" if all is well."""
+    `remedy` are "" if all is well. `hardware` and `shares` are those of `peer.machine.disks.Disk`."""
 
     path: str
     state: str
     member: str
     problem: str
     remedy: str
+    hardware: str = ""
+    shares: str = ""
 
 
 class Notice(NamedTuple):
@@ -170,6 +174,11 @@ class Shared(NamedTuple):
     disks: int = 1
     """How many the machine was given. Their peers share its memory."""
     machine: str = ""
+
+
+def is_service() -> bool:
+    """Whether systemd runs this process with the settings file of `atoll setup`."""
+    return "INVOCATION_ID" in os.environ and os.environ.get("ATOLL_CONFIG") == SERVICE_CONFIG
 
 
 def inboxes() -> tuple[socket.socket, ...]:

@@ -10,6 +10,7 @@ from typing import Final
 
 from peer.base.words import names
 
+SERVICE_CONFIG: Final = "/etc/atoll/atoll.toml"
 TWO_MACHINES: Final = "with two machines, keep both running: if one stops, storage can go offline"
 COMPARING: Final = "both disks are needed to answer, until they have compared their data"
 PUBLIC_KEY: Final = "`age-keygen -o new.key` prints a PUBLIC-KEY; keep new.key elsewhere, for restores."
@@ -28,8 +29,8 @@ REMEDIES: Final[Mapping[str, str]] = {
     "cut_off": "Until the network is repaired, send clients to machines that reach the others.",
     "cannot_restart": "Install Atoll anew for {peers}, with a Python that works. Only then restart it.",
     "requests_failing": "Read the log of {peers}, then restart it. If requests fail again, downgrade Atoll.",
-    "disk_not_mounted": "Mount the disk. `atoll serve` notices it by itself.",
-    "disk_waiting": "See the log of `atoll serve` for the command that takes the disk into use.",
+    "disk_not_mounted": "Mount the disk. Atoll notices it by itself.",
+    "disk_waiting": "See Atoll's log for the command that takes the disk into use.",
     "disk_failed": "Check the disk and mount it anew, or mount an empty one in its place.",
     "peer_down": 'Start {peers} again. If that cannot be done, see "A dead peer" in docs/troubleshoot.md.',
     "rolled_back": "Keep {peers} running. It joins again once a majority of the others answers, and copies what it lacks.",
@@ -39,7 +40,7 @@ REMEDIES: Final[Mapping[str, str]] = {
     "chunks_missing": "Start the peers that are down. They may have the missing data.",
     "recovering": "Start the surviving peers that are down.",
     "old_version": "Start {peers} with the version of the others.",
-    "too_few_peers": "Add a disk or a machine to `atoll serve`, or a peer with `atoll peer --join`.",
+    "too_few_peers": "Add a disk, a machine or a peer.",
     "seats_vacant": "Add a disk or a machine, or choose a code that fits: `atoll ring set-code auto`.",
     "software_failing": "Restart {peers}. If it fails again, downgrade Atoll and report the traceback in its log.",
     "silent": "If this lasts, check the process, disk and network of {peers}.",

@@ -85,3 +85,8 @@ def size_text(size: float) -> str:
 def round_trip_text(seconds: float) -> str:
     """As in "40 ms" or "0.3 ms"."""
     return f"{1000 * seconds:.0f} ms" if seconds >= 0.001 else f"{max(0.1, 1000 * seconds):.1f} ms"
+
+
+def with_hardware(message: str, hardware: str) -> str:
+    """A message about a disk, followed by its model and serial number if they are known."""
+    return f"{message} (disk: {hardware})" if hardware else message

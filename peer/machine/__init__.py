@@ -8,6 +8,8 @@ settings     the machine's options
 whereabouts  which entry of `--join` this machine is, and its addresses
 address      follows a new address of the machine
 mounts       where a path lies: mount point, file system, disk
+hardware     the disks below a file system, with model and serial number
+watch        notices that an idle disk has failed
 roster       what a machine remembers of its disks
 looking      reads what one path holds
 rollcall     which of its disks are present, and which are absent

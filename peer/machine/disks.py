@@ -23,6 +23,7 @@ from typing import Literal, NamedTuple
 import msgspec
 
 from peer.base.system import exists
+from peer.base.words import with_hardware
 from peer.errors import invalid_argument
 from peer.machine import roster
 from peer.machine.looking import Seen, look
@@ -59,11 +60,23 @@ class Disk(NamedTuple):
     """Whether `member` is at none of the paths, and no process uses this one."""
     stamp: Stamp | None = None
     """Of the mount at which it was seen without a peer."""
+    hardware: str = ""
+    """Model and serial number of the disk of `member`."""
+    shares: str = ""
+    """The path of another member on the same disk, if both could be lost at once."""
 
     @property
     def message(self) -> str:
         """Path, problem and remedy in one line; "" if all is well."""
-        return f"{about(self.path, self.problem)}. {self.remedy}" if self.problem else ""
+        problem = with_hardware(about(self.path, self.problem), self.hardware)
+        return f"{problem}. {self.remedy}" if self.problem else ""
+
+    @property
+    def warning(self) -> str:
+        """About a disk that it `shares`; otherwise ""."""
+        problem = f"{self.path} shares a disk with {self.shares}, so both can be lost at once"
+        remedy = "stop Atoll, copy all of it to a new disk (`cp -a`), and mount that in its place"
+        return f"{problem}; {remedy}" if self.shares else ""
 
 
 class Plan(NamedTuple):
@@ -113,8 +126,10 @@ def plan(
             return _idle(path, triage.idle[path], roll)
         peer, dead = peers[path], triage.replaces.get(path)
         if path in roll.present:
+            entry, shares = roll.present[path], str(triage.shares.get(path, ""))
+            record = Record(now, key=entry.key)
             return Disk(
-                path, "member", peer, looks[path].member, record=Record(now, key=roll.present[path].key)
+                path, "member", peer, entry.member, record=record, hardware=entry.hardware, shares=shares
             )
         claim = Claim(peer.name, peer.peer_port, dead.key if dead else "")
         return Disk(path, "new", peer, dead.member if dead else "", record=Record(now, claim=claim))
@@ -128,7 +143,7 @@ def plan(
 
     disks = tuple(map(disk, machine.paths))
     outdated = tuple(filter(is_outdated, disks))
-    warnings = tuple(naming.warnings())
+    warnings = (*naming.warnings(), *(one.warning for one in disks if one.shares))
     return Plan(disks, triage.may_found, naming.common(), outdated, warnings, machine, now, triage.doubt)
 
 
@@ -136,9 +151,11 @@ def _idle(path: Path, idle: Idle, roll: RollCall) -> Disk:
     entry = roll.present.get(path) or roll.missing_at(path)
     remedy = f"{idle.remedy[:1].upper()}{idle.remedy[1:]}."
     absent = entry is not None and path not in roll.present and not roll.seen[path].in_use
-    member, place = entry.member if entry else "", roll.seen[path].place
-    stamp = place.stamp if place else None
-    return Disk(path, idle.state, None, member, idle.problem, remedy, absent=absent, stamp=stamp)
+    member, hardware = (entry.member, entry.hardware) if entry else ("", "")
+    stamp = place.stamp if (place := roll.seen[path].place) else None
+    return Disk(
+        path, idle.state, None, member, idle.problem, remedy, absent=absent, stamp=stamp, hardware=hardware
+    )
 
 
 def prepare(disk: Disk, plan: Plan) -> None:

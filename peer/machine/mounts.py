@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import ctypes
 import os
 import re
@@ -11,6 +10,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from peer.base.system import boot_id, exists
+from peer.machine import hardware
 from peer.storage.datadir import HARMLESS
 
 EMPTY_INODES = 64
@@ -18,7 +18,7 @@ EMPTY_BYTES = 64 << 20
 EMPTY_PART = 0.03
 """The most that a file system without files uses. XFS counts a part of its size as used; btrfs counts no inodes."""
 _AT_FDCWD, _MNT_ID, _UNIQUE, _STX_MNT_ID = -100, 0x1000, 0x4000, 0x90
-BLOCK_DEVICES = Path("/sys/dev/block")
+MOUNTINFO = Path("/proc/self/mountinfo")
 FSTAB = Path("/etc/fstab")
 
 
@@ -59,12 +59,14 @@ class Place(NamedTuple):
     """The path from the root of its file system, which is the same through every bind mount."""
     pool: str
     """Equal for directories that share their free space."""
-    disk: str
-    """Equal for directories that are known to fail together."""
+    disks: frozenset[str]
+    """The whole disks below it. Directories that have one in common can fail together."""
     total_bytes: int
     stamp: Stamp
     listed_mount: str = ""
     """The mount point below which it lies by /etc/fstab."""
+    hardware: str = ""
+    """Model and serial number of `disks`."""
 
     def holds(self, other: Place) -> bool:
         """Whether `other` is this directory, or lies in it."""
@@ -79,11 +81,8 @@ def place_of(path: Path) -> Place:
     real = Path(os.path.realpath(path))
     there = next(one for one in (real, *real.parents) if exists(one))
     space = os.statvfs(there)  # before mountinfo is read: it triggers an automount
-    mount = mount_of(real, parse_mounts(Path("/proc/self/mountinfo").read_bytes()), mount_id(there, _MNT_ID))
-    if mount is None:  # in a chroot, the mount of its root is not listed
-        device = there.stat().st_dev
-        mount = Mount(0, f"{os.major(device)}:{os.minor(device)}", Path("/"), Path("/"), "", "")
-    pool = f"zfs {mount.source.partition('/')[0]}" if mount.kind == "zfs" else mount.device
+    mount = mount_at(real)
+    disks = hardware.disks_below(devices_of(mount))
     stamp = Stamp(
         boot_id(),
         mount.device,
@@ -96,25 +95,37 @@ def place_of(path: Path) -> Place:
         mount.point,
         mount.device,
         within,
-        pool,
-        _whole(pool),
+        _pool(mount),
+        disks,
         space.f_blocks * space.f_frsize,
         stamp,
         _listed_mount(real),
+        hardware.label(disks),
     )
 
 
 def shares_disk(folder: Path, directories: Iterable[Path]) -> bool:
     """Whether the folder is known to lie on a disk of one of the directories. Raises OSError."""
-    disks = _disks_below(place_of(folder).pool)
-    return any(disks & _disks_below(place_of(directory).pool) for directory in directories)
+    disks = place_of(folder).disks
+    return any(disks & place_of(directory).disks for directory in directories)
 
 
-def _disks_below(device: str) -> set[str]:
-    """Through partitions, LVM, LUKS and RAID."""
-    disk = _whole(device)
-    lower = [file.read_text().strip() for file in (BLOCK_DEVICES / disk / "slaves").glob("*/dev")]
-    return {disk}.union(*map(_disks_below, lower))
+def mount_at(real: Path) -> Mount:
+    """The mount of a path without links, which need not exist. Raises OSError."""
+    there = next(one for one in (real, *real.parents) if exists(one))
+    if mount := mount_of(real, parse_mounts(MOUNTINFO.read_bytes()), mount_id(there, _MNT_ID)):
+        return mount
+    device = there.stat().st_dev  # in a chroot, the mount of its root is not listed
+    return Mount(0, f"{os.major(device)}:{os.minor(device)}", Path("/"), Path("/"), "", "")
+
+
+def devices_of(mount: Mount) -> list[str]:
+    """The block devices of a file system. Where they are not known, a name for its pool stands in."""
+    return (hardware.btrfs_devices(mount.source) if mount.kind == "btrfs" else []) or [_pool(mount)]
+
+
+def _pool(mount: Mount) -> str:
+    return f"zfs {mount.source.partition('/')[0]}" if mount.kind == "zfs" else mount.device
 
 
 def parse_mounts(text: bytes) -> list[Mount]:
@@ -172,12 +183,3 @@ def _listed_mount(real: Path) -> str:
         return ""
     points = [_unescaped(words[1]) for words in lines if len(words) > 2 and not words[0].startswith(b"#")]
     return max((one for one in points if real.is_relative_to(one)), key=len, default="")
-
-
-def _whole(device: str) -> str:
-    """The disk of which `device` is a partition; otherwise `device`."""
-    block = BLOCK_DEVICES / device
-    with contextlib.suppress(OSError):
-        if exists(block / "partition"):
-            return (block.resolve().parent / "dev").read_text().strip()
-    return device

@@ -139,4 +139,5 @@ def _entry_of(path: Path, seen: Seen, before: Entry | None, runs: bool) -> Entry
         port = before.peer_port if runs else port  # the look is older than the start
         if LEAST_SIZE * before.total_bytes <= size <= before.total_bytes / LEAST_SIZE:
             size = before.total_bytes  # that of a ZFS dataset changes all the time
-    return Entry(before.key if before else seen.key, seen.member, seen.name, port, size, str(path))
+    key, hardware = (before.key, before.hardware) if before else (seen.key, "")
+    return Entry(key, seen.member, seen.name, port, size, str(path), hardware=seen.at.hardware or hardware)

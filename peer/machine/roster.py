@@ -30,6 +30,8 @@ class Entry(msgspec.Struct, frozen=True):
     """Where it is expected; "" if another disk has taken that path."""
     retired: bool = False
     """It was replaced, or removed on request."""
+    hardware: str = ""
+    """Model and serial number, which a dead disk no longer reports."""
 
 
 class Roster(msgspec.Struct, frozen=True):

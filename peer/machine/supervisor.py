@@ -457,11 +457,13 @@ class Machine:
             and self._board.standing[self._began[disk.path].slot] == Standing.RESIGNED
         ):
             problem = _HANGS if self._board.hangs[self._began[disk.path].slot] else _RESIGNED[False]
-            return DiskNotice(str(disk.path), "failed", disk.member, problem, _AFTER_GIVING_UP)
+            return DiskNotice(str(disk.path), "failed", disk.member, problem, _AFTER_GIVING_UP, disk.hardware)
         if disk.state == "failed":
             disk = disk._replace(problem=self._resigned.get(disk.path, disk.problem))
-        problem = "" if task.is_ready else task.problem
-        return DiskNotice(str(disk.path), disk.state, disk.member, disk.problem or problem, disk.remedy)
+        problem = disk.problem or ("" if task.is_ready else task.problem)
+        return DiskNotice(
+            str(disk.path), disk.state, disk.member, problem, disk.remedy, disk.hardware, disk.shares
+        )
 
     # --- the end
 

@@ -43,6 +43,8 @@ class Triage:
         self.served = dict(roll.seen)
         self.idle: dict[Path, Idle] = {}
         self.replaces: dict[Path, Entry] = {}
+        self.shares: dict[Path, Path] = {}
+        """For a member on the disk of an earlier one, the path of that one. It is served all the same."""
         self.may_found = False
         self.doubt = ""
         """For a machine that remembers no disk: why its directories may be bare mount points, and what to do."""
@@ -273,12 +275,12 @@ class Triage:
         zones = max([len(set(machine.join)) + (not self._listed), *(one.zones for one in known)])
         codes = [one.code for one in known] or [machine.code]
         coded = any(code not in ("", OFF) for code in codes) and not machine.trial
-        stores = {seen.place.disk: path for path, seen in members.items() if seen.place}
-        users = {
-            place.disk: path for path, seen in members.items() for place in (seen.place, seen.rows) if place
-        }
+        stores = {disk: path for path, seen in members.items() for disk in _disks(seen.place)}
+        users = {disk: path for path, seen in members.items() for disk in _disks(seen.place, seen.rows)}
+        if not machine.trial and (coded or zones < replicas):
+            self.shares = _sharing({path: members[path] for path in members if path in self.served})
         for path, seen in [(path, seen) for path, seen in self.served.items() if not seen.member]:
-            disks = [place.disk for place in (seen.place, None if seen.mirrored_rows else seen.rows) if place]
+            own, disks = _disks(seen.place), _disks(seen.place, None if seen.mirrored_rows else seen.rows)
             shared = next((disk for disk in disks if disk in users), None)
             outer = [
                 one
@@ -289,16 +291,16 @@ class Triage:
                 self._refuse(
                     path, f"--rows {machine.rows} lies inside {outer[0]}", "give a directory beside the disks"
                 )
-            elif coded and seen.place and (first := stores.get(seen.place.disk)):
+            elif coded and (first := next((stores[disk] for disk in own if disk in stores), None)):
                 problem = f"it shares a disk with {first}, so two fragments could be lost at once"
                 self._refuse(path, problem, "give each its own disk, or accept that with --trial")
             elif shared is None or machine.trial or zones >= replicas:
                 users |= dict.fromkeys(disks, path)
-                stores |= {seen.place.disk: path} if seen.place else {}
+                stores |= dict.fromkeys(own, path)
             else:
-                what = "it shares a disk" if shared == disks[0] else "its rows would share a disk"
+                what = "it shares a disk" if shared in own else "its rows would share a disk"
                 remedy = f"give each its own disk, name {replicas} machines with --join, or accept that with --trial"
-                if shared != disks[0] and machine.rows:
+                if shared not in own and machine.rows:
                     remedy = (
                         f"if {machine.rows} is a mirror, say so: `touch {shlex.quote(str(machine.rows / MIRRORED_FILE))}`."
                         " Otherwise its failure can lose every object: leave out --rows, or accept that with --trial"
@@ -322,6 +324,20 @@ class Triage:
 def about(path: Path, problem: str) -> str:
     """The problem, with the path as its subject."""
     return f"{path}{problem.removeprefix('it')}" if problem.startswith("it ") else f"{path}: {problem}"
+
+
+def _disks(*places: Place | None) -> list[str]:
+    return [disk for place in places if place for disk in sorted(place.disks)]
+
+
+def _sharing(members: Mapping[Path, Seen]) -> dict[Path, Path]:
+    first_on: dict[str, Path] = {}
+    shares: dict[Path, Path] = {}
+    for path, seen in sorted(members.items()):
+        for disk in _disks(seen.place):
+            if (first := first_on.setdefault(disk, path)) != path:
+                shares[path] = shares.get(first, first)
+    return shares
 
 
 def _unsure(path: Path, doubt: str) -> str:

@@ -97,6 +97,8 @@ class Disk(TypedDict):
     problem: str
     """Empty if there is none, as `remedy`."""
     remedy: str
+    hardware: NotRequired[str]
+    """Model and serial number of the disk that is or was in use there, if it has reported them."""
 
 
 class NodeFacts(Member, Addresses):

@@ -157,6 +157,8 @@ class DiskReport(TypedDict):
     member: str
     problem: str
     remedy: str
+    hardware: NotRequired[str]
+    shares: NotRequired[str]
 
 
 class MachineReport(TypedDict):

@@ -13,10 +13,10 @@ from peer.base.buffers import BufferPool, release_heap
 from peer.base.failures import FAILURES
 from peer.base.ticks import sleep_until_tick
 from peer.errors import AtollError
+from peer.machine.watch import Watch
 from peer.storage.chunkfiles import ChunkFiles
 from peer.storage.datadir import DataDir
 from peer.storage.durable import end_process
-from peer.storage.monitor import Watch
 from peer.storage.sqlite import SqliteRows
 
 EVERY_S = 5.0

@@ -71,7 +71,6 @@ KEPT = 256
 TRY_BYTES = 8192
 """Two blocks of the disk, as when SQLite writes a page with its header to the log."""
 PROBE = "try.tmp"
-BLOCK_DEVICES = Path("/sys/dev/block")
 OPERATIONS = ("commit", "fsync", "write")
 """What is timed: a commit of the database with its sync, a sync of a segment, a write of a chunk or of the test file."""
 SYNCS = ("commit", "fsync")
@@ -355,29 +354,6 @@ class DiskMonitor:
                 os.fdatasync(fd)
         except OSError as error:
             fatal(f"fdatasync of {probe} failed: {error}")
-
-
-class Watch:
-    """Looks at what the kernel knows of the disks of some directories, which wakes no disk. An idle peer writes nothing, so
-    it would not notice otherwise that a disk has vanished or was remounted read-only."""
-
-    def __init__(self, *directories: Path) -> None:
-        self._directories = directories
-        self._seen: list[object] | None = None
-
-    def changed(self) -> bool:
-        """Whether anything is not as at the last call. Then a write shows what is the matter."""
-        before, self._seen = self._seen, [_signs(directory) for directory in self._directories]
-        return before not in (None, self._seen)
-
-
-def _signs(directory: Path) -> object:
-    try:
-        device = directory.stat().st_dev
-        listed = is_dir(BLOCK_DEVICES / f"{os.major(device)}:{os.minor(device)}")
-        return device, listed, os.statvfs(directory).f_flag & os.ST_RDONLY
-    except OSError as error:
-        return error.errno
 
 
 def _check_writable(path: Path) -> None:

@@ -7,7 +7,7 @@ import os
 import struct
 import subprocess
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 import pytest
@@ -88,6 +88,27 @@ class Shelf:
 
     def remount(self, point: Path) -> None:
         self.mount(self.unmount(point), point)
+
+
+@contextmanager
+def btrfs_partitions(image: Path, *points: Path) -> Iterator[None]:
+    """Mount a partition of one disk at each point."""
+    sectors = (128 << 20) // 512
+    with image.open("wb") as file:
+        file.truncate(512 * sectors * len(points))
+    with ExitStack() as stack:
+        stack.callback(image.unlink)
+        try:
+            disk = _run("losetup", "--find", "--show", "--partscan", str(image)).strip()
+            stack.callback(_run, "losetup", "--detach", disk)
+            for number, point in enumerate(points, 1):
+                _run("addpart", disk, str(number), str((number - 1) * sectors), str(sectors))
+                _run("mkfs.btrfs", "-q", f"{disk}p{number}")
+                _run("mount", f"{disk}p{number}", str(point))
+                stack.callback(_run, "umount", "-l", str(point))
+        except (OSError, AssertionError) as why:
+            pytest.skip(f"cannot make partitions here: {why}; mkfs.btrfs comes with: make test-deps")
+        yield
 
 
 def cut_off(point: Path) -> None:

@@ -36,6 +36,9 @@ class Medium:
     device: str = field(default_factory=lambda: f"8:{next(_numbers)}")
     mount_id: int = 1
     hangs: bool = False
+    disks: tuple[str, ...] = ()
+    """Those below it, if it is not on a disk of its own."""
+    hardware: str = ""
 
     def set(self, **found: Any) -> Medium:
         self.seen = replace(self.seen, **found)
@@ -63,7 +66,8 @@ class Box:
         point = next((one for one in (path, *path.parents) if one in self.mounted), Path("/"))
         medium = self.mounted.get(point) or Medium(TB // 10, Seen(), "259:1")
         device, stamp = medium.device, Stamp("boot", medium.device, 1, medium.mount_id)
-        place = Place(path, point, device, "/" / path.relative_to(point), device, device, medium.size, stamp)
+        within, below = "/" / path.relative_to(point), frozenset(medium.disks or [device])
+        place = Place(path, point, device, within, device, below, medium.size, stamp, "", medium.hardware)
         return None if medium.hangs else replace(medium.seen, place=place)
 
     def plan(self, running: Collection[Path] = (), earlier: Plan | None = None, **given: Any) -> Plan:

@@ -522,3 +522,30 @@ def test_a_replaced_disk_is_to_be_emptied_only_if_the_cluster_has_its_writes(
         remedy = plan.disks[2].remedy
         assert states(plan) == ["member", "member", "waiting" if holds_more else "left"]
         assert ("recover export" in remedy, "empty" in remedy) == (holds_more, not holds_more)
+
+
+def test_a_dead_disk_is_named_by_the_label_that_it_had(tmp_path: Path) -> None:
+    box = Box(2, state=tmp_path)
+    for number in (1, 2):
+        box.mounted[at(number)].hardware = f"WD40, serial {number}"
+    box.start()
+    box.mounted[at(1)].hardware = ""  # unplugged, but still mounted
+    box.start()
+    box.mounted.clear()
+    assert [disk.hardware for disk in box.plan().disks] == ["WD40, serial 1", "WD40, serial 2"]
+    assert "(disk: WD40, serial 2)" in box.plan().disks[1].message
+
+
+def test_a_shared_disk_is_refused_when_new_and_warned_of_when_in_use() -> None:
+    box = started(2)
+    assert not box.plan().warnings
+    box.mounted[at(1)].disks, box.mounted[at(2)].disks = ("8:0",), ("8:0", "8:16")
+    plan = box.plan()
+    assert states(plan) == ["member", "member"] and [one.shares for one in plan.disks] == ["", str(at(1))]
+    assert plan.warnings[0].startswith(f"{at(2)} shares a disk with {at(1)}")
+    box.paths.append(at(3))
+    box.mounted[at(3)] = Medium(disks=("8:16",))
+    with pytest.raises(Invalid, match=f"shares a disk with {at(2)}"):
+        box.plan()
+    box.machine["trial"] = True
+    assert not box.plan().warnings

@@ -18,7 +18,6 @@ from peer.storage.monitor import (
     STALLED_S,
     WINDOW_S,
     DiskMonitor,
-    Watch,
 )
 
 
@@ -276,18 +275,6 @@ def test_operations_are_counted_by_how_long_they_took() -> None:
     took = monitor.took["fsync"]
     assert took.count == 3 and dict(took.cumulative())["0.0025"] == 2
     assert monitor.took["commit"].count == 0
-
-
-def test_a_disk_that_vanishes_from_the_system_is_noticed_without_a_write(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    device = tmp_path.stat().st_dev
-    (listed := tmp_path / f"{os.major(device)}:{os.minor(device)}").mkdir()
-    monkeypatch.setattr("peer.storage.monitor.BLOCK_DEVICES", tmp_path)
-    watch = Watch(tmp_path)
-    assert not watch.changed() and not watch.changed()
-    listed.rmdir()
-    assert watch.changed() and not watch.changed()
 
 
 @pytest.mark.parametrize(

@@ -155,8 +155,8 @@ class Checked:
                 disk.problem and disk.path in added and plan.task is not Task.REVIVE
             ):
                 raise Invalid(disk.message)
-            if disk.problem:
-                self._warn(disk.message)
+            if disk.problem or disk.shares:
+                self._warn(disk.message or disk.warning)
         return survey
 
     def _check_mount(self, path: Path, *, must: bool) -> None:
@@ -245,9 +245,10 @@ class Checked:
         """For a backup that this machine is to write."""
         self._check_mount(folder, must=False)
         if shares_disk(folder, self.directories) and not self._plan.options.get("trial"):
-            raise Invalid(
-                f"{folder} is on one of Atoll's disks, and would be lost with it; choose another disk"
-            )
+            problem = f"{folder} is on one of Atoll's disks, and would be lost with it"
+            if self.new or not (folder.is_dir() and any(folder.iterdir())):
+                raise Invalid(f"{problem}; choose another disk")
+            self._warn(f"{problem}; add a backup on another disk")  # both are in use already
         if not folder.parent.is_dir():
             raise Invalid(f"{folder.parent} does not exist; mount the backup's disk, or create that folder")
 

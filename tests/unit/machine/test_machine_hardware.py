@@ -1,0 +1,127 @@
+"""Disks, their labels and their loss, in a tree like sysfs."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+from peer.machine import hardware, watch
+from peer.machine.mounts import Mount, devices_of
+
+DEVICES = {
+    "8:0": "sda",
+    "8:1": "sda/sda1",
+    "8:2": "sda/sda2",
+    "8:16": "sdb",
+    "8:32": "sdc",
+    "253:0": "dm-0",
+    "253:1": "dm-1",
+}
+
+
+def put(file: Path, content: str) -> None:
+    file.parent.mkdir(parents=True, exist_ok=True)
+    file.write_text(content)
+
+
+def link(file: Path, target: Path) -> None:
+    file.parent.mkdir(parents=True, exist_ok=True)
+    file.symlink_to(target)
+
+
+@pytest.fixture
+def block(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """The volume vg-data lies in LUKS on sda1. One btrfs is on sda2, another on vg-data and sdb."""
+    block = tmp_path / "block"
+    for device, name in DEVICES.items():
+        put(block / name / "dev", f"{device}\n")
+        link(tmp_path / "dev/block" / device, block / name)
+        if "/" in name:
+            put(block / name / "partition", name[-1])
+    link(block / "dm-0/slaves/sda1", block / "sda/sda1")
+    link(block / "dm-1/slaves/dm-0", block / "dm-0")
+    put(block / "dm-1/dm/name", "vg-data\n")
+    for system, name in (("one", "sda/sda2"), ("two", "dm-1"), ("two", "sdb")):
+        link(tmp_path / "fs/btrfs" / system / "devices" / Path(name).name, block / name)
+    monkeypatch.setattr(hardware, "SYS", tmp_path)
+    monkeypatch.setattr(hardware, "UDEV", tmp_path / "udev")
+    return block
+
+
+def mount(device: str, kind: str = "ext4", source: str = "") -> Mount:
+    return Mount(-1, device, Path("/"), Path("/mnt"), kind, source)
+
+
+@pytest.mark.parametrize(
+    ("mounted", "disks"),
+    [
+        (mount("8:2"), {"8:0"}),
+        (mount("8:32"), {"8:32"}),
+        (mount("253:1"), {"8:0"}),
+        (mount("0:50", "btrfs", "/dev/sda2"), {"8:0"}),
+        (mount("0:51", "btrfs", "/dev/mapper/vg-data"), {"8:0", "8:16"}),
+        (mount("0:52", "btrfs", "/dev/root"), {"0:52"}),
+        (mount("0:53", "zfs", "tank/atoll"), {"zfs tank"}),
+    ],
+)
+def test_the_disks_below_a_file_system(block: Path, mounted: Mount, disks: set[str]) -> None:
+    assert hardware.disks_below(devices_of(mounted)) == disks
+
+
+@pytest.mark.parametrize(
+    ("files", "label"),
+    [
+        ({}, ""),
+        (
+            {"device/model": "WDC WD40EFRX-68N\n", "device/vpd_pg80": "\0\x00\0\x20    WD-1\0"},
+            "WDC WD40EFRX-68N, serial WD-1",
+        ),
+        (
+            {"device/model": "Samsung SSD 980     \n", "device/serial": "S64  \n"},
+            "Samsung SSD 980, serial S64",
+        ),
+        ({"serial": "vol\x1b-7"}, "serial vol-7"),
+        (
+            {
+                "device/model": "Enclosure",
+                "../../udev/b8:16": "S:disk/x\nE:ID_MODEL=TOSHIBA_MG08\nE:ID_SERIAL_SHORT=X1\n",
+            },
+            "TOSHIBA MG08, serial X1",
+        ),
+    ],
+)
+def test_the_label_of_a_disk(block: Path, files: dict[str, str], label: str) -> None:
+    for name, content in files.items():
+        put(block / "sdb" / name, content)
+    assert hardware.label(["8:16"]) == label
+
+
+@pytest.mark.parametrize("fault", ["unplugged", "offline"])
+@pytest.mark.parametrize("mounted", [mount("8:2"), mount("253:1"), mount("0:50", "btrfs", "/dev/sda2")])
+def test_a_lost_disk_is_noticed_through_all_layers(
+    block: Path, monkeypatch: pytest.MonkeyPatch, mounted: Mount, fault: str
+) -> None:
+    monkeypatch.setattr(watch, "mount_at", lambda _: mounted)
+    watching = watch.Watch(block)
+    assert not watching.changed()
+    put(block / "sda/device/state", "quiesce\n")
+    shutil.rmtree(block / "sdc")
+    assert not watching.changed(), "neither a suspended disk nor the loss of another is a reason to wake it"
+    if fault == "unplugged":
+        shutil.rmtree(block / "sda")
+    else:
+        put(block / "sda/device/state", "offline\n")
+    assert watching.changed() and not watching.changed()
+
+
+def test_an_error_of_ext4_is_noticed_where_the_kernel_only_counts_it(
+    block: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(watch, "mount_at", lambda _: mount("8:2"))
+    put(count := block.parent / "fs/ext4/sda2/errors_count", "0\n")
+    watching = watch.Watch(block)
+    assert not watching.changed()
+    put(count, "1\n")
+    assert watching.changed()
