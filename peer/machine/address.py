@@ -54,12 +54,12 @@ class Address:
             wildcard = "::" if ":" in listening else "0.0.0.0"
             problem = (
                 f"this machine no longer has the address {listening} of --host, so nobody reaches it. Give it that"
-                f" address again, or restart `atoll serve` with `--host {wildcard}`, which follows a new address"
+                f" address again, or restart Atoll with `--host {wildcard}`, which follows a new address"
             )
         elif not (before or self._last):
             problem = (
                 f"this machine has no address in place of {self.present}, and waits for one. Check its cable, the"
-                " router and its VPN, or restart `atoll serve` with another of its addresses as --advertise"
+                " router and its VPN, or restart Atoll with another of its addresses as --advertise"
             )
         if problem and problem != self._problem:
             log.error("%s", problem)
@@ -69,7 +69,7 @@ class Address:
         if address and address != self.present:
             log.warning(
                 "this machine's address has changed from %s to %s. If other machines have new addresses, too, and stay"
-                " out of reach, restart `atoll serve` with --join and the name or new address of one",
+                " out of reach, restart Atoll with --join and the name or new address of one",
                 self.present,
                 address,
             )

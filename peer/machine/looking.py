@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import hashlib
+import json
 import os
 import shlex
 from collections.abc import Mapping
@@ -206,12 +207,22 @@ def _with_room(seen: Seen, path: Path, machine: MachineConfig) -> Seen:
             seen, refusal=f"{path} is a link to {seen.at.real}, which does not exist; mount or create it"
         )
     if seen.exists and exists(path / datadir.CLUSTER_FILE) and not seen.claim:
-        remedy = f"start it once with `atoll peer --data {path}` and the options of its first start"
+        remedy = _without_peer_file(path, seen.record)
         return replace(seen, damage=f"a peer has run in {path}, but {datadir.PEER_FILE} is missing; {remedy}")
     if machine.rows is not None and not is_dir(machine.rows) and (machine.join or exists(machine.rows)):
         return replace(seen, refusal=f"--rows {machine.rows} is no directory; mount its disk, or create it")
     mirrored = machine.rows is not None and exists(machine.rows / datadir.MIRRORED_FILE)
     return replace(seen, mirrored_rows=mirrored, refusal=_unfit(seen, path))
+
+
+def _without_peer_file(path: Path, record: Record | None) -> str:
+    """A directory that `atoll serve` has used still has the member's id, name and port in its record."""
+    for entry in record.roster.disks if record else ():
+        if record and entry.key == record.key:
+            content = json.dumps({"id": entry.member, "name": entry.name, "peer_port": entry.peer_port})
+            command = f"echo {shlex.quote(content)} > {shlex.quote(str(path / datadir.PEER_FILE))}"
+            return f"see that Atoll has the options of its first start, and write the file anew: `{command}`"
+    return f"start it once with `atoll peer --data {path}` and the options of its first start"
 
 
 def _unfit(seen: Seen, path: Path) -> str:

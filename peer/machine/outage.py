@@ -14,6 +14,7 @@ import uvloop
 from peer.alerts.faults import Message
 from peer.alerts.receivers import Receiver
 from peer.alerts.teller import TIMES, News, Teller, Times, Told
+from peer.base.machine import is_service
 from peer.machine.children import Child, Children
 from peer.runtime.mail import receivers_of
 from peer.runtime.settings import PeerConfig
@@ -46,7 +47,8 @@ class Outage:
 
     def last_word(self, options: PeerConfig, problems: Sequence[str]) -> Child:
         """Tell it at once, as the supervisor is about to end. Returns the job to wait for."""
-        problems = [*problems, "`atoll serve` has ended. Start it again afterwards."]
+        command = "sudo systemctl start atoll" if is_service() else "atoll serve"
+        problems = [*problems, f"Atoll has ended. Start it again afterwards, with `{command}`."]
         return self._children.job(partial(_tell, options, problems))
 
 

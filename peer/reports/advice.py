@@ -5,9 +5,10 @@ ADVICE-2  A step that can lose data is only the last alternative, and only where
 """
 
 from collections import defaultdict
+from collections.abc import Collection, Iterable
 from typing import Final, Literal, TypedDict, Unpack
 
-from peer.base.remedies import PUBLIC_KEY
+from peer.base.remedies import PUBLIC_KEY, SERVICE_CONFIG
 from peer.base.shapes import Count
 from peer.base.words import size_text
 
@@ -52,6 +53,8 @@ class Details(TypedDict, total=False):
     """Of `run`, what the command does; of `wait`, what for; of the others, a remark."""
     otherwise: str
     """The case for which this step and the next ones replace all earlier ones, such as `the disk is broken`."""
+    service: bool
+    """Whether `machine` runs Atoll as the service that `atoll setup` makes."""
 
 
 class Step(Details):
@@ -105,6 +108,21 @@ _SENTENCES: Final[dict[Action, str]] = {
     "restore": "start a new cluster on new disks, and restore your backup into it: `atoll backup restore`."
     " Keep the old disks as they are",
 }
+_STOP, _START, _RESTART = (f"`sudo systemctl {verb} atoll`" for verb in ("stop", "start", "restart"))
+_FOR_A_SERVICE: Final[dict[Action, str]] = {
+    "restart": f"run {_RESTART} on {{machine}}",
+    "revive": f"run {_STOP} on {{machine}}, unmount {{path}}, check it (`dmesg`, `fsck`), mount it again, and run {_START}",
+    "clone": f"run {_STOP} on {{machine}}, copy all of {{path}} to a new disk{{least}} (`cp -a`),"
+    f" mount that in its place, and run {_START}",
+    "drop": f"take {{path}} out of `data` in {SERVICE_CONFIG} on {{machine}}, and run {_RESTART}",
+    "raise_capacity": f"raise `capacity` in {SERVICE_CONFIG} on {{machine}}, and run {_RESTART}",
+    "add_disks": "add {disks}{least} to {machine}: mount each, and run `sudo atoll setup DIR...` there",
+    "give_key": "put your existing master key back on {machine}, not a new one"
+    f" (`encryption-key-file` in {SERVICE_CONFIG} names its file). Then run {_RESTART} there",
+    # Run as root, the command would leave files that the service cannot read.
+    "recover": f"run {_STOP} on {{machine}}, then `sudo -u atoll {{command}}`, then {_START};"
+    " the latest changes may be lost",
+}
 _REACHABLE: Final = (
     "first make {machine} reachable: restart Atoll there with the options that follow, and without --host."
     " Its clients then need https. Then "
@@ -126,6 +144,14 @@ def advice(*steps: Step) -> Advice:
     return {"remedy": " ".join(map(_sentence, steps)), "steps": list(steps)}
 
 
+def for_services(steps: Iterable[Step], machines: Collection[str]) -> list[Step]:
+    """The steps, with `service` set in those that are done differently because these machines run the service."""
+    return [
+        one | {"service": True} if one["do"] in _FOR_A_SERVICE and one.get("machine") in machines else one
+        for one in steps
+    ]
+
+
 def either(first: list[Step], case: str, second: list[Step]) -> list[Step]:
     """`first`, with `second` as its alternative in that case. Each may be empty."""
     return [*first, second[0] | {"otherwise": case}, *second[1:]] if first and second else first or second
@@ -139,6 +165,8 @@ def _sentence(step: Step) -> str:
     words["least"] = f" of at least {size_text(step['bytes'])}" if "bytes" in step else ""
     invited = step.get("command", "").endswith(INVITATION)
     sentence = _SENTENCES["run" if step["do"] == "add_backup" and "command" in step else step["do"]]
+    if step.get("service"):
+        sentence = _FOR_A_SERVICE.get(step["do"], sentence)
     text = (_INVITED if invited else sentence).format_map(words)
     if "purpose" in step and "{purpose}" not in sentence:
         text += f" ({step['purpose']})"

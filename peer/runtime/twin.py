@@ -11,7 +11,7 @@ import logging
 from contextlib import suppress
 from typing import NoReturn
 
-from peer.base.machine import Shared, Standing
+from peer.base.machine import Shared, Standing, is_service
 from peer.jobs.loops import every
 from peer.runtime.assembly import Assembly
 from peer.runtime.cluster_file import note_cluster
@@ -95,9 +95,10 @@ class Twin:
         missing = not (served or parts.cluster.lives(twin.id)) or self._has_failed(twin.id)
         advice = ""
         if me is not None and me.zone == twin.zone and missing:
+            otherwise = going_on(me.zone, str(self._directory.path), twin.name, service=is_service())
             advice = (
                 f"nothing is served: the disk of {twin.name} is missing, and it may hold writes that {self._directory.path}"
-                f" lacks. Bring it back. {going_on(me.zone, str(self._directory.path), twin.name)}"
+                f" lacks. Bring it back. {otherwise}"
             )
         if advice and advice != self.advice:
             log.error("%s", advice)

@@ -13,7 +13,7 @@ from peer.membership.service import Membership
 from peer.replication import messages
 from peer.replication.replica import Replica
 from peer.reports import records
-from peer.reports.advice import advice
+from peer.reports.advice import advice, for_services
 from peer.reports.report import Report
 from peer.status import distances, precautions, restores, standing
 from peer.status.capacity import room, shortage
@@ -360,7 +360,7 @@ class ClusterView:
             left = {"bytes": 0, "message": "no room for more: too few disks take writes"}
         filling = any(node["standing"]["space"] in (standing.MIND, standing.ACT) for node in facts["nodes"])
         if left and filling and (steps := shortage.steps_for_room(snapshot)):
-            left["remedy"] = advice(*steps)["remedy"]
+            left["remedy"] = advice(*for_services(steps, snapshot.services))["remedy"]
         if left and health["verdict"] != "unavailable":
             facts["room"] = growth.judged(left, snapshot, self._replica.env.wall_us() // 1_000_000)
         if joining := machines.joining(snapshot):

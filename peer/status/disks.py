@@ -5,13 +5,14 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping
 
 from peer.base.uncoded import DISK_BROKEN, DISK_CONSENT, DISK_HANGS, DISK_UNMOUNTED
+from peer.base.words import with_hardware
 from peer.reports.advice import Step, advice, either, step
 from peer.reports.records import Disk, Reason
 from peer.reports.report import DiskReport, Report
 from peer.status.standing import DISK_CODES, DISKS
 from ring.members import Member
 
-WITHOUT = "restart `atoll serve` without this path."
+WITHOUT = "take this path off Atoll's list of directories, and restart Atoll."
 UNPLUG = "if it cannot be unmounted, unplug it or restart the machine"
 FORMER = "the disk that was there before"
 
@@ -26,6 +27,8 @@ class Disks:
         self.of_member: dict[str, Disk] = {}
         self.served: set[str] = set()
         """The members that a living supervisor has a disk for."""
+        self.shares: dict[str, str] = {}
+        """For a served member, the path of another one on the same disk."""
         self.others: dict[tuple[str, str], Disk] = {}
         """By machine and path, the disks that hold no member of the ring."""
         self.steps: dict[str | tuple[str, str], list[Step]] = {}
@@ -48,6 +51,8 @@ class Disks:
                 if member in self._members and not moved:
                     self.served.update([member] * current)
                     self.steps.setdefault(member, steps)
+                    if current and (other := told.get("shares")):
+                        self.shares[member] = other
                     disk = _disk(told if current else _fine(told))
                     self.of_member.setdefault(
                         member, disk | {"word": "in use"} if disk["state"] == "member" else disk
@@ -107,6 +112,8 @@ def _steps(machine: str, disk: DiskReport, size: int, *, lost: bool) -> list[Ste
         back["purpose"] = f"if `dmesg` shows that the disk was not at fault, {consent[0]} is enough"
     if size:
         anew["bytes"] = size
+    if hardware := disk.get("hardware"):
+        anew["purpose"] = f"take out {hardware}"
     if consent and disk["member"] and (state == "waiting" or (lost and state == "not_mounted")):
         back["purpose"] = FORMER
         purpose = f"run this on {machine} to use what is at {path} now"
@@ -120,7 +127,7 @@ def _steps(machine: str, disk: DiskReport, size: int, *, lost: bool) -> list[Ste
 
 def _disk(told: DiskReport) -> Disk:
     state = told["state"]
-    return {
+    disk: Disk = {
         "path": told["path"],
         "state": state,
         "word": DISKS.get(state, state),
@@ -128,6 +135,7 @@ def _disk(told: DiskReport) -> Disk:
         "problem": told["problem"],
         "remedy": told["remedy"],
     }
+    return disk | {"hardware": hardware} if (hardware := told.get("hardware")) else disk
 
 
 def _dispensable(disk: Disk) -> Disk:
@@ -139,7 +147,7 @@ def _dispensable(disk: Disk) -> Disk:
 
 
 def _fault(machine: str, disk: Disk) -> Reason:
-    message = f"{disk['path']} on {machine}: {trouble(disk)}"
+    message = with_hardware(f"{disk['path']} on {machine}: {trouble(disk)}", disk.get("hardware", ""))
     found: Reason = {"code": DISK_CODES[disk["state"]], "message": message, "machine": machine}
     if remedy := disk["remedy"]:
         found["remedy"] = f"For {disk['path']} on {machine}: {remedy[0].lower()}{remedy[1:]}"

@@ -304,6 +304,12 @@ class Snapshot:
         return Disks(self.epoch.members, self.infos, {member.id for member in self.answering})
 
     @cached_property
+    def services(self) -> frozenset[str]:
+        """The machines that `atoll setup` has made, by their members' last reports."""
+        machines = ((one.zone, self.info(one.id).get("machine")) for one in self.epoch.members)
+        return frozenset(zone for zone, machine in machines if machine and machine.get("service"))
+
+    @cached_property
     def by_machine(self) -> bool:
         """Whether the cluster is shown by machine. It is not where that says nothing new: if all peers were started one
         by one, and share one zone (`atoll dev`) or have one each."""

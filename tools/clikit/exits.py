@@ -109,7 +109,8 @@ def remedy(error: BaseException) -> str | None:
         return (
             "if another machine of the cluster runs, add --endpoint with its address to --profile NAME;"
             " `atoll profile list` shows the known ones\n"
-            "  if none runs, start `atoll serve` there, or `atoll dev` for a local trial"
+            "  if none runs, start it there: `sudo systemctl start atoll` after setup, else `atoll serve`;"
+            " or `atoll dev` for a local trial"
         )
     if error.code == "NotAUser":
         return "give the user with --user NAME; `atoll key list --all` lists the keys of all users"

@@ -11,6 +11,7 @@ from typing import cast
 from peer.base import erasure
 from peer.base.addresses import redacted
 from peer.base.failures import FAILURES
+from peer.base.machine import is_service
 from peer.membership.service import MemberView
 from peer.replication.agreement.epochs import tag_of
 from peer.reports.records import Certificate, Doubt, Pool, Process
@@ -186,7 +187,7 @@ def _machine(sources: Sources) -> Report:
         return {}
     name, own, given = board.notice().machine
     machine = MachineReport(supervisor=board.id, name=name, host_name=own, given=given, zone=sources.zone)
-    if "INVOCATION_ID" in os.environ and os.environ.get("ATOLL_CONFIG") == "/etc/atoll/atoll.toml":
+    if is_service():
         machine["service"] = True
     if _is_drill():
         machine["drill"] = True

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from peer.base.words import with_hardware
 from peer.reports.advice import Step, advice, step
 from peer.reports.records import Reason
 from peer.status.disks import UNPLUG
@@ -41,14 +42,15 @@ def _advise(snapshot: Snapshot, member: Member, reason: Reason) -> None:
         return
     disk, hangs = f"{path} on {member.zone}", reason["code"] == "disk_slow"
     why = read_only(info)
-    reason["message"] = f"{disk} does not answer" if hangs else f"{disk} is read-only" + (why and f" ({why})")
+    message = f"{disk} does not answer" if hangs else f"{disk} is read-only" + (why and f" ({why})")
+    reason["message"] = with_hardware(message, snapshot.disks.of_member[member.id].get("hardware", ""))
     steps: list[Step] = [step("revive", machine=member.zone, path=path)]
     if info.get("resigning", False) is not False:
         steps = [step("wait", purpose=f"Atoll has stopped using {disk}; status then says what to do")]
     elif hangs:
         steps[0]["purpose"] = f"not if it is only frozen for a snapshot; {UNPLUG}"
     elif info.get("dispensable") and snapshot.machines[member.zone] == [member]:
-        remark = "stop `atoll serve` first; the others have all data"
+        remark = "stop Atoll first; the others have all data"
         steps.append(step("start_empty", machine=member.zone, purpose=remark, otherwise="it stays read-only"))
     else:
         size = info.get("disk_bytes", member.weight)

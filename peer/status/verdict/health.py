@@ -15,7 +15,7 @@ from peer.base.remedies import RENEWAL, remedy
 from peer.base.words import counted, with_verb
 from peer.replication.quorum import Owners
 from peer.reports import records
-from peer.reports.advice import advice, step
+from peer.reports.advice import advice, for_services, step
 from peer.reports.records import Health, Reason, Verdict
 from peer.reports.report import HealingReport
 from peer.status import restores
@@ -176,6 +176,7 @@ def verdict(snapshot: Snapshot, partitions: Partitions, not_ready: Iterable[str]
         warnings += intolerant(word, tolerates)
     _wait_for_joining(snapshot, reasons, warnings)
     ailing.explain(snapshot, reasons + warnings)
+    _word_for_services(snapshot, reasons + warnings)
     told: Health = {
         "verdict": word,
         "reasons": reasons,
@@ -191,6 +192,13 @@ def verdict(snapshot: Snapshot, partitions: Partitions, not_ready: Iterable[str]
         if shared and (survives := told["coding"]["survives_disks"]):
             told["coding"]["survives_disks"] = min(survives, tolerates)
     return told
+
+
+def _word_for_services(snapshot: Snapshot, reasons: list[Reason]) -> None:
+    for reason in reasons:
+        steps = for_services(reason.get("steps", ()), snapshot.services)
+        if any("service" in one for one in steps):
+            reason.update(advice(*steps))
 
 
 def _with_renewals(snapshot: Snapshot, warnings: list[Reason]) -> tuple[list[Reason], list[Reason]]:
@@ -228,7 +236,7 @@ def _wait_for_joining(snapshot: Snapshot, reasons: list[Reason], warnings: list[
     absent, epoch = machines.absent(snapshot), snapshot.epoch
     unheard = absent and epoch.kind == "joint" and all(snapshot.state(one) == "unknown" for one in absent)
     joining = list(map(snapshot.place, machines.joining(snapshot)))
-    if not ((joining or unheard) and absent <= epoch.joining):
+    if not ((joining or unheard) and absent <= epoch.joining) or any(map(snapshot.disks.ails, absent)):
         return
     for one in (*reasons, *warnings):
         if joining and one["code"] in OF_GROWTH:

@@ -155,9 +155,11 @@ def revive(snapshot: Snapshot, member: Member) -> str:
         removal = _removal(snapshot, snapshot.machines[machine], typed(snapshot, machine))
         return f"Start {machine} again.{removal}"
     removal = _removal(snapshot, [member], member.name)
-    api = snapshot.addresses(member)["api_url"]
-    if any(one.id in disks.served and snapshot.addresses(one)["api_url"] == api for one in answering):
-        return f"Give the disk of {member.name} to `atoll serve` on {machine} again.{removal}"
+    # The peers of a supervisor share their port. Their host may differ, as a machine's successor has another address.
+    ports = {snapshot.views.get(one.id, one).api_port for one in answering if one.id in disks.served}
+    if machine in snapshot.services or snapshot.views.get(member.id, member).api_port in ports:
+        other = removal or " If it is lost, add an empty disk; status then says how to remove the old one."
+        return f"Give the disk of {member.name} to Atoll on {machine} again.{other}"
     replace = _joining(snapshot, "peer --data DIR", f" --replace {quote(member.name)}")
     other = removal or f" If its disk is lost, start a new peer in its place: `{replace}`. {GO_ALONG}."
     return f"Start {member.name} again.{other}"
@@ -247,12 +249,13 @@ def regain(snapshot: Snapshot) -> str:
     return f'{back} If that cannot be done, see "A lost majority" in docs/troubleshoot.md.'
 
 
-def going_on(machine: str, path: str, lost: str) -> str:
+def going_on(machine: str, path: str, lost: str, *, service: bool) -> str:
     """How to go on with the disk at `path`, without the disk or machine `lost`."""
     command = f"atoll recover epoch --data {quote(path)} --lost {quote(lost)} --accept-data-loss"
-    return advice(step("recover", machine=machine, command=command, otherwise="it is lost for good"))[
-        "remedy"
-    ]
+    recover = step(
+        "recover", machine=machine, command=command, otherwise="it is lost for good", service=service
+    )
+    return advice(recover)["remedy"]
 
 
 def _one_is_enough(snapshot: Snapshot, missing: Sequence[Member]) -> bool:
@@ -332,9 +335,11 @@ def _few_copies(snapshot: Snapshot, disks: int) -> Reason:
     if held_back := waiting(epoch, snapshot):
         return held_back[0] | {"code": "no_failures_tolerated", "message": message}
     if disks == 1:
-        remedy = "Keep a backup, or give `atoll serve` more disks. With two, one may fail."
+        remedy = "Keep a backup, or add more disks. With two, one may fail."
+    elif disks == 2 and copies == 1:
+        remedy = "Keep a backup, or two copies if they fit: `atoll ring set-replicas 2`."
     elif disks == 2:
-        remedy = "Give `atoll serve` a third disk. With three copies, one may fail."
+        remedy = "Add a third disk. With three copies, one may fail."
     else:
         remedy = "Keep three copies, so that a disk may fail: `atoll ring set-replicas 3`."
     return {"code": "no_failures_tolerated", "message": message, "remedy": remedy}

@@ -19,7 +19,8 @@ from peer.status.members import Snapshot
 from peer.status.standing import DISK_CODES
 from peer.status.tolerance.zones import Located
 from peer.status.verdict.machines import absent, removable, typed
-from ring.eviction import lost_fragments
+from ring.changes import aborted
+from ring.eviction import lost_fragments, lost_majorities
 from ring.members import Member
 
 OF_MEMBERS = frozenset({"peer_down", *DISK_CODES.values()})
@@ -125,11 +126,26 @@ def _regain(snapshot: Snapshot, units: list[Unit], codes: set[str]) -> list[Step
         steps = either(steps, "that fails or is not enough", _bring_back(snapshot, unit))
     if any(_is_starting(snapshot, unit) for unit in intact if unit[0].id not in snapshot.rolled_back):
         return steps
+    if "no_quorum" in codes and (waiting := _cancel_join(snapshot)):
+        return waiting
     lost = snapshot.subjects({member.id for unit in intact for member in unit})
     case = "those are lost for good" if "rolled_back" in codes else f"{with_verb(lost)} lost for good"
     if are_far(snapshot):  # an override here would split a cluster that works on elsewhere
         case += " (ask the people there first: their machines may be working on without this one)"
     return either(steps, case, _give_up(snapshot, units, codes))
+
+
+def _cancel_join(snapshot: Snapshot) -> list[Step]:
+    """If only the new owners lack a majority, the ring goes back to the old ones, which have everything (EVICT-4)."""
+    epoch, gone = snapshot.epoch, absent(snapshot)
+    joiners = gone & epoch.joining
+    if not joiners or lost_majorities(epoch, gone) or lost_fragments(aborted(epoch), gone):
+        return []
+    goes_on = f"Atoll goes on without {snapshot.named(joiners)}, which had not finished joining"
+    return [
+        step("wait", purpose=f"{goes_on}. That takes about a minute, and loses nothing"),
+        step("run", purpose="cancel the join", command="atoll ring abort", otherwise="it takes much longer"),
+    ]
 
 
 def _give_up(snapshot: Snapshot, units: list[Unit], codes: set[str]) -> list[Step]:

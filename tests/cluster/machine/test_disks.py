@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import shutil
 import subprocess
@@ -12,11 +13,12 @@ from typing import Any
 
 import pytest
 
-from peer.machine import mounts
-from peer.machine.mounts import is_alone, place_of
+from peer.errors import Full
+from peer.machine.mounts import is_alone, place_of, shares_disk
+from peer.machine.watch import Watch
 from tests.support.cluster.machine_world import Machine, MachineWorld
 from tests.support.cluster.world import ClusterWorld
-from tests.support.faults.loop_disks import DISK_BYTES, Shelf, cut_off
+from tests.support.faults.loop_disks import DISK_BYTES, Shelf, btrfs_partitions, cut_off
 from tests.support.released.earlier import BEFORE_SERVE, RELEASED, earlier_code
 from tests.support.waiting import wait_until
 
@@ -236,7 +238,7 @@ def test_real_mounts_are_told_apart(tmp_path: Path, shelf: Shelf) -> None:
     bound.mkdir()
     shelf.new(disk, 128 << 20)
     first = place_of(disk / "atoll")
-    assert first.mount == disk and first.disk != place_of(tmp_path).disk and is_alone(first)
+    assert first.mount == disk and first.disks != place_of(tmp_path).disks and is_alone(first)
     (disk / "atoll").mkdir()
     subprocess.run(["mount", "--bind", disk / "atoll", bound], check=True)
     try:
@@ -252,18 +254,106 @@ def test_real_mounts_are_told_apart(tmp_path: Path, shelf: Shelf) -> None:
     assert not place_of(disk).stamp.follows(first.stamp)
 
 
-def test_volumes_on_partitions_of_one_disk_share_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Goal: in a tree like sysfs, 253:0 lies on the first partition of sda."""
-    devices = {"8:0": "sda", "8:1": "sda/sda1", "8:2": "sda/sda2", "8:16": "sdb", "253:0": "dm-0"}
-    for device, name in devices.items():
-        (tmp_path / name / "slaves").mkdir(parents=True)
-        (tmp_path / name / "dev").write_text(f"{device}\n")
-        (tmp_path / device).symlink_to(name)
-        if "/" in name:
-            (tmp_path / name / "partition").touch()
-    (tmp_path / "dm-0/slaves/sda1").symlink_to(tmp_path / "sda/sda1")
-    place = mounts.place_of(tmp_path)
-    monkeypatch.setattr(mounts, "BLOCK_DEVICES", tmp_path)
-    monkeypatch.setattr(mounts, "place_of", lambda path: place._replace(pool=path.name))
-    assert mounts.shares_disk(Path("253:0"), [Path("8:16"), Path("8:2")])
-    assert not mounts.shares_disk(Path("253:0"), [Path("8:16"), Path("zfs tank")])
+def test_two_btrfs_partitions_of_one_disk_share_it(tmp_path: Path, shelf: Shelf) -> None:
+    first, second, other = points = [tmp_path / name for name in ("first", "second", "other")]
+    for point in points:
+        point.mkdir()
+    shelf.new(other, 128 << 20)
+    with btrfs_partitions(tmp_path / "parted.img", first, second):
+        assert place_of(first).pool != place_of(second).pool
+        assert shares_disk(first / "backup", [other, second]) and not shares_disk(first, [other])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("fault", ["abort", "shutdown"])
+def test_an_idle_ext4_that_has_stopped_is_noticed(tmp_path: Path, shelf: Shelf, fault: str) -> None:
+    (disk := tmp_path / "disk").mkdir()
+    shelf.new(disk, 128 << 20)
+    counters = Path("/sys/dev/block", place_of(disk).device, "stat")
+    watch = Watch(disk)
+    assert not watch.changed()
+    reads = counters.read_text().split()[0]
+    assert not any(watch.changed() for _ in range(10)) and counters.read_text().split()[0] == reads
+    if fault == "abort":
+        subprocess.run(["mount", "-o", "remount,abort", disk], check=True)
+    else:
+        cut_off(disk)
+    assert watch.changed()
+
+
+@pytest.mark.slow
+def test_status_names_an_idle_disk_that_has_stopped(tmp_path: Path, shelf: Shelf) -> None:
+    with MachineWorld(tmp_path, disks=2, start=False) as world:
+        machine = world.machines[0]
+        for disk in machine.disks:
+            shelf.new(disk)
+        machine.start()
+        world.wait_healthy()
+        wait_until(lambda: machine.json_of("/v1/cluster")["tolerates"], "it is a mirror")
+        subprocess.run(["mount", "-o", "remount,abort", machine.disks[1]], check=True)
+        said(machine, "disk_failed", str(machine.disks[1]))
+
+
+@pytest.mark.slow
+def test_a_lost_peer_file_is_written_anew_by_the_printed_command(tmp_path: Path) -> None:
+    with MachineWorld(tmp_path, disks=3) as world:
+        machine = world.machines[0]
+        store(machine)
+        before = members(machine)
+        assert machine.stop() == 0
+        (machine.disks[1] / "peer.json").unlink()
+        machine.start()
+        wait_until(lambda: "`echo " in said(machine, "disk_failed")["remedy"], "it prints the command")
+        (command,) = re.findall("`(echo [^`]+)`", said(machine, "disk_failed")["remedy"])
+        subprocess.run(command, shell=True, check=True)
+        world.wait_healthy()
+        assert members(machine) == before and machine.call("GET", OBJECT).body == BODY
+
+
+@pytest.mark.slow
+def test_the_disks_that_a_smaller_successor_lacks_can_be_removed(tmp_path: Path) -> None:
+    with MachineWorld(tmp_path, machines=3, start=False) as world:
+        first, _, last = world.machines
+        last.disks += [last.new_disk(2), last.new_disk(3)]
+        for machine in world.machines:
+            machine.start()
+        world.wait_healthy()
+        store(first)
+        last.kill()
+        last.disks = [last.new_disk(4)]
+        (last.disks[0] / "use-this-disk").touch()
+        last.start()
+
+        def removes() -> bool:
+            told = first.json_of("/v1/cluster")
+            advice = " ".join(told["summary"]["advice"])
+            assert "atoll peer" not in advice
+            for name in re.findall(r"`atoll node remove (m3-\S+)`", advice)[:1]:
+                world.atoll("node", "remove", name, "--confirm", name)
+            return told["verdict"] == "healthy" and len(told["nodes"]) == 3
+
+        wait_until(removes, "only the new disk of m3 is left", HEALS_S)
+        assert last.call("GET", OBJECT).body == BODY
+
+
+@pytest.mark.slow
+def test_a_full_disk_gets_room_from_one_more_as_advised(tmp_path: Path, shelf: Shelf) -> None:
+    with MachineWorld(tmp_path, start=False) as world:
+        machine = world.machines[0]
+        shelf.new(machine.disks[0], 360 << 20)
+        machine.start().wait_ready()
+        store(machine)
+        with world.client() as client, pytest.raises(Full):
+            for number in range(100):
+                client.put("kept", str(number), os.urandom(4 << 20))
+        _, keep, add, _ = said(machine, "disk_full")["steps"]
+        assert world.atoll(*keep["command"].split()[1:], "--yes").returncode == 0
+        assert machine.stop() == 0 and add["count"] == 1
+        machine.disks.append(machine.new_disk(2))
+        shelf.new(machine.disks[1], max(add["bytes"], 360 << 20))
+        machine.start("--garbage-after", "2s")
+        world.wait_healthy()
+        wait_until(
+            lambda: machine.json_of("/v1/cluster")["room"]["bytes"] > 100 << 20, "there is room", HEALS_S
+        )
+        assert machine.call("PUT", OBJECT, os.urandom(40 << 20)).status == 200

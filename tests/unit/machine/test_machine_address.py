@@ -186,7 +186,7 @@ def test_what_the_machine_has_not_lost_is_kept(
 def test_the_log_says_what_to_do_about_a_lost_host(box: Box, caplog: pytest.LogCaptureFixture) -> None:
     box.listening = box.start(options("", OLD))
     assert box.given({"eth0": NEW}) == OLD
-    assert caplog.text.count("restart `atoll serve` with `--host 0.0.0.0`") == 1
+    assert caplog.text.count("restart Atoll with `--host 0.0.0.0`") == 1
 
 
 def test_a_moved_peer_seeks_its_siblings_at_the_new_address_and_stores_the_old_options() -> None:

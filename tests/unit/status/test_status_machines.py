@@ -377,11 +377,11 @@ def test_the_path_of_a_lost_disk_may_be_dropped_once_its_member_is_removed() -> 
     world = Machines(2, 2, 2)
     world.disk("m1", "/mnt/old", "not_mounted", "removed", remedy="Mount it: `mount /mnt/old`")
     assert world.told()["summary"]["todo"]["remedy"].endswith(
-        "`mount /mnt/old`. If it is gone for good, restart `atoll serve` without this path."
+        "`mount /mnt/old`. If it is gone for good, take this path off Atoll's list of directories, and restart Atoll."
     )
     world = Machines(2, 2, 2)
     world.fail("m2-2", "not_mounted")
-    assert "without this path" not in str(world.told()["summary"])
+    assert "take this path off" not in str(world.told()["summary"])
 
 
 def test_nobody_is_told_to_start_a_peer_that_serve_starts() -> None:
@@ -392,9 +392,7 @@ def test_nobody_is_told_to_start_a_peer_that_serve_starts() -> None:
     assert "it exited with: its port is busy" in world.told()["reasons"][0]["message"]
     assert world.told()["summary"]["todo"]["remedy"].startswith("Wait until /mnt/disk2 on m2 is in use again")
     del world.disks["m2"]["/mnt/disk2"]
-    assert world.told()["summary"]["todo"]["remedy"].startswith(
-        "Give the disk of m2-2 to `atoll serve` on m2 again."
-    )
+    assert world.told()["summary"]["todo"]["remedy"].startswith("Give the disk of m2-2 to Atoll on m2 again.")
 
 
 @pytest.mark.parametrize("counts", [(2,), (1, 1)])

@@ -217,7 +217,7 @@ def recover_epoch(data: Path, lost: tuple[str, ...], accept_data_loss: bool) -> 
             "nothing was changed: acknowledged writes may be lost; give --accept-data-loss to accept that"
         )
     write(data, override)
-    note(f"done: start the peer on {data}, then the other survivors; `atoll status` shows them merge")
+    note(f"done: start Atoll on {data}, then the other survivors; `atoll status` shows them merge")
     note(
         "warning: the survivors may not know that a key, password or link was replaced or revoked lately;"
         " do that again, also for the root key"

@@ -115,6 +115,7 @@ function inFull(peer) {
       ]),
       group("Disk", [
         first.disk ? fact("Path", () => peer.value.disk?.path) : "",
+        first.disk?.hardware ? fact("Model", () => peer.value.disk?.hardware) : "",
         fact("Used", usedBar(() => peer.value)),
         fact(
           "Sync",

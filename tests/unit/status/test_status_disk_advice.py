@@ -1,0 +1,114 @@
+"""What status says about disks: which one it is, and what works on a machine that setup has made."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import replace
+from typing import Any, get_args
+
+import pytest
+
+from peer.reports.advice import Action, advice, for_services, step
+from ring.changes import joined, joint_of
+from ring.levels import READS
+from tests.support.status.machines import TROUBLES, Machines
+
+
+def made_by_setup(world: Machines) -> Machines:
+    for one in world.epoch.members:
+        machine = {"supervisor": one.zone, "name": one.zone, "host_name": one.zone, "given": False}
+        world.more[one.name] = {"machine": machine | {"zone": one.zone, "service": True}}
+    return world
+
+
+def steps(world: Machines) -> list[Any]:
+    return world.told()["summary"]["todo"]["steps"]
+
+
+def test_a_dead_disk_is_named_with_model_and_serial_number() -> None:
+    world = Machines(4)
+    world.fail("m1-3")
+    world.disks["m1"]["/mnt/disk3"]["hardware"] = "WD40, serial 7"
+    told = world.told()
+    assert told["reasons"][0]["message"] == "/mnt/disk3 on m1: it is failed (disk: WD40, serial 7)"
+    assert "in its place (take out WD40, serial 7)" in told["summary"]["todo"]["remedy"]
+    assert [node["disk"].get("hardware") for node in told["nodes"]] == [None, None, "WD40, serial 7", None]
+
+
+@pytest.mark.parametrize("disks", [2, 3])
+def test_no_disk_may_fail_if_it_holds_two_members(disks: int) -> None:
+    world = Machines(disks)
+    world.more = {one.name: {"mirrors": disks == 2} for one in world.epoch.members}
+    assert world.told()["tolerates"] == 1
+    world.disks["m1"]["/mnt/disk2"]["shares"] = "/mnt/disk1"
+    told = world.told()
+    assert told["tolerates"] == 0 and "a disk may" not in json.dumps(told["summary"]).lower()
+    assert told["warnings"][0]["message"].startswith("/mnt/disk1 and /mnt/disk2 on m1 are on one disk")
+    assert steps(world) == [{"do": "clone", "machine": "m1", "path": "/mnt/disk2"}]
+
+
+@pytest.mark.parametrize("by_setup", [True, False])
+def test_the_disks_that_a_successor_lacks_are_removed(by_setup: bool) -> None:
+    """Goal: the new machine has the old name, but another address."""
+    world = made_by_setup(Machines(1, 1, 3)) if by_setup else Machines(1, 1, 3)
+    world.dead = {"m3-2", "m3-3"}
+    del world.disks["m3"]["/mnt/disk2"], world.disks["m3"]["/mnt/disk3"]
+    known = world.get
+    world.get = lambda one: replace(known(one), host="10.0.0.99") if known(one).name == "m3-1" else known(one)
+    said = " ".join(world.told()["summary"]["advice"])
+    assert "`atoll node remove m3-2`" in said and "`atoll node remove m3-3`" in said
+    assert "atoll peer" not in said
+
+
+def test_a_successor_that_leaves_too_few_disks_is_told_to_add_one() -> None:
+    world = made_by_setup(Machines(1, 1, 2, code="2+2"))
+    world.dead = {"m3-2"}
+    del world.disks["m3"]["/mnt/disk2"]
+    assert "If it is lost, add an empty disk" in world.told()["summary"]["todo"]["remedy"]
+
+
+@pytest.mark.parametrize("action", get_args(Action))
+def test_no_step_tells_a_service_to_use_serve_or_peer(action: Action) -> None:
+    one = step(action, machine="m1", path="/mnt/disk1", command="atoll status", purpose="look")
+    remedy = advice(*for_services([one], {"m1"}))["remedy"]
+    assert "atoll serve" not in remedy and "atoll peer" not in remedy
+    assert for_services([one], {"m2"}) == [one]
+
+
+@pytest.mark.parametrize("counts", [(1,), (2,), (3,), (1, 1), (2, 2, 2)])
+@pytest.mark.parametrize("fault", ["", "dead", "read-only", "unlisted", *TROUBLES])
+def test_status_never_tells_a_service_to_use_serve_or_peer(counts: tuple[int, ...], fault: str) -> None:
+    world = made_by_setup(Machines(*counts))
+    name = f"m{len(counts)}-{counts[-1]}"
+    world.told()
+    if fault == "read-only":
+        world.more[name]["condition"] = {"read_only": "EROFS"}
+    elif fault and name != "m1-1":
+        world.fail(name, fault if fault in TROUBLES else "member")
+        if fault == "unlisted":
+            del world.disks[world.member(name).zone][f"/mnt/disk{counts[-1]}"]
+    said = json.dumps(world.told())
+    assert "atoll serve" not in said and "atoll peer" not in said
+
+
+def test_a_service_recovers_as_its_own_user() -> None:
+    world = made_by_setup(Machines(2))
+    world.fail("m1-2")
+    assert (
+        "`sudo -u atoll atoll recover epoch --data /mnt/disk1 " in world.told()["summary"]["todo"]["remedy"]
+    )
+
+
+@pytest.mark.parametrize("state", list(TROUBLES))
+def test_a_disk_that_is_lost_while_it_joins_is_only_waited_out(state: str) -> None:
+    world = Machines(1)
+    new = replace(world.epoch.members[0], id="f" * 16, name="m1-2", peer_port=7403)
+    before = replace(world.epoch, wanted_replicas=3, format_level=READS)
+    world.epoch = joint_of(before, joined(before, new))
+    world.fail("m1-2", state)
+    known = world.get
+    world.get = lambda member: None if member == new.id else known(member)
+    world.members = lambda: [known(world.me)]
+    assert world.told()["verdict"] == "unavailable" and len(world.told()["summary"]["advice"]) == 1
+    assert [one.get("command", one["do"]) for one in steps(world)] == ["wait", "atoll ring abort"]
+    assert "--accept-data-loss" not in json.dumps(world.told())
