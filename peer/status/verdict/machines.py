@@ -158,11 +158,24 @@ def revive(snapshot: Snapshot, member: Member) -> str:
     # The peers of a supervisor share their port. Their host may differ, as a machine's successor has another address.
     ports = {snapshot.views.get(one.id, one).api_port for one in answering if one.id in disks.served}
     if machine in snapshot.services or snapshot.views.get(member.id, member).api_port in ports:
-        other = removal or " If it is lost, add an empty disk; status then says how to remove the old one."
+        other = removal or _if_lost(snapshot, member)
         return f"Give the disk of {member.name} to Atoll on {machine} again.{other}"
     replace = _joining(snapshot, "peer --data DIR", f" --replace {quote(member.name)}")
     other = removal or f" If its disk is lost, start a new peer in its place: `{replace}`. {GO_ALONG}."
     return f"Start {member.name} again.{other}"
+
+
+def _if_lost(snapshot: Snapshot, member: Member) -> str:
+    """For a disk that its machine no longer has, and that is not `removable`. No new disk will take its place, so
+    removal is the only way on. Several cannot be removed one by one if the code would then lack a disk (SEAT-4)."""
+    epoch = snapshot.epoch
+    left = [one for one in epoch.members if one.id not in snapshot.dead]
+    vacates = epoch.code is not None and sum(one.state == ACTIVE for one in left) < epoch.code.width
+    if too_few_for(left, epoch.replicas) or (vacates and len(snapshot.dead) > 1):
+        return " If it is lost, add an empty disk; status then says how to remove the old one."
+    if epoch.kind == "joint" and not waits_for(epoch, member.id):
+        return " If it is lost, wait until the ring has changed; status then says how to remove it."
+    return f" Only if it is lost for good: `atoll node remove {quote(member.name)}`."
 
 
 def _removal(snapshot: Snapshot, gone: Sequence[Member], name: str) -> str:

@@ -312,16 +312,25 @@ def test_a_lost_peer_file_is_written_anew_by_the_printed_command(tmp_path: Path)
 
 @pytest.mark.slow
 def test_the_disks_that_a_smaller_successor_lacks_can_be_removed(tmp_path: Path) -> None:
-    with MachineWorld(tmp_path, machines=3, start=False) as world:
+    with MachineWorld(tmp_path, machines=3, disks=2, start=False) as world:
         first, _, last = world.machines
-        last.disks += [last.new_disk(2), last.new_disk(3)]
+        last.disks.append(last.new_disk(3))
         for machine in world.machines:
+            machine.options += ["--code", "4+2"]
             machine.start()
         world.wait_healthy()
         store(first)
         last.kill()
         last.disks = [last.new_disk(4)]
         (last.disks[0] / "use-this-disk").touch()
+        last.start()
+        wait_until(
+            lambda: "add an empty disk" in str(first.json_of("/v1/cluster")["summary"]),
+            "4+2 needs six",
+            HEALS_S,
+        )
+        assert last.wait_ready().stop() == 0
+        last.disks.append(last.new_disk(5))
         last.start()
 
         def removes() -> bool:
@@ -330,9 +339,9 @@ def test_the_disks_that_a_smaller_successor_lacks_can_be_removed(tmp_path: Path)
             assert "atoll peer" not in advice
             for name in re.findall(r"`atoll node remove (m3-\S+)`", advice)[:1]:
                 world.atoll("node", "remove", name, "--confirm", name)
-            return told["verdict"] == "healthy" and len(told["nodes"]) == 3
+            return len(told["nodes"]) == 6 and told["verdict"] == "healthy"
 
-        wait_until(removes, "only the new disk of m3 is left", HEALS_S)
+        wait_until(removes, "only the new disks of m3 are left", HEALS_S)
         assert last.call("GET", OBJECT).body == BODY
 
 

@@ -48,22 +48,24 @@ def test_no_disk_may_fail_if_it_holds_two_members(disks: int) -> None:
 
 
 @pytest.mark.parametrize("by_setup", [True, False])
-def test_the_disks_that_a_successor_lacks_are_removed(by_setup: bool) -> None:
+@pytest.mark.parametrize(("code", "dead"), [("", {"m3-2", "m3-3"}), ("4+2", {"m3-2"})])
+def test_the_disks_that_a_successor_lacks_are_removed(by_setup: bool, code: str, dead: set[str]) -> None:
     """Goal: the new machine has the old name, but another address."""
-    world = made_by_setup(Machines(1, 1, 3)) if by_setup else Machines(1, 1, 3)
-    world.dead = {"m3-2", "m3-3"}
-    del world.disks["m3"]["/mnt/disk2"], world.disks["m3"]["/mnt/disk3"]
+    world = Machines(2, 2, 1 + len(dead), code=code)
+    if by_setup:
+        made_by_setup(world)
+    world.dead, world.disks["m3"] = dead, {"/mnt/disk1": world.disks["m3"]["/mnt/disk1"]}
     known = world.get
     world.get = lambda one: replace(known(one), host="10.0.0.99") if known(one).name == "m3-1" else known(one)
     said = " ".join(world.told()["summary"]["advice"])
-    assert "`atoll node remove m3-2`" in said and "`atoll node remove m3-3`" in said
+    assert all(f"`atoll node remove {name}`" in said for name in dead)
     assert "atoll peer" not in said
 
 
 def test_a_successor_that_leaves_too_few_disks_is_told_to_add_one() -> None:
-    world = made_by_setup(Machines(1, 1, 2, code="2+2"))
-    world.dead = {"m3-2"}
-    del world.disks["m3"]["/mnt/disk2"]
+    world = made_by_setup(Machines(1, 2))
+    world.dead = {"m2-2"}
+    del world.disks["m2"]["/mnt/disk2"]
     assert "If it is lost, add an empty disk" in world.told()["summary"]["todo"]["remedy"]
 
 
