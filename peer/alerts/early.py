@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Collection
+from itertools import product
 from typing import Final
 
 from peer.reports.backups import FILLING
@@ -14,7 +15,7 @@ from peer.reports.records import Cluster
 from peer.status.members import Snapshot
 
 DISK_WARNINGS: Final = ("disk_slow", "disk_unreliable")
-MACHINE_WARNINGS: Final = ("tls_certificate",)
+MACHINE_WARNINGS: Final = ("tls_certificate", "cannot_restart")
 SHORT_DAYS: Final = 30
 ENOUGH_DAYS: Final = 45
 """The forecast changes daily, so `room_short` ends only at this."""
@@ -29,12 +30,13 @@ def early_faults(cluster: Cluster, snapshot: Snapshot, told: Collection[str]) ->
 
 def _of_peers(cluster: Cluster, snapshot: Snapshot, told: Collection[str]) -> set[str]:
     warned = {(one["code"], one.get("node")) for one in (*cluster["reasons"], *cluster["warnings"])}
+    by_peer = {member.name: [member] for member in snapshot.epoch.members}
     answering, found = {member.id for member in snapshot.answering}, set()
-    for member in snapshot.epoch.members:
-        subjects = dict.fromkeys(DISK_WARNINGS, member.name) | dict.fromkeys(MACHINE_WARNINGS, member.zone)
-        for code, subject in subjects.items():
+    for codes, subjects in ((DISK_WARNINGS, by_peer), (MACHINE_WARNINGS, snapshot.machines)):
+        for code, (subject, members) in product(codes, subjects.items()):
             fault = f"{code} {subject}"
-            if (code, member.name) in warned or (fault in told and member.id not in answering):
+            is_unknown = answering.isdisjoint(member.id for member in members)
+            if any((code, member.name) in warned for member in members) or (is_unknown and fault in told):
                 found.add(fault)
     return found
 

@@ -92,11 +92,10 @@ def faults_in(
     found |= {f"disk {one['machine']}" for one in conditions if one["code"] in OF_DISKS}
     silent = snapshot.machines.keys() - {one.zone for one in snapshot.answering}
     found |= {f"disk {machine}" for machine in silent}.intersection(told)
-    found |= _cannot_restart(snapshot, told)
+    found |= early_faults(cluster, snapshot, told)
     if cluster["verdict"] == "unavailable":  # backups and requests fail for the same cause
         return found | {fault for fault in told if fault.partition(" ")[0] not in ("down", "disk")}
     found |= OF_REASONS.intersection(one["code"] for one in cluster["reasons"])
-    found |= early_faults(cluster, snapshot, told)
     found |= {f"{one['code']} {backup.name}" for backup in snapshot.backups for one in backup.troubles()}
     # Status does not call a backup late while it stands still, but it has not caught up.
     stopped = (backup for backup in snapshot.backups if backup.state in ("failing", "held"))
@@ -110,15 +109,6 @@ def faults_in(
     if down:
         found |= {*OF_REASONS, *SPACE}.intersection(told)
     return found
-
-
-def _cannot_restart(snapshot: Snapshot, told: Collection[str]) -> set[str]:
-    """The fault of a machine stays while it does not answer: it may have failed to start."""
-    broken = {one.zone for one in snapshot.answering if snapshot.info(one.id).get("start_problem")}
-    silent = snapshot.machines.keys() - {one.zone for one in snapshot.answering}
-    return {f"cannot_restart {name}" for name in broken} | {f"cannot_restart {name}" for name in silent} & {
-        *told
-    }
 
 
 def _of_verdict(cluster: Cluster, told: Collection[str], advances: bool) -> set[str]:

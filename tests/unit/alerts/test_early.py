@@ -73,6 +73,12 @@ def test_a_warning_is_not_resolved_by_the_death_of_its_peer_but_by_its_removal()
     assert cluster.message(told).over == sorted(told)
 
 
+def test_a_renewal_is_told_although_a_disk_of_that_machine_is_down() -> None:
+    cluster = Cluster(2, 2, 2)
+    cluster.fail("m2-1")
+    assert cluster.message({"tls_certificate m2"}).over == ["tls_certificate m2"]
+
+
 @given(st.lists(st.sampled_from([0, 1, 59, 60, DAY_S, 30 * DAY_S, 89 * DAY_S, 90 * DAY_S]), max_size=12))
 def test_damage_recurs_with_three_separate_findings_in_ninety_days(pauses_s: list[int]) -> None:
     now_s, found_s, separate = NOW_S, [], []
