@@ -82,6 +82,17 @@ def size_text(size: float) -> str:
     return f"{size:.1f} {_UNITS[unit]}" if unit and size < 9.95 else f"{round(size)} {_UNITS[unit]}"
 
 
+def binary_size_text(size: float) -> str:
+    """A number of bytes as the command line shows it: `1.5 MiB`."""
+    if size < 1024:
+        return f"{int(size)} B"
+    for unit in ("KiB", "MiB", "GiB", "TiB"):
+        size /= 1024
+        if size < 1024:
+            return f"{size:.1f} {unit}"
+    return f"{size / 1024:.1f} PiB"
+
+
 def round_trip_text(seconds: float) -> str:
     """As in "40 ms" or "0.3 ms"."""
     return f"{1000 * seconds:.0f} ms" if seconds >= 0.001 else f"{max(0.1, 1000 * seconds):.1f} ms"

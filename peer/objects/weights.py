@@ -7,6 +7,8 @@ nor does a version in the head that history holds as well.
 Rows other than plain heads also count under one of `detail_labels`, so that current and old versions can be told apart.
 
 All these are plain bytes. What compression saves of them is summed apart, under `saved_label`.
+
+The labels of one letter and `day_label` sum all buckets, so that the cluster's totals need no list of the buckets.
 """
 
 from __future__ import annotations
@@ -18,9 +20,11 @@ import msgpack
 
 from peer.errors import Corrupt
 from peer.objects.fields import USER, More
-from peer.objects.heads import DELETE_MARKER, KEPT, PLAIN_HEAD
+from peer.objects.heads import DELETE_MARKER, INLINE, KEPT, PLAIN_HEAD
 from peer.objects.layout import saved_in
-from peer.replication.keys import HISTORY, OBJECT, PART
+from peer.objects.store import INLINE_MAX
+from peer.replication.ballot import BALLOT_BYTES, counter_of
+from peer.replication.keys import HISTORY, OBJECT, PART, UPLOAD
 from peer.replication.registers.sums import Weight
 from peer.replication.value import REMOVING, payload_of
 
@@ -28,6 +32,18 @@ _WIDTHS: Final = {0xCC: ">B", 0xCD: ">H", 0xCE: ">I", 0xCF: ">Q"}
 """How msgpack encodes an integer after its first byte. An integer below 128 is that byte itself."""
 _SIZE, _FLAGS, _MORE_OF_HEAD, _MORE_OF_PART = 1, 9, 14, 7
 _LAYOUT_OF_HEAD, _LAYOUT_OF_PART = slice(7, 9), slice(5, 7)
+_DAY_US: Final = 86_400_000_000
+
+ALL_HEADS: Final = b"O"
+"""Current versions that history does not hold."""
+ALL_KEPT: Final = b"K"
+"""Current versions that history holds as well."""
+ALL_HISTORY: Final = b"H"
+ALL_UPLOADS: Final = b"P"
+"""The bytes of parts, and the number of unfinished uploads."""
+ALL_SAVED: Final = b"Z"
+ALL_INLINE: Final = b"I"
+"""Versions whose bytes are in the database."""
 
 
 def bucket_label(bucket: bytes) -> bytes:
@@ -50,40 +66,56 @@ def user_label(user: bytes) -> bytes:
     return b"u" + user
 
 
+def day_label(time_us: int) -> bytes:
+    """Return the label of the share of ALL_UPLOADS that was begun on this day (UTC)."""
+    return b"d" + (time_us // _DAY_US).to_bytes(4, "big")
+
+
 def weigh(row: bytes, value: bytes) -> Weight | None:
     """Return the bytes and objects that a row adds to usage, and under which labels; None if it does not count, or if
     this software cannot read it. `row`: the row key. `value`: the register's whole value, not only its payload."""
     table = row[0]
-    if table not in (OBJECT, HISTORY, PART):
+    if table not in (OBJECT, HISTORY, UPLOAD, PART):
         return None
     payload = payload_of(value)
     if payload is None:
         return None
     bucket = row[3:11]
-    if table != PART and payload.startswith(PLAIN_HEAD):  # true for most heads, and takes a third of the time
-        return Weight((bucket,), _integer(payload, len(PLAIN_HEAD)), 1)
+    if table < UPLOAD and payload.startswith(PLAIN_HEAD):  # most heads, in a third of the time
+        size = _integer(payload, len(PLAIN_HEAD))
+        return Weight((bucket, ALL_HEADS, ALL_INLINE) if size <= INLINE_MAX else (bucket, ALL_HEADS), size, 1)
     if payload.startswith(REMOVING):
         return None
+    if table == UPLOAD:
+        return Weight(_upload_labels(row), 0, 1)
     try:
         fields = msgpack.unpackb(payload)
         history, kept, parts = detail_labels(bucket)
         if table == PART:
-            return _weight((bucket, parts), fields[_SIZE], 0, fields[_MORE_OF_PART], fields[_LAYOUT_OF_PART])
+            labels = (bucket, parts, *_upload_labels(row[:-2]))
+            return _weight(labels, fields[_SIZE], 0, fields[_MORE_OF_PART], fields[_LAYOUT_OF_PART])
         if fields[_FLAGS] & DELETE_MARKER:
             return None
         if table == OBJECT and fields[_FLAGS] & KEPT:
-            return Weight((kept,), fields[_SIZE], 1)
-        labels = (bucket,) if table == OBJECT else (bucket, history)
+            return Weight((kept, ALL_KEPT), fields[_SIZE], 1)
+        labels = (bucket, ALL_HEADS) if table == OBJECT else (bucket, history, ALL_HISTORY)
         return _weight(labels, fields[_SIZE], 1, fields[_MORE_OF_HEAD], fields[_LAYOUT_OF_HEAD])
     except (ValueError, TypeError, LookupError, Corrupt):
         return None
+
+
+def _upload_labels(row: bytes) -> tuple[bytes, ...]:
+    """`row` ends with the id of an upload, which is a ballot."""
+    return ALL_UPLOADS, day_label(counter_of(row[-BALLOT_BYTES:]))
 
 
 def _weight(labels: tuple[bytes, ...], size: int, count: int, more: More | None, layout: list[Any]) -> Weight:
     """The weight of `size` bytes and `count` objects. It is charged to `labels`, and to the user if `more`, the
     record's optional fields, names one. `labels` begin with the bucket's. `layout`: the record's kind and names."""
     user, saved = USER.of(more), saved_in(*layout)
-    also = Weight((saved_label(labels[0]),), saved, 0) if saved else None
+    also = Weight((saved_label(labels[0]), ALL_SAVED), saved, 0) if saved else None
+    if layout[0] == INLINE:
+        labels = (*labels, ALL_INLINE)
     return Weight(labels if user is None else (*labels, user_label(user)), size, count, also)
 
 

@@ -549,6 +549,26 @@ class Room(TypedDict):
     """When that growth fills the first disk. Absent if that is over a year away, and while data moves or is recoded."""
 
 
+class SpaceRow(TypedDict):
+    code: str
+    """current, old, unfinished, compression, redundancy, deleted, databases, reserve, other or free."""
+    title: str
+    bytes: int
+    """Negative for savings."""
+    hint: str
+    """What it is, or how to shrink it. Commands are in backticks."""
+
+
+class Space(TypedDict):
+    """Where the space went: what `df` shows for the disks of the peers that answer, each file system once."""
+
+    total_bytes: Count
+    rows: list[SpaceRow]
+    """They add up to `total_bytes`. Empty if they cannot be known now."""
+    caveat: str
+    """Why the rows are approximate or missing; empty if they are neither."""
+
+
 class Named(TypedDict):
     bucket: str
     key: str
@@ -610,6 +630,7 @@ class ClusterFacts(Health):
     """Between machines. Absent while none is known."""
     room: NotRequired[Room]
     """Absent until a peer has told its free space, and while the cluster is unavailable."""
+    space: NotRequired[Space]
     joining: NotRequired[list[str]]
     """The peers or machines that join, or wait for their turn. Absent if there are none, as `leaving`."""
     leaving: NotRequired[list[str]]
@@ -621,7 +642,8 @@ class ClusterFacts(Health):
     add_machine: NotRequired[str]
     """How to add a machine, as a remedy."""
     notes: NotRequired[list[Reason]]
-    """What operators should know, although it is no fault. Viewers and events get only no_backup and no_alert."""
+    """What operators should know, although it is no fault. Viewers and events get only no_backup, no_alert and
+    stale_uploads."""
 
 
 class Cluster(ClusterFacts):

@@ -179,6 +179,49 @@ class MachineReport(TypedDict):
     """Whether `atoll setup` has restored this cluster as a drill, which has not ended."""
 
 
+class ContentReport(TypedDict):
+    """Plain bytes of all buckets, in the partitions of which the peer is the first owner that it believes alive."""
+
+    current: int
+    old: int
+    unfinished: int
+    saved: int
+    """By compression."""
+    inline: int
+    """Of `current` and `old`, those that are in the database."""
+    stale: int
+    """Of `unfinished`, those of uploads that were begun over a week ago."""
+    stale_uploads: int
+
+
+class FileSystemReport(TypedDict):
+    """Bytes, as `df` shows them."""
+
+    size: int
+    free: int
+    for_root: int
+    """Neither used nor available."""
+
+
+class SpaceReport(TypedDict):
+    """What takes the space on the peer's disks, in bytes. `storage` has the figures of its segments."""
+
+    content: ContentReport | None
+    """None while it counts its rows."""
+    file_systems: dict[str, FileSystemReport]
+    """Those of its chunks and of its rows, by `file_system`."""
+    copies: int
+    fragments: int
+    waiting_copies: int
+    """Of `copies`, those that garbage collection is about to delete; likewise the next."""
+    waiting_fragments: int
+    counted: bool
+    """Whether these four are complete."""
+    database: int
+    ballast: int
+    floor: int
+
+
 class Report(TypedDict, total=False):
     """Any field may be missing: older versions send fewer, and {} stands for a member that has not answered."""
 
@@ -250,6 +293,8 @@ class Report(TypedDict, total=False):
     """The newest first."""
     growth: list[Sample]
     """One for each recent day with a change, oldest first."""
+    space: SpaceReport | None
+    """None if a file system does not report its size."""
     used_bytes: int
     disk_bytes: int
     """The size of the file system of its chunks."""

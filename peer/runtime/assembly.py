@@ -429,6 +429,7 @@ class Assembly:
             ):
                 kind.fresh.stamps = sources.board.stamps
         objects.obey(self.accounts.quotas)
+        self.running.sums = lambda: self.accounts.counting.sums
         self.mover = Mover(self.replica, self.rows, objects, self.accounts, log_file)
         over = [
             *rules(self.accounts, objects.buckets),

@@ -16,7 +16,7 @@ from peer.reports import records
 from peer.reports.advice import advice, for_services
 from peer.reports.report import Report
 from peer.status import distances, precautions, restores, standing
-from peer.status.capacity import room, shortage
+from peer.status.capacity import explain, room, shortage
 from peer.status.infos import Infos
 from peer.status.members import Snapshot, flags_of, in_order
 from peer.status.placement.ringview import RingView, epoch_of
@@ -363,6 +363,7 @@ class ClusterView:
             left["remedy"] = advice(*for_services(steps, snapshot.services))["remedy"]
         if left and health["verdict"] != "unavailable":
             facts["room"] = growth.judged(left, snapshot, self._replica.env.wall_us() // 1_000_000)
+        facts["space"], notes = explain.space(snapshot)
         if joining := machines.joining(snapshot):
             facts["joining"] = joining
         if leaving := machines.leaving(snapshot):
@@ -373,7 +374,9 @@ class ClusterView:
             facts["backups"] = [one.summary() for one in snapshot.backups]
         if alerts := precautions.alerts(snapshot):
             facts["alerts"] = alerts
-        if health["verdict"] == "healthy" and (notes := precautions.missing(snapshot)):
+        if health["verdict"] == "healthy":
+            notes += precautions.missing(snapshot)
+        if notes:
             facts["notes"] = notes
         limit = ""
         if not (coded or snapshot.mirrored):

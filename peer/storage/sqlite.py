@@ -161,6 +161,11 @@ class SqliteRows:
         return self._writer.used_bytes >> 20 << 20
 
     @property
+    def file_bytes(self) -> int:
+        """What the files of the database and its log took at the last `tidy`."""
+        return self._writer.file_bytes
+
+    @property
     def stranded_bytes(self) -> int:
         """The free pages of a database that cannot shrink until it is rebuilt."""
         return 0 if self._writer.moves_pages else self._writer.unused_bytes

@@ -10,6 +10,7 @@ import sqlite3
 import threading
 import zlib
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from time import monotonic
@@ -169,6 +170,7 @@ class Writer:
         self.format = FORMATS[0]
         self._path = path
         self.wal_bytes = 0  # estimated size of the log's part in use; each finished checkpoint corrects it
+        self.file_bytes = 0
         created = not exists(path)
         self._db = connect(path, options.cache_bytes, 2 * MULTI_ROWS * len(TABLES) + 16)
         try:
@@ -323,9 +325,11 @@ class Writer:
         return max(0, written_files(self._path)[0].stat().st_size - self.wal_bytes)
 
     def measure(self) -> None:
-        """Update the bytes of the pages that hold rows, and of the free ones. Raises sqlite3.Error."""
+        """Update the bytes of the pages that hold rows, of the free ones, and of the files. Raises sqlite3.Error."""
         self.unused_bytes: int = self._db.execute("pragma freelist_count").fetchone()[0] * PAGE_BYTES
         self.used_bytes: int = max(0, self.pages() * PAGE_BYTES - self.unused_bytes)
+        with suppress(OSError):
+            self.file_bytes = sum(path.stat().st_size for path in written_files(self._path))
 
     def drop_pages(self, count: int) -> float:
         """Commit a database that is shorter by up to so many free pages. Return the seconds that this took before

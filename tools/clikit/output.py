@@ -11,7 +11,7 @@ from typing import Any
 
 import click
 
-from peer.base.words import counted, is_one_line
+from peer.base.words import binary_size_text, counted, is_one_line
 from tools.clikit.common_options import command_name, current
 
 Row = Mapping[str, Any]
@@ -25,6 +25,11 @@ class Column:
     title: str
     text: Callable[[Any], str]
     right: bool = False
+
+
+def is_for_people() -> bool:
+    """Whether a table is printed to a terminal. Only then may the output have more than scripts know."""
+    return current().output == "table" and sys.stdout.isatty()
 
 
 def emit(rows: Iterable[Row], columns: Sequence[Column], name: Callable[[Row], str]) -> None:
@@ -183,15 +188,7 @@ def shown(text: str) -> str:
 
 def size_text(size: float | None) -> str:
     """A number of bytes as text: 1.5 MiB; "?" for None."""
-    if size is None:
-        return "?"
-    if size < 1024:
-        return f"{int(size)} B"
-    for unit in ("KiB", "MiB", "GiB", "TiB"):
-        size /= 1024
-        if size < 1024:
-            return f"{size:.1f} {unit}"
-    return f"{size / 1024:.1f} PiB"
+    return "?" if size is None else binary_size_text(size)
 
 
 count_text = counted

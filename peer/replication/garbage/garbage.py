@@ -157,6 +157,7 @@ class Garbage(Worker):
         chunks.on_spare_copy = self._check_now
         self._stored = position != (0, b"")  # whether the stored position is within a pass
         self._forgotten = 0
+        self._missed_at_begin = self._missed_at_count = -1  # `forgotten` when a pass began; -1: no whole pass
         self._gives_away = False
         self._about_silent = ""
         """The last error about coordinators that do not answer."""
@@ -212,11 +213,19 @@ class Garbage(Worker):
         `grace_s`, so that readers can end. It comes at once if this peer has no good bytes of it, because it then has no
         readers."""
         store = self._store.of(chunk[2:])
-        read = store.find(chunk[2:]) is not None
+        extent, orphans = store.find(chunk[2:]), self._orphans_in(store)
         grace_s = self.grace_s if store is self._store else self._fragment_grace_s
-        self._orphans_in(store).add(chunk, grace_s if read else 0.0)
-        if not read:
+        orphans.add(chunk, 0.0 if extent is None else grace_s)
+        if extent is None:
             self.wake()
+        elif not (orphans.owns(chunk) and store.referenced(chunk)):
+            orphans.expect(chunk, extent.record_bytes)
+
+    @property
+    def has_counted(self) -> bool:
+        """Whether `waiting_bytes` of the orphans is complete. A start empties their queues, and a full queue drops
+        entries; the next pass of the walk finds those again."""
+        return self._missed_at_count == self.detail["forgotten"]
 
     def _check_now(self, chunk: bytes) -> None:
         self.orphans.add(chunk, 0.0)
@@ -298,6 +307,7 @@ class Garbage(Worker):
     def start(self) -> None:
         """Make the walk's next page due now, and have the next pass read all rows."""
         self._page_at_s = self.env.now()
+        self._missed_at_begin = self._missed_at_count = -1
         super().start()
 
     def forget(self) -> None:
@@ -474,6 +484,10 @@ class Garbage(Worker):
 
     def _written(self, table: str, key: bytes) -> None:
         self._note(table, key, self._settled_s)
+        store = self._store if table in _TABLES[:2] else self._store.fragments
+        orphans, chunk = self._orphans_in(store), key[: store.name_end]
+        if orphans.waiting_bytes and (table == store.tables.chunks or orphans.owns(chunk)):
+            orphans.expect(chunk, 0)  # it is deleted, or needed again
         if table == self._store.tables.refs and not self.orphans.owns(key):
             self._note(self._store.tables.chunks, key[:NAME_END], self._settled_s)
 
@@ -531,6 +545,7 @@ class Garbage(Worker):
 
     def _end_pass(self, next_s: float) -> None:
         self.detail["passes"] += 1
+        self._missed_at_count = self._missed_at_begin
         if not self._requested:  # WORK-6
             self._page_at_s = next_s
 
@@ -540,7 +555,7 @@ class Garbage(Worker):
 
     async def _is_needless(self) -> bool:
         """Whether the pass that is due need not read all rows (GARBAGE-3). If it must, note on what it begins."""
-        requested = self._take_request()
+        requested, self._missed_at_begin = self._take_request(), self.detail["forgotten"]
         if await read_rows(
             self.env, self._rows, lambda: all(self._rows.last(one) is None for one in self._tables)
         ):

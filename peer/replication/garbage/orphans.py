@@ -86,6 +86,9 @@ class Orphans:
         self._hints = hints
         self._due: list[tuple[float, bytes]] = []  # a heap: (when to check, chunk)
         self._queued: dict[bytes, float] = {}  # chunk -> when to check it; the heap may say earlier
+        self._sizes: dict[bytes, int] = {}  # of the queued chunks that are expected to go
+        self.waiting_bytes = 0
+        """The sum of these sizes."""
         self.counts = {"removed": 0, "removed_bytes": 0, "kept": 0, "forgotten": 0}
 
     def __len__(self) -> int:
@@ -116,6 +119,13 @@ class Orphans:
         heapq.heappush(self._due, (due_s, chunk))
         self._queued[chunk] = due_s
 
+    def expect(self, chunk: bytes, size: int) -> None:
+        """Set how many bytes the check of a queued chunk is expected to free. This only changes `waiting_bytes`."""
+        self.waiting_bytes -= self._sizes.pop(chunk, 0)
+        if size and chunk in self._queued:
+            self._sizes[chunk] = size
+            self.waiting_bytes += size
+
     def due_s(self) -> float:
         """When `step` must be called next, in seconds of the monotonic clock. It may find nothing to do then. Infinite
         if nothing is queued."""
@@ -142,6 +152,14 @@ class Orphans:
             chunks.append(chunk)
         if not chunks:
             return 0, 0
+        try:
+            return await self._check(chunks)
+        finally:
+            for chunk in chunks:
+                if chunk not in self._queued:
+                    self.expect(chunk, 0)
+
+    async def _check(self, chunks: list[bytes]) -> tuple[int, int]:
         chunks = await read_rows(self._env, self._rows, partial(self._with_rows, chunks))
         mine = [chunk for chunk in chunks if self.owns(chunk)]
         tag = self._cluster.tag

@@ -2,6 +2,7 @@
 
 about         what this peer reports about itself
 sources       the parts of the peer that `about` reads
+space         what takes the space on its disks
 arrivals      the peers that wait to be admitted
 installation  whether this program could start again
 interface     its IP and MAC address

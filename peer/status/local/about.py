@@ -22,6 +22,7 @@ from peer.status.local.arrivals import ARRIVALS
 from peer.status.local.installation import start_problem
 from peer.status.local.interface import interface_of
 from peer.status.local.sources import Sources
+from peer.status.local.space import space_report
 from peer.status.placement.ringview import bitmap
 from peer.status.reasons import is_left_behind
 from peer.status.verdict.service import UPLOAD_POOL
@@ -86,6 +87,7 @@ def about(sources: Sources) -> Report:
         "damage_found_s": running.damage_found_s(),
         "failing": FAILURES.latest(),
         "growth": running.growth(),
+        "space": space_report(sources, doubts),
         "used_bytes": files.get("live_bytes", 0) + in_rows,
         "disk_bytes": sources.directory.total_bytes,
         "file_system": file_system(sources.directory.segments_path),

@@ -14,6 +14,7 @@ from peer.membership.service import Membership
 from peer.objects.encryption.bucketkeys import BucketKeys
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.healing.service import Healing
+from peer.replication.registers.sums import Sums
 from peer.replication.replica import Replica
 from peer.reports.backups import BackupReport, RestoreReport
 from peer.reports.report import AlertReport, Backlog, LossReport, Sample
@@ -68,6 +69,8 @@ class Running:
     losses: Callable[[], LossReport] = LossReport
     damage_found_s: Callable[[], list[int]] = list
     growth: Callable[[], list[Sample]] = list
+    sums: Callable[[], Sums | None] = lambda: None
+    """Returns the running totals of this peer's rows (`Counting.sums`)."""
     old_seals: Callable[[], bool] = bool
     forgetful: set[str] = field(default_factory=set)
     """Members that lost their databases and asked to be admitted anew."""

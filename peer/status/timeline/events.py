@@ -284,9 +284,9 @@ def encoded(kind: str, what: object) -> bytes:
 
 
 def _worth_an_event(overview: records.Cluster) -> dict[str, object]:
-    """The parts of the overview whose change is worth an event: all but `time`, `peer`, `room`, `round_trips`, and the
-    nodes' details such as bytes used."""
-    passing = ("time", "peer", "room", "round_trips", "nodes")
+    """The parts of the overview whose change is worth an event: all but `time`, `peer`, `room`, `space`, `round_trips`, and
+    the nodes' details such as bytes used."""
+    passing = ("time", "peer", "room", "space", "round_trips", "nodes")
     kept = {key: value for key, value in overview.items() if key not in passing}
     if coding := overview.get("coding"):
         used_part = round(coding["used_bytes"] / max(1, coding["usable_bytes"]), 3)

@@ -164,6 +164,57 @@ def test_references_of_a_replaced_head_are_dropped_at_once_and_shared_chunks_sta
     simulate_stores(scenario)
 
 
+def test_waiting_bytes_are_those_that_will_be_freed() -> None:
+    """Goal: a queued chunk counts while it has no reference: not if another head shares it, or once it is put again."""
+
+    async def scenario(world: World, a: Store) -> None:
+        (peer,) = collected(a, walks=False)
+        peer.garbage.grace_s, orphans = 10.0, peer.garbage.orphans
+
+        async def put_and_delete() -> None:
+            with a.peer.replica.attempts.one() as attempt:
+                names = await peer.put(SMALL, attempt) + await peer.put(LARGE, attempt)
+            peer.garbage.replaced(attempt, names, 0)
+            await asyncio.sleep(1)
+
+        with a.peer.replica.attempts.one() as sharing:
+            await peer.put(SMALL, sharing, OTHER)
+        await peer.name(sharing, OTHER)
+        await put_and_delete()
+        extent = a.chunks.store.find(name_of(LARGE))
+        assert extent and (len(orphans), orphans.waiting_bytes) == (2, extent.record_bytes)
+
+        with a.peer.replica.attempts.one() as again:
+            await peer.put(LARGE, again)
+            assert orphans.waiting_bytes == 0
+        peer.garbage.replaced(again, name_of(LARGE), 0)
+        await put_and_delete()
+        assert orphans.waiting_bytes == extent.record_bytes
+        await asyncio.sleep(20)
+        assert not peer.holds(LARGE) and orphans.waiting_bytes == 0
+
+    simulate_stores(scenario, 1)
+
+
+def test_waiting_bytes_are_incomplete_until_the_walk_has_found_what_a_full_queue_dropped(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("peer.replication.garbage.orphans.ORPHANS_MOST", 1)
+
+    async def scenario(world: World, a: Store) -> None:
+        (peer,) = collected(a)
+        assert not peer.garbage.has_counted
+        await until(lambda: peer.garbage.has_counted, 60)
+        with a.peer.replica.attempts.one() as attempt:
+            names = await peer.put(SMALL, attempt) + await peer.put(LARGE, attempt)
+        peer.garbage.replaced(attempt, names, 0)
+        await until(lambda: not peer.garbage.has_counted, 60)
+        await until(lambda: peer.garbage.has_counted, 60)
+        assert peer.garbage.orphans.waiting_bytes or not (peer.holds(SMALL) or peer.holds(LARGE))
+
+    simulate_stores(scenario, 1)
+
+
 def test_a_chunk_that_loses_its_last_reference_again_gets_a_new_grace_period() -> None:
     async def scenario(world: World, a: Store) -> None:
         peer = Collected(a, walks=False)

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 import click
 
 from peer.client.model import UsageInfo
 from tools.clikit.common_options import connects, lists
-from tools.clikit.output import Column, Row, emit, size_text
+from tools.clikit.output import Column, Row, emit, is_for_people, size_text
 from tools.clikit.session import connect, note
 
 
@@ -19,7 +21,7 @@ def usage(everybody: bool) -> None:
 
     This includes old versions and the parts of unfinished uploads. To count the objects below a prefix, use `atoll du`.
     With an access key that is limited to some buckets, only those buckets are shown. SAVED is what compression
-    saves of a bucket's SIZE.
+    saves of a bucket's SIZE. In a terminal, OLD and UNFINISHED are the old versions and unfinished uploads in it.
     """
     with connect() as client:
         found = client.usage(everybody=everybody)
@@ -38,15 +40,19 @@ def usage(everybody: bool) -> None:
             "LIMIT", lambda row: "-" if row["max_objects"] is None else f"{row['max_objects']:,}", right=True
         ),
         Column("USED", _used, right=True),
-        *([Column("SAVED", _saved, right=True)] if any(one.saved_bytes for one in found) else []),
     ]
-    emit((one.to_json() for one in found), columns, lambda row: str(row["name"]))
+    details = {"OLD": "old_bytes", "UNFINISHED": "part_bytes"} if is_for_people() else {}
+    for title, field in {"SAVED": "saved_bytes", **details}.items():
+        if any(getattr(one, field) for one in found):
+            columns.append(Column(title, partial(_size, field), right=True))
+    rows = (one.to_json() | {field: getattr(one, field) for field in details.values()} for one in found)
+    emit(rows, columns, lambda row: str(row["name"]))
     if not all(one.complete for one in found):
         note("some peers are still counting after a start; ask again in a moment")
 
 
-def _saved(row: Row) -> str:
-    return size_text(row["saved_bytes"]) if row.get("saved_bytes") else "-"
+def _size(field: str, row: Row) -> str:
+    return size_text(row[field]) if row.get(field) else "-"
 
 
 def _used(row: Row) -> str:

@@ -1,21 +1,23 @@
-"""`atoll du`: counts the objects and bytes in a bucket or below a prefix, for each folder."""
+"""`atoll du`: counts the objects and bytes in a bucket or below a prefix, for each folder. In a terminal it also says
+what else takes space."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import asdict, dataclass
 from itertools import chain, islice
 
 import click
 
-from peer.client.model import BucketInfo, ObjectInfo, Prefix, VersionInfo
+from peer.client.model import BucketInfo, ObjectInfo, Prefix, UsageInfo, VersionInfo
 from peer.client.sync import Client
 from peer.errors import AtollError, Denied, NotFound
 from tools.cli.data.places import Below, below
+from tools.cli.data.space import table_lines, upload_lines
 from tools.clikit.candidates import objects
 from tools.clikit.common_options import connects, lists
-from tools.clikit.output import Records, clean, count_text, size_text
+from tools.clikit.output import Records, clean, count_text, is_for_people, size_text, write
 from tools.clikit.parallel import terminable
 from tools.clikit.progress import Steps
 from tools.clikit.rules import Case, needs
@@ -61,25 +63,35 @@ class Sum:
 def du(target: str | None, depth: int) -> None:
     """Count objects and bytes: in each bucket, or below BUCKET/PREFIX for each folder and in total.
 
-    Sizes are those of the objects. On the disks, each object takes that size once for each replica. Old versions are
-    counted separately, if you may see them. The total of a bucket is instant; for folders every key is read.
+    Sizes are those of the objects. On the disks an object takes its size once for each replica; with erasure coding a
+    large one takes less, such as 1.5 times its size at 4+2. Old versions are counted separately, if you may see them.
+    The total of a bucket is instant; for folders every key is read.
+
+    In a terminal, unfinished uploads follow. Without BUCKET, operators and viewers also get a table that explains what
+    `df` shows for all disks.
     """
-    with terminable(), connect() as client, Steps("counted") as steps:
-        client.on_trouble(steps.say)
-        found = _place(client, below(target), depth, steps) if target else _buckets(client, steps)
-        _print(found, steps)
+    place, explains = below(target) if target else None, is_for_people()
+    with terminable(), connect() as client:
+        with Steps("counted") as steps:
+            client.on_trouble(steps.say)
+            usage = [] if place and place.prefix and not explains else _usage(client)
+            totals = _totals(usage)
+            found = _place(client, place, depth, steps, totals) if place else _buckets(client, steps, totals)
+            _print(found, steps)
+        if explains:
+            for line in chain(upload_lines(usage, place), () if place else table_lines(client)):
+                write(line)
 
 
-def _buckets(client: Client, steps: Steps) -> Iterator[Sum]:
+def _buckets(client: Client, steps: Steps, totals: dict[Below, Sum]) -> Iterator[Sum]:
     """One sum for each bucket."""
-    totals = _totals(client)
     for bucket in client.buckets():
         place = Below(bucket.name, "")
         yield from [totals[place]] if place in totals else _below(client, place, 0, steps, bucket)
 
 
-def _place(client: Client, place: Below, depth: int, steps: Steps) -> Iterable[Sum]:
-    total = None if place.prefix else _totals(client).get(place)
+def _place(client: Client, place: Below, depth: int, steps: Steps, totals: dict[Below, Sum]) -> Iterable[Sum]:
+    total = totals.get(place)
     if total is not None:
         if not depth:
             return [total]
@@ -90,12 +102,15 @@ def _place(client: Client, place: Below, depth: int, steps: Steps) -> Iterable[S
     return _below(client, place, depth, steps)
 
 
-def _totals(client: Client) -> dict[Below, Sum]:
-    """The sums of the large buckets that need no listing. There are none for a key that may see only a part of them."""
+def _usage(client: Client) -> list[UsageInfo]:
     try:
-        lines = client.usage()
+        return client.usage()
     except AtollError:  # a listing gives the answer, or the better error
-        return {}
+        return []
+
+
+def _totals(lines: Sequence[UsageInfo]) -> dict[Below, Sum]:
+    """The sums of the large buckets that need no listing. There are none for a key that may see only a part of them."""
     found = {}
     for line in lines if any(line.kind == "tenant" for line in lines) else ():
         old_size, old, parts = line.old_bytes, line.old_objects, line.part_bytes

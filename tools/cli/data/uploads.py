@@ -23,7 +23,7 @@ def uploads(target: str, abort: bool) -> int:
     """List large uploads that were interrupted or are still in progress. --abort aborts both kinds.
 
     `atoll put` of the same file to the same key, with the same type, headers and tags, continues an interrupted one.
-    Until then, its parts use space that `atoll du` does not count.
+    Until then, its parts use space; `atoll du` says how much.
     """
     bucket, prefix = split_target(target)
     with connect() as client:

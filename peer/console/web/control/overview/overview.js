@@ -15,6 +15,7 @@ import { coding } from "../ring/coding.js";
 import { byMachine, folded, LOOKS, sentence, told } from "../log/folding.js";
 import { alerts } from "./alerts.js";
 import { growth } from "./growth.js";
+import { space } from "./space.js";
 import { addButton, backButtons, dev } from "../lab/lab.js";
 import { whole } from "../peers/machines.js";
 import { peerTable } from "../peers/peers.js";
@@ -217,6 +218,7 @@ export function overview() {
       requests(),
       happened(),
       growth(),
+      space(),
     ),
   ];
 }
