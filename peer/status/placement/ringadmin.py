@@ -81,8 +81,8 @@ class RingAdmin:
 
         A living peer hands over its data first. A dead one is removed at once, and its data is copied from the other
         replicas. That is refused if no majority is left to copy from. If all are dead, a change under way that would
-        wait for them is begun again without them, or given up if too few peers would be left. If a peer is a suspect,
-        this method first waits up to SUSPECT_S for gossip to decide, even with `plan`.
+        wait for them is begun again without them, or given up if too few peers would be left, unless that undoes a
+        removal. If a peer is a suspect, this method first waits up to SUSPECT_S for gossip to decide, even with `plan`.
         """
         nodes = await self._find_all(name)
         ids, word = [node.id for node in nodes], f"remove {self._named(name, nodes)}"
@@ -91,7 +91,9 @@ class RingAdmin:
 
         def change(base: Epoch) -> Epoch:
             self._refuse_lost_majority(base, dead)
-            return retired(base, living, [node.id for node in dead]) if living else without_dead(base, *ids)
+            wanted = retired(base, living, [node.id for node in dead]) if living else without_dead(base, *ids)
+            _refuse_undoing(base, wanted)
+            return wanted
 
         return await self._run(
             word, change, plan, None if living else partial(self._remove_dead, dead), leaving=ids
@@ -363,6 +365,16 @@ def _plan(word: str, present: Epoch, wanted: Epoch, data: Stored) -> RingChange:
     if wanted.seats is not None:
         change["fragments"] = sum(one["fragments"] for one in gains)
     return change
+
+
+def _refuse_undoing(base: Epoch, wanted: Epoch) -> None:
+    """Raise ChangeRefused if `wanted` brings back members that the change under way removes."""
+    if back := sorted(one.name for one in wanted.members if base.member(one.id) is None):
+        raise ChangeRefused(
+            "TooFewPeers",
+            f"this would undo the removal of {', '.join(back)}, since too few peers or machines would be left without both;"
+            " run `atoll ring abort`, add a peer for each that is lost, and then remove them",
+        )
 
 
 def _before(base: Epoch) -> Epoch:

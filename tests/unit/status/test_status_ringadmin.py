@@ -268,6 +268,24 @@ def test_a_removal_is_refused_if_a_majority_of_owners_is_dead() -> None:
     simulate(scenario, 4)
 
 
+def test_a_removal_that_would_undo_another_is_refused() -> None:
+    """Goal: two dead disks of one machine cost no majority, but only one can go."""
+
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
+        await a.put(b"value")
+        admin, gossip = admin_of(a)
+        gossip.states = {c.id: "dead", d.id: "dead"}
+        await admin.remove("p4", plan=False)
+        error = await error_of(admin.remove("p3", plan=False))
+        assert isinstance(error, RingRefused) and "would undo the removal of p4" in str(error)
+        assert (state_of(a, c), state_of(a, d)) == (ACTIVE, None)
+        await admin.abort()
+        assert state_of(a, d) == ACTIVE
+
+    with patch("peer.status.placement.ringadmin.lost_majorities", return_value=""):
+        simulate(scenario, 4)
+
+
 def test_a_zone_that_is_not_unicode_is_invalid() -> None:
     """Goal: a zone with half of a surrogate pair, which JSON can contain, is refused as invalid."""
 
