@@ -18,13 +18,16 @@ CONDA  := micromamba create --yes --quiet --channel conda-forge --prefix
 # Where this is set, every peer and every command of the tests would compile all of Atoll anew, half of a start's work.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: run install check test test-rest coverage mutants compiled test-slow test-changed test-outside test-soak test-figures test-full test-newest test-oldest test-pythons acceptance s3-tests test-deps clients containers processors guest windows lint types lock dist picture screens clean
+.PHONY: run install uninstall check test test-rest coverage mutants compiled test-slow test-changed test-outside test-soak test-figures test-full test-newest test-oldest test-pythons acceptance s3-tests test-deps clients containers processors guest windows lint types lock dist picture screens clean
 
 run: $(STAMP)
 	$(BIN)/atoll dev
 
 install:
 	@sh deploy/install.sh $(PYTHON)
+
+uninstall:
+	@sh deploy/uninstall.sh
 
 # `check` is the part that needs no socket and no process.
 test: QUICK := @tests/quick.txt
