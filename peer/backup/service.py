@@ -51,7 +51,7 @@ log = logging.getLogger(__name__)
 WAKE_S: Final = 2.0
 LOCATE_S: Final = 10.0
 WATCHED_PART: Final = FILLING - 0.05
-"""An alert about a filling folder ends above this."""
+"""A folder this full is measured at each refresh. Its alert must end above this (`alerts.early.SLACK`)."""
 
 OpenStore = Callable[[Address, Credentials | None, bool], Store]
 """Gets address, credentials, and whether the address may be a local one."""
@@ -86,7 +86,7 @@ class _Part:
     """`Progress.compared_us` when `same_disk` was found out."""
     used_part: float = 0.0
     measured_at: tuple[int, int] | None = None
-    """`Progress.compared_us` and the bytes sent when `used_part` was measured."""
+    """`Progress.compared_us` and the bytes sent when `used_part` was measured; None if it is due again."""
 
 
 class Backups:
@@ -337,17 +337,21 @@ class Backups:
                     part.same_disk = await FolderStore(backup.address).examine(self._on_data_disk)
 
     async def _measure(self, backup: Backup, part: _Part) -> None:
-        """Find out how full a folder's disk is: when it was just used, and to see a warning end."""
+        """Find out how full a folder's disk is: when it was just used, and to see a warning end.
+
+        After a failure the last figure stays, or its alert would end. The next try waits for the next use, because each
+        one on a disk that hangs leaves a thread behind.
+        """
         state = part.progress.compared_us, part.target.sent_bytes if part.target else 0
         is_here = part.located_us is not None and not part.same_disk
-        if not is_here or (state == part.measured_at and part.used_part < WATCHED_PART):
+        if not is_here or state == part.measured_at:
             return
         part.measured_at = state
-        try:
+        with suppress(AtollError, TimeoutError):
             async with asyncio.timeout(LOCATE_S):
                 part.used_part = await FolderStore(backup.address).examine(_used_part)
-        except (AtollError, TimeoutError):
-            part.used_part = 0.0
+            if part.used_part >= WATCHED_PART:
+                part.measured_at = None
 
     def _follow(self, found: dict[str, Backup], stored: dict[str, Progress]) -> None:
         for name, before in self.known.items():
