@@ -46,9 +46,8 @@ class Channel:
         """As `Teller.look`. The second teller reminds, because the turn of the first may be with an older peer."""
         first, later = self.tellers
         known_to_all = {fault for fault in faults if fault.partition(" ")[0] in FIRST_CODES}
-        remind = not self.told.isdisjoint(faults) and all(
-            one.is_stale(now_s, wall_us) for one in self.tellers
-        )
+        is_stale = first.is_stale(now_s, wall_us) and later.is_stale(now_s, wall_us)
+        remind = is_stale and not self.told.isdisjoint(faults)
         due = [
             (first, first.look(known_to_all, others[0], now_s, wall_us)),
             (later, later.look(set(faults) - known_to_all, others[1], now_s, wall_us, remind=remind)),

@@ -25,7 +25,9 @@ SLACK: Final = 0.03
 
 def early_faults(cluster: Cluster, snapshot: Snapshot, told: Collection[str]) -> set[str]:
     found = _of_peers(cluster, snapshot, told) | _of_backups(snapshot, told)
-    return found | {"room_short"} if _is_room_short(cluster, "room_short" in told) else found
+    if _is_room_short(cluster, "room_short" in told):
+        found.add("room_short")
+    return found
 
 
 def _of_peers(cluster: Cluster, snapshot: Snapshot, told: Collection[str]) -> set[str]:
@@ -45,11 +47,11 @@ def _of_backups(snapshot: Snapshot, told: Collection[str]) -> set[str]:
     found = set()
     for backup in snapshot.backups:
         filling, certificate = f"backup_filling {backup.name}", f"backup_certificate {backup.name}"
-        if backup.used_part >= FILLING - SLACK * (filling in told):
+        if backup.used_part >= (FILLING - SLACK if filling in told else FILLING):
             found.add(filling)
         if backup.report.get("expires_s"):
             found.add(certificate)
-        if backup.problem or not backup.report["leads"]:
+        if backup.problem or not backup.report["leads"]:  # its figures may be missing
             found |= {filling, certificate}.intersection(told)
     return found
 

@@ -241,6 +241,5 @@ def _stances(snapshot: Snapshot, receiver: Receiver) -> tuple[dict[str, Stance],
         if member != snapshot.me and (report := info.get("alerts", {}).get(receiver.id))
     }
     first = {member: _stance(report) for member, report in reports.items()}
-    return first, {
-        member: _stance(report["later"]) for member, report in reports.items() if "later" in report
-    }
+    later = {member: _stance(report["later"]) for member, report in reports.items() if "later" in report}
+    return first, later

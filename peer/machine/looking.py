@@ -217,12 +217,12 @@ def _with_room(seen: Seen, path: Path, machine: MachineConfig) -> Seen:
 
 def _without_peer_file(path: Path, record: Record | None) -> str:
     """A directory that `atoll serve` has used still has the member's id, name and port in its record."""
-    for entry in record.roster.disks if record else ():
-        if record and entry.key == record.key:
-            content = json.dumps({"id": entry.member, "name": entry.name, "peer_port": entry.peer_port})
-            command = f"echo {shlex.quote(content)} > {shlex.quote(str(path / datadir.PEER_FILE))}"
-            return f"see that Atoll has the options of its first start, and write the file anew: `{command}`"
-    return f"start it once with `atoll peer --data {path}` and the options of its first start"
+    entry = next((one for one in record.roster.disks if one.key == record.key), None) if record else None
+    if entry is None:
+        return f"start it once with `atoll peer --data {path}` and the options of its first start"
+    content = json.dumps({"id": entry.member, "name": entry.name, "peer_port": entry.peer_port})
+    command = f"echo {shlex.quote(content)} > {shlex.quote(str(path / datadir.PEER_FILE))}"
+    return f"see that Atoll has the options of its first start, and write the file anew: `{command}`"
 
 
 def _unfit(seen: Seen, path: Path) -> str:

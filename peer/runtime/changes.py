@@ -50,8 +50,11 @@ class Changes:
         self._replica.identity.on_old_copy = self._old_copy
 
     def _tell_any(self, *, affects_readiness: bool = True) -> None:
-        for listener in self.on_any + self.on_readiness if affects_readiness else self.on_any:
+        for listener in self.on_any:
             listener()
+        if affects_readiness:
+            for listener in self.on_readiness:
+                listener()
 
     def _old_copy(self, member_id: str) -> None:
         if (epoch := self._replica.epochs.current) is not None and (member := epoch.member(member_id)):
@@ -81,7 +84,10 @@ class Changes:
         member is alive, end the back-off for dialling it. If it knows a newer epoch, fetch that in the background."""
         self._ask_later(view.id, view.flags)
         lives, lived = view.state in LIVING, view.id in self._living
-        (self._living.add if lives else self._living.discard)(view.id)
+        if lives:
+            self._living.add(view.id)
+        else:
+            self._living.discard(view.id)
         self._note_disk(view.id, view.flags if lives else frozenset())
         self._events.member(view)
         self._reporter.member(view)

@@ -58,8 +58,9 @@ class Command(Survey):
         """`files`: the options that give `atoll backup add` the keys and authorities of the source. `reading`: those that
         open it here. `advises`: say at the end how to go on with the backup."""
         self._advises = advises
-        self.is_finished = self.is_refused = False
+        self.is_finished = False
         """Whether another run would restore nothing more."""
+        self.is_refused = False
         self._reading = reading
         self._lag: Lag | None = None
         self._only_current = ""

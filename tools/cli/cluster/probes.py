@@ -277,9 +277,8 @@ class S3Tour(Tour):
     def head(self) -> Iterator[Finding]:
         """A cache may fetch what looks like a static file with GET. The name is new, so that no cache has it."""
         target = f"{self.root}{NOWHERE}/{secrets.token_hex(8)}.jpg"
-        if (status := self.get(target, method="HEAD").status) in (403, 405) and self.get(
-            target
-        ).status != status:
+        status = self.get(target, method="HEAD").status
+        if status in (403, 405) and self.get(target).status != status:
             yield _fault(
                 "HEAD",
                 f"HEAD of a .jpg gets {status}, unlike GET: the proxy refuses it, or turns it into GET, so signatures fail",

@@ -255,9 +255,12 @@ class Checked:
     def check_replaceable(self, used_folders: Collection[str]) -> None:
         """Refuse a new place on a disk that the unit would pin. One that is in use only gets a warning."""
         plan, host = self._plan, self._plan.host
-        in_use = {path: host.is_installed and path in host.listed for path in host.seen}
-        in_use |= {path: True for path, seen in host.seen.items() if seen.member}
-        in_use |= {Path(rows): bool(host.disk)} if (rows := plan.options.get("rows")) else {}
+        in_use = {
+            path: bool(seen.member) or (host.is_installed and path in host.listed)
+            for path, seen in host.seen.items()
+        }
+        if rows := plan.options.get("rows"):
+            in_use[Path(rows)] = bool(host.disk)
         for folder in plan.state.folders:
             in_use[Path(folder)] = folder in used_folders or os.path.exists(Path(folder, marks.MARKER))
         pinned: dict[Path, bool] = {}

@@ -98,8 +98,8 @@ def allowed_by_ufw(status: str, interface: str) -> list[Ports]:
 
 def _ports_in(word: str) -> list[Ports]:
     """Such as `80,7400:7465/tcp`. `Anywhere` or an address stands for all ports."""
-    numbers, protocol = word.partition("/")[0], word.rpartition("/")[2] * ("/" in word)
-    protocol = protocol if protocol.isalpha() else ""
+    numbers, *suffixes = word.split("/")  # a network has its prefix length there, as in 10.0.0.0/8/tcp
+    protocol = next(filter(str.isalpha, suffixes), "")
     if not re.fullmatch(r"\d+(:\d+)?(,\d+(:\d+)?)*", numbers):
         return [EVERY_PORT._replace(protocol=protocol)]
     ranges = (one.split(":") for one in numbers.split(","))
