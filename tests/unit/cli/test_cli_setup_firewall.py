@@ -32,6 +32,7 @@ API = [Ports(7401, 7401, "tcp")]
         ("10.0.0.1 7401/tcp          ALLOW IN    Anywhere", True),
         ("10.0.0.0/8/udp             ALLOW IN    Anywhere", False),
         ("Anywhere                   ALLOW IN    10.0.0.0/8", True),
+        ("Anywhere                   ALLOW IN    10.0.0.9", False),
         ("Anywhere on eth0           ALLOW IN    Anywhere", True),
         ("Anywhere (v6) on wg0       ALLOW IN    Anywhere (v6)", False),
         ("Default: allow (incoming)", True),

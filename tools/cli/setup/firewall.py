@@ -85,13 +85,15 @@ def blocked(wanted: Sequence[Ports], used: int, allowed: Sequence[Ports]) -> lis
 
 
 def allowed_by_ufw(status: str, interface: str) -> list[Ports]:
-    """From `ufw status verbose`. A rule for some senders counts, as its owner has chosen them."""
+    """From `ufw status verbose`. A rule for some senders counts, as its owner has chosen them; but not one that opens
+    everything to a single host, which was hardly made for Atoll."""
     if "allow (incoming)" in status:
         return [EVERY_PORT]
     allowed = []
-    for target in re.findall(r"(?m)^(.*?) +(?:ALLOW|LIMIT) IN ", status):
+    for target, sender in re.findall(r"(?m)^(.*?) +(?:ALLOW|LIMIT) IN +(\S+)", status):
         target, _, only_on = re.sub(r" \(.*\)", "", target).partition(" on ")
-        if only_on in ("", interface):
+        is_for_one_host = target == "Anywhere" and sender != "Anywhere" and "/" not in sender
+        if only_on in ("", interface) and not is_for_one_host:
             allowed += _ports_in(target.split()[-1])
     return allowed
 
