@@ -18,6 +18,7 @@ from typing import Any, Final
 
 import msgpack
 
+from peer.base.times import DAY_US
 from peer.errors import Corrupt
 from peer.objects.fields import USER, More
 from peer.objects.heads import DELETE_MARKER, INLINE, KEPT, PLAIN_HEAD
@@ -32,7 +33,6 @@ _WIDTHS: Final = {0xCC: ">B", 0xCD: ">H", 0xCE: ">I", 0xCF: ">Q"}
 """How msgpack encodes an integer after its first byte. An integer below 128 is that byte itself."""
 _SIZE, _FLAGS, _MORE_OF_HEAD, _MORE_OF_PART = 1, 9, 14, 7
 _LAYOUT_OF_HEAD, _LAYOUT_OF_PART = slice(7, 9), slice(5, 7)
-_DAY_US: Final = 86_400_000_000
 
 ALL_HEADS: Final = b"O"
 """Current versions that history does not hold."""
@@ -68,7 +68,7 @@ def user_label(user: bytes) -> bytes:
 
 def day_label(time_us: int) -> bytes:
     """Return the label of the share of ALL_UPLOADS that was begun on this day (UTC)."""
-    return b"d" + (time_us // _DAY_US).to_bytes(4, "big")
+    return b"d" + (time_us // DAY_US).to_bytes(4, "big")
 
 
 def weigh(row: bytes, value: bytes) -> Weight | None:
@@ -81,7 +81,7 @@ def weigh(row: bytes, value: bytes) -> Weight | None:
     if payload is None:
         return None
     bucket = row[3:11]
-    if table < UPLOAD and payload.startswith(PLAIN_HEAD):  # most heads, in a third of the time
+    if table in (OBJECT, HISTORY) and payload.startswith(PLAIN_HEAD):  # most heads, in a third of the time
         size = _integer(payload, len(PLAIN_HEAD))
         return Weight((bucket, ALL_HEADS, ALL_INLINE) if size <= INLINE_MAX else (bucket, ALL_HEADS), size, 1)
     if payload.startswith(REMOVING):

@@ -129,7 +129,7 @@ class Certificates:
             self._context, self._leaf = context_of(pair)
         except Unusable as error:
             raise StartupError(f"TLS: {error}") from None
-        self._expires = expiry_of(pair)
+        self._expires = _expiry_of(pair)
         self._failed: Hashable = None
         self.problem = ""
         """Why the newest certificate is not in use; "" if it is."""
@@ -226,7 +226,7 @@ class Certificates:
             self._stamp, self._failed, self.problem = stamp, None, str(error)
             return
         self._stamp, self._failed, self.problem = stamp, None, ""
-        self._context, self._leaf, self._expires = context, leaf, expiry_of(pair)
+        self._context, self._leaf, self._expires = context, leaf, _expiry_of(pair)
         self.counts["reloads"] += 1
         log.info("new connections use the certificate %s, valid until %s", fingerprint_of(leaf), _day(leaf))
 
@@ -281,7 +281,7 @@ def context_of(pair: Pair) -> tuple[ssl.SSLContext, x509.Certificate]:
     return context, leaf
 
 
-def expiry_of(pair: Pair) -> datetime:
+def _expiry_of(pair: Pair) -> datetime:
     """When a usable certificate expires, or its issuer if that is in the chain and expires first. Certificates further
     up do not count, since clients often know another path from there."""
     from cryptography import x509

@@ -6,13 +6,13 @@ import os
 from collections.abc import Collection
 from pathlib import Path
 
+from peer.base.times import DAY_US
 from peer.objects import weights
 from peer.replication.registers.sums import Sums
 from peer.reports.report import ContentReport, FileSystemReport, SpaceReport
 from peer.status.capacity.room import file_system
 from peer.status.local.sources import Sources
 
-DAY_US = 86_400_000_000
 STALE_DAYS = 7
 
 

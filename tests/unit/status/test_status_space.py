@@ -9,6 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from peer.base.times import DAY_US
 from peer.objects.multipart.parts import OPEN, PartRecord, UploadRecord
 from peer.objects.weights import weigh
 from peer.replication.ballot import ceiling
@@ -16,7 +17,7 @@ from peer.replication.keys import PART, UPLOAD, Space, partition_in
 from peer.replication.registers.sums import Sums
 from peer.replication.value import wrap
 from peer.status.capacity.space import Rows, Table, Unknown, table
-from peer.status.local.space import DAY_US, content
+from peer.status.local.space import content
 from ring.epoch import Epoch
 from ring.levels import READS
 from tests.support.status import machines
