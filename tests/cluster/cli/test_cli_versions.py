@@ -47,6 +47,10 @@ def test_old_versions_can_be_listed_read_restored_and_deleted_for_good(atoll: At
     assert atoll("get", f"{bucket}/d/k", "-", "--version", new).code == 3
     assert atoll("rm", f"{bucket}/d/k").code == 0 and atoll("cat", f"{bucket}/d/k").code == 3
     assert atoll("restore", f"{bucket}/d/k").code == 0 and atoll("cat", f"{bucket}/d/k").raw == b"1"
+    assert atoll("rm", f"{bucket}/d/k").code == 0
+    marker = atoll("versions", f"{bucket}/d/k", "-o", "json").json[0]["version"]
+    assert atoll("rm", f"{bucket}/d/k", "--version", marker).code == 0
+    assert atoll("cat", f"{bucket}/d/k").raw == b"1"
     assert atoll("restore", f"{bucket}/nix").code == 3 and atoll("versions", f"{bucket}/nix").code == 3
     atoll("rm", "-r", "--yes", bucket)
     left = atoll("rb", bucket)

@@ -79,6 +79,16 @@ def _described(client: Client, bucket: str, key: str, version: str | None = None
         raise NotFound(f"bucket {bucket!r} has no object {key!r}", code="NoSuchKey") from None
 
 
+def _require(client: Client, bucket: str, key: str, version: str | None) -> None:
+    """Raise NotFound unless the object or version exists. A delete marker does, although it cannot be described."""
+    try:
+        with explain_folder(client, bucket, key):
+            _described(client, bucket, key, version)
+    except AtollError as error:
+        if version is None or error.code != "MethodNotAllowed":
+            raise
+
+
 def _lines(info: ObjectInfo) -> list[tuple[str, str]]:
     """The properties of an object as lines of (name, value)."""
     return [
@@ -133,8 +143,7 @@ def rm(
             try:
                 if not force:
                     # Deleting a missing object succeeds, so check first whether it exists.
-                    with explain_folder(client, bucket, key):
-                        _described(client, bucket, key, version)
+                    _require(client, bucket, key, version)
                 elif "*" in key:
                     note(NO_WILDCARDS)
                 client.delete(bucket, key, version=version)
