@@ -54,7 +54,7 @@ def program(name: str) -> str:
 
 class Engine:
     def __init__(self, home: Path, holder: int) -> None:
-        self.home = home
+        self.home, self.holder = home, holder
         self.inside = ["nsenter", f"--target={holder}", "--net", "--mount", "--pid", "--wd=/"]
         self.environment = {
             "PATH": os.environ["PATH"] + ":/usr/sbin",

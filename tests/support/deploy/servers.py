@@ -24,9 +24,17 @@ _BOOT = "mount --make-rshared / && exec /lib/systemd/systemd"  # as systemd does
 
 
 class Server:
-    """Ann has sudo, and a clone in /clone. `disks`: the names of the site's disks, by their folders in /mnt."""
+    """Ann has sudo, and a clone in /clone. `disks`: the names of the site's disks, by their folders in /mnt.
+    `folders`: further ones that it may read, by their paths there."""
 
-    def __init__(self, site: Site, number: int, disks: dict[str, str], image: str = INSTALLED) -> None:
+    def __init__(
+        self,
+        site: Site,
+        number: int,
+        disks: dict[str, str],
+        image: str = INSTALLED,
+        folders: dict[str, Path] | None = None,
+    ) -> None:
         self.engine, self.name, self.address = site.engine, f"nas-{number}", f"{NETWORK}.{10 + number}"
         self.disks = disks
         volumes = [f"{site.disk(name)}:/mnt/{folder}" for folder, name in disks.items()]
@@ -34,6 +42,7 @@ class Server:
             f"{ROOT}:/clone:ro",
             f"{TOOLS}/wheels:/wheels:ro",
             f"{site.home}/pip.conf:/etc/pip.conf:ro",
+            *(f"{folder}:{path}:ro" for path, folder in (folders or {}).items()),
         ]
         rights = "--cap-add=SYS_ADMIN", "--systemd=always", "--network=home", f"--ip={self.address}"
         mounts = (f"--volume={volume}" for volume in volumes)
@@ -113,9 +122,12 @@ class Site:
         path = "--change=ENV PATH=/usr/local/bin:/usr/sbin:/usr/bin"
         engine.podman("import", path, TOOLS / "base.tar", BARE)
         engine.podman("network", "create", "--disable-dns", f"--subnet={NETWORK}.0/24", "home")
+
+    def install(self) -> None:
+        """Make the image INSTALLED."""
         first = Server(self, 0, {}, BARE)
         first.sh("cd /clone; umask 077; sudo make install", user="ann")
-        engine.podman("commit", first.name, INSTALLED)
+        self.engine.podman("commit", first.name, INSTALLED)
         first.destroy()
 
     def pin_bridge_address(self) -> None:
@@ -132,13 +144,17 @@ class Site:
             subprocess.run([*self.engine.inside, "sh", "-ec", script, point], check=True, capture_output=True)
         return point
 
+    def seen_here(self, path: Path) -> Path:
+        """The way from this process to a path of the engine."""
+        return Path(f"/proc/{self.engine.holder}/root{path}")
+
 
 def disks(label: str, count: int) -> dict[str, str]:
     return {f"disk{number}": f"{label}{number}" for number in range(1, count + 1)}
 
 
 @contextmanager
-def site(home: Path) -> Iterator[Site]:
+def site(home: Path, *, installs: bool = True) -> Iterator[Site]:
     """The calling thread is on the machines' network, and on no other."""
 
     class Receiver(BaseHTTPRequestHandler):
@@ -149,6 +165,8 @@ def site(home: Path) -> Iterator[Site]:
 
     with containers.engine(home, builds=False) as engine, HTTPServer(("", 8000), Receiver) as receiver:
         made = Site(engine)
+        if installs:
+            made.install()
         threading.Thread(target=receiver.serve_forever).start()
         try:
             yield made

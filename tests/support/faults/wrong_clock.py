@@ -21,7 +21,7 @@ static int (*real)(clockid_t, struct timespec *);
 static volatile int64_t *ahead_s;
 
 __attribute__((constructor)) static void begin(void) {
-    int file = open(getenv("WRONG_CLOCK"), O_RDONLY);
+    int file = open(getenv("WRONG_CLOCK") ?: "/clock/wrong_clock", O_RDONLY);
     real = dlsym(RTLD_NEXT, "clock_gettime");
     ahead_s = mmap(NULL, 8, PROT_READ, MAP_SHARED, file, 0);
     close(file);
@@ -42,7 +42,8 @@ time_t time(time_t *into) {
 
 
 class WrongClock:
-    """The clock of the processes that are started under `command`. It begins right."""
+    """The clock of the processes that are started under `command`. It begins right. A container gets it for all its
+    processes with `home` at /clock, and the library in /etc/ld.so.preload."""
 
     def __init__(self, home: Path) -> None:
         library, self._file = home / "wrong_clock.so", home / "wrong_clock"

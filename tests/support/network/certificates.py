@@ -59,13 +59,13 @@ class TestAuthority:
         return certificate.public_bytes(serialization.Encoding.PEM), key_pem(key)
 
 
-def new_authority(name: str = "Test authority") -> TestAuthority:
+def new_authority(name: str = "Test authority", days: float = 400) -> TestAuthority:
     key, now = new_key(), datetime.now(UTC)
     certificate = (
         x509.CertificateBuilder(_name(name), _name(name), key.public_key())
         .serial_number(x509.random_serial_number())
         .not_valid_before(now - timedelta(days=400))
-        .not_valid_after(now + timedelta(days=400))
+        .not_valid_after(now + timedelta(days=days))
         .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
         # From Python 3.13 on, clients insist on what RFC 5280 asks of an authority.
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
