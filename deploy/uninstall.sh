@@ -37,13 +37,14 @@ paths_of() { grep -soE "\"$1\": *(\"[^\"]*\"|\[(\"[^\"]*\",?)*\])" "$2" | paths;
 existing() { while IFS= read -r path; do [ ! -e "$path" ] || echo "$path"; done; }
 these() { printf '%s\n' "$@" | existing; }
 as() { sed "s/^/$1	/"; }
+# A command in the options may contain a secret, so it is not listed.
 kept=$({
   paths_of path /var/lib/atoll/disks.json | as "data"
   paths_of folders $etc/setup.json | as "backup"
   paths_of kits $etc/setup.json | existing | as "recovery kit"
   these $etc | as "keys and options"
   these ~root/.config/atoll | as "root's access key"
-  grep -sv '^ *#' $etc/atoll.toml | paths | grep -v "^$etc/" | as "in atoll.toml"
+  grep -Esv '^ *(#|[a-z_-]*command *=)' $etc/atoll.toml | paths | grep -v "^$etc/" | as "in atoll.toml"
   these /var/lib/atoll | as "list of disks"
   these /var/log/atoll | as "logs"
   these /usr/local/share/atoll | as "CA certificates"
