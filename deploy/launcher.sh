@@ -2,10 +2,13 @@
 # The command `atoll` of `make install`. It is a shell script, so that it can still speak when its Python is gone.
 home=@HOME@
 
-# Starting Python twice would slow down every command, so only the service does.
-if [ -x "$home/bin/python" ] && [ -e "$home/.stdlib" ] &&
-  { [ "${1:-}" != serve ] || "$home/bin/python" -P -c 'import ctypes, sqlite3, ssl, zlib, msgspec'; }; then
-  exec "$home/libexec/atoll" "$@"
+if [ -x "$home/bin/python" ] && [ -e "$home/.stdlib" ]; then
+  # Starting Python twice would slow down every command, so only the service does.
+  [ "${1:-}" != serve ] || "$home/bin/python" -P -c 'import ctypes, sqlite3, ssl, zlib, msgspec'
+  tried=$?
+  [ $tried != 0 ] || exec "$home/libexec/atoll" "$@"
+  # A trial that was killed, as for lack of memory, proves nothing; so systemd must try again.
+  [ $tried -le 128 ] || exit 1
 fi
 cat >&2 <<END
 atoll: the Python that Atoll was installed with is gone or broken, as after an upgrade of the system. Your data is not affected.
