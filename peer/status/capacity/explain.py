@@ -16,7 +16,11 @@ ROWS = {
         "Remove one: `atoll rm BUCKET/KEY --version ID`. Or replace the bucket's rules, adding expire_old:"
         " `atoll bucket lifecycle BUCKET --set FILE`.",
     ),
-    "unfinished": ("Unfinished uploads", "Abort them, running ones too: `atoll uploads BUCKET --abort`."),
+    "unfinished": (
+        "Unfinished uploads",
+        "Their tenants can abort them, running ones too: `atoll uploads BUCKET --abort`."
+        " `atoll usage --all` shows the buckets.",
+    ),
     "compression": ("Saved by compression", "Compress new files: `atoll bucket set BUCKET --compress`."),
     "redundancy": ("Redundancy", "Further copies, parity and checksums."),
     "deleted": (
