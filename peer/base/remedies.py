@@ -17,6 +17,10 @@ PUBLIC_KEY: Final = "`age-keygen -o new.key` prints a PUBLIC-KEY; keep new.key e
 
 EXPIRED: Final = "its TLS certificate has expired"
 RENEWAL: Final = "replace the files of --tls-cert and --tls-key; no restart is needed"
+SERVICE_RENEWAL: Final = (
+    f"overwrite the files that `tls-cert` and `tls-key` name in {SERVICE_CONFIG}, not the originals that setup has"
+    " copied; no restart is needed"
+)
 REINSTALL: Final = (
     "Before {machine} or its Atoll restarts, run there in a clone of Atoll:"
     " `sudo make install`, then `sudo atoll setup`."

@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterable
 
 from peer.base.addresses import address_text
-from peer.base.remedies import RENEWAL, remedy
+from peer.base.remedies import RENEWAL, SERVICE_RENEWAL, remedy
 from peer.base.words import counted, with_verb
 from peer.replication.quorum import Owners
 from peer.reports import records
@@ -206,7 +206,9 @@ def _with_renewals(snapshot: Snapshot, warnings: list[Reason]) -> tuple[list[Rea
     zones = {one.name: one.zone for one in snapshot.answering if one.id in snapshot.disks.served}
     due = [one for one in warnings if one["code"] == "tls_certificate" and one["node"] in zones]
     for warning in due:
-        warning.update(advice(step("renew", machine=zones[warning["node"]], purpose=RENEWAL)))
+        machine = zones[warning["node"]]
+        how = SERVICE_RENEWAL if machine in snapshot.services else RENEWAL
+        warning.update(advice(step("renew", machine=machine, purpose=how)))
     if sum("refused" in one for one in due) == len(snapshot.answering):
         return due, [one for one in warnings if one not in due]
     return [], warnings

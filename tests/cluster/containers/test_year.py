@@ -199,7 +199,7 @@ def lose_two_disks_while_the_certificate_runs_out(year: Year) -> None:
     year.swaps("disk1", "spare1")
     year.root("chown atoll: /mnt/disk1")
 
-    year.is_told("tls_certificate")
+    assert "/etc/atoll/atoll.toml" in year.is_told("tls_certificate")
     year.gets_certificate(days=398)
     year.root(renewal.replace("NEW-CERTIFICATE", "/tls/cert.pem").replace("NEW-KEY", "/tls/key.pem"))
 

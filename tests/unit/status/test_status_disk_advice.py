@@ -93,6 +93,12 @@ def test_status_never_tells_a_service_to_use_serve_or_peer(counts: tuple[int, ..
     assert "atoll serve" not in said and "atoll peer" not in said
 
 
+def test_a_new_disk_of_a_service_is_given_to_its_user() -> None:
+    steps = [step("replace", machine="m1", path="/mnt/my disk"), step("replace", machine="m1", backup="usb")]
+    data, backup = (advice(one)["remedy"] for one in for_services(steps, {"m1"}))
+    assert data.endswith("then run `sudo chown atoll: '/mnt/my disk'`.") and "chown" not in backup
+
+
 def test_a_service_recovers_as_its_own_user() -> None:
     world = made_by_setup(Machines(2))
     world.fail("m1-2")
