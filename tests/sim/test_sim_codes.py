@@ -46,6 +46,11 @@ def test_many_seeds_with_a_code_pass_and_use_every_path() -> None:
 
 
 @pytest.mark.slow
+def test_a_hint_that_its_owner_declines_as_dead_breaks_no_promise() -> None:
+    assert run_object_seed(1261029471, ObjectOptions(coding=1.0)).problems == []
+
+
+@pytest.mark.slow
 def test_fragments_stay_until_the_old_owners_of_a_joint_epoch_have_copies() -> None:
     """Goal (FRAG-4): the new owners may be joining, and an abort would remove them with the only copies."""
 

@@ -17,6 +17,7 @@ from peer.replication.chunks.rows import BOTH, FRAGMENTS, KEYS_END, chunk_key, c
 from peer.replication.chunks.store import ChunkStore
 from peer.replication.chunks.window import Window
 from peer.replication.fragments.names import COPY
+from peer.replication.garbage.attempt_state import AttemptStates
 from peer.replication.garbage.attempts import ATTEMPT_BYTES
 from peer.status.tolerance.seatmap import SeatMap
 from ring.code import tolerated_losses
@@ -38,6 +39,7 @@ class Margins:
         self._disks: dict[int, tuple[SimPeer, SimDisk]] = {}  # all that ever ran, by their identity
         self._left: set[SimPeer] = set()  # those that left the ring of their own accord
         self._dead: set[bytes] = set()  # attempts of which a reference was dropped
+        self._found_dead: set[bytes] = set()  # attempts that a peer has found dead
         self._is_delivering = False
         self._promised: dict[tuple[int, int], int] = {}  # by the order of an epoch
         self.acknowledged: dict[Reference, tuple[SimPeer, int, float]] = {}
@@ -56,6 +58,15 @@ class Margins:
             wrapped.drop_delivered = partial(self._deliver, store.drop_delivered)
             wrapped._remove = partial(self._delete, peer, store, wrapped._remove)
             wrapped.remove = partial(self._remove, peer, store, store.remove)
+
+    def watch_attempts(self, states: AttemptStates) -> None:
+        learn = states.learn
+
+        def note(attempt: bytes) -> None:
+            self._found_dead.add(attempt)
+            learn(attempt)
+
+        vars(states).update(learn=note)
 
     def leaves(self, peer: SimPeer) -> None:
         """The ring has let a living peer go, because it was leaving or its join was aborted."""
@@ -158,7 +169,9 @@ class Margins:
         return None
 
     def _deliver(self, drop_delivered: Callable[[bytes], None], key: bytes) -> None:
-        """A fallback drops a reference that lives on."""
+        """A fallback drops a reference that lives on, unless its owner has declined it as dead."""
+        if (attempt := key[-ATTEMPT_BYTES:]) in self._found_dead:
+            self._dead.add(attempt)
         self._is_delivering = True
         drop_delivered(key)
         self._is_delivering = False

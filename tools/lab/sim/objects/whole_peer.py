@@ -91,6 +91,8 @@ class Store:
         )
         storage, view = Storage(rows, self.files, self.pool), peer.believes_alive
         self.healing = Healing(replica, self.chunks, storage, NAMING, view, self._removed, healing)
+        if margins is not None:
+            margins.watch_attempts(self.healing.attempts)
         peer.on_epoch = self.healing.ring_changed
         garbage = self.healing.garbage
         self.objects = Objects(replica, self.chunks, self.pool, inline_max=INLINE_MAX, garbage=garbage)
