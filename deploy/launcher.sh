@@ -8,7 +8,7 @@ if [ -x "$home/bin/python" ] && [ -e "$home/.stdlib" ]; then
   tried=$?
   [ $tried != 0 ] || exec "$home/libexec/atoll" "$@"
   # A trial that was killed, as for lack of memory, proves nothing; so systemd must try again.
-  [ $tried -le 128 ] || exit 1
+  case $tried in 137 | 143) exit 1 ;; esac
 fi
 cat >&2 <<END
 atoll: the Python that Atoll was installed with is gone or broken, as after an upgrade of the system. Your data is not affected.

@@ -44,7 +44,7 @@ kept=$({
   paths_of kits $etc/setup.json | existing | as "recovery kit"
   these $etc | as "keys and options"
   these ~root/.config/atoll | as "root's access key"
-  grep -Esv '^ *(#|[a-z_-]*command *=)' $etc/atoll.toml | paths | grep -v "^$etc/" | as "in atoll.toml"
+  grep -Esv '^ *#|(command|hook) *=' $etc/atoll.toml | paths | grep -v "^$etc/" | as "in atoll.toml"
   these /var/lib/atoll | as "list of disks"
   these /var/log/atoll | as "logs"
   these /usr/local/share/atoll | as "CA certificates"

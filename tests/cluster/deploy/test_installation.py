@@ -88,13 +88,16 @@ def test_the_command_runs_atoll_or_names_the_two_commands(tmp_path: Path, fault:
         assert (done.returncode, done.stdout) == ((code, "") if fault else (7, f"{word}|a b|"))
 
 
-def test_the_service_is_tried_again_if_the_trial_of_its_python_was_killed(tmp_path: Path) -> None:
+@pytest.mark.parametrize(("signal", "code"), [("KILL", 1), ("ABRT", 2)])
+def test_the_service_is_tried_again_only_if_its_python_was_killed(
+    tmp_path: Path, signal: str, code: int
+) -> None:
     text = (ROOT / "deploy/launcher.sh").read_text()
     launcher = program(tmp_path / "bin/atoll", text.replace("@HOME@", str(tmp_path)))
-    program(tmp_path / "bin/python", "kill -KILL $$")
+    program(tmp_path / "bin/python", f"ulimit -c 0; kill -{signal} $$")
     (tmp_path / ".stdlib").touch()
     done = subprocess.run([launcher, "serve"], capture_output=True, text=True, timeout=120)
-    assert done.returncode == 1 and "make install" not in done.stderr
+    assert done.returncode == code and ("make install" in done.stderr) == (code == 2)
 
 
 class Inbox(Message):
