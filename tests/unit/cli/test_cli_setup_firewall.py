@@ -89,6 +89,7 @@ def test_only_the_ports_that_are_needed_are_opened(warnings):
     peers = "sudo ufw allow 7402:7465/tcp && sudo ufw allow 7402:7465/udp"
     assert warnings(ufw) == [clients] and warnings(ufw, True) == [clients, peers]
     assert warnings(ufw, True, trusted_proxies="127.0.0.1") == [peers]
+    assert warnings({"ufw status verbose": f"{UFW}Anywhere ALLOW IN 10.0.0.9"}, True) == [clients]
     assert not warnings(ufw, True, host="127.0.0.1")
     assert not warnings({}, True) and not warnings({"ufw status verbose": "Status: inactive"}, True)
     assert not warnings({"ufw status verbose": f"{UFW}7400:7403 ALLOW IN Anywhere"}, True)

@@ -43,16 +43,16 @@ def warnings(host: Host, peer: PeerConfig, *, has_other_machines: bool) -> Itera
     if has_other_machines:
         last = min(peer.peer_port + max(PEER_PORTS, len(host.seen)) - 1, EVERY_PORT.last)
         ports = [Ports(peer.peer_port, last, protocol) for protocol in ("tcp", "udp")]
-        if command := _opening(ports, len(host.seen), peer.advertised_host):
+        if command := _opening(ports, len(host.seen), peer.advertised_host, for_peers=True):
             yield f"the firewall of {host.name} has no rule that lets the other machines in; add one there: {command}"
 
 
-def _opening(wanted: Sequence[Ports], used: int, address: str) -> str:
+def _opening(wanted: Sequence[Ports], used: int, address: str, *, for_peers: bool = False) -> str:
     """The command that opens the ports at this address; "" if they are open."""
     interface = lasting_addresses(six=":" in address).get(address, "")
     commands = []
     if (status := _output("ufw", "status", "verbose")).startswith("Status: active"):
-        closed = blocked(wanted, used, allowed_by_ufw(status, interface))
+        closed = blocked(wanted, used, allowed_by_ufw(status, interface, for_peers=for_peers))
         commands += [f"sudo ufw allow {ports.text(':')}" for ports in closed]
     zone = _output("firewall-cmd", f"--get-zone-of-interface={interface}").split() if interface else []
     listing = _output("firewall-cmd", *(f"--zone={name}" for name in zone), "--list-all")
@@ -84,16 +84,16 @@ def blocked(wanted: Sequence[Ports], used: int, allowed: Sequence[Ports]) -> lis
     ]
 
 
-def allowed_by_ufw(status: str, interface: str) -> list[Ports]:
-    """From `ufw status verbose`. A rule for some senders counts, as its owner has chosen them; but not one that opens
-    everything to a single host, which was hardly made for Atoll."""
+def allowed_by_ufw(status: str, interface: str, *, for_peers: bool = False) -> list[Ports]:
+    """From `ufw status verbose`. A rule for some senders counts, as its owner has chosen them; but one that opens
+    everything to a single host counts only `for_peers`: it lets no other client in."""
     if "allow (incoming)" in status:
         return [EVERY_PORT]
     allowed = []
     for target, sender in re.findall(r"(?m)^(.*?) +(?:ALLOW|LIMIT) IN +(\S+)", status):
         target, _, only_on = re.sub(r" \(.*\)", "", target).partition(" on ")
         is_for_one_host = target == "Anywhere" and sender != "Anywhere" and "/" not in sender
-        if only_on in ("", interface) and not is_for_one_host:
+        if only_on in ("", interface) and (for_peers or not is_for_one_host):
             allowed += _ports_in(target.split()[-1])
     return allowed
 
