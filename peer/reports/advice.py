@@ -115,7 +115,7 @@ _FOR_A_SERVICE: Final[dict[Action, str]] = {
     "revive": f"run {_STOP} on {{machine}}, unmount {{path}}, check it (`dmesg`, `fsck`), mount it again, and run {_START}",
     "clone": f"run {_STOP} on {{machine}}, copy all of {{path}} to a new disk{{least}} (`cp -a`),"
     f" mount that in its place, and run {_START}",
-    "replace": _SENTENCES["replace"] + "{chown}",
+    "replace": _SENTENCES["replace"] + "{give}",
     "drop": f"take {{path}} out of `data` in {SERVICE_CONFIG} on {{machine}}, and run {_RESTART}",
     "raise_capacity": f"raise `capacity` in {SERVICE_CONFIG} on {{machine}}, and run {_RESTART}",
     "add_disks": "add {disks}{least} to {machine}: mount each, and run `sudo atoll setup DIR...` there",
@@ -165,7 +165,7 @@ def _sentence(step: Step) -> str:
     words["disk"] = " on ".join(filter(None, (disk, step.get("machine"))))
     words["disks"] = "a disk" if step.get("count", 1) == 1 else f"{step['count']} disks"
     words["least"] = f" of at least {size_text(step['bytes'])}" if "bytes" in step else ""
-    words["chown"] = f"; then run `sudo chown atoll: {quote(step['path'])}`" if "path" in step else ""
+    words["give"] = f"; then run `sudo install -d -o atoll {quote(step['path'])}`" if "path" in step else ""
     invited = step.get("command", "").endswith(INVITATION)
     sentence = _SENTENCES["run" if step["do"] == "add_backup" and "command" in step else step["do"]]
     if step.get("service"):

@@ -48,7 +48,7 @@ _DOUBTS = {
     ),
     Kind.OTHER_NOT_COMPARED: (
         "the backup at {name[0]} may have further deleted files: the two differ, and have too many files to compare them"
-        " all. Name a smaller folder, or repeat this with `{reading}`"
+        " all. Name a smaller folder, or repeat this with `{reading}`. One run for each backup is enough"
     ),
     Kind.OTHER_HAS_FILES: (
         "the backup at {name[0]} has later changes or further files, which are left out, in {buckets}. Revoked ACLs of"

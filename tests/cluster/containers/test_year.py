@@ -195,9 +195,9 @@ def lose_two_disks_while_the_certificate_runs_out(year: Year) -> None:
         cut_off(year.site.seen_here(year.site.disk(name)))
     year.goes_to(20)
 
-    assert "replace /mnt/disk1 on nas-1" in year.is_told("disk nas-1")
+    assert "replace /mnt/disk1 on nas-1" in (alert := year.is_told("disk nas-1"))
     year.swaps("disk1", "spare1")
-    year.root("chown atoll: /mnt/disk1")
+    year.ann(*commands(alert, "sudo install -d"))
 
     assert "/etc/atoll/atoll.toml" in year.is_told("tls_certificate")
     year.gets_certificate(days=398)

@@ -96,7 +96,7 @@ def test_status_never_tells_a_service_to_use_serve_or_peer(counts: tuple[int, ..
 def test_a_new_disk_of_a_service_is_given_to_its_user() -> None:
     steps = [step("replace", machine="m1", path="/mnt/my disk"), step("replace", machine="m1", backup="usb")]
     data, backup = (advice(one)["remedy"] for one in for_services(steps, {"m1"}))
-    assert data.endswith("then run `sudo chown atoll: '/mnt/my disk'`.") and "chown" not in backup
+    assert data.endswith("then run `sudo install -d -o atoll '/mnt/my disk'`.") and "install" not in backup
 
 
 def test_a_service_recovers_as_its_own_user() -> None:
