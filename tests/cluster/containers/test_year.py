@@ -195,7 +195,8 @@ def lose_two_disks_while_the_certificate_runs_out(year: Year) -> None:
         cut_off(year.site.seen_here(year.site.disk(name)))
     year.goes_to(20)
 
-    assert "replace /mnt/disk1 on nas-1" in (alert := year.is_told("disk nas-1"))
+    alert = year.is_told("disk nas-1")
+    assert "replace /mnt/disk1 on nas-1" in alert
     year.swaps("disk1", "spare1")
     year.ann(*commands(alert, "sudo install -d"))
 
