@@ -26,7 +26,7 @@ from peer.status.timeline import growth
 from peer.status.tolerance import coding, links
 from peer.status.tolerance.reach import cut_from
 from peer.status.tolerance.spread import for_good
-from peer.status.tolerance.zones import Located, find_strays
+from peer.status.tolerance.zones import RealZonesEpoch, find_strays
 from peer.status.verdict import answers, machines, opinions
 from peer.status.verdict.health import Partitions, moves, verdict
 from peer.status.verdict.keyless import Keyless
@@ -65,7 +65,7 @@ class ClusterView:
         self.polls = Infos(replica, info, self.lives)
         self._partitions = Partitions(replica.owners_of)
         self._ring = RingView()
-        self._located: Located | None = None
+        self._located: RealZonesEpoch | None = None
         self._version = version
         self._started_s = time.monotonic()
         self._rested_s = 0.0
@@ -118,7 +118,8 @@ class ClusterView:
         strays = self._replica.strays = find_strays(epoch, told, hosts)
         if strays:
             if not (self._located and self._located.ring is epoch and self._located.strays == strays):
-                self._located = Located.of(epoch, strays)  # kept, since caches go by an epoch's identity
+                # The object is kept, because caches compare epochs by identity.
+                self._located = RealZonesEpoch.from_ring(epoch, strays)
             epoch = self._located
         return Snapshot(epoch, self._replica.me, views, told, infos.answered, infos.silent, infos.offsets)
 
@@ -300,8 +301,8 @@ class ClusterView:
         snapshot, wanted = self.snapshot(), staying(wanted)
         if cut := links.cut_links(snapshot):
             return f"Repair the network first: {cut[0]['message']}, so the change may stall, and requests may fail."
-        if isinstance(snapshot.epoch, Located):
-            wanted = Located.of(wanted, snapshot.epoch.strays)
+        if isinstance(snapshot.epoch, RealZonesEpoch):
+            wanted = RealZonesEpoch.from_ring(wanted, snapshot.epoch.strays)
         grouped = 1 < len({member.zone for member in wanted.members}) < len(wanted.members)
         if wanted.seats is not None:
             return coding.afterwards(wanted, wanted.seats, snapshot.dead, snapshot.by_machine or grouped)
@@ -363,7 +364,7 @@ class ClusterView:
             left["remedy"] = advice(*for_services(steps, snapshot.services))["remedy"]
         if left and health["verdict"] != "unavailable":
             facts["room"] = growth.judged(left, snapshot, self._replica.env.wall_us() // 1_000_000)
-        facts["space"], notes = explain.space(snapshot)
+        facts["space"], notes = explain.describe_space(snapshot)
         if joining := machines.joining(snapshot):
             facts["joining"] = joining
         if leaving := machines.leaving(snapshot):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from peer.base.words import binary_size_text, counted, with_verb
 from peer.reports.records import Reason, Space, SpaceRow
-from peer.status.capacity.space import Table, Unknown, table
+from peer.status.capacity.space import Breakdown, WhyUnknown, break_down
 from peer.status.members import Snapshot
 from peer.status.verdict.health import moves
 from ring.epoch import Epoch
@@ -40,20 +40,20 @@ ROWS = {
 }
 """Title and hint, by field of `Rows`."""
 UNKNOWN = {
-    Unknown.OLDER_VERSION: "Not known until all peers run version 0.28 or later.",
-    Unknown.OLDER_FORMAT: "Not known at this format level. Raise it with `atoll ring upgrade`.",
-    Unknown.TOO_FEW: "Not known while so many peers are down. See `atoll status`.",
-    Unknown.COUNTING: "Not known yet: a peer is still counting. If this lasts, see `atoll status`.",
-    Unknown.UNSETTLED: "Not known while the peers disagree about their members. If this lasts, see `atoll status`.",
+    WhyUnknown.OLDER_VERSION: "Not known until all peers run version 0.28 or later.",
+    WhyUnknown.OLDER_FORMAT: "Not known at this format level. Raise it with `atoll ring upgrade`.",
+    WhyUnknown.TOO_FEW: "Not known while so many peers are down. See `atoll status`.",
+    WhyUnknown.COUNTING: "Not known yet: a peer is still counting. If this lasts, see `atoll status`.",
+    WhyUnknown.UNSETTLED: "Not known while the peers disagree about their members. If this lasts, see `atoll status`.",
 }
 NOTABLE_FOR_ROOT = 0.04
 """ext4 reserves 5 % for root by default. Up to 2 % is its own, and cannot be freed."""
 
 
-def space(snapshot: Snapshot) -> tuple[Space, list[Reason]]:
+def describe_space(snapshot: Snapshot) -> tuple[Space, list[Reason]]:
     """The table, and the note about stale uploads if there are any."""
-    found = table(snapshot.epoch, {one.id: snapshot.info(one.id) for one in snapshot.answering})
-    if isinstance(found, Unknown):
+    found = break_down(snapshot.epoch, {one.id: snapshot.info(one.id) for one in snapshot.answering})
+    if isinstance(found, WhyUnknown):
         return {"total_bytes": 0, "rows": [], "caveat": UNKNOWN[found]}, []
     more, rows = _further_hints(found, snapshot.epoch), list[SpaceRow]()
     for code, size in found.rows._asdict().items():
@@ -62,7 +62,7 @@ def space(snapshot: Snapshot) -> tuple[Space, list[Reason]]:
     return {"total_bytes": sum(found.rows), "rows": rows, "caveat": _caveat(found, snapshot)}, _notes(found)
 
 
-def _further_hints(found: Table, epoch: Epoch) -> dict[str, str]:
+def _further_hints(found: Breakdown, epoch: Epoch) -> dict[str, str]:
     more = {"free": f" Atoll keeps {binary_size_text(found.floor)} of it free."}
     if found.stale:
         more["unfinished"] = f" Older than a week: {binary_size_text(found.stale)}."
@@ -77,7 +77,7 @@ def _further_hints(found: Table, epoch: Epoch) -> dict[str, str]:
     return more
 
 
-def _caveat(found: Table, snapshot: Snapshot) -> str:
+def _caveat(found: Breakdown, snapshot: Snapshot) -> str:
     answering = {one.id for one in snapshot.answering}
     if absent := [one.name for one in snapshot.epoch.members if one.id not in answering]:
         return f"Approximate: {with_verb(absent, 'does', 'do')} not answer. Only the other peers' disks are counted."
@@ -88,7 +88,7 @@ def _caveat(found: Table, snapshot: Snapshot) -> str:
     return "" if found.counted else "Approximate: some deleted data may not be counted as such yet."
 
 
-def _notes(found: Table) -> list[Reason]:
+def _notes(found: Breakdown) -> list[Reason]:
     if not found.stale:  # uploads without parts take no space, and `atoll usage` could not find them
         return []
     message = (

@@ -54,7 +54,7 @@ def free_after_moves(snapshot: Snapshot) -> dict[str, int]:
     return free
 
 
-def advised(snapshot: Snapshot, reason: Reason) -> Reason:
+def with_disk_advice(snapshot: Snapshot, reason: Reason) -> Reason:
     """The reason; a `disk_full` with its disk in place of its peer, and with `steps_for_room`."""
     if reason["code"] != "disk_full":
         return reason

@@ -18,7 +18,7 @@ from ring.epoch import Epoch
 from ring.levels import ACCOUNTS_LEVEL
 
 
-class Unknown(Enum):
+class WhyUnknown(Enum):
     """Why there are no rows."""
 
     OLDER_VERSION = auto()
@@ -43,7 +43,7 @@ class Rows(NamedTuple):
     free: int
 
 
-class Table(NamedTuple):
+class Breakdown(NamedTuple):
     rows: Rows
     for_root: int
     """Of `reserve`."""
@@ -56,7 +56,7 @@ class Table(NamedTuple):
     """False if chunks or garbage may still be missing from their rows."""
 
 
-def table(epoch: Epoch, reports: Mapping[str, Report]) -> Table | Unknown:
+def break_down(epoch: Epoch, reports: Mapping[str, Report]) -> Breakdown | WhyUnknown:
     """`reports`: of the members that answer, by id."""
     spaces = {member: space for member, one in reports.items() if (space := one.get("space"))}
     if unknown := _unknown(epoch, reports, spaces):
@@ -91,7 +91,7 @@ def table(epoch: Epoch, reports: Mapping[str, Report]) -> Table | Unknown:
         free=disks["free"],
     )
     floors = {reports[member].get("file_system") or member: one["floor"] for member, one in spaces.items()}
-    return Table(
+    return Breakdown(
         rows._replace(other=disks["size"] - sum(rows)),
         for_root=disks["for_root"],
         floor=min(disks["free"], sum(floors.values())),
@@ -103,21 +103,21 @@ def table(epoch: Epoch, reports: Mapping[str, Report]) -> Table | Unknown:
 
 def _unknown(
     epoch: Epoch, reports: Mapping[str, Report], spaces: Mapping[str, SpaceReport]
-) -> Unknown | None:
+) -> WhyUnknown | None:
     """SPACE-3. A member counts for the owners that it does not believe alive, so all must mean the absent ones."""
     absent = {member.id for member in epoch.everybody} - reports.keys()
     if any("space" not in one for one in reports.values()):
-        return Unknown.OLDER_VERSION
+        return WhyUnknown.OLDER_VERSION
     if epoch.format_level < ACCOUNTS_LEVEL:
-        return Unknown.OLDER_FORMAT
+        return WhyUnknown.OLDER_FORMAT
     for ring in filter(None, (epoch.table, epoch.previous)):
         if len(absent) >= ring.width and any(map(absent.issuperset, ring.all_owners)):
-            return Unknown.TOO_FEW
+            return WhyUnknown.TOO_FEW
     if len(spaces) < len(reports) or not all(one["content"] for one in spaces.values()):
-        return Unknown.COUNTING
+        return WhyUnknown.COUNTING
     rings = {one["replication"]["epoch_tag"] for one in reports.values()}
     if len(rings) > 1 or any(one["believes"].keys() != absent for one in reports.values()):
-        return Unknown.UNSETTLED
+        return WhyUnknown.UNSETTLED
     return None
 
 

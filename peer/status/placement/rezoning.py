@@ -16,7 +16,7 @@ from peer.replication.replica import Replica
 from peer.reports.advice import Step, step
 from peer.status.capacity import forecast
 from peer.status.members import Snapshot
-from peer.status.tolerance.zones import Located
+from peer.status.tolerance.zones import RealZonesEpoch
 from ring.members import Member
 from ring.room import FULLEST
 
@@ -50,21 +50,21 @@ async def watch(replica: Replica, view: View, board: Board, zone: str) -> None:
 async def rezone(replica: Replica, snapshot: Snapshot) -> None:
     """Propose the change, if this peer is a stray and ZONE-3 allows it."""
     epoch = snapshot.epoch
-    if not isinstance(epoch, Located) or replica.me not in epoch.strays or _is_busy(snapshot):
+    if not isinstance(epoch, RealZonesEpoch) or replica.me not in epoch.strays or _is_busy(snapshot):
         return
     strays = (one for one in epoch.ring.members if one.id in epoch.strays)
     untouched = all(one.zone == snapshot.info(one.id)["machine"]["zone"] for one in strays)
     if untouched and not _overfull(snapshot, epoch):
-        await replica.change_ring(lambda base: epoch.wanted if base == epoch.ring else base)
+        await replica.change_ring(lambda base: epoch.rezoned if base == epoch.ring else base)
 
 
-def steps(snapshot: Snapshot) -> list[Step]:
+def steps_to_correct_zones(snapshot: Snapshot) -> list[Step]:
     """What leads to a ring whose zones are the real machines; nothing if they are."""
     epoch = snapshot.epoch
     before = {one.id: one.zone for one in epoch.previous_members}
     if any(before.get(one.id, one.zone) != one.zone for one in epoch.members):
         return [step("wait", purpose="the data is spread over the machines again")]
-    if not isinstance(epoch, Located):
+    if not isinstance(epoch, RealZonesEpoch):
         return []
     strays = [one for one in epoch.members if one.id in epoch.strays]
     if full := _overfull(snapshot, epoch):
@@ -80,8 +80,8 @@ def _is_busy(snapshot: Snapshot) -> bool:
     return bool(unable or snapshot.reach.cuts) or snapshot.epoch.kind == "joint" or snapshot.epoch.unsettled
 
 
-def _overfull(snapshot: Snapshot, epoch: Located) -> Member | None:
+def _overfull(snapshot: Snapshot, epoch: RealZonesEpoch) -> Member | None:
     data = forecast.stored(epoch, {one.id: snapshot.info(one.id) for one in snapshot.answering})
-    before, after = forecast.fills(epoch, data), forecast.fills(epoch.wanted, data)
+    before, after = forecast.fills(epoch, data), forecast.fills(epoch.rezoned, data)
     overfull = [one for one, fill in after.items() if fill > FULLEST and fill > before[one]]
     return epoch.member(overfull[0]) if overfull else None

@@ -27,17 +27,19 @@ class Rates:
     """Computes rates from the counters that each peer reports, and keeps the last ones of each. The first rates are 0."""
 
     def __init__(self) -> None:
-        self._counted: dict[str, tuple[float, dict[str, int]]] = {}  # member -> its uptime, its counters
+        self._last_counters: dict[
+            str, tuple[float, dict[str, int]]
+        ] = {}  # member -> its uptime, its counters
 
     def clear(self) -> None:
         """Forget all counters, so that the next rates are 0."""
-        self._counted.clear()
+        self._last_counters.clear()
 
     def event(self, time: str, nodes: Iterable[Node], infos: Mapping[str, Report]) -> RequestsEvent:
         """The rates since the previous call. `infos` has the reports of the peers that answered just now."""
         shown = [self._of(node, infos.get(node["id"])) for node in nodes]
-        for gone in self._counted.keys() - {node["id"] for node in shown}:
-            del self._counted[gone]
+        for gone in self._last_counters.keys() - {node["id"] for node in shown}:
+            del self._last_counters[gone]
         return {
             "time": time,
             "nodes": shown,
@@ -50,7 +52,7 @@ class Rates:
 
     def _of(self, node: Node, info: Report | None) -> NodeRates:
         if info is None:
-            self._counted.pop(node["id"], None)
+            self._last_counters.pop(node["id"], None)
         rates = self._rates(node["id"], info) if info is not None else {}
         kinds = (
             {kind: rates[kind] for kind in requests_in(info["requests"]) if rates[kind] > 0} if info else {}
@@ -72,10 +74,10 @@ class Rates:
         uptime_s = info["process"]["uptime_s"]
         requests = requests_in(info["requests"])
         counts = requests | {"errors": errors_in(info["requests"])} | dict(info.get("traffic", {}))
-        before_s, before = self._counted.get(member, (uptime_s, counts))
+        before_s, before = self._last_counters.get(member, (uptime_s, counts))
         if uptime_s < before_s:  # it was restarted
             before_s, before = 0.0, {}
-        self._counted[member] = uptime_s, counts
+        self._last_counters[member] = uptime_s, counts
         passed_s = max(uptime_s - before_s, 0.001)
         return {k: round((count - before.get(k, 0)) / passed_s, 1) for k, count in counts.items()}
 

@@ -39,7 +39,7 @@ class Coded:
         self._snapshot = snapshot
         self.seatmap = seatmap
         self._code = snapshot.epoch.code
-        self.known = not snapshot.with_misplaced and not snapshot.hints_dropped
+        self.fragments_in_place = not snapshot.with_misplaced and not snapshot.hints_dropped
         """Whether every fragment that is not known to be missing is in its seat."""
 
     # --- what may fail
@@ -53,7 +53,7 @@ class Coded:
 
     def margin(self, heads: Margin) -> Margin:
         """The machines that may fail, given those that the heads allow."""
-        if not self.known:
+        if not self.fragments_in_place:
             return Margin(min(0, heads.machines), frozenset(self._snapshot.machines))
         seats = (
             self._snapshot.reach.margin(self.seatmap.spread, self._snapshot.short) if self._code else heads
@@ -66,12 +66,12 @@ class Coded:
         snapshot, spread = self._snapshot, self.seatmap.spread
         if spread.owners.isdisjoint(gone) and not any(map(snapshot.may_have_misplaced, gone)):
             return not self.seatmap.unreadable(snapshot.non_voting)
-        known = self.known or (recoding and not snapshot.non_voting)
+        known = self.fragments_in_place or (recoding and not snapshot.non_voting)
         return known and spread.spare(snapshot.short.union(gone)) >= 0
 
     def _survives(self) -> tuple[int | None, int | None]:
         """How many peers, and how many machines, may be lost for good (LOSS-1)."""
-        if not self.known:
+        if not self.fragments_in_place:
             return None, None
         snapshot, seatmap = self._snapshot, self.seatmap
         needs = [
@@ -110,7 +110,7 @@ class Coded:
             )
             found.append({"code": "seats_vacant", "message": message})
             if snapshot.disks.of_member:
-                found[-1].update(advice(more_disks(snapshot, width - holders), recode))
+                found[-1].update(advice(add_disks_step(snapshot, width - holders), recode))
             elif not fits:
                 found[-1]["remedy"] = f"Add {counted(width - holders, 'disk')}. {advice(recode)['remedy']}"
         if moving := self.moving():
@@ -142,9 +142,9 @@ class Coded:
         spread = self.seatmap.spread
         if self._code is None or len(spread.machines) < 2:
             return []
-        if crowded := sorted(machine for machine, held in spread.most.items() if held > self._code.m):
+        if crowded := sorted(machine for machine, held in spread.max_copies.items() if held > self._code.m):
             message = (
-                f"up to {max(spread.most.values())} of the {self._code.width} fragments lie on one machine"
+                f"up to {max(spread.max_copies.values())} of the {self._code.width} fragments lie on one machine"
                 f" ({names(crowded)}), and {self._code} survives the loss of only {self._code.m};"
                 " if that machine fails, some data cannot be read"
             )
@@ -152,7 +152,7 @@ class Coded:
                 "run", purpose="add a machine, or choose a code that fits", command="atoll ring set-code auto"
             )
         elif (
-            self.known
+            self.fragments_in_place
             and tolerates
             and self._snapshot.reach.margin(spread, self._snapshot.short).machines <= 0
         ):
@@ -196,7 +196,7 @@ class Coded:
         sentences = [self._margin(told, peers, machines), self._new_data(told), self._progress(told)]
         told["message"] = " ".join(filter(None, sentences))
         told["look"] = ACT if told["unreadable"] else FINE if peers and not told["as_copies"] else MIND
-        if epoch.kind == "final" and self.known and not snapshot.short and seatmap.offer:
+        if epoch.kind == "final" and self.fragments_in_place and not snapshot.short and seatmap.offer:
             told["offer"] = seatmap.offer
         return told
 
@@ -293,7 +293,7 @@ class Coded:
         return f"{percent(1 - told['part'])} of the data {what}{left}."
 
 
-def more_disks(snapshot: Snapshot, count: int) -> Step:
+def add_disks_step(snapshot: Snapshot, count: int) -> Step:
     """Add disks that are no smaller than the smallest, to the machine that has the fewest."""
     active = [member for member in snapshot.epoch.members if member.state == ACTIVE]
     machine = min((len(snapshot.machines[member.zone]), member.zone) for member in active)[1]
@@ -313,7 +313,7 @@ def afterwards(wanted: Epoch, seats: Seats, dead: Collection[str], by_machine: b
     told = f"Afterwards large objects are stored as {code} on {keepers}"
     if seats.vacant:
         told += f", with only {len(holders.owners)} of their {code.width} fragments"
-    elif len(holders.machines) > 1 and (most := max(holders.most.values())) > code.m:
+    elif len(holders.machines) > 1 and (most := max(holders.max_copies.values())) > code.m:
         told += f", up to {most} fragments on one machine"
     if down := [one.name for one in wanted.members if one.id in holders.owners and one.id in dead]:
         return f"{told}. {_may_fail(peers, machines)} while {with_verb(down)} down."

@@ -49,11 +49,11 @@ class Spread:
         self.owners = frozenset().union(*self._sets)
         self.machines = frozenset(machine_of[owner] for owner in self.owners)
         """Those that own something."""
-        self.most: dict[str, int] = {}
+        self.max_copies: dict[str, int] = {}
         """By machine, the most copies of one partition that it holds."""
         for owners in self._sets:
             for machine, copies in Counter(machine_of[owner] for owner in owners).items():
-                self.most[machine] = max(copies, self.most.get(machine, 0))
+                self.max_copies[machine] = max(copies, self.max_copies.get(machine, 0))
 
     @classmethod
     def after(cls, epoch: Epoch) -> Spread:

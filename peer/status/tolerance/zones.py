@@ -17,14 +17,14 @@ from ring.members import Member
 
 
 @dataclass(frozen=True, kw_only=True)
-class Located(Epoch):
+class RealZonesEpoch(Epoch):
     """`ring` with the real machines as zones, for status only."""
 
     ring: Epoch
     strays: Mapping[str, str]
 
     @classmethod
-    def of(cls, ring: Epoch, strays: Mapping[str, str]) -> Located:
+    def from_ring(cls, ring: Epoch, strays: Mapping[str, str]) -> RealZonesEpoch:
         values = {field.name: getattr(ring, field.name) for field in fields(Epoch) if field.init}
         values["members"] = [replace(one, zone=strays.get(one.id, one.zone)) for one in ring.members]
         return cls(**values, ring=ring, strays=strays)
@@ -33,7 +33,7 @@ class Located(Epoch):
         return self.ring.voters()
 
     @cached_property
-    def wanted(self) -> Epoch:
+    def rezoned(self) -> Epoch:
         """The ring after `atoll node set --zone` for all strays."""
         return replace(rebalanced(replace(self.ring, members=self.members)), number=self.number + 1)
 

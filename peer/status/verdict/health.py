@@ -113,7 +113,7 @@ class Partitions:
                 coded.seatmap.hit(owners, snapshot.short.union(gone), non_voting) if coded else (0, 0)
             )
             out = unreadable if votes >= 0 else so_many
-            intact = so_many - short if whole and (coded is None or coded.known) else 0
+            intact = so_many - short if whole and (coded is None or coded.fragments_in_place) else 0
             full, degraded, unavailable = full + intact, degraded + so_many - intact - out, unavailable + out
         total = 1 << snapshot.epoch.partition_power
         return {"total": total, "full": full, "degraded": degraded, "unavailable": unavailable}, max(
@@ -132,7 +132,7 @@ def verdict(snapshot: Snapshot, partitions: Partitions, not_ready: Iterable[str]
     if coded := partitions.coded(snapshot):
         counts, _ = partitions.count(snapshot, coded=coded)
     majority = not counts["unavailable"]
-    reasons = [shortage.advised(snapshot, one) for one in _reasons(snapshot, coded, lost, majority)]
+    reasons = [shortage.with_disk_advice(snapshot, one) for one in _reasons(snapshot, coded, lost, majority)]
     advise(snapshot, reasons)
     if snapshot.reach.cuts:
         counts, tolerates, stranded = _within_reach(snapshot, partitions, coded)
@@ -154,7 +154,7 @@ def verdict(snapshot: Snapshot, partitions: Partitions, not_ready: Iterable[str]
     if coded is not None:
         warnings += coded.warnings()
         # Recoding is no alarm: while no margin is named, only the heads warn.
-        tolerates = coded.tolerates(tolerates) if coded.known else tolerates
+        tolerates = coded.tolerates(tolerates) if coded.fragments_in_place else tolerates
     if spread is not None:
         reasons, warnings = machines.merged(snapshot, reasons), machines.merged(snapshot, warnings)
         warnings += (
@@ -165,7 +165,7 @@ def verdict(snapshot: Snapshot, partitions: Partitions, not_ready: Iterable[str]
         if coded and majority and all(one["code"] != "no_machine_may_fail" for one in warnings):
             warnings += coded.exposed(tolerates)
         for one in warnings if len(spread.machines) > 2 else ():
-            if one["code"] == "no_machine_may_fail" and (steps := rezoning.steps(snapshot)):
+            if one["code"] == "no_machine_may_fail" and (steps := rezoning.steps_to_correct_zones(snapshot)):
                 one.update(advice(*steps))
     shared = shared_rows.of(snapshot) if tolerates else []
     vital = [one for one in shared if partitions.count(snapshot, one.members, coded)[0]["unavailable"]]
@@ -185,7 +185,7 @@ def verdict(snapshot: Snapshot, partitions: Partitions, not_ready: Iterable[str]
         "partitions": counts,
     }
     if coded is not None:
-        told["tolerates"] = tolerates if coded.known else 0
+        told["tolerates"] = tolerates if coded.fragments_in_place else 0
         heads = None if spread is None else snapshot.reach.margin(spread, snapshot.unspread)
         zones = None if heads is None else max(0, coded.margin(heads).machines)
         told["coding"] = coded.to_map(told["tolerates"], zones)

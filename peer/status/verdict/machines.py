@@ -19,7 +19,7 @@ from peer.status.capacity.forecast import is_mirror
 from peer.status.capacity.shortage import steps_for_room
 from peer.status.members import Snapshot
 from peer.status.standing import ACT, FINE, MIND
-from peer.status.tolerance.coding import Coded, more_disks, sentence
+from peer.status.tolerance.coding import Coded, add_disks_step, sentence
 from peer.status.tolerance.spread import Spread, for_good
 from peer.status.verdict.keyless import Keyless
 from ring.changes import too_few_for
@@ -219,7 +219,7 @@ def grow(snapshot: Snapshot) -> str:
 
 def growth(snapshot: Snapshot, disks: int) -> Advice:
     """`grow` under `atoll serve`."""
-    return advice(more_disks(snapshot, disks), add_machine(snapshot) | {"otherwise": "no disk fits in"})
+    return advice(add_disks_step(snapshot, disks), add_machine(snapshot) | {"otherwise": "no disk fits in"})
 
 
 def add_machine(snapshot: Snapshot) -> Step:
@@ -367,7 +367,7 @@ def _needed(spread: Spread) -> str:
 
 def _sharing(spread: Spread, copies: int) -> str:
     """Where copies share a machine, in words; "" if none do."""
-    most = max(spread.most.values())
+    most = max(spread.max_copies.values())
     if most < 2:
         return ""
     few = "with only two machines " if len(spread.machines) == 2 else ""
@@ -382,7 +382,7 @@ def afterwards(wanted: Epoch, dead: Collection[str], served: Collection[str] = (
     told = (
         f"Afterwards {counted(len(spread.machines), 'machine keeps', 'machines keep')} {some} of everything"
     )
-    if len(spread.machines) > 1 and (most := max(spread.most.values())) > 1:
+    if len(spread.machines) > 1 and (most := max(spread.max_copies.values())) > 1:
         told += f", {most} of them on one machine"
     machines, disks = spread.margin(dead).machines, spread.spare(dead)
     down = [one.name for one in wanted.members if one.id in spread.owners and one.id in dead]

@@ -17,7 +17,7 @@ from peer.status.disks import FORMER
 from peer.status.distances import are_far
 from peer.status.members import Snapshot
 from peer.status.standing import DISK_CODES
-from peer.status.tolerance.zones import Located
+from peer.status.tolerance.zones import RealZonesEpoch
 from peer.status.verdict.machines import absent, removable, typed
 from ring.changes import aborted
 from ring.eviction import lost_fragments, lost_majorities
@@ -163,7 +163,7 @@ def _give_up(snapshot: Snapshot, units: list[Unit], codes: set[str]) -> list[Ste
         return [step("wait", purpose="you have mended the read-only disks; status then says how to go on")]
     survivor = min(survivors, key=lambda member: (member.id in snapshot.full, member.name))
     names = [_argument(snapshot, unit) for unit in units]
-    if isinstance(epoch, Located):  # the command runs offline, and would take a machine for its zone
+    if isinstance(epoch, RealZonesEpoch):  # the command runs offline, and would take a machine for its zone
         names = [member.name for unit in units for member in unit]
     lost = [word for name in names for word in ("--lost", name)]
     command = ["atoll", "recover", "epoch", "--data", disks[survivor.id]["path"], *lost, "--accept-data-loss"]

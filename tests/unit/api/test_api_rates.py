@@ -29,4 +29,4 @@ def test_counts_of_former_members_are_dropped() -> None:
     for number in range(100):
         one = f"id-{number}"
         rates.event("", [node(one)], {one: info(10.0, 100)})
-    assert list(rates._counted) == ["id-99"]
+    assert list(rates._last_counters) == ["id-99"]

@@ -16,7 +16,7 @@ from peer.replication.ballot import ceiling
 from peer.replication.keys import PART, UPLOAD, Space, partition_in
 from peer.replication.registers.sums import Sums
 from peer.replication.value import wrap
-from peer.status.capacity.space import Rows, Table, Unknown, table
+from peer.status.capacity.space import Breakdown, Rows, WhyUnknown, break_down
 from peer.status.local.space import content
 from ring.epoch import Epoch
 from ring.levels import READS
@@ -67,8 +67,8 @@ def reports_of(
 
 
 def rows_of(ring: Epoch, reports: dict[str, Any]) -> Rows:
-    found = table(ring, reports)
-    assert isinstance(found, Table), found
+    found = break_down(ring, reports)
+    assert isinstance(found, Breakdown), found
     return found.rows
 
 
@@ -111,27 +111,27 @@ def test_a_shared_file_system_counts_once() -> None:
 @pytest.mark.parametrize(
     ("change", "why"),
     [
-        (lambda one: one.pop("space"), Unknown.OLDER_VERSION),
-        (lambda one: one.update(space=None), Unknown.COUNTING),
-        (lambda one: one["space"].update(content=None), Unknown.COUNTING),
-        (lambda one: one["believes"].update(other="suspect"), Unknown.UNSETTLED),
-        (lambda one: one["replication"].update(epoch_tag=2), Unknown.UNSETTLED),
+        (lambda one: one.pop("space"), WhyUnknown.OLDER_VERSION),
+        (lambda one: one.update(space=None), WhyUnknown.COUNTING),
+        (lambda one: one["space"].update(content=None), WhyUnknown.COUNTING),
+        (lambda one: one["believes"].update(other="suspect"), WhyUnknown.UNSETTLED),
+        (lambda one: one["replication"].update(epoch_tag=2), WhyUnknown.UNSETTLED),
     ],
 )
-def test_there_are_no_rows_if_a_partition_may_not_count_once(change: Any, why: Unknown) -> None:
+def test_there_are_no_rows_if_a_partition_may_not_count_once(change: Any, why: WhyUnknown) -> None:
     """Goal (SPACE-3)."""
     ring = ring_of((1, 1, 1), 3)
     reports = reports_of(ring)
     change(reports[ring.members[0].id])
-    assert table(ring, reports) is why
+    assert break_down(ring, reports) is why
 
 
 def test_there_are_no_rows_if_nobody_counts_for_a_member() -> None:
     """Goal (SPACE-3): it is silent but believed alive, or all owners of a partition are dead."""
     ring = ring_of((3, 2, 2), 3)
-    assert table(ring, dict(list(reports_of(ring).items())[1:])) is Unknown.UNSETTLED
-    assert table(ring, reports_of(ring, dead=frozenset(ring.table.owners(0)))) is Unknown.TOO_FEW
-    assert table(replace(ring, format_level=2), reports_of(ring)) is Unknown.OLDER_FORMAT
+    assert break_down(ring, dict(list(reports_of(ring).items())[1:])) is WhyUnknown.UNSETTLED
+    assert break_down(ring, reports_of(ring, dead=frozenset(ring.table.owners(0)))) is WhyUnknown.TOO_FEW
+    assert break_down(replace(ring, format_level=2), reports_of(ring)) is WhyUnknown.OLDER_FORMAT
 
 
 def test_the_table_says_when_it_is_approximate() -> None:
