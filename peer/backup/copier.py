@@ -1,14 +1,14 @@
 """Brings the folder of one key at a target into line with the cluster, prunes it, and reads it back.
 
-COPIER-1  The folder is listed before the cluster is read. So a `Gone` is written only for a version that existed before a
+COPIER-1  The folder is listed before the cluster is read. So a `Removal` is written only for a version that existed before a
     reading that did not find it.
-COPIER-2  A record is written after its whole content, and a `Gone` after all records of that reading.
+COPIER-2  A record is written after its whole content, and a `Removal` after all records of that reading.
 COPIER-3  A new file's time is above all listed ones of its slot. A slower writer can thereby hide a newer state, so a
     writer reads the cluster again afterwards, and begins anew if the key has changed.
-COPIER-4  A record or `Gone` whose put has failed may still arrive. The next sync is told its name, and writes a later file
-    into that slot.
-COPIER-5  If a version goes after its content was written and before its record, a `Gone` says so (`slot_for`). Otherwise a
-    restore would have to take the record for lost.
+COPIER-4  A record or `Removal` whose put has failed may still arrive. The next sync is told its name, and writes a later
+    file into that slot.
+COPIER-5  If a version goes after its content was written and before its record, a `Removal` says so (`unrecorded_slot_of`).
+    Otherwise a restore would have to take the record for lost.
 COPIER-6  The content of a key's newest version sorts after its other contents, whatever the clocks said. People who fetch
     a file without Atoll rely on that.
 COPIER-7  A change that is found after a claim is dated after it. If it bears an earlier time, or one before the last file of
@@ -26,7 +26,7 @@ from typing import Final, NamedTuple
 
 from peer.backup.items import NOTHING_NOTED, Area, Changed, Item, Page, items_of
 from peer.backup.renames import RenamedContents
-from peer.backup.target.batches import WRITER
+from peer.backup.target.batches import CURRENT_WRITER
 from peer.backup.target.ciphers import Cipher
 from peer.backup.target.folders import Folder, summand_of
 from peer.backup.target.listings import Lister, Listing
@@ -34,23 +34,23 @@ from peer.backup.target.marks import Pruning
 from peer.backup.target.names import (
     LAST_US,
     Content,
-    Gone,
     Record,
-    Sent,
+    Removal,
+    SizeAndHash,
     folder_of,
     key_of,
-    parse,
-    slot_for,
+    parse_name,
     slot_of,
+    unrecorded_slot_of,
 )
 from peer.backup.target.records import (
-    Described,
-    Tally,
-    close,
-    digest_of,
+    StreamHasher,
+    VersionDescription,
+    close_stream,
     fetch_content,
     fetch_record,
     seal_record,
+    state_digest,
 )
 from peer.backup.target.store import Store, TargetError
 from peer.base.times import SECOND_US
@@ -257,7 +257,7 @@ class Copier:
     async def prune(self, folder: Folder | Listing, pruning: Pruning) -> int:
         """Delete what has been superseded for long enough, and return how many files. `folder` may be an old listing."""
         listing, count = Listing(folder) if isinstance(folder, Folder) else folder, 0
-        orphans = await listing.orphans(pruning.horizon) if pruning.goes_on else []
+        orphans = await listing.orphans(pruning.horizon) if pruning.can_continue else []
         again = await self.lister.read(listing.name) if orphans else listing
         async for window in listing.windows():
             count += sum([await pruning.delete(run) for run in window.prunable(pruning.horizon)])
@@ -337,7 +337,7 @@ class Copier:
     ) -> int:
         """Write what the listing lacks of the reading that begins with `page`. Return the sum of its digests."""
         if job.listed + len(page.items) > MAX_BATCHED:
-            WRITER.set(None)
+            CURRENT_WRITER.set(None)
         survey, late = await _survey(job.area, key, page), await _late(job, listing)
         floors_us = {}
         if top := survey.top:  # COPIER-6
@@ -361,7 +361,7 @@ class Copier:
                     unread.append(error)
                     if isinstance(error, Changed) or len(unread) == UNREAD_MOST:
                         raise
-            await listing.strike(items, {item.modified_us for item in page.items})
+            await listing.mark_seen(items, {item.modified_us for item in page.items})
             if page.next is None:
                 break
             page = await job.area.page(key, noted, page.next)
@@ -376,7 +376,7 @@ class Copier:
         self, job: _Job, key: bytes, listing: Listing, late: Collection[str], newest: Item | None
     ) -> None:
         deleted, after = newest is None or (newest.size is None and bool(newest.version)), ""
-        while slots := await listing.unstruck(after):
+        while slots := await listing.unseen_slots(after):
             folder, after = await listing.window(slots, latest=True), slots[-1]
             records = [record for slot in slots if (record := _latest(folder, slot, late))]
             for record in sorted(records, key=lambda record: record.version):
@@ -390,9 +390,11 @@ class Copier:
         after = None
         while contents := await listing.unrecorded(after):
             after = contents[-1]
-            for slot in [slot_for(content) for content in contents if content.modified_us >= null_us]:
+            for slot in [
+                unrecorded_slot_of(content) for content in contents if content.modified_us >= null_us
+            ]:
                 time_us = await self._time(job, Folder(listing.name), slot, self._env.wall_us())
-                await self._commit(job, Gone(listing.name, time_us, slot).name, b"")
+                await self._commit(job, Removal(listing.name, time_us, slot).name, b"")
 
     async def _copy(
         self,
@@ -412,7 +414,9 @@ class Copier:
             time_us = await self._time(job, folder, slot, item.changed_us)
         else:
             time_us = await self._time(job, folder, slot, max(item.modified_us, item.restored_us))
-        described = Described(job.area.name, key, item.version, item.null, item.state, None, item.size)
+        described = VersionDescription(
+            job.area.name, key, item.version, item.null, item.state, None, item.size
+        )
         content = sent = None
         if item.size is not None:
             if last is not None and _shares_content(job, folder, last, item):
@@ -424,7 +428,7 @@ class Copier:
             described = described._replace(hash=plain)
         suffix = self._cipher.suffix
         record = Record(
-            folder.name, time_us, item.version, item.null, digest, content, sent, Sent(0, ""), suffix
+            folder.name, time_us, item.version, item.null, digest, content, sent, SizeAndHash(0, ""), suffix
         )
         record, data = seal_record(self._cipher, record, described)
         await self._wait_for(len(data))
@@ -443,7 +447,7 @@ class Copier:
 
     async def _reuse(
         self, job: _Job, folder: str, item: Item, last: Record | None, floor_us: int
-    ) -> tuple[Content, Sent] | None:
+    ) -> tuple[Content, SizeAndHash] | None:
         """Write the content of a renamed item without sending it, if that is possible."""
         is_repair = MAY_BE_LOST in job.distrusted or (last is not None and last.version == item.version)
         if is_repair or (source := await self._renamed.source_of(item)) is None:  # RENAMED-2
@@ -455,23 +459,25 @@ class Copier:
         job.wrote(content.name, 0)
         return content, sent
 
-    async def _send(self, job: _Job, folder: str, item: Item, floor_us: int) -> tuple[Content, Sent, str]:
+    async def _send(
+        self, job: _Job, folder: str, item: Item, floor_us: int
+    ) -> tuple[Content, SizeAndHash, str]:
         """Write an item's content. Return its name, what was sent, and the hash of the plain bytes."""
         assert item.size is not None
         content = self._new_content(folder, item, floor_us)
-        plain = sent = Tally()
-        blocks = read = plain.through(self._paced(item))
+        plain = sent = StreamHasher()
+        blocks = read = plain.wrap(self._paced(item))
         if self._cipher.suffix:
-            sent = Tally()
-            blocks = sent.through(self._cipher.seal_stream(read))
+            sent = StreamHasher()
+            blocks = sent.wrap(self._cipher.seal_stream(read))
         try:
             await self._store.put_stream(content.name, blocks, item.size)
         except Changed:
             job.broken += plain.size > 0
             raise
         finally:
-            await close(blocks)
-            await close(read)
+            await close_stream(blocks)
+            await close_stream(read)
         job.wrote(content.name, sent.size)
         return content, sent.sent, plain.hash
 
@@ -484,7 +490,7 @@ class Copier:
                 await self._wait_for(len(block))
                 yield block
         finally:
-            await close(blocks)
+            await close_stream(blocks)
         if size != item.size:
             raise Corrupt(f"an object of {item.size:,} bytes was read with {size:,}; it was not copied")
 
@@ -492,7 +498,7 @@ class Copier:
         self, job: _Job, folder: Folder, record: Record, gone_us: int, *, deleted: bool
     ) -> None:
         time_us = await self._time(job, folder, record.slot, gone_us)
-        await self._commit(job, Gone(folder.name, time_us, record.slot, deleted).name, b"")
+        await self._commit(job, Removal(folder.name, time_us, record.slot, deleted).name, b"")
 
     async def _time(self, job: _Job, folder: Folder, slot: str, changed_us: int) -> int:
         """The time for a new file (COPIER-3, COPIER-7). One that lies in the future, by this peer's clock and by the
@@ -529,7 +535,7 @@ class Copier:
                 size += len(block)
                 await self._wait_for(len(block))
         finally:
-            await close(blocks)
+            await close_stream(blocks)
         return size
 
     async def _wait_for(self, size: int) -> None:
@@ -537,8 +543,8 @@ class Copier:
             await self._pace(size)
 
     def _digest(self, area: str, key: bytes, item: Item) -> str:
-        return digest_of(
-            self._salt, Described(area, key, item.version, item.null, item.state, None, item.size)
+        return state_digest(
+            self._salt, VersionDescription(area, key, item.version, item.null, item.state, None, item.size)
         )
 
 
@@ -574,7 +580,7 @@ async def _late(job: _Job, listing: Listing) -> Collection[str]:
     expects these files, so new ones get later times."""
     if not job.distrusted:
         return ()
-    files = [file for file in map(parse, job.distrusted) if isinstance(file, Record | Gone)]
+    files = [file for file in map(parse_name, job.distrusted) if isinstance(file, Record | Removal)]
     folder = await listing.window((file.slot for file in files), latest=True)
     late = {
         file.slot: file
@@ -584,7 +590,7 @@ async def _late(job: _Job, listing: Listing) -> Collection[str]:
         and file.time_us + 1 >= _above(folder, file.slot)
     }
     for file in late.values():
-        await listing.expect(file)
+        await listing.add_expected(file)
     return late
 
 
@@ -593,7 +599,7 @@ def _is_sound(job: _Job, folder: Folder, record: Record) -> bool:
         record.name in job.distrusted or (record.content and record.content.name in job.distrusted)
     ):
         return False
-    return folder.holds(record)
+    return folder.is_intact(record)
 
 
 def _shares_content(job: _Job, folder: Folder, last: Record, item: Item) -> bool:
@@ -603,7 +609,7 @@ def _shares_content(job: _Job, folder: Folder, last: Record, item: Item) -> bool
         and last.version == item.version != ""
         and last.content.modified_us >= item.modified_us
         and last.content.name not in job.distrusted
-        and folder.holds_content(last)
+        and folder.is_content_intact(last)
     )
 
 
@@ -612,7 +618,7 @@ def lacks_an_earlier_state(folder: Folder) -> bool:
     if all(len(files) == 1 for files in folder.slots.values()):
         return False
     return any(
-        record is not folder.slots[record.slot][-1] and not folder.holds(record)
+        record is not folder.slots[record.slot][-1] and not folder.is_intact(record)
         for record in _unrepeated(folder)
     )
 

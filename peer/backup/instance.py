@@ -21,7 +21,7 @@ from peer.backup.objects import BucketArea
 from peer.backup.options import Options
 from peer.backup.records import Backup, BackupTable, unseal
 from peer.backup.target import ciphers
-from peer.backup.target.marks import MARK_BYTES, MARKER, Marks, Writer, read_claimed_us, read_writer
+from peer.backup.target.marks import MARKER, MAX_MARK_BYTES, Marks, WriterMark, read_claimed_us, read_writer
 from peer.backup.target.names import BUCKETS
 from peer.backup.target.store import Store, TargetError
 from peer.base.times import SECOND_US
@@ -100,7 +100,7 @@ class Target:
         self._paid_s = 0.0
         self._guarded_s: float | None = None
         self._refusal: AtollError | None = None
-        self._seen: tuple[bytes, Writer | None] | None = None
+        self._seen: tuple[bytes, WriterMark | None] | None = None
         self._claimed_us = 0
         """The target's newest claim at the last reading, or the confirmation if that is later."""
         self._offset_s = math.inf
@@ -181,7 +181,7 @@ class Target:
         """Three requests, unless marker or writer have changed."""
         seen = None
         try:
-            seen = await self.store.read(MARKER, MARK_BYTES), await read_writer(self.store)
+            seen = await self.store.read(MARKER, MAX_MARK_BYTES), await read_writer(self.store)
         except TargetError as error:
             if error.cause != "missing":
                 raise
@@ -216,7 +216,7 @@ class Target:
     async def marks(self) -> Marks:
         """Read all marks. Raises as `guard`."""
         marks, epoch = await Marks.read(self.store), self._replica.epoch
-        marks.require(self.backup.id, epoch.cluster_id, epoch.generation)
+        marks.require_writer(self.backup.id, epoch.cluster_id, epoch.generation)
         return marks
 
     def is_limited(self) -> bool:

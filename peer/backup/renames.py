@@ -18,8 +18,8 @@ from peer.backup.items import Item
 from peer.backup.states import former_of
 from peer.backup.target.folders import Folder
 from peer.backup.target.listings import MAX_FILES
-from peer.backup.target.names import Content, Record, Sent, folder_of
-from peer.backup.target.records import close
+from peer.backup.target.names import Content, Record, SizeAndHash, folder_of
+from peer.backup.target.records import close_stream
 from peer.backup.target.store import Entry, Store, TargetError
 
 log = logging.getLogger(__name__)
@@ -52,10 +52,10 @@ class RenamedContents:
             for files in folder.slots.values():
                 for file in reversed(files):
                     if isinstance(file, Record) and file.version == former.version:
-                        return file if folder.holds(file) else None
+                        return file if folder.is_intact(file) else None
         return None
 
-    async def duplicate(self, source: Record, content: Content) -> Sent | None:
+    async def duplicate(self, source: Record, content: Content) -> SizeAndHash | None:
         """Return the size and hash of the new content, or None if it must be uploaded (RENAMED-3)."""
         if source.content is None or source.content_sent is None:
             return None
@@ -85,5 +85,5 @@ class RenamedContents:
                 raise
             return None
         finally:
-            await close(pages)
+            await close_stream(pages)
         return Folder(name, entries)

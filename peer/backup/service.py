@@ -32,7 +32,7 @@ from peer.backup.records import Backup, BackupTable, Progress, is_backup_row, is
 from peer.backup.restore.watch import RestoreWatch
 from peer.backup.target import listings
 from peer.backup.target.folder_store import FolderStore
-from peer.backup.target.store import Address, Credentials, Store, expiry_of
+from peer.backup.target.store import Address, Credentials, Store, certificate_expiry_s
 from peer.backup.worker import BackupWorker
 from peer.errors import AtollError, Unavailable
 from peer.objects.heads import Bucket, bucket_names
@@ -100,7 +100,7 @@ class Backups:
         """`spool`: a directory of this peer alone, for long listings. `is_stuck(member)`: whether it cannot store the
         newest epoch, so that the others refuse its requests."""
         if spool is not None:
-            listings.sweep(spool)
+            listings.delete_leftovers(spool)
         self._spool = spool
         self._is_stuck = is_stuck
         self._replica, self._env = replica, replica.env
@@ -229,7 +229,7 @@ class Backups:
             pruning_refused=leader.pruning_refused if leader else "", asked_us=stored.asked_us,
             asked_all=stored.asked_all, checking=checks[0].copy() if checks else None,
             checked=cast(CheckReport | None, stored.checked), same_disk=part.same_disk,
-            used_part=part.used_part, expires_s=expiry_of(target.store) if target and leader else 0,
+            used_part=part.used_part, expires_s=certificate_expiry_s(target.store) if target and leader else 0,
         )  # fmt: skip
 
     def _waiting(self) -> int:

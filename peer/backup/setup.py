@@ -262,7 +262,7 @@ class Setup:
                 try:
                     marks, warning = await self._examined(store, draft, wish.confirm)
                     if marks is None:
-                        await target.refuse_nested(address, opened)
+                        await target.require_not_nested(address, opened)
                     # Not earlier: it makes a folder take writes, even an empty mount point.
                     await store.probe()
                     has_versions = await trial.run(store, address, self._objects)
@@ -295,7 +295,7 @@ class Setup:
                 "missing",
             )
         if marks is None:
-            await target.refuse_foreign(store)
+            await target.require_empty(store)
             return None, ""
         for other in await self._table.all():
             if other.id == marks.marker.id and other.name != draft.name:
@@ -306,7 +306,7 @@ class Setup:
         if is_foreign(writer, epoch.cluster_id, marks.marker.id, draft.id, has_written=has_salt):
             warning = await self._need_restore(store, marks.marker.id, draft.address, confirm)
         elif writer is not None or draft.id not in ("", marks.marker.id):
-            marks.require(draft.id or marks.marker.id, epoch.cluster_id, epoch.generation)
+            marks.require_writer(draft.id or marks.marker.id, epoch.cluster_id, epoch.generation)
         marks.require_cipher(cipher_of(draft))
         if confirm or not draft.id:
             await self._need_open(draft)
@@ -348,7 +348,7 @@ class Setup:
         draft = draft._replace(sealed=seal(self._sealer, draft.id, Secrets(credentials, salt)))
         generation = epoch.generation
         if marks is None:
-            marks = await target.found(
+            marks = await target.create_backup(
                 store, cipher, backup_id=draft.id, salt=salt, cluster=epoch.cluster_id, generation=generation,
                 keep_s=draft.keep_s,
             )  # fmt: skip

@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from typing import Final
 
-from peer.backup.target.batches import WRITER
+from peer.backup.target.batches import CURRENT_WRITER
 
 STRAGGLER_S: Final = 0.25
 """Without a backlog, the lane's other keys are waited for until so long after its last file."""
@@ -31,13 +31,13 @@ class LaneTurns:
     async def take(self) -> AsyncIterator[None]:
         """For the sync of one key."""
         turn = _Turn(self)
-        WRITER.set(turn)
+        CURRENT_WRITER.set(turn)
         self.keys += 1
         try:
             await turn.acquire()
             yield
         finally:
-            WRITER.set(None)
+            CURRENT_WRITER.set(None)
             self.keys -= 1
             turn.release()
 

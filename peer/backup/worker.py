@@ -19,7 +19,7 @@ from peer.backup.instance import LeftOut, Target, cause_of
 from peer.backup.items import NOTHING_NOTED, Area, Page
 from peer.backup.options import Options
 from peer.backup.target.names import folder_of
-from peer.backup.target.records import close
+from peer.backup.target.records import close_stream
 from peer.backup.turns import LaneTurns
 from peer.errors import AtollError
 from peer.jobs.workers import Worker
@@ -301,4 +301,4 @@ class _InLane:
                 await self._replica.throttle.give_way(env.now() - began_s)
                 yield block
         finally:
-            await close(blocks)
+            await close_stream(blocks)

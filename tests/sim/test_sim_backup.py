@@ -34,7 +34,7 @@ def test_a_short_run_under_faults() -> None:
 def test_runs_with_tiny_pages_and_windows(seed: int, tmp_path: Path) -> None:
     """Goal (WINDOW-1): as above, if every key counts as one with very many versions."""
     spooling = patch("tools.lab.sim.backup.world.Backups", partial(Backups, spool=tmp_path))
-    with tiny_windows(), spooling, patch("peer.backup.target.listings.sweep"):
+    with tiny_windows(), spooling, patch("peer.backup.target.listings.delete_leftovers"):
         assert run_backup_seed(seed).problems == []
 
 

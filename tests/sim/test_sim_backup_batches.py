@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Sequence
 from unittest.mock import patch
 
-from peer.backup.target.batches import WRITER, Batches
+from peer.backup.target.batches import CURRENT_WRITER, Batches
 from tests.support.backup.schedules import contents, put, run
 from tools.lab.sim.backup.target import MemoryStore
 from tools.lab.sim.backup.world import BackupWorld
@@ -26,7 +26,7 @@ def test_batches_are_wider_than_the_lane_and_a_lone_change_is_prompt() -> None:
             synced.set()
 
     async def batched(store: MemoryStore, name: str, data: bytes) -> None:
-        if writer := WRITER.get():
+        if writer := CURRENT_WRITER.get():
             by_peer.setdefault(store, Batches(commit)).add(synced := asyncio.Event(), len(data), writer)
             async with writer.waiting():
                 await synced.wait()

@@ -60,7 +60,7 @@ def test_no_peer_writes_after_a_clone_has_whatever_its_clock_said(claims: int, l
         folder = await read_folder(world.target, "extra-a/0@/")
         assert folder.at() and not folder.at(held_us - 5_000_000)
 
-    with patch("peer.backup.target.serials.BLOCK", 1):
+    with patch("peer.backup.target.serials.SERIALS_PER_FOLDER", 1):
         run(schedule)
 
 

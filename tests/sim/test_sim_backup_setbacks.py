@@ -15,7 +15,7 @@ from peer.backup.leader.backlog import Backlog
 from peer.backup.objects import BucketArea
 from peer.backup.records import Progress
 from peer.backup.target.marks import TRIAL, thin_claims
-from peer.backup.target.names import time_text
+from peer.backup.target.names import time_to_name
 from peer.backup.target.store import Entry, TargetError
 from peer.backup.worker import Order
 from peer.errors import Corrupt, UnknownOutcome
@@ -342,7 +342,7 @@ def test_a_key_that_its_buckets_listing_lacks_is_not_copied(own_listing_shows: b
 
 def test_an_upload_is_dead_unless_its_key_is_being_copied() -> None:
     async def schedule(world: BackupWorld) -> None:
-        names = [f"{BUCKETS[one]}/{one}@/{time_text(0)}_content_{'0' * 16}" for one in (0, 1)]
+        names = [f"{BUCKETS[one]}/{one}@/{time_to_name(0)}_content_{'0' * 16}" for one in (0, 1)]
         dead = world.loop.create_future()
 
         async def abort_uploads(_: MemoryStore, is_dead: Callable[[str], bool]) -> int:

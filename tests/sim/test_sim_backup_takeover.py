@@ -13,7 +13,7 @@ import pytest
 from peer.backup.takeover import Takeover
 from peer.backup.target.ciphers import PLAIN
 from peer.backup.target.folders import read_folder
-from peer.backup.target.marks import found, read_claims, read_pruned_us
+from peer.backup.target.marks import create_backup, read_claims, read_pruned_us
 from peer.backup.target.serials import read_serials
 from peer.backup.target.store import Address
 from peer.base.times import DAY_US
@@ -71,7 +71,9 @@ def test_the_serial_neither_refuses_an_idle_backup_nor_hides_the_last_files() ->
 async def add_second_target(world: BackupWorld) -> MemoryStore:
     second, first = MemoryStore(world._true_us), world._backup
     cluster = world.cluster.epoch.cluster_id
-    await found(second, PLAIN, backup_id="b", salt=SALT, cluster=cluster, generation=0, keep_s=first.keep_s)
+    await create_backup(
+        second, PLAIN, backup_id="b", salt=SALT, cluster=cluster, generation=0, keep_s=first.keep_s
+    )
     row = first._replace(name="second", id="b", address="https://second.invalid/copy")
     for name, backups in world.backups.items():
         stores = {first.address: world.views[name], row.address: second}
@@ -84,7 +86,7 @@ async def add_second_target(world: BackupWorld) -> MemoryStore:
 
 async def sizes(target: MemoryStore, key: str, at_us: int | None = None) -> list[int]:
     folder = await read_folder(target, f"extra-a/{key}@/")
-    assert all(map(folder.holds, folder.at(at_us)))
+    assert all(map(folder.is_intact, folder.at(at_us)))
     return [record.content_sent.size for record in folder.at(at_us)]
 
 

@@ -11,8 +11,17 @@ from typing import Literal, NamedTuple, TypeVar
 
 from peer.backup.target.folders import Folder
 from peer.backup.target.listings import Span
-from peer.backup.target.names import BUCKETS, Gone, Record, folder_of, is_area, is_folder, key_of, prefix_of
-from peer.backup.target.records import Described
+from peer.backup.target.names import (
+    BUCKETS,
+    Record,
+    Removal,
+    folder_of,
+    is_area,
+    is_folder,
+    key_of,
+    prefix_of,
+)
+from peer.backup.target.records import VersionDescription
 from peer.client.model import parse_time
 from peer.errors import AtollError, Unavailable
 from tools.clikit import common_options
@@ -81,7 +90,7 @@ class Browsing(Reading):
     """Its public methods print a listing, and return the exit code."""
 
     _scope: Scope
-    _bucket: Described | AtollError
+    _bucket: VersionDescription | AtollError
     _removed_us: int
     """When the bucket was removed; 0 if it is there at the time."""
 
@@ -127,7 +136,7 @@ class Browsing(Reading):
         else:  # the inventory is as long as the whole target
             note("note: to notice files that the target has lost, add -r")
         if self._claims:
-            self._doubts += about_buckets(self._claims.at, [scope.bucket])
+            self._doubts += about_buckets(self._claims.selected, [scope.bucket])
         if not scope.folder and self._source.subfolders(
             folder_of(scope.bucket, scope.name.encode())[:-2] + "/"
         ):
@@ -216,11 +225,13 @@ class Browsing(Reading):
                 state: State = "current" if current and record == current[0] else "old"
                 if row := self._row(record, span, described, "deleted" if record.is_marker else state):
                     yield row
-                if isinstance(span.following, Gone) and span.following.deleted and not span.covers(at_us):
+                if isinstance(span.following, Removal) and span.following.deleted and not span.covers(at_us):
                     yield Row(self._scope.name, "deleted", span.until_us)
 
-    def _row(self, record: Record, span: Span, described: Described | AtollError, state: State) -> Row | None:
-        if not isinstance(described, Described):
+    def _row(
+        self, record: Record, span: Span, described: VersionDescription | AtollError, state: State
+    ) -> Row | None:
+        if not isinstance(described, VersionDescription):
             if isinstance(described, Unavailable):
                 raise described
             self._doubt_file(record.folder, described)
@@ -228,7 +239,7 @@ class Browsing(Reading):
             return Row(label_of(record.folder).partition("/")[2], state, record.time_us, record.version)
         if not (key := described.key.decode()).startswith(self._scope.name):
             return None
-        if not span.folder.holds_content(record):
+        if not span.folder.is_content_intact(record):
             self._doubt_file(record.folder, "the target has lost its content, or a part of it")
             state = "damaged"
         elif not belongs_to(described, self._bucket):

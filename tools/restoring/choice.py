@@ -15,7 +15,7 @@ from enum import IntEnum, auto
 from types import MappingProxyType
 from typing import NamedTuple
 
-from peer.backup.target.marks import Claim, encrypted_bucket
+from peer.backup.target.marks import BackupClaim, encrypted_bucket_phrase
 from tools.restoring.doubts import Doubt, Kind
 
 
@@ -50,7 +50,7 @@ class Holding(NamedTuple):
 
 class Candidate(NamedTuple):
     place: str
-    claim: Claim | None
+    claim: BackupClaim | None
     """What it copied at the wanted time, and up to when it has all changes before that. Never dated in the future."""
     future_us: int = 0
     """The date of a further claim that may have been written later; 0 if there is none."""
@@ -73,7 +73,7 @@ class Candidate(NamedTuple):
         if bucket is None:
             return not (claim.buckets or claim.left_out)
         is_named = not claim.buckets or bucket in claim.buckets
-        return is_named and encrypted_bucket(bucket) not in claim.left_out
+        return is_named and encrypted_bucket_phrase(bucket) not in claim.left_out
 
     def complete_us(self, bucket: str | None) -> int:
         """Up to when it has all changes of a bucket, or else of the accounts; 0 if that is unknown."""

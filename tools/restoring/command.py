@@ -11,7 +11,7 @@ from datetime import datetime
 from urllib.parse import urlsplit
 
 from peer.backup.target.ciphers import Cipher
-from peer.backup.target.records import Described
+from peer.backup.target.records import VersionDescription
 from peer.client.methods.backups import BackupInfo
 from peer.client.methods.restoring import EntryResult
 from peer.client.sync import Client
@@ -70,7 +70,9 @@ class Command(Survey):
         self._acls = RevokedAcls(self._plan)
         self._plan.on_key = self._acls.add
         how = (
-            ["--encrypt-to", identities.opens[self._marks.marker.fingerprint]] if identities else ["--plain"]
+            ["--encrypt-to", identities.openable_keys[self._marks.marker.fingerprint]]
+            if identities
+            else ["--plain"]
         )
         reach = ["--to", str(source.address), *(() if source.address.folder else files)]
         reach += ["--local"] if is_local(source.address.endpoint) else []
@@ -360,7 +362,9 @@ def _expiring(plan: Plan, client: Client) -> Iterator[str]:
     """The warning for buckets that come back with lifecycle rules. The cluster tells of the rules of existing ones."""
     names = []
     for part in plan.parts:
-        settings = part.bucket.state.get("settings", ()) if isinstance(part.bucket, Described) else ()
+        settings = (
+            part.bucket.state.get("settings", ()) if isinstance(part.bucket, VersionDescription) else ()
+        )
         if "lifecycle" in settings and not part.scope.into:
             try:
                 client.bucket(part.scope.bucket)

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Any
 
-from peer.backup.target.records import Described
+from peer.backup.target.records import VersionDescription
 from peer.client.sync import Client
 from peer.errors import Invalid
 from tools.clikit.output import clean, count_text
@@ -52,7 +52,7 @@ def _entries(plan: Plan) -> Iterator[dict[str, Any]]:
             content = version.record.content
             if content and version.current and version.held and (version.aside or not existed):
                 (described,) = plan.source.describe([version.record])
-                if not isinstance(described, Described):
+                if not isinstance(described, VersionDescription):
                     raise described
                 if (key := described.key.decode()).startswith(scope.name):
                     entry = entry_of(described._replace(state={}))

@@ -18,8 +18,8 @@ from operator import attrgetter
 from typing import NamedTuple
 
 from peer.backup.target.listings import Span
-from peer.backup.target.names import Gone, Record, key_of
-from peer.backup.target.records import Described
+from peer.backup.target.names import Record, Removal, key_of
+from peer.backup.target.records import VersionDescription
 from tools.restoring.history import History
 from tools.restoring.removals import Found, versions_at
 
@@ -69,7 +69,7 @@ class Group(NamedTuple):
 class BucketState(NamedTuple):
     """A bucket's settings during a span of time. `until_us` is 0 if they still hold."""
 
-    described: Described
+    described: VersionDescription
     from_us: int
     until_us: int
 
@@ -211,8 +211,8 @@ def _common(one: bytes, other: bytes) -> bytes:
     )
 
 
-def _may_delete(file: Record | Gone) -> bool:
-    return file.deleted if isinstance(file, Gone) else file.is_marker
+def _may_delete(file: Record | Removal) -> bool:
+    return file.deleted if isinstance(file, Removal) else file.is_marker
 
 
 def _until(history: History, at_us: int | None) -> Iterator[Span]:

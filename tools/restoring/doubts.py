@@ -9,7 +9,7 @@ from collections.abc import Iterable, Sequence
 from enum import Enum, auto
 from typing import NamedTuple
 
-from peer.backup.target.marks import CLAIMED_US, Claim, Claims, encrypted_bucket
+from peer.backup.target.marks import MAX_CLAIM_GAP_US, BackupClaim, ClaimHistory, encrypted_bucket_phrase
 from tools.restoring.deletions import MINUTE_US
 
 
@@ -71,7 +71,7 @@ class Writer(NamedTuple):
     """Up to when it has copied all changes. An idle cluster tells the target only once a day."""
 
 
-def about_time(at_us: int | None, claims: Claims | None, pruned_us: int) -> list[Doubt]:
+def about_time(at_us: int | None, claims: ClaimHistory | None, pruned_us: int) -> list[Doubt]:
     """`at_us` None means the newest state."""
     if claims is None:
         return [Doubt(Kind.NEVER_COMPLETE)]
@@ -81,8 +81,8 @@ def about_time(at_us: int | None, claims: Claims | None, pruned_us: int) -> list
         return [Doubt(Kind.PRUNED, [pruned_us])]
     if at_us > claims.last_us:
         return [Doubt(Kind.AFTER_LAST_CLAIM)]
-    if at_us - claims.at.time_us > CLAIMED_US:
-        return [Doubt(Kind.LONG_AFTER_CLAIM, [claims.at.time_us])]
+    if at_us - claims.selected.time_us > MAX_CLAIM_GAP_US:
+        return [Doubt(Kind.LONG_AFTER_CLAIM, [claims.selected.time_us])]
     return []
 
 
@@ -91,12 +91,12 @@ def about_group(first_us: int, pruned_us: int) -> list[Doubt]:
     return [Doubt(Kind.PRUNED, [pruned_us])] if first_us - 2 * MINUTE_US < pruned_us else []
 
 
-def about_buckets(claim: Claim, buckets: Iterable[str]) -> list[Doubt]:
+def about_buckets(claim: BackupClaim, buckets: Iterable[str]) -> list[Doubt]:
     """The target has these buckets, but the claim may not cover them."""
     names = [
         name
         for name in buckets
-        if (claim.buckets and name not in claim.buckets) or encrypted_bucket(name) in claim.left_out
+        if (claim.buckets and name not in claim.buckets) or encrypted_bucket_phrase(name) in claim.left_out
     ]
     return [Doubt(Kind.NOT_COPIED, [claim.time_us], names)] if names else []
 

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 from peer.backup.target.names import Record, folder_of
-from peer.backup.target.records import Described
+from peer.backup.target.records import VersionDescription
 from peer.base.filetimes import modified_ns
 from peer.client.content.files import write_all
 from peer.errors import Invalid, NotFound
@@ -44,7 +44,7 @@ class Fetching(Reading):
             self._end(damaged=True)
             raise Damaged(f"the target has lost {bucket}/{name}; try an earlier --at, or another backup")
         part = self._plan.parts[0]
-        if not isinstance(part.bucket, Described):
+        if not isinstance(part.bucket, VersionDescription):
             self._faults.append(
                 f"{part.bucket}, so files of an earlier bucket of this name may be among these"
             )
@@ -120,10 +120,10 @@ class Fetching(Reading):
             if current := history.current(self._plan.at_us):
                 yield current[0]
 
-    def _read(self, scope: Scope, record: Record) -> Described | None:
+    def _read(self, scope: Scope, record: Record) -> VersionDescription | None:
         """None if its key lies outside, or in an earlier bucket of that name."""
         (described,) = self._source.describe([record])
-        if not isinstance(described, Described):
+        if not isinstance(described, VersionDescription):
             raise described
         if not described.key.startswith(scope.name.encode()):
             return None
@@ -139,7 +139,12 @@ class Fetching(Reading):
             raise Unmappable(f"{path} lies in the backup itself; write to another folder")
 
     def _save(
-        self, record: Record, described: Described, tree: LocalTree, parts: list[str], progress: Transfers
+        self,
+        record: Record,
+        described: VersionDescription,
+        tree: LocalTree,
+        parts: list[str],
+        progress: Transfers,
     ) -> None:
         part = tree.create(parts)
         try:
@@ -150,7 +155,7 @@ class Fetching(Reading):
         finally:
             part.discard()
 
-    def _write(self, record: Record, described: Described, file: BinaryIO, item: Item) -> None:
+    def _write(self, record: Record, described: VersionDescription, file: BinaryIO, item: Item) -> None:
         with closing(self._source.content(record, described)) as blocks:
             for block in blocks:
                 write_all(file, memoryview(block))

@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from peer.backup.target.names import ACCOUNTS, BUCKETS, folder_of, key_of, prefix_of
-from peer.backup.target.records import Described
+from peer.backup.target.records import VersionDescription
 from tools.restoring.deletions import BucketState, Group
 from tools.restoring.history import History
 from tools.restoring.plan import Part, Plan
@@ -86,7 +86,7 @@ class LateGrants:
         return [row for id, row in now.items() if _grant(row) != _grant(before.get(id, {}))]
 
     def _narrow_bucket(self, part: Part) -> None:
-        if not isinstance(part.bucket, Described) or part.scope.into:
+        if not isinstance(part.bucket, VersionDescription) or part.scope.into:
             return
         name, state = part.scope.bucket, part.bucket.state
         before = _state(
@@ -107,7 +107,7 @@ class LateGrants:
 def _state(source: Source, history: History, at_us: int | None) -> Fields:
     """Empty if there is none, or if it is damaged."""
     for described in source.describe([record for record, _ in history.at(at_us)]):
-        if isinstance(described, Described):
+        if isinstance(described, VersionDescription):
             return described.state
         if not isinstance(described, Damaged):
             raise described
@@ -119,7 +119,7 @@ def revived_access(plan: Plan) -> Iterator[str]:
     if not plan.everything or plan.at_us is None:
         return
     for part in plan.parts:
-        if isinstance(bucket := part.bucket, Described):
+        if isinstance(bucket := part.bucket, VersionDescription):
             for last, _ in states_to_compare(plan.states_of(part.scope.bucket), bucket, None, plan.at_us):
                 if allows_more(bucket.state, last.state) or bucket.state["tenant"] != last.state["tenant"]:
                     yield f"the policy, ACL or tenant of bucket {part.scope.bucket}"
@@ -133,8 +133,8 @@ def revived_access(plan: Plan) -> Iterator[str]:
 
 
 def states_to_compare(
-    states: Sequence[BucketState], restored: Described, undeleted: Group | None, at_us: int | None
-) -> Iterator[tuple[Described, int]]:
+    states: Sequence[BucketState], restored: VersionDescription, undeleted: Group | None, at_us: int | None
+) -> Iterator[tuple[VersionDescription, int]]:
     """The settings that a reader must satisfy besides the restored ones, each with a time for the links (CATALOG-3):
     those at the deletions that are undone, and the bucket's last ones."""
     if undeleted:

@@ -52,7 +52,7 @@ class History:
     def copy_of(self, version: str) -> Record | None:
         """The newest record of exactly this version, of whatever time; if possible one whose content the target holds."""
         copies = (
-            (folder.holds(file), file.time_us, file)
+            (folder.is_intact(file), file.time_us, file)
             for file, _, folder in self.spans()
             if isinstance(file, Record) and file.version == version
         )

@@ -9,7 +9,7 @@ from itertools import chain
 from typing import NamedTuple
 
 from peer.backup.target.folders import summand_of
-from peer.backup.target.marks import CLAIMED_US, Claim, Marks
+from peer.backup.target.marks import MAX_CLAIM_GAP_US, BackupClaim, Marks
 from peer.backup.target.names import ACCOUNTS, BUCKETS, folder_of, is_area, key_of, prefix_of
 from tools.clikit.progress import Steps
 from tools.restoring.choice import Aspect, Candidate, Holding, Subject
@@ -74,16 +74,18 @@ def now_us() -> int:
     return time.time_ns() // 1000
 
 
-def _claim_at(source: Source, at_us: int, latest: Claim | None, pruned_us: int) -> tuple[Claim | None, int]:
+def _claim_at(
+    source: Source, at_us: int, latest: BackupClaim | None, pruned_us: int
+) -> tuple[BackupClaim | None, int]:
     """`Candidate.claim` and `Candidate.at_us`."""
     if (claims := source.claims(at_us)) is None or latest is None:
         return None, at_us
     if at_us < (earliest_us := max(claims.first_us, pruned_us)):
         return None, earliest_us
     if span := source.interruption_at(at_us):
-        return claims.at._replace(time_us=span.after_us), at_us
-    is_complete = at_us <= latest.time_us and at_us - claims.at.time_us <= CLAIMED_US
-    return claims.at._replace(time_us=at_us) if is_complete else claims.at, at_us
+        return claims.selected._replace(time_us=span.after_us), at_us
+    is_complete = at_us <= latest.time_us and at_us - claims.selected.time_us <= MAX_CLAIM_GAP_US
+    return claims.selected._replace(time_us=at_us) if is_complete else claims.selected, at_us
 
 
 def _histories(source: Source, wanted: Wanted) -> Iterator[tuple[Subject, History]]:

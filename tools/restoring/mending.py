@@ -7,7 +7,7 @@ from contextlib import closing
 from typing import Any
 
 from peer.backup.target.names import Record, folder_of
-from peer.backup.target.records import Described
+from peer.backup.target.records import VersionDescription
 from peer.client.sync import Client
 from peer.errors import AtollError, Conflict, NotFound
 from tools.clikit.damaged import damaged_name, each_damaged
@@ -104,7 +104,7 @@ def _mend(source: Source, client: Client, one: Row, progress: Transfers, dry_run
     return outcome.outcome
 
 
-def _copy_of(source: Source, one: Row) -> tuple[Record, Described]:
+def _copy_of(source: Source, one: Row) -> tuple[Record, VersionDescription]:
     record = source.history(folder_of(one["bucket"], one["key"].encode())).copy_of(one["place"])
     if record is None:
         raise NotFound("the backup does not have this version")

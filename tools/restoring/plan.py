@@ -9,9 +9,9 @@ from functools import partial
 
 from peer.backup.target.folders import Folder
 from peer.backup.target.listings import Span, spans_of
-from peer.backup.target.marks import Claims, encrypted_bucket
+from peer.backup.target.marks import ClaimHistory, encrypted_bucket_phrase
 from peer.backup.target.names import ACCOUNTS, BUCKETS, Record, folder_of, key_of, prefix_of
-from peer.backup.target.records import Described
+from peer.backup.target.records import VersionDescription
 from peer.client.model import format_time
 from peer.errors import AtollError, Invalid, NotFound
 from tools.clikit.moments import moment_text
@@ -109,7 +109,7 @@ class Part:
     """What is restored of one bucket."""
 
     scope: Scope
-    bucket: Described | AtollError
+    bucket: VersionDescription | AtollError
     """Its record and settings, or why they cannot be read."""
     amount: Amount = field(default_factory=Amount)
     ended_us: int = 0
@@ -128,17 +128,17 @@ class Part:
 
     @property
     def created_us(self) -> int:
-        return self.bucket.state.get("created_us", 0) if isinstance(self.bucket, Described) else 0
+        return self.bucket.state.get("created_us", 0) if isinstance(self.bucket, VersionDescription) else 0
 
-    def takes(self, version: Described) -> bool:
+    def takes(self, version: VersionDescription) -> bool:
         """False for a version of another bucket of the same name, unless its deletions are undone."""
         is_undeleted = self.undeleted and version.state.get("bucket_created_us") == self.undeleted.bucket_us
         return bool(is_undeleted) or belongs_to(version, self.bucket)
 
 
-def belongs_to(described: Described, bucket: Described | AtollError) -> bool:
+def belongs_to(described: VersionDescription, bucket: VersionDescription | AtollError) -> bool:
     """False for a version of an earlier bucket of the same name."""
-    created_us = bucket.state.get("created_us") if isinstance(bucket, Described) else None
+    created_us = bucket.state.get("created_us") if isinstance(bucket, VersionDescription) else None
     return created_us in (None, described.state.get("bucket_created_us"))
 
 
@@ -149,10 +149,12 @@ def size_of(record: Record) -> int:
 class Plan:
     """`at_us` None: the newest state. `counted` is called for each key that has been looked at."""
 
-    def __init__(self, source: Source, at_us: int | None, claims: Claims | None, added_us: int = 0) -> None:
+    def __init__(
+        self, source: Source, at_us: int | None, claims: ClaimHistory | None, added_us: int = 0
+    ) -> None:
         """`added_us`: when the backup was added."""
         self.first_us = claims.first_us if claims else 0
-        self._claim = claims.at if claims else None
+        self._claim = claims.selected if claims else None
         self.source = source
         self.at_us = at_us
         self.parts: list[Part] = []
@@ -211,7 +213,7 @@ class Plan:
             emptied_us = min(ended_us, part.ended_us or ended_us)
             raise _lacking(f"the bucket {bucket}", part, ended_us, began_us, emptied_us)
         if not folder.slots and not part.amount.versions:
-            if self._claim and encrypted_bucket(bucket) in self._claim.left_out:
+            if self._claim and encrypted_bucket_phrase(bucket) in self._claim.left_out:
                 raise NotFound(
                     f"the backup has no bucket {bucket}, as a plain backup leaves out encrypted buckets"
                 )
@@ -271,7 +273,7 @@ class Plan:
         ends = {span.file: span.until_us for span in spans if isinstance(span.file, Record)}
         states: list[BucketState] = []
         for record, described in zip(ends, self.source.describe(list(ends)), strict=True):
-            if isinstance(described, Described):
+            if isinstance(described, VersionDescription):
                 states.append(BucketState(described, record.time_us, ends[record]))
             elif not isinstance(described, Damaged):
                 raise described
@@ -314,7 +316,7 @@ class Plan:
         buckets = {
             described.state["created_us"]: record
             for record, described in zip(records, self.source.describe(records), strict=True)
-            if isinstance(described, Described)
+            if isinstance(described, VersionDescription)
         }
         former = [record for record in reversed(buckets.values()) if record not in present]
         for number, record in enumerate(former, len(present)):

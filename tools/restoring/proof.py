@@ -13,10 +13,10 @@ from contextlib import closing
 
 from peer.backup.target.ciphers import Cipher
 from peer.backup.target.inventory import state_of
-from peer.backup.target.inventory_check import Listed, Loss
+from peer.backup.target.inventory_check import ListedFolder, Loss
 from peer.backup.target.listings import Span
 from peer.backup.target.names import Record, is_area
-from peer.backup.target.records import Described
+from peer.backup.target.records import VersionDescription
 from peer.errors import AtollError, Unavailable
 from tools.clikit.exits import DEGRADED, DONE, PARTLY
 from tools.clikit.output import clean, count_text, emit_one, size_text
@@ -54,7 +54,7 @@ class Proof:
         """Read this share of the keys, or a sample as the cluster's check does. Return the exit code."""
         with Steps("listed") as steps:
 
-            def take(found: Listed | Loss) -> None:
+            def take(found: ListedFolder | Loss) -> None:
                 if isinstance(found, Loss):
                     self._find(text_of(found))
                 else:
@@ -84,10 +84,10 @@ class Proof:
 
     def _look_at(self, history: History) -> History:
         """Note what the listing shows to be missing or cut short. It is no snapshot, so such a folder is listed again."""
-        if doubted := {record for record, span in self._needed(history) if not span.folder.holds(record)}:
+        if doubted := {record for record, span in self._needed(history) if not span.folder.is_intact(record)}:
             history = self._source.history(history.name)
             for file, _, folder in history.spans():
-                if isinstance(file, Record) and file in doubted and not folder.holds(file):
+                if isinstance(file, Record) and file in doubted and not folder.is_intact(file):
                     self._find(f"{_label(file)}: the target has lost a file of it, or a part of one")
         for name in unrecorded(history, None, self._claimed_us):
             self._unrecorded += 1
@@ -140,7 +140,7 @@ class Proof:
         """Return what is damaged. Raises for a file that cannot be read now, unless damage was found."""
 
         def held() -> Iterator[tuple[Record, int]]:
-            return ((one, span.until_us) for one, span in self._needed(history) if span.folder.holds(one))
+            return ((one, span.until_us) for one, span in self._needed(history) if span.folder.is_intact(one))
 
         item = progress.begin(label_of(history.name), sum(size_of(record) for record, _ in held()))
         errors: list[tuple[Record, AtollError]] = []
@@ -149,7 +149,7 @@ class Proof:
         for page in map(dict, pages(held())):
             for record, described in zip(page, self._source.describe(list(page)), strict=True):
                 try:
-                    if not isinstance(described, Described):
+                    if not isinstance(described, VersionDescription):
                         raise described
                     item.moved(record.sent.size)
                     if record.content not in (None, content):
@@ -176,7 +176,7 @@ class Proof:
     def _report(self, limits: list[str], doubts: list[str], inventory_us: int | None) -> None:
         claims, address = self._claims, str(self._source.address)
         complete_us = self._latest.time_us if self._latest else self._claimed_us
-        left_out = list(claims.at.left_out) if claims else []
+        left_out = list(claims.selected.left_out) if claims else []
         row = {
             "from": address, "copied_up_to": claims and exactly(complete_us), "left_out": left_out,
             "inventory": inventory_us and exactly(inventory_us), "keys": self._keys, "read_keys": self._read_keys,

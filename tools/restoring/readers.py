@@ -7,7 +7,7 @@ from contextlib import suppress
 from typing import Any
 
 from peer.backup.target.names import ACCOUNTS, BUCKETS, Record, folder_of
-from peer.backup.target.records import Described
+from peer.backup.target.records import VersionDescription
 from peer.client.methods.restoring import Reader
 from peer.client.sync import Client
 from peer.errors import Conflict, Invalid, NotFound
@@ -79,7 +79,7 @@ def version_is_public(version: Version) -> bool:
 
 def _acl_of(described: object) -> str:
     """Empty if it allows nothing to others."""
-    acl = described.state.get("acl", "") if isinstance(described, Described) else ""
+    acl = described.state.get("acl", "") if isinstance(described, VersionDescription) else ""
     return str(acl) if acl.startswith(("public-", "authenticated-")) else ""
 
 
@@ -107,7 +107,11 @@ def tell_readers(plan: Plan, client: Client, acls: RevokedAcls) -> bool:
 
 def _at_other_times(plan: Plan, part: Part, client: Client) -> Iterator[Reader]:
     """A reader is also new if it could not read the files when they were deleted, or by the bucket's last settings."""
-    if plan.everything or not isinstance(part.bucket, Described) or not (plan.at_us or part.undeleted):
+    if (
+        plan.everything
+        or not isinstance(part.bucket, VersionDescription)
+        or not (plan.at_us or part.undeleted)
+    ):
         return
     states, restored = plan.states_of(part.scope.bucket), part.bucket.state
     for other, at_us in states_to_compare(states, part.bucket, part.undeleted, plan.at_us):
@@ -121,7 +125,7 @@ def _at_other_times(plan: Plan, part: Part, client: Client) -> Iterator[Reader]:
 
 def _gets_its_rights(part: Part, client: Client) -> bool:
     """A bucket that exists keeps its own, and a copy gets none."""
-    assert isinstance(part.bucket, Described)
+    assert isinstance(part.bucket, VersionDescription)
     if part.scope.into:
         return False
     (outcome,) = client.restore_step("bucket-done", [entry_of(part.bucket)], dry=True, note={"into": ""})
@@ -135,7 +139,7 @@ def _names(readers: Sequence[Reader]) -> str:
 def _readers(plan: Plan, part: Part, client: Client, saved: object, at_us: int | None) -> Sequence[Reader]:
     """Those of the destination, compared with the source's settings `saved` and its links at a time."""
     scope = part.scope
-    state = saved.state if isinstance(saved, Described) else {}
+    state = saved.state if isinstance(saved, VersionDescription) else {}
     bucket = {"area": BUCKETS, "key": scope.bucket, "state": state}
     asked = {"into": scope.into, "prefix": scope.below or scope.name, "source": scope.name}
     asked["tenant"] = plan.tenant
@@ -156,7 +160,9 @@ def _readers(plan: Plan, part: Part, client: Client, saved: object, at_us: int |
 def _saved_links(plan: Plan, readers: Sequence[Reader], at_us: int | None) -> Iterator[dict[str, Any]]:
     for key in sorted({reader.link for reader in readers if reader.link})[:MAX_LINKS]:
         records = plan.source.folder(folder_of(ACCOUNTS, key.encode())).at(at_us)
-        yield from (entry_of(read) for read in plan.source.describe(records) if isinstance(read, Described))
+        yield from (
+            entry_of(read) for read in plan.source.describe(records) if isinstance(read, VersionDescription)
+        )
 
 
 def _at_older_peer(plan: Plan, part: Part, client: Client) -> Sequence[Reader]:

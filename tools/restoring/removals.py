@@ -9,7 +9,7 @@ from pathlib import PurePosixPath
 from typing import NamedTuple
 
 from peer.backup.target.listings import Span
-from peer.backup.target.names import Content, Record, time_text
+from peer.backup.target.names import Content, Record, time_to_name
 from peer.client.protocol.wire import MAX_KEY_BYTES
 from tools.restoring.history import History
 
@@ -34,7 +34,7 @@ def versions_at(history: History, at_us: int | None) -> Iterator[Found]:
     for version, following in pairwise(chain(history.at(at_us), [None])):
         assert version is not None
         record, span = version
-        yield Found(record, following is None, span.folder.holds_content(record))
+        yield Found(record, following is None, span.folder.is_content_intact(record))
 
 
 def last_change_us(history: History) -> int:
@@ -75,7 +75,7 @@ def versions_since(history: History, covered_us: int) -> Iterator[Found]:
         elif version.record.version < current.version:
             yield version._replace(current=False)
     for record, span in _contents_since(history, covered_us):
-        recovered = Found(record, True, span.folder.holds_content(record), recovered=True)
+        recovered = Found(record, True, span.folder.is_content_intact(record), recovered=True)
         if record == current != newest:
             yield recovered
         elif is_old(record):
@@ -104,7 +104,7 @@ def key_aside(key: str, content: Content) -> str:
     """`a.txt` becomes `a (recovered TIME).txt`. A long name is cut, so that it fits a key and a file system."""
     folder, slash, name = key.rstrip("/").rpartition("/")
     suffix = PurePosixPath(name).suffix[-MAX_SUFFIX:]
-    ending = f" (recovered {time_text(content.modified_us)}){suffix}".encode()
+    ending = f" (recovered {time_to_name(content.modified_us)}){suffix}".encode()
     stem = name.removesuffix(suffix).encode()[: MAX_NAME_BYTES - len(ending)]
     return ((f"{folder}{slash}".encode() + stem)[: MAX_KEY_BYTES - len(ending)] + ending).decode(
         errors="ignore"

@@ -15,7 +15,7 @@ import msgspec
 from peer.backup.takeover import Change, Repeat, RestoreState, change_between, decide_repeat
 from peer.backup.takeover_text import outdated, repeat_doubt
 from peer.backup.target.names import ACCOUNTS, BUCKETS, Record, key_of, prefix_of
-from peer.backup.target.records import Described
+from peer.backup.target.records import VersionDescription
 from peer.backup.target.snapshots import Snapshot, read_serial
 from peer.client.methods.restoring import EntryResult
 from peer.client.model import BucketInfo
@@ -84,7 +84,7 @@ class Version:
     """A version whose record has been read, and the entry that tells the cluster of it."""
 
     found: Found
-    described: Described
+    described: VersionDescription
     entry: dict[str, Any]
 
     @property
@@ -166,7 +166,7 @@ class Restore:
         encrypted = [
             part.scope.bucket
             for part in self._plan.parts
-            if isinstance(part.bucket, Described) and part.bucket.state.get("encrypted")
+            if isinstance(part.bucket, VersionDescription) and part.bucket.state.get("encrypted")
         ]
         note = {
             "backup": backup_id,
@@ -248,7 +248,7 @@ class Restore:
     def contents(self) -> Iterator[tuple[Version, EntryResult]]:
         """As `preview` would be in an empty cluster. It asks none."""
         for part in self._plan.parts:
-            if not isinstance(part.bucket, Described):
+            if not isinstance(part.bucket, VersionDescription):
                 self._fail(part.scope.bucket, part.bucket)
             for batch in self._versions(part, None):
                 yield from ((one, EntryResult("missing", wants_content=bool(one.size))) for one in batch)
@@ -295,7 +295,7 @@ class Restore:
         if not self._all_accounts(BEFORE_CLOSING):
             return False
         for part in self._plan.parts:
-            if isinstance(part.bucket, Described):
+            if isinstance(part.bucket, VersionDescription):
                 with suppress(Invalid):  # it is refused again in its turn, and named then
                     self._ask_bucket("bucket", part, part.bucket)
         if not self._all_accounts(AFTER_CLOSING):
@@ -342,7 +342,7 @@ class Restore:
             progress.expect(-part.amount.versions, -part.amount.size)
             return
         self._opened = self._client.bucket(part.scope.destination)
-        if isinstance(part.bucket, Described) and "restoring" in part.bucket.state.get("more", ()):
+        if isinstance(part.bucket, VersionDescription) and "restoring" in part.bucket.state.get("more", ()):
             self._doubt(f"{part.scope.bucket} was itself being restored at that time, and may lack anything")
 
         def send(versions: list[Version]) -> list[EntryResult | AtollError]:
@@ -360,14 +360,14 @@ class Restore:
                     raise key.error
                 for version, outcome in zip(key.job, key.result or (), strict=True):
                     self._count(version, outcome, progress)
-        if isinstance(part.bucket, Described) and self._passing == passing:
+        if isinstance(part.bucket, VersionDescription) and self._passing == passing:
             is_flawed = part.scope.bucket in self._plan.lost_areas or self.tally.failed + self.doubts > flaws
             self._bucket_step("bucket-done", part, part.bucket, dry=False, is_flawed=is_flawed)
 
     def _open(self, part: Part, *, dry: bool) -> bool:
         """Make the bucket ready for its versions; return whether it is."""
         self._if_restored = ""
-        if isinstance(part.bucket, Described):
+        if isinstance(part.bucket, VersionDescription):
             return self._bucket_step("bucket", part, part.bucket, dry=dry)
         if not isinstance(part.bucket, Damaged):
             self._fail(part.scope.bucket, part.bucket)
@@ -406,7 +406,7 @@ class Restore:
         return True
 
     def _ask_bucket(
-        self, step: str, part: Part, bucket: Described, *, dry: bool = False, is_flawed: bool = False
+        self, step: str, part: Part, bucket: VersionDescription, *, dry: bool = False, is_flawed: bool = False
     ) -> EntryResult:
         scope = part.scope
         note = {"into": scope.into, "prefix": scope.below or scope.name, "everything": self._plan.everything}
@@ -426,7 +426,7 @@ class Restore:
         return outcome
 
     def _bucket_step(
-        self, step: str, part: Part, bucket: Described, *, dry: bool, is_flawed: bool = False
+        self, step: str, part: Part, bucket: VersionDescription, *, dry: bool, is_flawed: bool = False
     ) -> bool:
         scope = part.scope
         try:
@@ -571,9 +571,11 @@ class Restore:
                     + ("; the key gets an older version in its place" if is_older else "")
                 )
 
-    def _described(self, batch: list[Found], progress: Transfers | None) -> Iterator[tuple[Found, Described]]:
+    def _described(
+        self, batch: list[Found], progress: Transfers | None
+    ) -> Iterator[tuple[Found, VersionDescription]]:
         for found, read in zip(batch, self._source.describe([one.record for one in batch]), strict=True):
-            if isinstance(read, Described):
+            if isinstance(read, VersionDescription):
                 yield found, read
                 continue
             self._fail(label_of(found.record.folder) + _which(found), read)
@@ -678,13 +680,13 @@ def _batches(found: Iterable[Found]) -> Iterator[list[Found]]:
         yield batch
 
 
-def entry_of(described: Described) -> dict[str, Any]:
+def entry_of(described: VersionDescription) -> dict[str, Any]:
     return described._asdict() | {"key": described.key.decode(), "hash": described.hash or ""}
 
 
 @contextmanager
 def content_of(
-    source: Source, record: Record, described: Described, item: Item
+    source: Source, record: Record, described: VersionDescription, item: Item
 ) -> Iterator[Callable[[], Iterator[bytes]]]:
     """The `content` of a step, which shows its progress in `item`. The block's end closes what the attempts have opened."""
 

@@ -8,7 +8,7 @@ from itertools import groupby
 from operator import itemgetter
 from typing import Any
 
-from peer.backup.target.records import Described
+from peer.backup.target.records import VersionDescription
 from peer.client.sync import Client
 from peer.errors import AtollError
 from tools.restoring.plan import Plan, Scope
@@ -22,7 +22,7 @@ _CAUTIONS = {
 
 def to_share_again(plan: Plan, client: Client) -> Iterator[str]:
     """The lines for the end of a restore. One of everything brings the shares back itself."""
-    if plan.everything or not isinstance(bucket := plan.parts[0].bucket, Described):
+    if plan.everything or not isinstance(bucket := plan.parts[0].bucket, VersionDescription):
         return
     scope = plan.parts[0].scope
     unknown = (

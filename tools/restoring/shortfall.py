@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator, Sequence
 
 from peer.backup.target.folders import Folder
 from peer.backup.target.inventory import REMOVED
-from peer.backup.target.inventory_check import InventoryCheck, Listed, Loss
+from peer.backup.target.inventory_check import InventoryCheck, ListedFolder, Loss
 from peer.backup.target.names import ACCOUNTS, BUCKETS, folder_of, key_of, prefix_of
 from peer.errors import NotFound
 from tools.clikit.output import count_text
@@ -22,7 +22,10 @@ _AREAS = {ACCOUNTS: "accounts", BUCKETS: "the settings of buckets"}
 
 
 def search(
-    source: Source, prefixes: Sequence[str], take: Callable[[Listed | Loss], None], anew: Callable[[], None]
+    source: Source,
+    prefixes: Sequence[str],
+    take: Callable[[ListedFolder | Loss], None],
+    anew: Callable[[], None],
 ) -> InventoryCheck:
     """Give `take` all that a check finds. If the cluster replaces the inventory meanwhile, it calls `anew` and begins
     again."""
@@ -98,8 +101,8 @@ class Shortfall:
         self.accounts: list[str] = []
         """The first folders of accounts of which nothing is left."""
 
-    def _take(self, found: Listed | Loss) -> None:
-        if isinstance(found, Listed):
+    def _take(self, found: ListedFolder | Loss) -> None:
+        if isinstance(found, ListedFolder):
             self._misdated += self._wanted(found.folder.name) and self._is_misdated(found.folder)
             if len(self._unrecorded) < NAMED_MOST and unrecorded(found.folder, self._at_us, self._claimed_us):
                 self._unrecorded.add(found.folder.name)

@@ -16,11 +16,11 @@ from peer.backup.target import marks, records
 from peer.backup.target.ciphers import PLAIN, Cipher
 from peer.backup.target.folders import Folder, folders_in, read_folder
 from peer.backup.target.interruptions import Interruption, interruption_at
-from peer.backup.target.inventory_check import InventoryCheck, Listed, Loss
+from peer.backup.target.inventory_check import InventoryCheck, ListedFolder, Loss
 from peer.backup.target.listings import Lister
 from peer.backup.target.names import Record
 from peer.backup.target.opening import open_to_read
-from peer.backup.target.records import Described
+from peer.backup.target.records import VersionDescription
 from peer.backup.target.snapshots import read_serial
 from peer.backup.target.store import Address, Credentials, Store, TargetError
 from peer.errors import AtollError, Corrupt, Denied, Invalid, NotFound, Unavailable
@@ -88,7 +88,7 @@ class Source:
                 raise Invalid(
                     "the backup is encrypted; give the file with its private key as --identity FILE"
                 )
-            if found.marker.fingerprint not in identities.opens:
+            if found.marker.fingerprint not in identities.openable_keys:
                 raise Denied(
                     "the backup is encrypted to another key than the one of --identity; give the private key whose "
                     "public key was --encrypt-to"
@@ -104,11 +104,11 @@ class Source:
         """Run a coroutine function that reads the target."""
         return self._wait(work(self._store))
 
-    def claims(self, at_us: int | None) -> marks.Claims | None:
+    def claims(self, at_us: int | None) -> marks.ClaimHistory | None:
         with self._hinting():
             return self._wait(marks.read_claims(self._store, at_us))
 
-    def latest_claim(self) -> tuple[marks.Claim | None, int]:
+    def latest_claim(self) -> tuple[marks.BackupClaim | None, int]:
         """The last claim that is not dated in the future, and the date of one that may have been written later, or 0.
         The last serial tells which was written last, whatever the clock showed before."""
         if (claims := self.claims(None)) is None:
@@ -118,8 +118,8 @@ class Source:
         written_us = serial_us if is_misdated else claims.last_us
         until_us = min(written_us, present_us)
         past = claims if claims.last_us <= until_us else self.claims(until_us)
-        is_past = past is not None and past.at.time_us <= until_us
-        return past.at if past and is_past else None, written_us if written_us > until_us else 0
+        is_past = past is not None and past.selected.time_us <= until_us
+        return past.selected if past and is_past else None, written_us if written_us > until_us else 0
 
     def cover(self) -> marks.Cover:
         return self._wait(marks.read_cover(self._store, time.time_ns() // 1000))
@@ -182,33 +182,37 @@ class Source:
         return History(self._wait(self._lister.read(name)), self._each)
 
     def histories(self, prefix: str) -> Iterator[History]:
-        listings = self._lister.of(self._store.list(prefix))
+        listings = self._lister.listings_in(self._store.list(prefix))
         for page in self._each(_pages(listings, lambda listing: listing.files)):
             yield from (History(listing, self._each) for listing in page)
 
-    def check_inventory(self, prefixes: Sequence[str]) -> tuple[InventoryCheck, Iterator[Listed | Loss]]:
+    def check_inventory(
+        self, prefixes: Sequence[str]
+    ) -> tuple[InventoryCheck, Iterator[ListedFolder | Loss]]:
         """A check that has chosen its inventory, and what it finds."""
         self._wait((check := InventoryCheck(self._store, prefixes, lister=self._lister)).open())
-        pages = _pages(check.run(), lambda one: len(one.folder.entries) if isinstance(one, Listed) else 1)
+        pages = _pages(
+            check.run(), lambda one: len(one.folder.entries) if isinstance(one, ListedFolder) else 1
+        )
         return check, (one for page in self._each(pages) for one in page)
 
-    def describe(self, wanted: Sequence[Record]) -> list[Described | AtollError]:
+    def describe(self, wanted: Sequence[Record]) -> list[VersionDescription | AtollError]:
         """Read records, several at a time; return for each what it says, or why it cannot be read."""
         turns = asyncio.Semaphore(RECORDS_AT_ONCE)
 
-        async def one(record: Record) -> Described | AtollError:
+        async def one(record: Record) -> VersionDescription | AtollError:
             try:
                 async with turns:
                     return await records.read_record(self._store, self._cipher, record)
             except TargetError as error:
                 return _of_file(error)
 
-        async def every() -> list[Described | AtollError]:
+        async def every() -> list[VersionDescription | AtollError]:
             return await asyncio.gather(*map(one, wanted))
 
         return self._wait(every())
 
-    def content(self, record: Record, described: Described) -> Generator[bytes, None, None]:
+    def content(self, record: Record, described: VersionDescription) -> Generator[bytes, None, None]:
         """The plain bytes. If they are wrong, it raises before the last block."""
         try:
             yield from self._each(records.read_content(self._store, self._cipher, record, described))
@@ -240,7 +244,7 @@ class Source:
             with suppress(
                 AtollError, RuntimeError
             ):  # after an interruption it is still running; `close` ends it
-                self._wait(records.close(items))
+                self._wait(records.close_stream(items))
 
     def _wait(self, work: Awaitable[T]) -> T:
         async def run() -> T:

@@ -35,7 +35,7 @@ class Survey:
         )
         latest, self._future_us = source.latest_claim()
         if self._claims and latest:
-            claim = latest if at_us is None else self._claims.at
+            claim = latest if at_us is None else self._claims.selected
             self._claims = self._claims._replace(last_us=latest.time_us, at=claim)
         tell(self._about())
         if at_us is not None and self._claims and at_us < self._claims.first_us:
@@ -72,7 +72,9 @@ class Survey:
             if named is None:
                 self._plan.take_everything(lambda: steps.advance(1))
                 if self._claims is not None:
-                    self._doubts += [Doubt(Kind.LEFT_OUT, names=[what]) for what in self._claims.at.left_out]
+                    self._doubts += [
+                        Doubt(Kind.LEFT_OUT, names=[what]) for what in self._claims.selected.left_out
+                    ]
             else:
                 try:
                     self._take(named, into, lambda: steps.advance(1))
@@ -82,7 +84,9 @@ class Survey:
                         raise
                     self._faults.append(f"by what is left at the target, {error}")
         if self._claims is not None:
-            self._doubts += about_buckets(self._claims.at, (part.scope.bucket for part in self._plan.parts))
+            self._doubts += about_buckets(
+                self._claims.selected, (part.scope.bucket for part in self._plan.parts)
+            )
         tell(self._amounts())
 
     def _take(
@@ -126,9 +130,9 @@ class Survey:
                 yield f"  has a claim of {when(self._future_us)}; either that clock was wrong, or this machine's is"
             has_past = self._earliest_us <= self._claims.last_us
             yield f"  goes back to {when(self._earliest_us)}" if has_past else "  has no earlier state"
-            if self._claims.at.buckets:
-                yield f"  covers only the buckets {listed(list(self._claims.at.buckets))}"
-            yield from (f"  leaves out {what}" for what in self._claims.at.left_out)
+            if self._claims.selected.buckets:
+                yield f"  covers only the buckets {listed(list(self._claims.selected.buckets))}"
+            yield from (f"  leaves out {what}" for what in self._claims.selected.left_out)
         if self._plan.at_us is not None:
             yield f"as of {when(self._plan.at_us)}:"
 

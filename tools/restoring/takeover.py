@@ -14,7 +14,7 @@ from peer.backup.takeover import Change, RestoreState, change_between, is_restor
 from peer.backup.takeover_text import OLDER_ACCESS, WARNINGS, require_takeover
 from peer.backup.target.marks import Marks
 from peer.backup.target.names import BUCKETS, folder_of, is_area, key_of, prefix_of
-from peer.backup.target.records import Described
+from peer.backup.target.records import VersionDescription
 from peer.backup.target.snapshots import Snapshot, take_snapshot
 from peer.client.methods.backups import BackupInfo
 from peer.client.model import ObjectInfo
@@ -188,11 +188,11 @@ def snapshot_of(source: Source, earlier: Snapshot | None = None) -> Snapshot:
 
 def has_all_buckets(plan: Plan) -> bool:
     """Whether the plan, which is older than the snapshot, still has each bucket with its present settings."""
-    planned = [part.bucket for part in plan.parts if isinstance(part.bucket, Described)]
+    planned = [part.bucket for part in plan.parts if isinstance(part.bucket, VersionDescription)]
     states = {(bucket.key, bucket.state["created_us"]): bucket.state for bucket in planned}
     records = [record for one in plan.source.folders(prefix_of(BUCKETS)) for record in one.at(plan.at_us)]
     for bucket in plan.source.describe(records):
-        if isinstance(bucket, Described):
+        if isinstance(bucket, VersionDescription):
             state = states.get((bucket.key, bucket.state["created_us"]))
             # `LateGrants` may have narrowed the planned rights.
             if not state or state != bucket.state | {

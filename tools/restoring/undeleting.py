@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
 from peer.backup.target.names import Record, folder_of, key_of
-from peer.backup.target.records import Described
+from peer.backup.target.records import VersionDescription
 from peer.errors import Conflict, NotFound
 from tools.clikit.common_options import cluster_options
 from tools.clikit.output import count_text
@@ -75,7 +75,7 @@ class Undeletion:
             wanted = [one.record for one in page if self._name_was_reused or _has_new_version(one)]
             wanted += [one.successor for one in page if one.successor and _has_new_version(one)]
             read = zip(wanted, self._plan.source.describe(wanted), strict=True)
-            states = {record: one.state for record, one in read if isinstance(one, Described)}
+            states = {record: one.state for record, one in read if isinstance(one, VersionDescription)}
             for deletion in page:
                 bucket_us = states.get(deletion.record, {}).get("bucket_created_us", self._bucket_us)
                 if (fate := _fate(deletion, states)) is Fate.REPLACED:
@@ -97,7 +97,7 @@ class Undeletion:
 
     def _require_tenant(self, group: Group, bucket: object) -> None:
         """CATALOG-3. Files that one tenant has deleted were never the next one's."""
-        if self._plan.tenant or not isinstance(bucket, Described):
+        if self._plan.tenant or not isinstance(bucket, VersionDescription):
             return
         for other, _ in states_to_compare(self._states, bucket, group, None):
             if other.state["tenant"] != bucket.state["tenant"]:

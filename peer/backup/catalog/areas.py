@@ -11,7 +11,7 @@ from peer.backup.catalog.accounts import KINDS, AccountsArea
 from peer.backup.catalog.buckets import OF_RIGHTS, BucketsArea, closed_buckets
 from peer.backup.catalog.states import rows_in
 from peer.backup.items import Area
-from peer.backup.target.marks import encrypted_bucket
+from peer.backup.target.marks import encrypted_bucket_phrase
 from peer.backup.target.names import ACCOUNTS, BUCKETS
 from peer.objects.encryption.bucketkeys import KEYS_ID
 from peer.objects.heads import BUCKET_ID_BYTES, Bucket, bucket_names
@@ -83,7 +83,7 @@ class Catalog:
         ]
         more = [f"{len(names) - NAMED_MOST:,} more encrypted buckets"] if len(names) > NAMED_MOST else []
         secrets = "the secrets of accounts (passwords, authenticator apps, access keys, share links, webhook targets)"
-        return [secrets, *map(encrypted_bucket, names[:NAMED_MOST]), *more]
+        return [secrets, *map(encrypted_bucket_phrase, names[:NAMED_MOST]), *more]
 
     def wants(self, name: str) -> bool:
         return not self._wanted or name in self._wanted

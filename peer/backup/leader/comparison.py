@@ -32,10 +32,10 @@ from peer.backup.target.marks import (
     Marks,
     Pruning,
     delete_all,
-    keep_reserve,
+    ensure_reserve,
     thin_claims,
 )
-from peer.backup.target.names import BUCKETS, Content, folder_of, key_of, parse
+from peer.backup.target.names import BUCKETS, Content, folder_of, key_of, parse_name
 from peer.backup.target.store import TargetError
 from peer.backup.worker import Order, lane_of
 from peer.base.times import SECOND_US
@@ -238,7 +238,7 @@ class Comparison:
             return {folder for order in self._lead.backlog.orders() for folder in order.folders()}
 
         def is_dead(name: str) -> bool:
-            if isinstance(file := parse(name), Content):
+            if isinstance(file := parse_name(name), Content):
                 return file.folder not in busy()
             return name.startswith(ROOT) and alone()
 
@@ -282,7 +282,9 @@ class Comparison:
         if not cautious_us or target.held or self.plan.areas or self.plan.why == "first":
             return None
         store, keep_s, is_folder = target.store, target.backup.keep_s, bool(target.backup.machine)
-        pruning = await marks.pruning(store, cautious_us, keep_s, one_clock=is_folder, ran_us=self._ran_us)
+        pruning = await marks.begin_pruning(
+            store, cautious_us, keep_s, shares_clock=is_folder, ran_us=self._ran_us
+        )
         if is_folder and all(abs(cautious_us - at) >= keep_s * SECOND_US // 8 for at in self._ran_us[-1:]):
             self._ran_us = [*self._ran_us, cautious_us][-MAX_RAN:]
             await self._lead.remember({PRUNE_TIMES: self._ran_us})
@@ -301,7 +303,7 @@ class Comparison:
         is_needed = pruning is not None and pruning.has_made_room
         if not (self._target.held or self.plan.areas) and (is_needed or not self._lack_of_room()):
             await self._target.guard(self._options.guard_s)
-            await keep_reserve(self._target.store)
+            await ensure_reserve(self._target.store)
 
     def _lack_of_room(self) -> Failure | None:
         failing = self._lead.backlog.failure()
@@ -356,7 +358,7 @@ class Comparison:
             yield last
 
     async def _at_target(self, area: str) -> AsyncIterator[Listing]:
-        async for folder in self._target.copier.lister.of(self._target.store.list(f"{area}/")):
+        async for folder in self._target.copier.lister.listings_in(self._target.store.list(f"{area}/")):
             if area != BUCKETS or self._covers(key_of(folder.name)[1].decode(errors="replace")):
                 yield folder
             await self._give_way()
@@ -601,7 +603,7 @@ class Comparison:
 
 
 async def _may_prune(folder: Listing, pruning: Pruning) -> bool:
-    return pruning.goes_on and bool(
+    return pruning.can_continue and bool(
         await folder.total(lambda window: len(window.prunable(pruning.horizon)))
         or await folder.orphans(pruning.horizon)
     )

@@ -20,7 +20,7 @@ from typing import Final
 
 from peer.backup.leader.events import Round
 from peer.backup.options import Options
-from peer.backup.target.marks import MAX_BUSY, Cover
+from peer.backup.target.marks import MAX_BUSY_BUCKETS, Cover
 from peer.base.times import SECOND_US
 from peer.jobs.clocks import AGREE_S
 
@@ -62,7 +62,7 @@ class Coverage:
         for later, round in self._rounds.items():
             if later >= number and first_us <= round.time_us < last_us:
                 round.inexact.add(bucket)
-                if len(round.inexact) > MAX_BUSY:
+                if len(round.inexact) > MAX_BUSY_BUCKETS:
                     round.inexact = {ALL_BUCKETS}
 
     def awaits_next(self, last: Round, now_s: float) -> bool:

@@ -16,7 +16,7 @@ from peer.backup.options import Options
 from peer.backup.target import inventory
 from peer.backup.target.folders import Horizon
 from peer.backup.target.inventory import Line
-from peer.backup.target.inventory_check import InventoryCheck, Listed, Loss
+from peer.backup.target.inventory_check import InventoryCheck, ListedFolder, Loss
 from peer.backup.target.names import folder_of, key_of, slot_of
 from peer.backup.target.store import TargetError
 from peer.base.times import SECOND_US, iso_time
@@ -41,7 +41,7 @@ class Stocktaking:
 
     async def before_pruning(self, horizon: Horizon) -> None:
         """INVENTORY-4. An inventory from the future would not be known to be stale."""
-        for newest in (await inventory.inventories(self._target.store))[:1]:
+        for newest in (await inventory.list_inventories(self._target.store))[:1]:
             if not max(horizon) < newest.time_us <= await self._target.store.now_us():
                 await self.take()
 
@@ -68,16 +68,16 @@ class Stocktaking:
             log.warning("backup %s: its target gets no new inventory: %s", self._target.backup.name, error)
             return
         await self._target.guard(self._options.guard_s)
-        await inventory.thin(store, check.inventory)
+        await inventory.delete_old(store, check.inventory)
 
     async def drop_previous(self) -> None:
         """Make room at a full target. The previous inventory stays if the newest cannot be read."""
         await (check := InventoryCheck(self._target.store, pause=self._pause)).open()
-        await inventory.thin(self._target.store, check.inventory)
+        await inventory.delete_old(self._target.store, check.inventory)
 
     async def _lines(self, check: InventoryCheck) -> AsyncIterator[Line]:
         async for found in check.run():
-            for line in found.lines if isinstance(found, Listed) else [await self._carried(found)]:
+            for line in found.lines if isinstance(found, ListedFolder) else [await self._carried(found)]:
                 yield line
 
     async def _carried(self, loss: Loss) -> Line:

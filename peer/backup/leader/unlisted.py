@@ -57,4 +57,6 @@ class Copied:
 
 async def _is_held(listing: Listing) -> bool:
     """Whether it shows a version, and all of them completely."""
-    return {window.holds(record) async for window in listing.windows() for record in window.at()} == {True}
+    return {window.is_intact(record) async for window in listing.windows() for record in window.at()} == {
+        True
+    }

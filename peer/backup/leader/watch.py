@@ -53,7 +53,7 @@ class Watch:
             return False
         earlier = self.witnesses.names()
         await target.lineage.advance(time_us)
-        name = await marks.claim(target.store, time_us, target.backup.buckets, left_out, cover)
+        name = await marks.write_claim(target.store, time_us, target.backup.buckets, left_out, cover)
         if not await self.has_witnesses():  # it went back just now, and may have got the claim afterwards
             with suppress(AtollError):
                 await target.store.delete(name)

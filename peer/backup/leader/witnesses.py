@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from peer.backup.target.records import close
+from peer.backup.target.records import close_stream
 from peer.backup.target.store import Store, TargetError
 
 MOST: Final = 32
@@ -49,5 +49,5 @@ async def is_there(store: Store, name: str) -> bool:
             raise
         return error.cause == "archived"
     finally:
-        await close(blocks)
+        await close_stream(blocks)
     return True

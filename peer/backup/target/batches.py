@@ -22,7 +22,7 @@ MAX_WAIT_S: Final = 10.0
 POLL_S: Final = 0.01
 
 
-class Writer(Protocol):
+class BatchWriter(Protocol):
     def expects_more(self) -> bool:
         """Whether others will soon bring files, even if no batch ends."""
 
@@ -30,7 +30,7 @@ class Writer(Protocol):
         """Let another writer work for the time of the block."""
 
 
-WRITER: Final = ContextVar[Writer | None]("writer", default=None)
+CURRENT_WRITER: Final = ContextVar[BatchWriter | None]("writer", default=None)
 """Set by a task whose puts may wait for a batch. Other puts are synced at once."""
 
 
@@ -40,7 +40,7 @@ class Batches(Generic[File]):
     def __init__(self, commit: Callable[[Sequence[File]], Awaitable[None]]) -> None:
         """`commit` tells each file's outcome to its writer, and raises nothing."""
         self._commit = commit
-        self._gathered: dict[File, Writer] = {}
+        self._gathered: dict[File, BatchWriter] = {}
         self._size, self._full_bytes = 0, FIRST_BYTES
         self._taken = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
@@ -49,7 +49,7 @@ class Batches(Generic[File]):
         while self._size >= self._full_bytes:
             await self._taken.wait()
 
-    def add(self, file: File, unsynced_bytes: int, writer: Writer) -> None:
+    def add(self, file: File, unsynced_bytes: int, writer: BatchWriter) -> None:
         self._gathered[file] = writer
         self._size += unsynced_bytes
         if self._task is None or self._task.done():

@@ -15,7 +15,7 @@ from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Any, Final, Protocol
 
-from peer.backup.target.store import TargetError, gather
+from peer.backup.target.store import TargetError, read_at_least
 from peer.base.uncoded import NO_MATCHING_KEY
 from peer.errors import invalid_argument
 
@@ -33,7 +33,7 @@ class Cipher(Protocol):
     suffix: str
     fingerprint: str
     """Names the key that seals."""
-    opens: Mapping[str, str]
+    openable_keys: Mapping[str, str]
     """The public keys whose files it opens, by their fingerprints."""
 
     def seal(self, data: bytes) -> bytes:
@@ -49,7 +49,7 @@ class Cipher(Protocol):
 class _Plain:
     suffix = ""
     fingerprint = "plain"
-    opens: Mapping[str, str] = {fingerprint: ""}
+    openable_keys: Mapping[str, str] = {fingerprint: ""}
 
     def seal(self, data: bytes) -> bytes:
         return data
@@ -188,7 +188,7 @@ class _Age:
         self._identities = identities
         names = [hashlib.sha256(public.encode()).hexdigest()[:32] for public in publics]
         self.fingerprint = names[0]
-        self.opens: Mapping[str, str] = dict(zip(names, publics, strict=True)) if identities else {}
+        self.openable_keys: Mapping[str, str] = dict(zip(names, publics, strict=True)) if identities else {}
 
     def seal(self, data: bytes) -> bytes:
         sealed: bytes = self._age.encrypt(bytes(data), self._recipients)
@@ -244,7 +244,7 @@ async def _through(
     """What `work` writes while it reads `blocks`. A single slice goes through `at_once`, which needs no thread."""
     turns = None
     try:
-        first, ended = await gather(blocks, SLICE_BYTES)
+        first, ended = await read_at_least(blocks, SLICE_BYTES)
         if ended:
             if written := at_once(first):
                 yield written

@@ -19,10 +19,10 @@ from typing import Final
 import msgspec
 
 from peer.backup.target.marks import CLAIMS, ROOT, TRIAL
-from peer.backup.target.records import close
-from peer.backup.target.store import Entry, Store, TargetError, expiry_of
+from peer.backup.target.records import close_stream
+from peer.backup.target.store import Entry, Store, TargetError, certificate_expiry_s
 
-MARK: Final = f"{ROOT}names/escaped"
+ESCAPE_MARK: Final = f"{ROOT}names/escaped"
 _FOR_OLDER: Final = (
     "that a newer Atoll reads: upgrade, as this one misses folders named .uploads or *.versions"
 )
@@ -42,7 +42,7 @@ class EscapingStore:
 
     @property
     def expires_s(self) -> int:
-        return expiry_of(self._store)
+        return certificate_expiry_s(self._store)
 
     async def put(self, name: str, data: bytes) -> None:
         if name.startswith(CLAIMS) and await self._renew_mark():
@@ -52,8 +52,8 @@ class EscapingStore:
             )
         await self._store.put(await self._stored(name), data)
 
-    async def put_stream(self, name: str, blocks: AsyncIterator[bytes], size_about: int) -> None:
-        await self._store.put_stream(await self._stored(name), blocks, size_about)
+    async def put_stream(self, name: str, blocks: AsyncIterator[bytes], size_hint: int) -> None:
+        await self._store.put_stream(await self._stored(name), blocks, size_hint)
 
     async def duplicate(self, source: str, name: str, size: int) -> None:
         await self._store.duplicate(await self._stored(source), await self._stored(name), size)
@@ -64,10 +64,10 @@ class EscapingStore:
             async for block in blocks:
                 yield block
         finally:
-            await close(blocks)
+            await close_stream(blocks)
 
-    async def read(self, name: str, most: int) -> bytes:
-        data = await self._store.read(await self._stored(name), most)
+    async def read(self, name: str, max_bytes: int) -> bytes:
+        data = await self._store.read(await self._stored(name), max_bytes)
         if name.startswith(CLAIMS):
             with suppress(ValueError, KeyError, TypeError):  # the caller finds what is damaged
                 claim = msgspec.json.decode(data)
@@ -120,7 +120,7 @@ class EscapingStore:
             if self._escapes is None:
                 escapes = await self._is_marked()
                 if not escapes and self._writes and (escapes := await self._hides()):
-                    await self._store.put(MARK, b"")
+                    await self._store.put(ESCAPE_MARK, b"")
                 self._escapes = self._escapes or escapes
         return self._escapes
 
@@ -129,12 +129,12 @@ class EscapingStore:
         if await self._is_marked():
             self._escapes = True
         elif self._escapes:
-            await self._store.put(MARK, b"")
+            await self._store.put(ESCAPE_MARK, b"")
         return bool(self._escapes)
 
     async def _is_marked(self) -> bool:
         try:
-            await self._store.read(MARK, 1 << 10)
+            await self._store.read(ESCAPE_MARK, 1 << 10)
         except TargetError as error:
             if error.cause != "missing":
                 raise

@@ -26,8 +26,8 @@ from itertools import count
 from pathlib import Path
 from typing import Any, BinaryIO, Final, TypeVar
 
-from peer.backup.target.batches import WRITER, Batches, Writer
-from peer.backup.target.store import Entry, TargetError, gather, parts_of, whole
+from peer.backup.target.batches import CURRENT_WRITER, Batches, BatchWriter
+from peer.backup.target.store import Entry, TargetError, read_all, read_at_least, split_name
 
 T = TypeVar("T")
 OWN, INCOMING, PRUNED = b".atoll", b".incoming", b"pruned"
@@ -35,7 +35,7 @@ DEADLINE_S: Final = 120.0
 """For one step, such as a write or a page of a listing."""
 ENDING_S: Final = 5.0
 """How long an operation waits until its files are closed. It keeps a disk that hangs from delaying a peer's stop."""
-STUCK_MOST: Final = 8
+MAX_STUCK_THREADS: Final = 8
 """With so many threads past their deadline, no more are started."""
 IDLE_S: Final = 1.0
 """How long a thread waits for another errand. Starting one holds the event loop up until it runs."""
@@ -213,9 +213,9 @@ class FolderStore:
 
         await self.put_stream(name, blocks(), len(data))
 
-    async def put_stream(self, name: str, blocks: AsyncIterator[bytes], size_about: int) -> None:
+    async def put_stream(self, name: str, blocks: AsyncIterator[bytes], size_hint: int) -> None:
         writer = _writer_of(name)
-        block, ended = await gather(blocks, BLOCK_BYTES)
+        block, ended = await read_at_least(blocks, BLOCK_BYTES)
         if writer is not None and ended and len(block) <= SMALL_BYTES:
             self._refuse_if_stuck("write", name)
             await self._batches.wait_for_room()
@@ -227,7 +227,7 @@ class FolderStore:
                 await errand.do_all(lambda held: self._commit(self._begin(held, name, block)))
                 return
             draft, unsynced = await errand.do(self._begin, errand.held, name, block), len(block)
-            while block := (await gather(blocks, BLOCK_BYTES))[0]:
+            while block := (await read_at_least(blocks, BLOCK_BYTES))[0]:
                 await errand.do(_append, draft, block)
                 if (unsynced := unsynced + len(block)) >= UNSYNCED_BYTES:
                     await errand.do(os.fsync, draft.file)
@@ -252,7 +252,7 @@ class FolderStore:
             self._batches.add(draft, 0, writer)
         await self._wait_for_batch(draft, name, writer)
 
-    async def _wait_for_batch(self, draft: _Draft, name: str, writer: Writer) -> None:
+    async def _wait_for_batch(self, draft: _Draft, name: str, writer: BatchWriter) -> None:
         async with writer.waiting():
             try:
                 await draft.ended.wait()
@@ -303,8 +303,8 @@ class FolderStore:
                 left -= len(block)
                 yield block
 
-    async def read(self, name: str, most: int) -> bytes:
-        return await whole(self.get(name), most, f"{self._shown}/{name}")
+    async def read(self, name: str, max_bytes: int) -> bytes:
+        return await read_all(self.get(name), max_bytes, f"{self._shown}/{name}")
 
     async def list(self, prefix: str) -> AsyncIterator[builtins.list[Entry]]:
         async with self._errand("list", prefix) as errand:
@@ -332,7 +332,7 @@ class FolderStore:
                 os.fsync(folder)  # pruning relies on the order of its deletions
                 with suppress(OSError):  # not empty
                     for part in reversed(above):
-                        _move(folder, b"..")
+                        _change_folder(folder, b"..")
                         os.rmdir(part, dir_fd=folder)
 
         async with self._errand("delete", name) as errand:
@@ -377,7 +377,7 @@ class FolderStore:
 
     def _refuse_if_stuck(self, verb: str, name: str) -> None:
         self._stuck = [thread for thread in self._stuck if thread.is_alive()]
-        if len(self._stuck) >= STUCK_MOST:
+        if len(self._stuck) >= MAX_STUCK_THREADS:
             raise self._explained(TimeoutError(), verb, name)
 
     @asynccontextmanager
@@ -431,7 +431,7 @@ class FolderStore:
             raise TargetError(f"{self._shown} is not a folder", "no-bucket") from None
         held.callback(os.close, folder)
         for part in parts:
-            _move(folder, part, create=create)
+            _change_folder(folder, part, create=create)
         return folder
 
     def _mode_by_path(self, parts: builtins.list[bytes]) -> int:
@@ -457,7 +457,7 @@ class FolderStore:
                 if error.errno == errno.ENOENT:
                     return False
             for part in parts:
-                _move(folder, part)
+                _change_folder(folder, part)
         except _ABSENT:
             return False
         return True
@@ -465,7 +465,7 @@ class FolderStore:
     def _incoming(self, held: ExitStack) -> int:
         try:
             incoming = self._descend(held, [OWN])
-            _move(incoming, INCOMING, create=True)
+            _change_folder(incoming, INCOMING, create=True)
         except FileNotFoundError:
             raise self._absent("holds no backup") from None
         self._sweep(incoming)
@@ -571,7 +571,7 @@ class FolderStore:
                 return held.enter_context(os.fdopen(fd, "rb")), os.fstat(fd).st_size
         raise TargetError(f"{self._shown}/{name} is missing", "missing")
 
-    def _inside(self, prefix: str) -> Iterator[tuple[str, os.DirEntry[bytes]]]:
+    def _scan(self, prefix: str) -> Iterator[tuple[str, os.DirEntry[bytes]]]:
         """The entries of a folder that may be a backup's."""
         with (
             suppress(*_ABSENT),
@@ -596,7 +596,7 @@ class FolderStore:
                 stack.pop()
                 continue
             below: builtins.list[str] = []
-            for name, entry in self._inside(folder):
+            for name, entry in self._scan(folder):
                 if entry.is_file():
                     with suppress(FileNotFoundError):
                         found = entry.stat()
@@ -611,7 +611,7 @@ class FolderStore:
             raise self._absent("went away while it was listed")
 
     def _subfolders(self, prefix: str) -> Iterator[str]:
-        return (f"{prefix}{name}/" for name, entry in self._inside(prefix) if entry.is_dir())
+        return (f"{prefix}{name}/" for name, entry in self._scan(prefix) if entry.is_dir())
 
     def _probe(self, held: ExitStack) -> None:
         with ExitStack() as undo:
@@ -648,7 +648,7 @@ class FolderStore:
                         f"refuses a name of {len(name)} characters like {name[:20]!a}"
                     ) from None
                 held.callback(_unlink, folder, name.encode())
-            _move(folder, b".")  # btrfs lists only the names that a folder had when it was opened
+            _change_folder(folder, b".")  # btrfs lists only the names that a folder had when it was opened
             if {os.fsencode(name) for name in os.listdir(folder)} != {name.encode() for name in PROBED}:
                 raise self._unfit("changes the names of files")
             # A backup that is there already must still take new settings.
@@ -681,13 +681,13 @@ def _verbatim(folder: str) -> str:
 
 
 def _parts(name: str) -> list[bytes]:
-    return [part.encode() for part in parts_of(name)]
+    return [part.encode() for part in split_name(name)]
 
 
-def _writer_of(name: str) -> Writer | None:
+def _writer_of(name: str) -> BatchWriter | None:
     # Marks are written under locks, for which all other keys of a lane may be waiting.
     may_wait = _parts(name)[0] != OWN and os.sysconf("SC_OPEN_MAX") >= BATCH_OPEN_FILES
-    return WRITER.get() if may_wait else None
+    return CURRENT_WRITER.get() if may_wait else None
 
 
 def _open_folder(folder: int, name: bytes, *, create: bool) -> int:
@@ -697,7 +697,7 @@ def _open_folder(folder: int, name: bytes, *, create: bool) -> int:
     return os.open(name, _FOLDER | os.O_NOFOLLOW, dir_fd=folder)
 
 
-def _move(folder: int, name: bytes, *, create: bool = False) -> None:
+def _change_folder(folder: int, name: bytes, *, create: bool = False) -> None:
     """Make the descriptor stand for a neighbour. One for each level would be hundreds for a deep key."""
     other = _open_folder(folder, name, create=create)
     try:
@@ -709,7 +709,7 @@ def _move(folder: int, name: bytes, *, create: bool = False) -> None:
 def _sync_upwards(folder: int, levels: int) -> None:
     os.fsync(folder)
     for _ in range(levels):
-        _move(folder, b"..")
+        _change_folder(folder, b"..")
         os.fsync(folder)
 
 
@@ -806,7 +806,7 @@ def _sync_folders(taken: dict[tuple[int | bytes, ...], _Draft], draft: _Draft) -
                 break
             os.fsync(draft.folder)
             if depth:
-                _move(draft.folder, b"..")
+                _change_folder(draft.folder, b"..")
 
 
 def _page(found: Iterator[Entry | None]) -> tuple[list[Entry], bool]:

@@ -1,6 +1,6 @@
 """What the names in the folder of one key say: its versions at any time, and what may be pruned.
 
-FOLDER-1  A key's state at T is, for each slot, the slot's last record or `Gone` whose time is at most T.
+FOLDER-1  A key's state at T is, for each slot, the slot's last record or `Removal` whose time is at most T.
 FOLDER-2  Deleting any beginning of a run of `Folder.prunable` changes no state at or after the horizon, and gives no slot a
     version at a time when it had another or none.
 """
@@ -12,11 +12,19 @@ from typing import NamedTuple
 
 from blake3 import blake3
 
-from peer.backup.target.names import NULL, Content, Gone, Record, is_folder, parse_in, slot_for
+from peer.backup.target.names import (
+    NULL,
+    Content,
+    Record,
+    Removal,
+    is_folder,
+    parse_file_name,
+    unrecorded_slot_of,
+)
 from peer.backup.target.store import Entry, Store
 from peer.base.times import DAY_US
 
-ORPHAN_US = 7 * DAY_US
+MIN_ORPHAN_AGE_US = 7 * DAY_US
 """Content without a record stays at least so long. S3 lists an upload in parts with the time of its start."""
 
 
@@ -36,12 +44,12 @@ class Folder:
 
     def __init__(self, name: str, entries: Iterable[Entry] = ()) -> None:
         self.name = name
-        self.slots: dict[str, list[Record | Gone]] = {}
+        self.slots: dict[str, list[Record | Removal]] = {}
         """Each in the order of time."""
         self.contents: list[Content] = []
-        self.entries: dict[Content | Record | Gone, Entry] = {}
+        self.entries: dict[Content | Record | Removal, Entry] = {}
         for entry in entries:
-            file = parse_in(name, entry.name[len(name) :])
+            file = parse_file_name(name, entry.name[len(name) :])
             if file is None or file in self.entries:
                 continue
             self.entries[file] = entry
@@ -54,7 +62,7 @@ class Folder:
                 files.sort(key=lambda file: (file.time_us, isinstance(file, Record), self.entries[file].name))
 
     def at(self, time_us: int | None = None) -> list[Record]:
-        """The versions at a time, or the latest ones; oldest first (FOLDER-1). Some may lack their content: see `holds`."""
+        """The versions at a time, or the latest ones; oldest first (FOLDER-1). Not all may be intact."""
         found = []
         for files in self.slots.values():
             last = next((one for one in reversed(files) if time_us is None or one.time_us <= time_us), None)
@@ -62,11 +70,11 @@ class Folder:
                 found.append(last)
         return sorted(found, key=lambda record: record.version)
 
-    def holds(self, record: Record) -> bool:
+    def is_intact(self, record: Record) -> bool:
         """Whether a record of this folder and its content are listed with the sizes that were sent."""
-        return self.entries[record].size == record.sent.size and self.holds_content(record)
+        return self.entries[record].size == record.sent.size and self.is_content_intact(record)
 
-    def holds_content(self, record: Record) -> bool:
+    def is_content_intact(self, record: Record) -> bool:
         if record.content is None or record.content_sent is None:
             return True
         entry = self.entries.get(record.content)
@@ -74,7 +82,9 @@ class Folder:
 
     def summand(self) -> int:
         """The sum of `summand_of` over the latest versions. One that is not held counts as a state that no version has."""
-        return sum(summand_of(self.name, one.digest if self.holds(one) else one.name) for one in self.at())
+        return sum(
+            summand_of(self.name, one.digest if self.is_intact(one) else one.name) for one in self.at()
+        )
 
     def unrecorded(self, time_us: int | None = None) -> list[Content]:
         """The contents of versions that have no record, and of which nothing says that they had gone by a time, or at all.
@@ -88,11 +98,15 @@ class Folder:
         files = [
             one for slot in self.slots.values() for one in slot if time_us is None or one.time_us <= time_us
         ]
-        own = {slot_for(content) for content in self.contents}
-        ends = (one for one in files if one.slot == NULL or (isinstance(one, Gone) and one.slot not in own))
+        own = {unrecorded_slot_of(content) for content in self.contents}
+        ends = (
+            one for one in files if one.slot == NULL or (isinstance(one, Removal) and one.slot not in own)
+        )
         replaced_us = max((one.time_us for one in ends), default=0)
         given_up = {one.slot for one in files}
-        return [one for one in found if one.modified_us > replaced_us and slot_for(one) not in given_up]
+        return [
+            one for one in found if one.modified_us > replaced_us and unrecorded_slot_of(one) not in given_up
+        ]
 
     def prunable(self, horizon: Horizon) -> list[list[str]]:
         """Runs of names. Each is to be deleted in its order, and given up at the first failure (FOLDER-2)."""
@@ -121,7 +135,7 @@ class Folder:
         """Old contents that no record names. The target may have lost the record, so they outlast every removal, and
         the keep of what has replaced them."""
         unused = self.unused()
-        if not unused or any(isinstance(file, Gone) for file in self.entries):
+        if not unused or any(isinstance(file, Removal) for file in self.entries):
             return []
         files = [file for slot in self.slots.values() for file in slot]
 
@@ -132,21 +146,23 @@ class Folder:
             )
             return following is not None and self._is_recent(following, horizon)
 
-        old = (one for one in unused if self.entries[one].modified_us <= horizon.listed_us - ORPHAN_US)
+        old = (
+            one for one in unused if self.entries[one].modified_us <= horizon.listed_us - MIN_ORPHAN_AGE_US
+        )
         return [self.entries[content].name for content in old if not is_needed(content)]
 
-    def _is_recent(self, file: Record | Gone, horizon: Horizon) -> bool:
+    def _is_recent(self, file: Record | Removal, horizon: Horizon) -> bool:
         return file.time_us > horizon.named_us or self.entries[file].modified_us > horizon.listed_us
 
-    def _superseded(self, files: list[Record | Gone], horizon: Horizon) -> list[Record | Gone]:
+    def _superseded(self, files: list[Record | Removal], horizon: Horizon) -> list[Record | Removal]:
         """The beginning of a slot that no state since the horizon needs. A damaged record supersedes nothing."""
         count = 0
         for index, file in enumerate(files):
             if self._is_recent(file, horizon):
                 break
-            if isinstance(file, Gone):
+            if isinstance(file, Removal):
                 count = index + 1
-            elif self.holds(file):
+            elif self.is_intact(file):
                 count = index
         return files[:count]
 
@@ -163,7 +179,7 @@ def folders_in(store: Store, prefix: str = "") -> AsyncIterator[Folder]:
 
 async def folders_of(pages: AsyncIterator[list[Entry]]) -> AsyncIterator[Folder]:
     entries: list[Entry] = []
-    async for name, run, ends in runs_of(pages):
+    async for name, run, ends in split_by_folder(pages):
         entries += run
         if ends:
             if (folder := Folder(name, entries)).entries:
@@ -171,7 +187,7 @@ async def folders_of(pages: AsyncIterator[list[Entry]]) -> AsyncIterator[Folder]
             entries = []
 
 
-async def runs_of(pages: AsyncIterator[list[Entry]]) -> AsyncIterator[tuple[str, list[Entry], bool]]:
+async def split_by_folder(pages: AsyncIterator[list[Entry]]) -> AsyncIterator[tuple[str, list[Entry], bool]]:
     """Yield a key's folder, its entries of one page, and whether they are its last."""
     name, other = "", ""
     async for page in pages:

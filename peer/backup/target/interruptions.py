@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 from typing import Final, NamedTuple
 
 from peer.backup.target.marks import ROOT, delete_all
-from peer.backup.target.names import TIME, time_in, time_text
+from peer.backup.target.names import TIME_PATTERN, time_from_name, time_to_name
 from peer.backup.target.store import Store
 
 INTERRUPTIONS: Final = f"{ROOT}interruptions/"
@@ -19,7 +19,7 @@ class Interruption(NamedTuple):
 
     @property
     def name(self) -> str:
-        return f"{INTERRUPTIONS}{time_text(self.after_us)}_{time_text(self.before_us)}"
+        return f"{INTERRUPTIONS}{time_to_name(self.after_us)}_{time_to_name(self.before_us)}"
 
 
 async def interruption_at(store: Store, time_us: int) -> Interruption | None:
@@ -41,6 +41,8 @@ async def prune_interruptions(store: Store, pruned_us: int) -> None:
 async def _listed(store: Store) -> AsyncIterator[Interruption]:
     async for page in store.list(INTERRUPTIONS):
         for entry in page:
-            times = re.fullmatch(f"({TIME})_({TIME})", entry.name.removeprefix(INTERRUPTIONS), re.ASCII)
-            if times and (after_us := time_in(times[1])) and (before_us := time_in(times[2])):
+            times = re.fullmatch(
+                f"({TIME_PATTERN})_({TIME_PATTERN})", entry.name.removeprefix(INTERRUPTIONS), re.ASCII
+            )
+            if times and (after_us := time_from_name(times[1])) and (before_us := time_from_name(times[2])):
                 yield Interruption(after_us, before_us)

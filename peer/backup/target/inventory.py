@@ -15,15 +15,15 @@ import msgspec
 
 from peer.backup.target.folders import Folder
 from peer.backup.target.marks import ROOT, delete_all
-from peer.backup.target.names import TIME, Gone, Record, time_in, time_text
-from peer.backup.target.records import FORMAT, Formatted, check_format, close
+from peer.backup.target.names import TIME_PATTERN, Record, Removal, time_from_name, time_to_name
+from peer.backup.target.records import FORMAT, HasFormat, check_format, close_stream
 from peer.backup.target.store import Store, TargetError
 
 INVENTORIES: Final = f"{ROOT}inventory/"
 BLOCK_BYTES: Final = 1 << 16
 REMOVED: Final = "-"
 _GZIP: Final = 16 + zlib.MAX_WBITS
-_NAME: Final = re.compile(rf"(\d{{8}})_({TIME})_[0-9a-f]{{16}}\.gz", re.ASCII)
+_NAME: Final = re.compile(rf"(\d{{8}})_({TIME_PATTERN})_[0-9a-f]{{16}}\.gz", re.ASCII)
 _LINE: Final = re.compile(
     r"([^\t]+@/)\t([0-9a-z]+)\t(\d{1,18})\t(-|[0-9a-f]{8})\t(\d{1,18})\t([01])", re.ASCII
 )
@@ -57,28 +57,29 @@ class Inventory(NamedTuple):
     name: str
 
 
-class Head(Formatted):
+class Header(HasFormat):
     since_us: int
     """From this time on, each inventory was checked against the one before. Earlier losses are not known."""
 
 
-def state_of(file: Record | Gone | None) -> str:
+def state_of(file: Record | Removal | None) -> str:
     return file.digest[:8] if isinstance(file, Record) else REMOVED
 
 
-def lines_of(folder: Folder) -> Iterator[tuple[Record | Gone, Line]]:
+def lines_of(folder: Folder) -> Iterator[tuple[Record | Removal, Line]]:
     for slot, files in folder.slots.items():
         for file, until_us in zip(files, [*(one.time_us for one in files[1:]), 0], strict=True):
             yield file, Line(folder.name, slot, file.time_us, state_of(file), until_us)
 
 
-async def inventories(store: Store) -> list[Inventory]:
+async def list_inventories(store: Store) -> list[Inventory]:
     """The newest first."""
     found = [
         Inventory(int(name[1]), time_us, entry.name)
         async for page in store.list(INVENTORIES)
         for entry in page
-        if (name := _NAME.fullmatch(entry.name.removeprefix(INVENTORIES))) and (time_us := time_in(name[2]))
+        if (name := _NAME.fullmatch(entry.name.removeprefix(INVENTORIES)))
+        and (time_us := time_from_name(name[2]))
     ]
     return sorted(found, reverse=True)
 
@@ -90,7 +91,7 @@ async def write(
 
     async def blocks() -> AsyncIterator[bytes]:
         packer = zlib.compressobj(wbits=_GZIP)
-        yield packer.compress(msgspec.json.encode(Head(FORMAT, since_us)) + b"\n")
+        yield packer.compress(msgspec.json.encode(Header(FORMAT, since_us)) + b"\n")
         async for line in lines:
             if block := packer.compress(("{}\t{}\t{}\t{}\t{}\t{:d}\n".format(*line)).encode()):
                 yield block
@@ -98,35 +99,37 @@ async def write(
 
     stream = blocks()
     try:
-        await store.put_stream(f"{INVENTORIES}{number:08d}_{time_text(time_us)}_{nonce:016x}.gz", stream, 0)
+        await store.put_stream(
+            f"{INVENTORIES}{number:08d}_{time_to_name(time_us)}_{nonce:016x}.gz", stream, 0
+        )
     finally:
-        await close(stream)
-        await close(lines)
+        await close_stream(stream)
+        await close_stream(lines)
 
 
-async def thin(store: Store, previous: Inventory | None) -> None:
+async def delete_old(store: Store, previous: Inventory | None) -> None:
     """Delete all but the newest and the `previous` one, which somebody may be reading, and which stands in if the newest
     is damaged. The oldest go first, as a lock may still hold the others."""
-    await delete_all(store, [one.name for one in (await inventories(store))[:0:-1] if one != previous])
+    await delete_all(store, [one.name for one in (await list_inventories(store))[:0:-1] if one != previous])
 
 
 async def read(
     store: Store, inventory: Inventory, prefixes: tuple[str, ...]
-) -> AsyncIterator[tuple[Head, list[Line]]]:
+) -> AsyncIterator[tuple[Header, list[Line]]]:
     """The lines of folders that begin so, in pages; at least one. Damage may show only after the last."""
     head, texts = None, _texts(store, inventory.name)
     try:
         async for page in texts:
             if head is None:
                 check_format(first := page.pop(0).encode(), "the inventory of the backup")
-                head = msgspec.json.decode(first, type=Head)
+                head = msgspec.json.decode(first, type=Header)
             yield head, [_parsed(text) for text in page if text.startswith(prefixes)]
         if head is None:
             raise ValueError("it is empty")
     except (zlib.error, msgspec.DecodeError, ValueError) as error:
         raise TargetError(f"{inventory.name} is damaged at the target: {error}", "damaged") from None
     finally:
-        await close(texts)
+        await close_stream(texts)
 
 
 async def _texts(store: Store, name: str) -> AsyncIterator[list[str]]:
@@ -142,7 +145,7 @@ async def _texts(store: Store, name: str) -> AsyncIterator[list[str]]:
                 if whole:
                     yield whole.decode().split("\n")
     finally:
-        await close(blocks)
+        await close_stream(blocks)
     if rest or not unpacker.eof:
         raise ValueError("it is cut short")
 

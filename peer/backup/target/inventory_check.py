@@ -26,11 +26,11 @@ from peer.backup.target.marks import read_pruned_us
 from peer.backup.target.names import is_area, is_folder
 from peer.backup.target.store import Entry, Store, TargetError
 
-HASHES_MOST: Final = 4_000_000
+MAX_HASHES: Final = 4_000_000
 """Of 8 bytes each. A larger inventory is checked in shares, and each share lists the target again."""
-LINES_KEPT: Final = 10_000
+MAX_CACHED_LINES: Final = 10_000
 """So few lines are read from the target only once."""
-AT_ONCE: Final = 8
+PARALLEL_LISTINGS: Final = 8
 UNREADABLE: Final = ("missing", "damaged", "archived")
 
 
@@ -45,7 +45,7 @@ class Loss(NamedTuple):
     """Whether the span ends with a new copy of the same state."""
 
 
-class Listed(NamedTuple):
+class ListedFolder(NamedTuple):
     folder: Folder
     lines: list[Line]
     """What a new inventory says of it."""
@@ -87,8 +87,8 @@ class _Expected:
 
 class InventoryCheck:
     """Call `open`, then `run`. `prefixes` are as for `Store.list`, and none lies in another; by default all areas.
-    `pause` is awaited between small steps. `renews`: the lines of `Listed` go into a new inventory. With a
-    `lister`, a long folder is `Listed` in pieces, which are windows if it `renews`."""
+    `pause` is awaited between small steps. `renews`: the lines of `ListedFolder` go into a new inventory. With a
+    `lister`, a long folder is `ListedFolder` in pieces, which are windows if it `renews`."""
 
     def __init__(
         self, store: Store, prefixes: Sequence[str] = (), pause: Callable[[], Awaitable[None]] | None = None,
@@ -112,7 +112,7 @@ class InventoryCheck:
 
     async def open(self) -> None:
         """Choose the inventory, and read it through."""
-        found = await inventory.inventories(self._store)
+        found = await inventory.list_inventories(self._store)
         self.number = found[0].number if found else 0
         self.pruned_us = await read_pruned_us(self._store)
         for one in found:
@@ -120,7 +120,7 @@ class InventoryCheck:
             try:
                 async for head, lines in inventory.read(self._store, one, self._prefixes or ("",)):
                     self.since_us, self._count = head.since_us, self._count + len(lines)
-                    self._kept += lines if self._count <= LINES_KEPT else ()
+                    self._kept += lines if self._count <= MAX_CACHED_LINES else ()
                     await self._pause()
             except TargetError as error:
                 if error.cause not in UNREADABLE:
@@ -131,10 +131,10 @@ class InventoryCheck:
                 return
         self.since_us, self._count, self._kept = 0, 0, []
 
-    async def run(self) -> AsyncIterator[Listed | Loss]:
+    async def run(self) -> AsyncIterator[ListedFolder | Loss]:
         """Each folder that is listed, and each loss. Raises `missing` if the inventory is thinned out meanwhile."""
         areas = self._prefixes or [one for one in await self._store.folders("") if is_area(one[:-1])]
-        shares = 1 + self._count // HASHES_MOST
+        shares = 1 + self._count // MAX_HASHES
         for share in range(shares):
             expected = _Expected(self._count // shares)
             async for lines in self._needed(share, shares):
@@ -155,7 +155,7 @@ class InventoryCheck:
         def needed(lines: list[Line]) -> list[Line]:
             return [one for one in lines if self._is_kept(one) and _is_in(one.folder, share, shares)]
 
-        if self.inventory is None or self._count <= LINES_KEPT:
+        if self.inventory is None or self._count <= MAX_CACHED_LINES:
             yield needed(self._kept)
             return
         async for _, lines in inventory.read(self._store, self.inventory, self._prefixes or ("",)):
@@ -165,7 +165,7 @@ class InventoryCheck:
     def _is_kept(self, line: Line) -> bool:
         return not 0 < line.until_us <= max(self.pruned_us, line.time_us)
 
-    async def _listed(self, prefix: str, share: int, shares: int) -> AsyncIterator[Listed]:
+    async def _listed(self, prefix: str, share: int, shares: int) -> AsyncIterator[ListedFolder]:
         """The last folder of a page may be pruned before the next, and show a record without its removal. Pruning
         deletes the record first, so a second listing lacks it."""
         split: set[str] = set()
@@ -176,17 +176,17 @@ class InventoryCheck:
                     split.add(page[-1].name[: page[-1].name.rfind("/") + 1])
                 yield page
 
-        async for listing in self._lister.of(pages()):
+        async for listing in self._lister.listings_in(pages()):
             is_due = _is_in(listing.name, share, shares)
             if is_due and listing.in_memory is None and not self._renews:
                 async for spans in listing.spans():
-                    yield Listed(spans[0].folder, list(filter(self._is_kept, map(_line_of, spans))))
+                    yield ListedFolder(spans[0].folder, list(filter(self._is_kept, map(_line_of, spans))))
             elif is_due:
                 again = await self._lister.read(listing.name) if listing.name in split else None
                 async for folder in listing.windows():
                     still = await again.window(folder.slots) if again else folder
                     lines = [line for file, line in lines_of(folder) if file in still.entries]
-                    yield Listed(folder, list(filter(self._is_kept, lines)))
+                    yield ListedFolder(folder, list(filter(self._is_kept, lines)))
             split.discard(listing.name)
             await self._pause()
 
@@ -197,8 +197,8 @@ class InventoryCheck:
         slots = defaultdict(set)
         for line in missing:
             slots[line.folder].add(line.slot)
-        for at in range(0, len(shown), AT_ONCE):
-            reads = (self._read_slots(name, slots[name]) for name in shown[at : at + AT_ONCE])
+        for at in range(0, len(shown), PARALLEL_LISTINGS):
+            reads = (self._read_slots(name, slots[name]) for name in shown[at : at + PARALLEL_LISTINGS])
             for read in await asyncio.gather(*reads, return_exceptions=True):
                 if isinstance(read, BaseException):
                     raise read

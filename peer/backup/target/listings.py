@@ -18,13 +18,13 @@ from typing import Final, NamedTuple, TypeVar
 
 import msgspec
 
-from peer.backup.target.folders import ORPHAN_US, Folder, Horizon, runs_of
-from peer.backup.target.names import NULL, Content, Gone, Record, parse_in, slot_for
+from peer.backup.target.folders import MIN_ORPHAN_AGE_US, Folder, Horizon, split_by_folder
+from peer.backup.target.names import NULL, Content, Record, Removal, parse_file_name, unrecorded_slot_of
 from peer.backup.target.store import Entry, Store, TargetError
 
 MAX_FILES: Final = 10_000
 """A longer listing leaves memory. A file takes about 1 KB there."""
-WINDOW: Final = 1000
+WINDOW_FILES: Final = 1000
 """The records and removals of a window; more if its last slot has more."""
 DEADLINE_S: Final = 600.0
 """For one query, which may read the whole database."""
@@ -40,7 +40,7 @@ _SCHEMA: Final = """
     create index changes_by_time on changes (time_us);
     create index changes_by_content on changes (content_us);
 """
-"""A `Gone` has no version. A file that is only expected has the size -1."""
+"""A `Removal` has no version. A file that is only expected has the size -1."""
 _RECORDS_OF_TIME: Final = "select 1 from changes where content_us = contents.time_us and size >= 0"
 _RECORDS: Final = f"{_RECORDS_OF_TIME} and content = contents.name"
 
@@ -50,8 +50,8 @@ T = TypeVar("T")
 class Span(NamedTuple):
     """A record or removal. It is the state of its slot until the time of the `following` one."""
 
-    file: Record | Gone
-    following: Record | Gone | None
+    file: Record | Removal
+    following: Record | Removal | None
     folder: Folder
     """Has the entries of the file and of its content, but perhaps no others."""
 
@@ -114,16 +114,16 @@ class Listing:
         """One with at least these slots. With `latest` it may lack all but their last files."""
         return self._folder
 
-    async def expect(self, file: Record | Gone) -> None:
+    async def add_expected(self, file: Record | Removal) -> None:
         """Put a file that may still arrive at the end of its slot. It gets no entry."""
         self._folder.slots.setdefault(file.slot, []).append(file)
 
-    async def strike(self, slots: Collection[str], times_us: Collection[int]) -> None:
-        """Leave these slots out of `unstruck`, and the contents of these times out of `unrecorded`."""
+    async def mark_seen(self, slots: Collection[str], times_us: Collection[int]) -> None:
+        """Leave these slots out of `unseen_slots`, and the contents of these times out of `unrecorded`."""
         self._struck.update(self._folder.slots.keys() & slots)
         self._struck.update(one.modified_us for one in self._folder.contents if one.modified_us in times_us)
 
-    async def unstruck(self, after: str = "") -> list[str]:
+    async def unseen_slots(self, after: str = "") -> list[str]:
         """The next slots, in order; none at the end."""
         return sorted(slot for slot in self._folder.slots if slot > after and slot not in self._struck)
 
@@ -169,9 +169,9 @@ class _Spilled(Listing):
         contents, changes = [], []
         for entry in entries:
             row = self._short(entry.name), entry.size, entry.modified_us
-            file = parse_in(self.name, row[0])
+            file = parse_file_name(self.name, row[0])
             if isinstance(file, Content):
-                contents.append((*row, file.modified_us, slot_for(file)))
+                contents.append((*row, file.modified_us, unrecorded_slot_of(file)))
             elif file is not None:
                 version, content = (file.version, file.content) if isinstance(file, Record) else (None, None)
                 named = (self._short(content.name), content.modified_us) if content else (None, None)
@@ -195,13 +195,15 @@ class _Spilled(Listing):
 
     async def windows(self) -> AsyncIterator[Folder]:
         query, after = "select slot from changes where slot > ? order by slot limit ?", ""
-        while slots := await self._texts(query, after, WINDOW):
+        while slots := await self._texts(query, after, WINDOW_FILES):
             yield await self.window(slots)
             after = slots[-1]
 
     async def spans(self) -> AsyncIterator[list[Span]]:
         within = "(changes.slot, changes.time_us) > (?, ?) and (changes.slot, changes.time_us) <= (?, ?)"
-        query = f"select slot, time_us from changes where {within} order by slot, time_us limit {WINDOW}"
+        query = (
+            f"select slot, time_us from changes where {within} order by slot, time_us limit {WINDOW_FILES}"
+        )
         before_null, after_null = (NULL, -1), (NULL, _NEVER_US)
         page: list[Span] = []
         for after, end in ((before_null, after_null), (("", 0), before_null), (after_null, ("~", 0))):
@@ -228,16 +230,16 @@ class _Spilled(Listing):
             folder.slots.setdefault(slot, []).extend(files)
         return folder
 
-    async def expect(self, file: Record | Gone) -> None:
+    async def add_expected(self, file: Record | Removal) -> None:
         await self.add([Entry(file.name, -1, 0)])
 
-    async def strike(self, slots: Collection[str], times_us: Collection[int]) -> None:
+    async def mark_seen(self, slots: Collection[str], times_us: Collection[int]) -> None:
         await self._each(object, "update changes set struck = 1 where slot = ?", list(zip(slots)))
         await self._each(object, "update contents set struck = 1 where time_us = ?", list(zip(times_us)))
 
-    async def unstruck(self, after: str = "") -> list[str]:
+    async def unseen_slots(self, after: str = "") -> list[str]:
         query = "select distinct slot from changes where slot > ? and not struck order by slot limit ?"
-        return await self._texts(query, after, WINDOW)
+        return await self._texts(query, after, WINDOW_FILES)
 
     async def unrecorded(self, after: Content | None = None, time_us: int | None = None) -> list[Content]:
         replaced = f"""select ifnull(max(time_us), 0) from changes where time_us <= ? and (slot = '{NULL}'
@@ -252,7 +254,8 @@ class _Spilled(Listing):
         where = f"""not exists (select 1 from changes where version is null) and listed_us <= ? and not exists ({_RECORDS})
             and not exists (select 1 from changes where time_us = ({following}) and (time_us > ? or listed_us > ?))"""
         return [
-            one.name for one in await self._contents(after, where, horizon.listed_us - ORPHAN_US, *horizon)
+            one.name
+            for one in await self._contents(after, where, horizon.listed_us - MIN_ORPHAN_AGE_US, *horizon)
         ]
 
     async def has_unused(self) -> bool:
@@ -267,10 +270,10 @@ class _Spilled(Listing):
         return name[len(self.name) :]
 
     async def _contents(self, after: str, where: str, *values: object) -> list[Content]:
-        last = parse_in(self.name, self._short(after))
+        last = parse_file_name(self.name, self._short(after))
         from_us = last.modified_us if isinstance(last, Content) else 0
         query = f"select name from contents where time_us >= ? and name > ? and {where} order by time_us, name limit ?"
-        names = await self._texts(query, from_us, self._short(after), *values, WINDOW)
+        names = await self._texts(query, from_us, self._short(after), *values, WINDOW_FILES)
         return Folder(self.name, (Entry(self.name + name, 0, 0) for name in names)).contents
 
     async def _with_contents(self, wanted: str, values: Sequence[tuple[object, ...]]) -> list[Entry]:
@@ -335,10 +338,10 @@ class Lister:
             raise
         return spilled or Listing(Folder(name, entries))
 
-    async def of(self, pages: AsyncIterator[list[Entry]]) -> AsyncIterator[Listing]:
+    async def listings_in(self, pages: AsyncIterator[list[Entry]]) -> AsyncIterator[Listing]:
         """As `folders_of`."""
         spilled, entries = None, []
-        async for name, run, ends in runs_of(pages):
+        async for name, run, ends in split_by_folder(pages):
             entries += run
             spilled = await self._spill(name, entries, spilled)
             if ends:
@@ -354,7 +357,7 @@ class Lister:
         return spilled
 
 
-def sweep(spool: Path) -> None:
+def delete_leftovers(spool: Path) -> None:
     """Delete the listings that a killed process has left."""
     with suppress(OSError):
         for path in spool.glob(_SCRATCH.format("*")):

@@ -20,8 +20,8 @@ from blake3 import blake3
 
 from peer.backup.target.ciphers import Cipher
 from peer.backup.target.folders import Horizon
-from peer.backup.target.names import TIME, parse, time_in, time_text
-from peer.backup.target.records import FORMAT, Formatted, check_format
+from peer.backup.target.names import TIME_PATTERN, parse_name, time_from_name, time_to_name
+from peer.backup.target.records import FORMAT, HasFormat, check_format
 from peer.backup.target.store import Address, Entry, Store, TargetError
 from peer.base.times import DAY_US, SECOND_US, iso_time
 from peer.errors import Conflict
@@ -35,12 +35,12 @@ RESERVE: Final = f"{_RESERVES}room"
 """A full target gives this file up, to have room for the mark that precedes pruning."""
 RESERVE_BYTES: Final = 512 << 10
 """XFS creates no file with less than about 200 KiB free."""
-MARK_BYTES: Final = 1 << 20
-CLAIMED_US: Final = 3 * DAY_US
+MAX_MARK_BYTES: Final = 1 << 20
+MAX_CLAIM_GAP_US: Final = 3 * DAY_US
 """While a backup is complete, each time has a claim less than this before it, also after thinning."""
-REFUSALS_MOST: Final = 100
+MAX_REFUSALS: Final = 100
 """After so many refused deletes in a row, one pruning tries no more."""
-MAX_BUSY: Final = 8
+MAX_BUSY_BUCKETS: Final = 8
 COVER_BYTES: Final = 768
 """A cover is padded to this size, because `thin_claims` tells claims of other buckets by their sizes."""
 
@@ -60,19 +60,19 @@ class Marker(msgspec.Struct, frozen=True):
     created: str
 
 
-class Writer(NamedTuple):
+class WriterMark(NamedTuple):
     number: int
     cluster: str
     generation: int
 
 
-class Keep(NamedTuple):
+class KeepMark(NamedTuple):
     since_us: int
     listed_us: int
     keep_s: int
 
 
-def encrypted_bucket(name: str) -> str:
+def encrypted_bucket_phrase(name: str) -> str:
     """How a claim names a bucket that it leaves out. A restore looks for these words, so they never change."""
     return f"the encrypted bucket {name}"
 
@@ -92,7 +92,7 @@ class Cover(NamedTuple):
         return dict(self.busy).get(bucket, self.others_us)
 
 
-class Claim(NamedTuple):
+class BackupClaim(NamedTuple):
     """The backup was complete up to `time_us` (BACKUP-1)."""
 
     time_us: int
@@ -101,18 +101,18 @@ class Claim(NamedTuple):
     left_out: tuple[str, ...]
 
 
-class Claims(NamedTuple):
+class ClaimHistory(NamedTuple):
     first_us: int
     last_us: int
-    at: Claim
+    selected: BackupClaim
     """The last claim up to the time that was asked for; the first one if there is none."""
 
 
-class _Salt(Formatted):
+class _Salt(HasFormat):
     salt: str
 
 
-class _Claim(Formatted):
+class _Claim(HasFormat):
     buckets: tuple[str, ...]
     left_out: tuple[str, ...]
     cover: Cover | msgspec.UnsetType = msgspec.UNSET
@@ -122,8 +122,8 @@ class Marks(NamedTuple):
     """All marks but the claims, as they were read."""
 
     marker: Marker
-    writer: Writer | None
-    keeps: list[Keep]
+    writer: WriterMark | None
+    keeps: list[KeepMark]
     """Oldest first."""
     salts: list[str]
     """Names, oldest first."""
@@ -150,7 +150,7 @@ class Marks(NamedTuple):
             )
         return marks
 
-    def require(self, backup_id: str, cluster: str, generation: int) -> None:
+    def require_writer(self, backup_id: str, cluster: str, generation: int) -> None:
         """Raise unless this is that backup, and this cluster may write it (BACKUP-3). A cluster whose generation is above
         the writer's may add to it; the caller must not record deletions or prune before `take_over`."""
         if self.marker.id != backup_id:
@@ -187,7 +187,7 @@ class Marks(NamedTuple):
     async def read_salt(self, store: Store, cipher: Cipher) -> bytes | None:
         """The salt that was last written with; None if the target has lost or damaged it. A restore does not need it."""
         try:
-            data = cipher.open(await store.read(self.salts[-1], MARK_BYTES)) if self.salts else b""
+            data = cipher.open(await store.read(self.salts[-1], MAX_MARK_BYTES)) if self.salts else b""
             salt = bytes.fromhex(_decoded(data, _Salt, "the salt").salt)
         except TargetError as error:
             if error.cause in ("missing", "damaged"):
@@ -212,16 +212,22 @@ class Marks(NamedTuple):
         await _note_keep(store, self.keeps, keep_s)
         return self._replace(keeps=await _keeps(store)).keep_in_force(await store.now_us())[1]
 
-    async def pruning(
-        self, store: Store, wall_us: int, keep_s: int, *, one_clock: bool = False, ran_us: Sequence[int] = ()
+    async def begin_pruning(
+        self,
+        store: Store,
+        wall_us: int,
+        keep_s: int,
+        *,
+        shares_clock: bool = False,
+        ran_us: Sequence[int] = (),
     ) -> Pruning:
         """Begin to prune. The longer of `keep_s` and the target's keep counts, and the earlier of the two clocks. A
-        target that has lost its keep is not pruned. `one_clock`: the target's clock may be this peer's, as for a folder.
+        target that has lost its keep is not pruned. `shares_clock`: the target's clock may be this peer's, as for a folder.
         `ran_us`: times at which the backup ran; a full target has no claims that show this."""
         now_us = await store.now_us()
-        now_us = min(now_us, wall_us) if one_clock else now_us
+        now_us = min(now_us, wall_us) if shares_clock else now_us
         keep_us = max(keep_s, self.keep_in_force(now_us)[0]) * SECOND_US
-        if one_clock:
+        if shares_clock:
             keep_us += await _unwitnessed_us(store, now_us, keep_us, ran_us)
         horizon = Horizon(min(wall_us, now_us) - keep_us, now_us - keep_us) if self.keeps else Horizon(-1, -1)
         return Pruning(store, horizon, self.pruned_us)
@@ -244,12 +250,12 @@ class Pruning:
         self._in_a_row = 0
 
     @property
-    def goes_on(self) -> bool:
-        return self._in_a_row < REFUSALS_MOST
+    def can_continue(self) -> bool:
+        return self._in_a_row < MAX_REFUSALS
 
     async def delete(self, run: Sequence[str]) -> int:
         """Delete files in their order, up to the first that is spared or refused. Return how many."""
-        if not self.goes_on:
+        if not self.can_continue:
             return 0
         if self._pruned_us < self.horizon.named_us:
             await self._announce()
@@ -264,7 +270,7 @@ class Pruning:
         return len(run)
 
     async def _announce(self) -> None:
-        name = f"{_PRUNED}{time_text(self.horizon.named_us)}"
+        name = f"{_PRUNED}{time_to_name(self.horizon.named_us)}"
         for make_room in self.room_makers:
             if await _put_unless_full(self._store, name, b""):
                 break
@@ -277,7 +283,7 @@ class Pruning:
         await delete_all(self._store, [entry.name async for at, _, entry in marks if at < self._pruned_us])
 
 
-async def keep_reserve(store: Store) -> None:
+async def ensure_reserve(store: Store) -> None:
     """Write the RESERVE if it is missing, and the target has room. Its bytes cannot be compressed."""
     if not any([page async for page in store.list(_RESERVES)]):
         await _put_unless_full(store, RESERVE, blake3().digest(RESERVE_BYTES))
@@ -303,14 +309,14 @@ async def read_claimed_us(store: Store, until_us: int) -> int:
     return max([time_us async for time_us, _, _ in claims if time_us <= until_us], default=0)
 
 
-async def read_writer(store: Store) -> Writer | None:
+async def read_writer(store: Store) -> WriterMark | None:
     """The cluster that writes the target; it costs one request."""
     found = _matching(store, _WRITERS, r"(\d{8})_([0-9A-Za-z-]+)_(\d{1,20})")
-    return max([Writer(int(name[1]), name[2], int(name[3])) async for name, _ in found], default=None)
+    return max([WriterMark(int(name[1]), name[2], int(name[3])) async for name, _ in found], default=None)
 
 
-async def refuse_foreign(store: Store) -> None:
-    """Raise unless a place without a marker is empty. What an interrupted `found` has left does not count."""
+async def require_empty(store: Store) -> None:
+    """Raise unless a place without a marker is empty. What an interrupted `create_backup` has left does not count."""
     async for page in store.list(""):
         for entry in page:
             if entry.name.startswith(_NOT_FOREIGN):
@@ -318,7 +324,7 @@ async def refuse_foreign(store: Store) -> None:
             above, is_backup, _ = entry.name.partition(f"/{ROOT}")
             if is_backup:
                 what = f"another backup, in {above!r}"
-            elif parse(entry.name):
+            elif parse_name(entry.name):
                 what = f"files of a backup that has lost its {MARKER}"
             else:
                 what = f"other files, such as {entry.name!r}"
@@ -329,7 +335,7 @@ async def refuse_foreign(store: Store) -> None:
             )
 
 
-async def refuse_nested(address: Address, open_store: Callable[[Address], Store]) -> None:
+async def require_not_nested(address: Address, open_store: Callable[[Address], Store]) -> None:
     """Raise if the address lies inside another backup, whose files this one would take for its own (BACKUP-2). A place
     that the target's key may not read cannot be looked at."""
     if address.folder:
@@ -341,7 +347,7 @@ async def refuse_nested(address: Address, open_store: Callable[[Address], Store]
     for place in sorted(above, key=str):
         store = open_store(place)
         try:
-            await store.read(MARKER, MARK_BYTES)
+            await store.read(MARKER, MAX_MARK_BYTES)
         except TargetError as error:
             if error.cause in ("missing", "no-bucket", "forbidden"):
                 continue
@@ -355,20 +361,20 @@ async def refuse_nested(address: Address, open_store: Callable[[Address], Store]
         )
 
 
-async def found(
+async def create_backup(
     store: Store, cipher: Cipher, *, backup_id: str, salt: bytes, cluster: str, generation: int, keep_s: int
 ) -> Marks:
     """Make a new backup in an empty place. The marker comes last, so after a failure this can be called again."""
     if await _read_marker(store) is not None:
         raise Conflict("the target holds a backup already", code="TargetNotEmpty", status=409)
-    await refuse_foreign(store)
+    await require_empty(store)
     await _become_writer(store, cipher, salt, cluster, generation)
     await _note_keep(store, await _keeps(store), keep_s)
     if await _read_marker(store) is None:  # another cluster may have been faster
         marker = Marker(FORMAT, backup_id, cipher.fingerprint, iso_time(await store.now_us()))
         await store.put(MARKER, msgspec.json.encode(marker) + b"\n")
     marks = await Marks.read(store)
-    marks.require(backup_id, cluster, generation)
+    marks.require_writer(backup_id, cluster, generation)
     return marks
 
 
@@ -379,11 +385,11 @@ async def take_over(store: Store, cipher: Cipher, *, salt: bytes, cluster: str, 
     marks.require_cipher(cipher)
     await _become_writer(store, cipher, salt, cluster, generation)
     marks = await Marks.read(store)
-    marks.require(marks.marker.id, cluster, generation)
+    marks.require_writer(marks.marker.id, cluster, generation)
     return marks
 
 
-async def claim(
+async def write_claim(
     store: Store,
     time_us: int,
     buckets: Iterable[str] = (),
@@ -399,7 +405,7 @@ async def claim(
 
 
 def _claim_name(time_us: int) -> str:
-    return f"{CLAIMS}{time_text(time_us)}.json"
+    return f"{CLAIMS}{time_to_name(time_us)}.json"
 
 
 async def try_writing(store: Store) -> None:
@@ -408,7 +414,7 @@ async def try_writing(store: Store) -> None:
     await _deleted(store, name)
 
 
-async def read_claims(store: Store, at_us: int | None = None) -> Claims | None:
+async def read_claims(store: Store, at_us: int | None = None) -> ClaimHistory | None:
     """None if the first copy has never been complete."""
     return (await _read_claims(store, at_us))[0]
 
@@ -424,7 +430,7 @@ async def read_cover(store: Store, now_us: int) -> Cover:
         return Cover()
 
 
-async def _read_claims(store: Store, at_us: int | None) -> tuple[Claims | None, Cover]:
+async def _read_claims(store: Store, at_us: int | None) -> tuple[ClaimHistory | None, Cover]:
     for attempts_left in (2, 1, 0):
         first_us, last_us, best_us = -1, -1, -1
         async for time_us, _, _ in _timed(store, CLAIMS, r"\.json"):
@@ -436,13 +442,13 @@ async def _read_claims(store: Store, at_us: int | None) -> tuple[Claims | None, 
         best_us = max(best_us, first_us)
         name = _claim_name(best_us)
         try:
-            said = _decoded(await store.read(name, MARK_BYTES), _Claim, name)
+            said = _decoded(await store.read(name, MAX_MARK_BYTES), _Claim, name)
         except TargetError as error:
             if error.cause != "missing" or not attempts_left:  # else it was thinned out just now
                 raise
         else:
             cover = said.cover if isinstance(said.cover, Cover) else Cover(best_us)
-            return Claims(first_us, last_us, Claim(best_us, said.buckets, said.left_out)), cover
+            return ClaimHistory(first_us, last_us, BackupClaim(best_us, said.buckets, said.left_out)), cover
     return None, Cover()
 
 
@@ -457,10 +463,12 @@ async def thin_claims(store: Store, pruned_us: int = 0, spared: Callable[[], Seq
         if len(times) < 10_000:
             times.append((time_us, entry.size))
     hourly = sorted(last_of_hour.values())
-    daily = {time_us // DAY_US: time_us for time_us in hourly if time_us >= pruned_us - CLAIMED_US}
+    daily = {time_us // DAY_US: time_us for time_us in hourly if time_us >= pruned_us - MAX_CLAIM_GAP_US}
     times.sort()
     others = (
-        at for (_, before), (at, size) in pairwise(times) if size != before and at >= pruned_us - CLAIMED_US
+        at
+        for (_, before), (at, size) in pairwise(times)
+        if size != before and at >= pruned_us - MAX_CLAIM_GAP_US
     )
     kept = {first_us, *hourly[-24:], *daily.values(), *others}
     names = {_claim_name(one) for one, _ in times if one not in kept}
@@ -484,7 +492,7 @@ async def _unwitnessed_us(store: Store, now_us: int, keep_us: int, ran_us: Seque
 
 async def _read_marker(store: Store) -> Marker | None:
     try:
-        data = await store.read(MARKER, MARK_BYTES)
+        data = await store.read(MARKER, MAX_MARK_BYTES)
     except TargetError as error:
         if error.cause == "missing":
             return None
@@ -503,15 +511,15 @@ async def _become_writer(store: Store, cipher: Cipher, salt: bytes, cluster: str
         await store.put(f"{_WRITERS}{writer.number + 1 if writer else 1:08d}_{cluster}_{generation}", b"")
 
 
-async def _note_keep(store: Store, keeps: list[Keep], keep_s: int) -> None:
+async def _note_keep(store: Store, keeps: list[KeepMark], keep_s: int) -> None:
     if not keeps or keeps[-1].keep_s != keep_s:
         since_us = max(await store.now_us(), keeps[-1].since_us + 1 if keeps else 0)
-        await store.put(f"{_KEEP}{time_text(since_us)}_{keep_s}", b"")
+        await store.put(f"{_KEEP}{time_to_name(since_us)}_{keep_s}", b"")
 
 
-async def _keeps(store: Store) -> list[Keep]:
+async def _keeps(store: Store) -> list[KeepMark]:
     marks = _timed(store, _KEEP, r"_(\d{1,18})")
-    keeps = [Keep(time_us, entry.modified_us, int(name[2])) async for time_us, name, entry in marks]
+    keeps = [KeepMark(time_us, entry.modified_us, int(name[2])) async for time_us, name, entry in marks]
     return sorted(keeps, key=lambda keep: (keep.since_us, keep.keep_s))
 
 
@@ -534,8 +542,8 @@ async def _matching(store: Store, prefix: str, pattern: str) -> AsyncIterator[tu
 async def _timed(
     store: Store, prefix: str, rest: str = ""
 ) -> AsyncIterator[tuple[int, re.Match[str], Entry]]:
-    async for name, entry in _matching(store, prefix, f"({TIME}){rest}"):
-        if (time_us := time_in(name[1])) is not None:
+    async for name, entry in _matching(store, prefix, f"({TIME_PATTERN}){rest}"):
+        if (time_us := time_from_name(name[1])) is not None:
             yield time_us, name, entry
 
 

@@ -19,12 +19,12 @@ from peer.base.times import LAST_SECOND, SECOND_US, iso_time
 
 ACCOUNTS, BUCKETS = ".accounts", ".buckets"
 """The areas that are no buckets."""
-FOLDER_BYTES: Final = 180
+MAX_FOLDER_BYTES: Final = 180
 NULL: Final = "null"
 """The slot that a key's null versions share."""
 LAST_US: Final = LAST_SECOND * SECOND_US
-TIME: Final = r"\d{4}-\d\d-\d\dT\d\d-\d\d-\d\d\.\d{6}Z"
-"""The pattern of `time_text`."""
+TIME_PATTERN: Final = r"\d{4}-\d\d-\d\dT\d\d-\d\d-\d\d\.\d{6}Z"
+"""The pattern of `time_to_name`."""
 
 _ENDING_BYTES: Final = len("%~@/") + 32
 _UNSAFE: Final = re.compile(
@@ -38,10 +38,10 @@ _UNSAFE: Final = re.compile(
 _NOT_ASCII: Final = re.compile(r"[^\x00-\x7f]")
 _SHORTENED: Final = re.compile(r"%~[0-9a-f]{32}\Z")
 _AREA: Final = re.compile(r"\.accounts|\.buckets|[a-z0-9][a-z0-9.-]*")
-_CONTENT: Final = re.compile(rf"({TIME})_content_([0-9a-f]{{16}})(\.age|)", re.ASCII)
-_GONE: Final = re.compile(rf"({TIME})_(deleted|removed)_(null|[0-9a-v]{{32}})", re.ASCII)
+_CONTENT: Final = re.compile(rf"({TIME_PATTERN})_content_([0-9a-f]{{16}})(\.age|)", re.ASCII)
+_GONE: Final = re.compile(rf"({TIME_PATTERN})_(deleted|removed)_(null|[0-9a-v]{{32}})", re.ASCII)
 _RECORD: Final = re.compile(
-    rf"({TIME})_(record|deleted)_(null|(?:null-)?[0-9a-v]{{32}})_([0-9a-f]{{16}})"
+    rf"({TIME_PATTERN})_(record|deleted)_(null|(?:null-)?[0-9a-v]{{32}})_([0-9a-f]{{16}})"
     r"(?:_(0|[1-9a-f][0-9a-f]{0,14})-([0-9a-f]{16})-(0|[1-9]\d{0,14})-([0-9a-f]{32}))?"
     r"_([1-9]\d{0,7})-([0-9a-f]{16})\.json(\.age|)",
     re.ASCII,
@@ -60,10 +60,10 @@ class Content(NamedTuple):
 
     @property
     def name(self) -> str:
-        return f"{self.folder}{time_text(self.modified_us)}_content_{self.nonce}{self.suffix}"
+        return f"{self.folder}{time_to_name(self.modified_us)}_content_{self.nonce}{self.suffix}"
 
 
-class Sent(NamedTuple):
+class SizeAndHash(NamedTuple):
     """The size of a file at the target, and the beginning of its BLAKE3 in hex."""
 
     size: int
@@ -80,8 +80,8 @@ class Record(NamedTuple):
     digest: str
     """Of the state, keyed by the backup's salt."""
     content: Content | None
-    content_sent: Sent | None
-    sent: Sent
+    content_sent: SizeAndHash | None
+    sent: SizeAndHash
     suffix: str
 
     @property
@@ -96,14 +96,14 @@ class Record(NamedTuple):
     @property
     def name(self) -> str:
         version = f"{NULL}-{self.version}" if self.null and self.version else self.slot
-        fields = [time_text(self.time_us), "deleted" if self.is_marker else "record", version, self.digest]
+        fields = [time_to_name(self.time_us), "deleted" if self.is_marker else "record", version, self.digest]
         if self.content and self.content_sent:
             size, digest = self.content_sent
             fields.append(f"{self.content.modified_us:x}-{self.content.nonce}-{size}-{digest}")
         return f"{self.folder}{'_'.join(fields)}_{self.sent.size}-{self.sent.hash}.json{self.suffix}"
 
 
-class Gone(NamedTuple):
+class Removal(NamedTuple):
     """The empty file that says: from `time_us` on this slot had no version."""
 
     folder: str
@@ -114,27 +114,25 @@ class Gone(NamedTuple):
 
     @property
     def name(self) -> str:
-        return (
-            f"{self.folder}{time_text(self.time_us)}_{'deleted' if self.deleted else 'removed'}_{self.slot}"
-        )
+        return f"{self.folder}{time_to_name(self.time_us)}_{'deleted' if self.deleted else 'removed'}_{self.slot}"
 
 
 def slot_of(version: str, null: bool) -> str:
     return NULL if null else version
 
 
-def slot_for(content: Content) -> str:
-    """A slot that no version has. A `Gone` there says that the content's version was removed before it had a record."""
+def unrecorded_slot_of(content: Content) -> str:
+    """A slot that no version has. A `Removal` there says that the content's version was removed before it had a record."""
     return content.nonce.zfill(32)
 
 
-def time_text(us: int) -> str:
+def time_to_name(us: int) -> str:
     """Microseconds since 1970 as 2026-11-21T01-02-03.456789Z: some file systems take no colon."""
     return iso_time(us).replace(":", "-")
 
 
-def time_in(text: str) -> int | None:
-    """The reverse of `time_text`, for a text that matches TIME. None if there is no such time."""
+def time_from_name(text: str) -> int | None:
+    """The reverse of `time_to_name`, for a text that matches TIME. None if there is no such time."""
     if text < "1970" or text[11:13] > "23":
         return None
     try:
@@ -147,10 +145,10 @@ def folder_of(area: str, key: bytes) -> str:
     """The folder of a key, with a final slash."""
     parts = [_escaped(part) for part in key.split(b"/")]
     folder = f"{area}/{'/'.join(parts)}@/"
-    if len(folder.encode()) <= FOLDER_BYTES:
+    if len(folder.encode()) <= MAX_FOLDER_BYTES:
         return folder
     above, count = _fitting(area, parts[:-1])
-    room = FOLDER_BYTES - len(above.encode()) - _ENDING_BYTES
+    room = MAX_FOLDER_BYTES - len(above.encode()) - _ENDING_BYTES
     beginning = re.sub(r"%.?\Z", "", parts[count].encode()[:room].decode(errors="ignore"))
     return f"{above}{beginning}%~{blake3(key).hexdigest(16)}@/"
 
@@ -185,21 +183,21 @@ def is_folder(folder: str) -> bool:
     return folder[: folder.rfind("/", 0, -1) + 1] == prefix_of(area, key)
 
 
-def parse(name: str) -> Content | Record | Gone | None:
+def parse_name(name: str) -> Content | Record | Removal | None:
     """None for a name that is not that of a key's file."""
     folder = name[: name.rfind("/") + 1]
-    return parse_in(folder, name[len(folder) :]) if is_folder(folder) else None
+    return parse_file_name(folder, name[len(folder) :]) if is_folder(folder) else None
 
 
-def parse_in(folder: str, file: str) -> Content | Record | Gone | None:
-    """As `parse`, for a file in what is known to be the folder of a key."""
+def parse_file_name(folder: str, file: str) -> Content | Record | Removal | None:
+    """As `parse_name`, for a file in what is known to be the folder of a key."""
     found = _CONTENT.fullmatch(file) or _RECORD.fullmatch(file) or _GONE.fullmatch(file)
-    if found is None or (time_us := time_in(found[1])) is None:
+    if found is None or (time_us := time_from_name(found[1])) is None:
         return None
     if found.re is _CONTENT:
         return Content(folder, time_us, found[2], found[3])
     if found.re is _GONE:
-        return Gone(folder, time_us, found[3], found[2] == "deleted")
+        return Removal(folder, time_us, found[3], found[2] == "deleted")
     _, kind, version, digest, modified, nonce, size, sent, own_size, own, suffix = found.groups()
     if modified and int(modified, 16) >= LAST_US + SECOND_US:
         return None
@@ -210,8 +208,8 @@ def parse_in(folder: str, file: str) -> Content | Record | Gone | None:
         len(version) != 32,
         digest,
         Content(folder, int(modified, 16), nonce, suffix) if nonce else None,
-        Sent(int(size), sent) if nonce else None,
-        Sent(int(own_size), own),
+        SizeAndHash(int(size), sent) if nonce else None,
+        SizeAndHash(int(own_size), own),
         suffix,
     )
     return record if record.is_marker == (kind == "deleted") else None
@@ -220,7 +218,7 @@ def parse_in(folder: str, file: str) -> Content | Record | Gone | None:
 def _fitting(area: str, parts: list[str]) -> tuple[str, int]:
     """The path of as many of these parts as leave room for a shortened one, and their number."""
     path = f"{area}/"
-    room = FOLDER_BYTES - _ENDING_BYTES - len(path)
+    room = MAX_FOLDER_BYTES - _ENDING_BYTES - len(path)
     for count, part in enumerate(parts):
         if (room := room - len(part.encode()) - 1) < 0:
             return path, count

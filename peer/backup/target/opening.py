@@ -33,10 +33,10 @@ def open_store(
         from peer.backup.target.folder_store import FolderStore
 
         return FolderStore(address.folder)
-    from peer.backup.target.s3_requests import Bucket
+    from peer.backup.target.s3_requests import BucketClient
     from peer.backup.target.s3_store import S3Store
 
-    bucket = Bucket(address, credentials or Credentials(), sockets, resolver, clock_us)
+    bucket = BucketClient(address, credentials or Credentials(), sockets, resolver, clock_us)
     return S3Store(bucket, address.prefix, spool)
 
 
@@ -51,7 +51,7 @@ def open_to_read(address: Address, credentials: Credentials | None, at_us: int |
             "a folder keeps no versions of its files; leave out --target-at, or give a snapshot of it as --from"
         )
     from peer.backup.target.s3_past import PastStore
-    from peer.backup.target.s3_requests import Bucket
+    from peer.backup.target.s3_requests import BucketClient
 
-    past = PastStore(Bucket(address, credentials or Credentials(), None, None), address.prefix, at_us)
+    past = PastStore(BucketClient(address, credentials or Credentials(), None, None), address.prefix, at_us)
     return EscapingStore(past, writes=False)

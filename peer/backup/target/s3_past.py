@@ -13,11 +13,11 @@ from typing import Final, NamedTuple, NoReturn
 from xml.etree.ElementTree import Element
 
 from peer.backup.target.s3_faults import NOT_S3, Fault
-from peer.backup.target.s3_requests import Bucket, Request
+from peer.backup.target.s3_requests import BucketClient, Request
 from peer.backup.target.s3_store import S3Store
 from peer.backup.target.store import Entry, TargetError
 
-REMEMBERED_MOST: Final = 50_000
+MAX_CACHED_IDS: Final = 50_000
 """The versions of so many listed files are remembered. Reading another one costs a listing."""
 
 
@@ -32,7 +32,7 @@ class _Version(NamedTuple):
 class PastStore(S3Store):
     """A `Store` that only reads. It has the files whose latest version up to `at_us` is no delete marker."""
 
-    def __init__(self, bucket: Bucket, prefix: str, at_us: int) -> None:
+    def __init__(self, bucket: BucketClient, prefix: str, at_us: int) -> None:
         super().__init__(bucket, prefix, None)
         self._at_us = at_us
         self._ids: dict[str, str] = {}
@@ -54,7 +54,7 @@ class PastStore(S3Store):
     async def put(self, name: str, data: bytes) -> None:
         _refuse()
 
-    async def put_stream(self, name: str, blocks: AsyncIterator[bytes], size_about: int) -> None:
+    async def put_stream(self, name: str, blocks: AsyncIterator[bytes], size_hint: int) -> None:
         _refuse()
 
     async def duplicate(self, source: str, name: str, size: int) -> None:
@@ -102,7 +102,7 @@ class PastStore(S3Store):
                 self._ids.pop(name, None)
                 self._ids[name] = version
                 entries.append(Entry(name, size, modified_us))
-        while len(self._ids) > REMEMBERED_MOST:
+        while len(self._ids) > MAX_CACHED_IDS:
             del self._ids[next(iter(self._ids))]
         return entries
 

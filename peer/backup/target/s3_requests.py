@@ -41,9 +41,9 @@ CONNECT_S: Final = 10.0
 STALL_S: Final = 60.0
 """In this time a slice must move, or an answer come."""
 SLICE_BYTES: Final = 128 << 10
-PAUSES_S: Final = (0.1, 0.5, 2.0)
+RETRY_DELAYS_S: Final = (0.1, 0.5, 2.0)
 """Before each further attempt; a store that throttles gets four times as much."""
-HELD_BYTES: Final = 16 << 20
+MAX_MEMORY_BYTES: Final = 16 << 20
 """A larger body waits in a file."""
 ANSWER_BYTES: Final = 16 << 20
 ERROR_BYTES: Final = 64 << 10
@@ -66,7 +66,7 @@ class Body:
     async def add(self, data: bytes | memoryview) -> None:
         self._held.append(memoryview(data))
         self.size += len(data)
-        if self.size - self._spooled > HELD_BYTES:
+        if self.size - self._spooled > MAX_MEMORY_BYTES:
             with self._spooling():
                 await asyncio.to_thread(self._spill)
 
@@ -174,7 +174,7 @@ class _Connector(aiohttp.TCPConnector):
 _seconds_of = lru_cache(16)(ssl.cert_time_to_seconds)
 
 
-class Bucket:
+class BucketClient:
     def __init__(
         self,
         address: Address,
@@ -210,7 +210,7 @@ class Bucket:
         """Send a request until it succeeds or its attempts are used up. Raises Fault."""
         if request.body is not None:
             request.headers["content-md5"] = await request.body.finish()
-        pauses = iter(PAUSES_S)
+        pauses = iter(RETRY_DELAYS_S)
         while True:
             try:
                 async with await self.begin(request) as answer:

@@ -17,8 +17,16 @@ from xml.etree.ElementTree import Element
 
 from peer.backup.target import s3_requests
 from peer.backup.target.s3_faults import NOT_S3, Fault, time_of
-from peer.backup.target.s3_requests import COPY_SOURCE, SLICE_BYTES, Answer, Body, Bucket, Request, pause
-from peer.backup.target.store import Entry, parts_of, whole
+from peer.backup.target.s3_requests import (
+    COPY_SOURCE,
+    SLICE_BYTES,
+    Answer,
+    Body,
+    BucketClient,
+    Request,
+    pause,
+)
+from peer.backup.target.store import Entry, read_all, split_name
 
 PART_BYTES: Final = 8 << 20
 PARTS: Final = 9000
@@ -30,22 +38,22 @@ SLOW_COPY_BYTES: Final = 256 << 20
 """What a slow store copies in STALL_S. It may be silent meanwhile."""
 ABORT_S: Final = 5.0
 PAGE: Final = 1000
-EMPTY_PAGES_MOST: Final = 10_000
+MAX_EMPTY_PAGES: Final = 10_000
 """In a row. A store may give empty pages while it passes over deleted keys."""
-UPLOADS_MOST: Final = 10_000
+MAX_UPLOADS: Final = 10_000
 """One `abort_uploads` looks at about so many."""
 _ITEMS: Final = ("Contents", "CommonPrefixes", "Version", "DeleteMarker", "Upload")
 _ENCODED: Final = ("Key", "Prefix", "NextKeyMarker")
 
 
-def part_bytes(size_about: int, number: int) -> int:
+def part_bytes(size_hint: int, number: int) -> int:
     """The size of a part. Parts beyond PARTS grow, in case the object is larger than announced."""
-    usual = max(PART_BYTES, -(-size_about // PARTS))
+    usual = max(PART_BYTES, -(-size_hint // PARTS))
     return min(usual << max(0, (number - PARTS) // 100), 5 << 30)
 
 
 class S3Store:
-    def __init__(self, bucket: Bucket, prefix: str, spool: Path | None) -> None:
+    def __init__(self, bucket: BucketClient, prefix: str, spool: Path | None) -> None:
         self._bucket = bucket
         self._prefix = prefix
         self._spool = spool
@@ -59,13 +67,13 @@ class S3Store:
             await body.add(data)
             await self._send(name, body)
 
-    async def put_stream(self, name: str, blocks: AsyncIterator[bytes], size_about: int) -> None:
+    async def put_stream(self, name: str, blocks: AsyncIterator[bytes], size_hint: int) -> None:
         upload = ""
         etags: builtins.list[str] = []
         size = 0
         with self._doing("write", name):
             try:
-                async with aclosing(self._parts(blocks, size_about)) as parts:
+                async with aclosing(self._parts(blocks, size_hint)) as parts:
                     async for body, is_last in parts:
                         if is_last and not upload:
                             await self._send(name, body)
@@ -82,7 +90,7 @@ class S3Store:
                 raise
 
     async def duplicate(self, source: str, name: str, size: int) -> None:
-        parts_of(source)
+        split_name(source)
         headers = {COPY_SOURCE: self._bucket.path_of(source)}
         with self._doing("copy to", name):
             try:
@@ -98,7 +106,7 @@ class S3Store:
 
     async def get(self, name: str) -> AsyncGenerator[bytes, None]:
         """A download that breaks goes on where it was."""
-        got, size, pauses = 0, None, iter(s3_requests.PAUSES_S)
+        got, size, pauses = 0, None, iter(s3_requests.RETRY_DELAYS_S)
         with self._doing("read", name):
             request = await self._reading(name)
             while True:
@@ -121,13 +129,13 @@ class S3Store:
                     raise Fault(f"the store sent {got:,} of {size:,} bytes", "damaged")
                 except Fault as fault:
                     if got - before >= PART_BYTES:
-                        pauses = iter(s3_requests.PAUSES_S)
+                        pauses = iter(s3_requests.RETRY_DELAYS_S)
                     await pause(fault, pauses)
                     if got:
                         request.headers["range"] = f"bytes={got}-"
 
-    async def read(self, name: str, most: int) -> bytes:
-        return await whole(self.get(name), most, name)
+    async def read(self, name: str, max_bytes: int) -> bytes:
+        return await read_all(self.get(name), max_bytes, name)
 
     async def list(self, prefix: str) -> AsyncIterator[builtins.list[Entry]]:
         with self._doing("list", prefix):
@@ -154,7 +162,7 @@ class S3Store:
         with self._doing("list", ""):
             async for page in self._listing("ListMultipartUploadsResult", "", query, markers):
                 found += [(page.name(one, "Key"), page.text(one, "UploadId")) for one in page.all("Upload")]
-                if len(found) >= UPLOADS_MOST:
+                if len(found) >= MAX_UPLOADS:
                     break
         dead = [(name, upload) for name, upload in found if upload and is_dead(name)]
         for name, upload in dead:
@@ -188,9 +196,9 @@ class S3Store:
     @contextmanager
     def _doing(self, verb: str, name: str) -> Iterator[None]:
         if verb != "list":
-            parts_of(name)
+            split_name(name)
         elif name:
-            parts_of(name.removesuffix("/"))
+            split_name(name.removesuffix("/"))
         try:
             yield
         except Fault as fault:
@@ -234,7 +242,7 @@ class S3Store:
         return (name, size) in [one[:2] async for files, _ in self._pages(name) for one in files]
 
     async def _parts(
-        self, blocks: AsyncIterator[bytes], size_about: int
+        self, blocks: AsyncIterator[bytes], size_hint: int
     ) -> AsyncGenerator[tuple[Body, bool], None]:
         """Yield each part, and whether it is the last."""
         body, number = Body(self._spool), 1
@@ -242,7 +250,7 @@ class S3Store:
             async for block in blocks:
                 rest = memoryview(block)
                 while rest:
-                    if room := part_bytes(size_about, number) - body.size:
+                    if room := part_bytes(size_hint, number) - body.size:
                         await body.add(rest[:room])
                         rest = rest[room:]
                     else:
@@ -314,7 +322,7 @@ class S3Store:
                 return
             items = [tuple(one.itertext()) for one in page.all(*_ITEMS)]
             empty = 0 if items else empty + 1
-            if (items and items == landmark) or empty > EMPTY_PAGES_MOST:
+            if (items and items == landmark) or empty > MAX_EMPTY_PAGES:
                 raise Fault("the store's listing goes round in a circle")
             if number.bit_count() == 1:  # Brent's way to find a cycle of any length
                 landmark = items

@@ -13,7 +13,7 @@ from msgspec import Meta, Struct
 from peer.backup.target.folders import summand_of
 from peer.backup.target.listings import Lister, Span
 from peer.backup.target.marks import read_claimed_us, read_pruned_us, read_writer
-from peer.backup.target.names import ACCOUNTS, BUCKETS, LAST_US, Gone, Record
+from peer.backup.target.names import ACCOUNTS, BUCKETS, LAST_US, Record, Removal
 from peer.backup.target.serials import read_serials
 from peer.backup.target.store import Store
 
@@ -52,7 +52,7 @@ async def take_snapshot(store: Store, spool: Path | None, earlier: Snapshot | No
     serial, claimed_us = await read_serial(store)
     since_us = earlier.since_us if earlier else claimed_us
     latest = base = removals = access = 0
-    async for listing in Lister(store, spool).of(store.list("")):
+    async for listing in Lister(store, spool).listings_in(store.list("")):
         area = listing.name.partition("/")[0]
         async for page in listing.spans():
             for span in page:
@@ -75,4 +75,4 @@ def _is_withdrawn(record: Record, span: Span) -> bool:
     following = span.following
     if isinstance(following, Record):
         return following.version == record.version and following.digest != record.digest
-    return isinstance(following, Gone)
+    return isinstance(following, Removal)

@@ -16,7 +16,7 @@ Cause = Literal[
     "unreachable", "unavailable", "tls", "keys", "forbidden", "no-bucket", "full", "slow", "throttled", "missing",
     "damaged", "archived", "other",
 ]  # fmt: skip
-PREFIX_BYTES: Final = 64
+MAX_PREFIX_BYTES: Final = 64
 """The longest prefix of an address. S3 allows 1,024 bytes for it and a name together."""
 _PORTS: Final = {"http": 80, "https": 443}
 
@@ -49,7 +49,7 @@ class Store(Protocol):
     async def put(self, name: str, data: bytes) -> None:
         """Store a file durably, in place of any of that name. Nobody sees a part of it."""
 
-    async def put_stream(self, name: str, blocks: AsyncIterator[bytes], size_about: int) -> None:
+    async def put_stream(self, name: str, blocks: AsyncIterator[bytes], size_hint: int) -> None:
         """As `put`, in flat memory. What `blocks` raises is passed on, and nothing is left behind."""
 
     async def duplicate(self, source: str, name: str, size: int) -> None:
@@ -59,7 +59,7 @@ class Store(Protocol):
     def get(self, name: str) -> AsyncIterator[bytes]:
         """The bytes of a file. It raises if they end early."""
 
-    async def read(self, name: str, most: int) -> bytes:
+    async def read(self, name: str, max_bytes: int) -> bytes:
         """A whole file. One of more than `most` bytes is `damaged`."""
 
     def list(self, prefix: str) -> AsyncIterator[builtins.list[Entry]]:
@@ -87,13 +87,13 @@ class Store(Protocol):
     async def close(self) -> None: ...
 
 
-def expiry_of(store: Store) -> int:
+def certificate_expiry_s(store: Store) -> int:
     """When its certificate expires, in seconds since 1970, if that was soon at the last request; else 0. Only stores
     that may speak TLS have this attribute."""
     return getattr(store, "expires_s", 0)
 
 
-def parts_of(name: str) -> list[str]:
+def split_name(name: str) -> list[str]:
     """The parts of a name. One that could lead out of the target is refused."""
     parts = name.split("/")
     if not {"", ".", ".."}.isdisjoint(parts) or "\0" in name:
@@ -101,7 +101,7 @@ def parts_of(name: str) -> list[str]:
     return parts
 
 
-async def gather(blocks: AsyncIterator[bytes], enough: int) -> tuple[bytes, bool]:
+async def read_at_least(blocks: AsyncIterator[bytes], enough: int) -> tuple[bytes, bool]:
     """Read on until there are `enough` bytes. Return them, and whether the stream has ended before."""
     found, size = [], 0
     async for block in blocks:
@@ -111,14 +111,16 @@ async def gather(blocks: AsyncIterator[bytes], enough: int) -> tuple[bytes, bool
     return b"".join(found), size < enough
 
 
-async def whole(blocks: AsyncGenerator[bytes, None], most: int, name: str) -> bytes:
+async def read_all(blocks: AsyncGenerator[bytes, None], max_bytes: int, name: str) -> bytes:
     """`Store.read` by means of `get`."""
     found, size = [], 0
     try:
         async for block in blocks:
             found.append(block)
-            if (size := size + len(block)) > most:
-                raise TargetError(f"{name} has more than {most:,} bytes; Atoll did not write that", "damaged")
+            if (size := size + len(block)) > max_bytes:
+                raise TargetError(
+                    f"{name} has more than {max_bytes:,} bytes; Atoll did not write that", "damaged"
+                )
     finally:
         await blocks.aclose()
     return b"".join(found)
@@ -171,9 +173,9 @@ class Address:
         if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._-]{0,254}", bucket):
             raise _wrong(f"{endpoint} must be followed by the name of a bucket")
         prefix = "".join(f"{part}/" for part in below)
-        if {".", ".."} & set(below) or not prefix.isprintable() or len(prefix.encode()) > PREFIX_BYTES:
+        if {".", ".."} & set(below) or not prefix.isprintable() or len(prefix.encode()) > MAX_PREFIX_BYTES:
             raise _wrong(
-                f"what follows the bucket must be at most {PREFIX_BYTES} bytes of text, without . or .."
+                f"what follows the bucket must be at most {MAX_PREFIX_BYTES} bytes of text, without . or .."
             )
         return Address(endpoint=endpoint, bucket=bucket, prefix=prefix)
 

@@ -19,7 +19,7 @@ import pyrage
 import pytest
 
 from peer.backup.target.folder_store import FolderStore
-from peer.backup.target.names import time_text
+from peer.backup.target.names import time_to_name
 from peer.backup.target.store import TargetError
 from tests import ROOT
 from tests.support.backup.drills import Target, backed_up, claimed_at_target, s3_of, site, succeed
@@ -172,7 +172,7 @@ def test_a_time_is_judged_by_its_own_states(made: Made, restore: Callable[..., R
 def test_a_restore_says_since_when_it_cannot_tell(made: Made, restore: Callable[..., Ran]) -> None:
     assert "what was copied later cannot be noticed" in restore("photos/stays").err
     made.path(".atoll/pruned").mkdir(exist_ok=True)
-    made.path(f".atoll/pruned/{time_text(us_of(datetime.now(UTC)))}").touch()
+    made.path(f".atoll/pruned/{time_to_name(us_of(datetime.now(UTC)))}").touch()
     assert "pruned since" in restore("photos/stays").err
     for file in made.path(".atoll/inventory").iterdir():
         file.write_bytes(b"rot")

@@ -15,7 +15,7 @@ import pytest
 
 from peer.backup.target import listings
 from peer.backup.target.folder_store import FolderStore
-from peer.backup.target.names import time_text
+from peer.backup.target.names import time_to_name
 from tests.support.backup.drills import ODD_KEYS, Target, backed_up, s3_of, site, succeed
 from tests.support.cli.foreign.tour import files
 from tests.support.cli.runner import Atoll, Ran
@@ -226,7 +226,7 @@ def test_removals_after_the_last_claim_are_told_with_the_time_before(
     run: Run, made: Made, copy: Path, bucket: str
 ) -> None:
     for claim in (copy / ".atoll/complete").iterdir():
-        if claim.name > time_text(us_of(datetime.fromisoformat(made.then))):
+        if claim.name > time_to_name(us_of(datetime.fromisoformat(made.then))):
             claim.unlink()
     ran = run("get", bucket, "now", code=7)
     assert "since: 3 files" in ran.err

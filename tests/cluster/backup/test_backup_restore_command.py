@@ -17,8 +17,8 @@ from pathlib import Path
 
 import pytest
 
-from peer.backup.target.marks import Claim, Claims
-from peer.backup.target.names import time_text
+from peer.backup.target.marks import BackupClaim, ClaimHistory
+from peer.backup.target.names import time_to_name
 from peer.base.times import DAY_US
 from peer.client import Client
 from peer.errors import NotFound
@@ -219,7 +219,7 @@ def test_a_time_for_which_the_backup_does_not_vouch_is_restored_but_not_called_c
     ran = [atoll(*line, "doubt-0", "--at", "now")]
     (marks / "pruned").mkdir(exist_ok=True)
     (
-        marks / "pruned" / time_text(us_of(datetime.fromisoformat(made.then) + timedelta(milliseconds=1)))
+        marks / "pruned" / time_to_name(us_of(datetime.fromisoformat(made.then) + timedelta(milliseconds=1)))
     ).touch()
     ran.append(atoll(*line, "doubt-1", "--at", made.then))
     shutil.rmtree(marks / "complete")
@@ -240,7 +240,7 @@ def test_a_bucket_that_the_backup_has_stopped_copying_is_not_called_complete(
     made: Made, atoll: Atoll, tmp_path: Path, said: dict[str, list[str]]
 ) -> None:
     made, into = made.copied(tmp_path), f"stale-{len(min(said))}"
-    claim = Path(made.target.address, ".atoll", "complete", f"{time_text(us_of(datetime.now(UTC)))}.json")
+    claim = Path(made.target.address, ".atoll", "complete", f"{time_to_name(us_of(datetime.now(UTC)))}.json")
     claim.write_text(json.dumps({"format": 1, "buckets": [], "left_out": []} | said))
     line = (*made.target.restore, "docs/2026/sub", "--into", into)
     ran = atoll(*line)
@@ -259,7 +259,7 @@ def test_a_time_that_is_pruned_during_the_restore_is_not_called_complete(
 
     def run_later(*arguments: object, **named: object) -> None:
         (pruned := Path(made.target.address, ".atoll", "pruned")).mkdir(exist_ok=True)
-        (pruned / time_text(us_of(datetime.now(UTC)))).touch()
+        (pruned / time_to_name(us_of(datetime.now(UTC)))).touch()
         run(*arguments, **named)
 
     monkeypatch.setattr(sending.Restore, "run", run_later)
@@ -268,7 +268,7 @@ def test_a_time_that_is_pruned_during_the_restore_is_not_called_complete(
 
 
 def test_a_time_in_a_long_interruption_is_not_called_complete() -> None:
-    claims = Claims(DAY_US, 30 * DAY_US, Claim(10 * DAY_US, (), ()))
+    claims = ClaimHistory(DAY_US, 30 * DAY_US, BackupClaim(10 * DAY_US, (), ()))
     assert about_time(12 * DAY_US, claims, 0) == []
     assert about_time(20 * DAY_US, claims, 0)[0].kind is Kind.LONG_AFTER_CLAIM
 

@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from peer.backup.target.s3_requests import Bucket
+from peer.backup.target.s3_requests import BucketClient
 from peer.backup.target.store import Address, Credentials
 from peer.client.trust import trust
 from peer.oidc.remote import Remote
@@ -21,7 +21,7 @@ from peer.oidc.remote import Remote
 pytestmark = pytest.mark.skipif(not shutil.which("openssl"), reason="openssl is missing")
 PLACES: dict[str, Callable[[Path], Any]] = {
     "--to-ca-file": lambda ca: (
-        Bucket(
+        BucketClient(
             Address.parse("https://localhost/b"), Credentials("a", "s", ca=ca.read_text()), None, None
         )._trust
     ),

@@ -48,7 +48,7 @@ def test_rclone_carries_a_target_to_a_folder_and_back(
         for place in (f"{account.url}/{longest}", str(tmp_path / "disk"), f"{account.url}/copy/back"):
             carried = CopierWorld(store=open_store(Address.parse(place), keys))
             carried.keys = world.keys
-            (await Marks.read(carried.store)).require("id-one", "one", 0)
+            (await Marks.read(carried.store)).require_writer("id-one", "one", 0)
             assert await carried.restored() == {key: [key] for key in ODD_KEYS}
             assert [key for key in world.keys if (await carried.sync(key)).files] == []
             carried.put(b"deleted", b"again")

@@ -67,7 +67,7 @@ def test_the_age_program_opens_what_is_sealed_and_the_reverse(kind: str, tmp_pat
         private, public = ssh_pair(key)
     (tmp_path / "key").write_text(private)
     seals, opens = for_recipient(public), for_identities("\ufeff" + private.replace("\n", "\r\n"))
-    assert opens.opens.keys() == {seals.fingerprint} != {SEALS.fingerprint}
+    assert opens.openable_keys.keys() == {seals.fingerprint} != {SEALS.fingerprint}
     for sealed in (seals.seal(DATA), joined(seals.seal_stream(blocks_of(DATA)))):
         assert run("age", "-d", "-i", tmp_path / "key", data=sealed) == DATA
     assert joined(opens.open_stream(blocks_of(run("age", "-r", public.strip(), data=DATA)))) == DATA
@@ -87,7 +87,7 @@ def test_a_file_of_more_chunks_than_a_byte_counts() -> None:
 
 def test_any_key_of_a_file_opens() -> None:
     cipher = for_identities(f"# old\n{OTHER}\n\n  # new\n {PRIVATE} \n")
-    assert SEALS.fingerprint in cipher.opens and cipher.open(SEALS.seal(b"x")) == b"x"
+    assert SEALS.fingerprint in cipher.openable_keys and cipher.open(SEALS.seal(b"x")) == b"x"
 
 
 def test_the_fingerprint_stays_as_targets_have_it() -> None:

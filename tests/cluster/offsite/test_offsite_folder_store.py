@@ -131,7 +131,7 @@ def test_a_listing_does_not_skip_a_file_whose_size_cannot_be_read(
     store: FolderStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     entry = SimpleNamespace(is_file=lambda: True, stat=raising(errno.EIO))
-    monkeypatch.setattr(store, "_inside", lambda _: [("file", entry)])
+    monkeypatch.setattr(store, "_scan", lambda _: [("file", entry)])
     assert "check the disk" in str(failure(names(store)))
 
 
@@ -202,7 +202,7 @@ def test_a_disk_that_hangs_is_slow_and_takes_few_threads(
         patch.setattr(folder_store, "DEADLINE_S", 0.01)
         patch.setattr(os, "fsync", lambda _: awake.wait(60))
         assert {failure(store.put("a", b"")).cause for _ in range(20)} == {"slow"}
-        assert len(set(threading.enumerate()) - before) <= folder_store.STUCK_MOST
+        assert len(set(threading.enumerate()) - before) <= folder_store.MAX_STUCK_THREADS
         awake.set()
     wait_until(lambda: not any(thread.is_alive() for thread in store._stuck), "the end of the threads")
     asyncio.run(store.put("a", b""))
@@ -237,7 +237,7 @@ def test_ntfs_with_windows_names_gets_no_new_backup(root: Path, monkeypatch: pyt
 
         return call
 
-    for name in ("_create", "_move"):
+    for name in ("_create", "_change_folder"):
         monkeypatch.setattr(folder_store, name, refusing(getattr(folder_store, name)))
     store = FolderStore(str(root))
     assert "windows_names" in str(failure(store.probe())) and not root.exists()

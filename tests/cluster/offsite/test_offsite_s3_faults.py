@@ -24,7 +24,7 @@ from hypothesis import strategies as st
 from peer.backup.target import s3_requests, s3_store
 from peer.backup.target.opening import open_store
 from peer.backup.target.s3_past import PastStore
-from peer.backup.target.store import Address, Credentials, Store, TargetError, expiry_of
+from peer.backup.target.store import Address, Credentials, Store, TargetError, certificate_expiry_s
 from peer.errors import Invalid
 from peer.outgoing.guard import Resolver, guarded_socket
 from tests.support.backup.scripted_store import (
@@ -49,7 +49,7 @@ Act = Callable[[Store], Awaitable[Any]]
 
 @pytest.fixture(autouse=True)
 def hurried(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(s3_requests, "PAUSES_S", (0, 0, 0))
+    monkeypatch.setattr(s3_requests, "RETRY_DELAYS_S", (0, 0, 0))
     monkeypatch.setattr(s3_store, "PART_BYTES", 400_000)
 
 
@@ -180,7 +180,7 @@ def test_the_store_knows_if_its_certificate_expires_soon(
 
     async def expiry(store: Store) -> int:
         await put(store)
-        return expiry_of(store)
+        return certificate_expiry_s(store)
 
     keys, now_s = replace(KEYS, ca=authority.pem.decode()), time()
     clock_us = lambda: int((now_s + later_days * 86_400) * 1e6)  # noqa: E731
@@ -380,7 +380,7 @@ def test_an_upload_is_complete_though_the_answer_was_lost() -> None:
 
 
 def test_the_parts_of_a_terabyte_are_not_in_memory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(s3_requests, "HELD_BYTES", 1 << 20)
+    monkeypatch.setattr(s3_requests, "MAX_MEMORY_BYTES", 1 << 20)
     sent, came = hashlib.md5(), hashlib.md5()
 
     async def blocks() -> AsyncIterator[bytes]:

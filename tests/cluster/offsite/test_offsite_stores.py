@@ -101,7 +101,7 @@ async def conforms(store: Store, *, reads_folders: bool = False) -> None:
     before_us = await store.now_us()
     await asyncio.gather(*(store.put(name, data) for name, data in files.items()))
     listed = await sizes(store)
-    listed.pop(escaping.MARK, None)
+    listed.pop(escaping.ESCAPE_MARK, None)
     assert listed == {name: len(data) for name, data in files.items()}
     assert len(list(itertools.groupby(name.rpartition("/")[0] for name in listed))) == len(folders)
     assert [await store.read(name, len(data)) for name, data in files.items()] == list(files.values())
@@ -144,7 +144,7 @@ async def conforms(store: Store, *, reads_folders: bool = False) -> None:
         with pytest.raises(TargetError, match="not a name"):
             await store.put(name, b"")
     await asyncio.gather(*map(store.delete, [*files, "streams/one", "never/there"]))
-    assert set(await sizes(store)) <= {escaping.MARK}
+    assert set(await sizes(store)) <= {escaping.ESCAPE_MARK}
 
 
 def test_a_folder_conforms(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -253,7 +253,7 @@ def test_the_past_of_a_target_is_what_it_listed_then(
     """Goal: ASITWAS-1, with the versions of a name spread over pages, and with more files than are remembered.
     Garage has no versions, and SeaweedFS 4.18 skips some between pages."""
     monkeypatch.setattr(s3_store, "PAGE", 3)
-    monkeypatch.setattr(s3_past, "REMEMBERED_MOST", 3)
+    monkeypatch.setattr(s3_past, "MAX_CACHED_IDS", 3)
     account, rng = request.getfixturevalue(kind), random.Random(1)
     bucket = new_bucket(account)
     account.do("PUT", bucket, {"versioning": ""}, other_stores.VERSIONING)

@@ -115,7 +115,7 @@ class CopierWorld:
                 yield key, item
 
     async def found(self, keep_s: int = 86_400, cluster: str = "one") -> marks.Marks:
-        return await marks.found(
+        return await marks.create_backup(
             self.store, self.cipher, backup_id=f"id-{cluster}", salt=SALT, cluster=cluster, generation=0, keep_s=keep_s
         )  # fmt: skip
 
@@ -126,7 +126,7 @@ class CopierWorld:
         return await read_folder(self.store, folder_of(self.name, key))
 
     async def prune(self, keep_s: int = 0) -> int:
-        pruning = await (await marks.Marks.read(self.store)).pruning(self.store, self.wall_us(), keep_s)
+        pruning = await (await marks.Marks.read(self.store)).begin_pruning(self.store, self.wall_us(), keep_s)
         return sum([await self.copier.prune(one, pruning) async for one in folders_in(self.store)])
 
     async def restored(self, at_us: int | None = None) -> dict[bytes, list[bytes | None]]:

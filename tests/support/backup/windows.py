@@ -18,7 +18,7 @@ def tiny_windows(size: int = 1) -> Iterator[None]:
         return function(*arguments)
 
     with (
-        patch.multiple(listings, MAX_FILES=size, WINDOW=size),
+        patch.multiple(listings, MAX_FILES=size, WINDOW_FILES=size),
         patch.multiple(objects, MAX_VERSIONS=size, PAGE=size),
         patch("asyncio.to_thread", at_once),
     ):

@@ -23,7 +23,7 @@ _RECORDS = [
     _HEAD.encode(),
     _HEAD._replace(tags={"a": "b"}, more={"x": [1]}).encode(),
     *(
-        backup._encode(backup.Described("b", key, "v", False, {"a": [1]}, "0", 1), ["n"])
+        backup._encode(backup.VersionDescription("b", key, "v", False, {"a": [1]}, "0", 1), ["n"])
         for key in (b"k", b"\xff")
     ),
 ]
@@ -48,11 +48,16 @@ def records(data: bytes) -> None:
 
 
 _FOLDER = names.folder_of("box", "a b/é%@/.".encode())
-_CONTENT, _SENT = names.Content(_FOLDER, 1_800_000_000_000_000, "a" * 16, ".age"), names.Sent(9, "c" * 16)
+_CONTENT, _SENT = (
+    names.Content(_FOLDER, 1_800_000_000_000_000, "a" * 16, ".age"),
+    names.SizeAndHash(9, "c" * 16),
+)
 _FILES = (
     _CONTENT,
-    names.Gone(names.folder_of("box", b"long/" * 50), 1, "null"),
-    names.Record(_FOLDER, 2, "v" * 32, True, "b" * 16, _CONTENT, names.Sent(5, "d" * 32), _SENT, ".age"),
+    names.Removal(names.folder_of("box", b"long/" * 50), 1, "null"),
+    names.Record(
+        _FOLDER, 2, "v" * 32, True, "b" * 16, _CONTENT, names.SizeAndHash(5, "d" * 32), _SENT, ".age"
+    ),
     names.Record(_FOLDER, 2, "v" * 32, False, "b" * 16, None, None, _SENT, ""),
 )
 
@@ -61,13 +66,13 @@ _FILES = (
 def backup_names(data: bytes) -> None:
     """As a name, it is ours only if we write it so (FILENAME-3). As a key, it has a safe folder that leads back to it."""
     name = data.decode(errors="surrogateescape")
-    if (file := attempt(names.parse, name)) is not None:
+    if (file := attempt(names.parse_name, name)) is not None:
         assert file.name == name and not {"", ".", ".."} & set(name.split("/"))
         if isinstance(file, names.Record) and file.content:
-            assert names.parse(file.content.name) == file.content
+            assert names.parse_name(file.content.name) == file.content
     folder = names.folder_of("box", data)
     area, key, whole = names.key_of(folder)
     assert area == "box" and (key == data if whole else data.startswith(key))
-    assert names.is_folder(folder) and len(folder.encode()) <= names.FOLDER_BYTES
+    assert names.is_folder(folder) and len(folder.encode()) <= names.MAX_FOLDER_BYTES
     assert folder.startswith(names.prefix_of("box", data[: len(data) // 2]))
     assert not {"", ".", ".."} & set(folder[:-1].split("/"))

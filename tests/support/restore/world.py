@@ -75,7 +75,7 @@ class Disk:
         self.complete_us = 0
         """The true time of its last claim."""
         _finish(
-            marks.found(
+            marks.create_backup(
                 self.store, PLAIN, backup_id="id", salt=SALT, cluster="c", generation=0, keep_s=KEEP_S
             )
         )
@@ -100,12 +100,16 @@ class Disk:
         self.store.files.pop(self._serial.name("c"), None)
         self._serial = Serial(self._serial.number + 1, now_us, 0)
         _finish(self.store.put(self._serial.name("c"), b""))
-        _finish(marks.claim(self.store, now_us, self.buckets, cover=marks.Cover(now_us, now_us, now_us)))
+        _finish(
+            marks.write_claim(self.store, now_us, self.buckets, cover=marks.Cover(now_us, now_us, now_us))
+        )
         self._claim_us, self.complete_us, self._was_away = now_us, self._clock.true_us, False
 
     async def _prune(self):
         found = await marks.Marks.read(self.store)
-        pruning = await found.pruning(self.store, self._clock.wall_us(), 0, one_clock=self._is_folder)
+        pruning = await found.begin_pruning(
+            self.store, self._clock.wall_us(), 0, shares_clock=self._is_folder
+        )
         for folder in [folder async for folder in folders_in(self.store)]:
             await self._copier.prune(folder, pruning)
         return pruning.horizon.named_us

@@ -17,7 +17,7 @@ from peer.backup.items import Changed
 from peer.backup.target import marks
 from peer.backup.target.ciphers import PLAIN, for_identities
 from peer.backup.target.folders import Folder, Horizon, folders_in
-from peer.backup.target.names import Content, Record, folder_of, parse
+from peer.backup.target.names import Content, Record, folder_of, parse_name
 from peer.backup.target.records import read_content, read_record
 from peer.backup.target.store import Entry, TargetError
 from peer.base.times import DAY_US
@@ -58,7 +58,9 @@ def step(world: CopierWorld, kind: str, pick: int) -> None:
 
 
 def files_of(world: CopierWorld, kind: type = object) -> list[str]:
-    return sorted(name for name in world.memory.files if parse(name) and isinstance(parse(name), kind))
+    return sorted(
+        name for name in world.memory.files if parse_name(name) and isinstance(parse_name(name), kind)
+    )
 
 
 def flip(world: CopierWorld, name: str) -> None:
@@ -111,7 +113,7 @@ async def test_pruning_interrupted_anywhere_keeps_the_states_and_resurrects_noth
         }
         left = Folder(whole.name, [entry for entry in whole.entries.values() if entry.name not in deleted])
         for time_us in times:
-            assert all(left.holds(one) == whole.holds(one) for one in left.at(time_us))
+            assert all(left.is_intact(one) == whole.is_intact(one) for one in left.at(time_us))
             assert set(left.at(time_us)) <= set(whole.at(time_us))
             assert time_us < horizon_us or left.at(time_us) == whole.at(time_us)
 
@@ -412,7 +414,7 @@ async def test_content_without_a_record_goes_late_and_only_if_a_second_listing_a
     world.now_us += 2 * DAY_US
     listed = await world.folder(KEY)
     world.memory.files[record] = file
-    assert await world.copier.prune(listed, await found.pruning(world.store, world.now_us, 0)) == 0
+    assert await world.copier.prune(listed, await found.begin_pruning(world.store, world.now_us, 0)) == 0
     del world.memory.files[record]
     assert await world.prune() == 1
 
@@ -474,13 +476,13 @@ async def test_a_jump_of_the_only_clock_prunes_nothing_early() -> None:
 
     async def day_passes() -> int:
         world.now_us += DAY_US
-        await marks.claim(world.store, world.now_us)
+        await marks.write_claim(world.store, world.now_us)
         found = await marks.Marks.read(world.store)
-        pruning = await found.pruning(world.store, world.now_us, 0, one_clock=True)
+        pruning = await found.begin_pruning(world.store, world.now_us, 0, shares_clock=True)
         await marks.thin_claims(world.store, found.pruned_us)
         return await world.copier.prune(await world.folder(KEY), pruning)
 
-    await marks.claim(world.store, world.now_us)
+    await marks.write_claim(world.store, world.now_us)
     for data in (b"old", b"new"):
         world.put(KEY, data)
         await world.sync(KEY)
@@ -497,7 +499,7 @@ async def test_strangers_in_the_middle_of_a_folder_do_not_split_it() -> None:
     between = f"{files_of(world)[0]}/x"
     world.memory.files |= {between: File(b"", 0), "README": File(b"", 0), "photos/b@/x": File(b"", 0)}
     (folder,) = [one async for one in folders_in(world.store)]
-    assert folder.holds(*folder.at()) and Entry(between, 0, 0) not in folder.entries.values()
+    assert folder.is_intact(*folder.at()) and Entry(between, 0, 0) not in folder.entries.values()
 
 
 @run

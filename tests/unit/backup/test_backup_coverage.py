@@ -14,8 +14,8 @@ from peer.backup.leader.events import Round
 from peer.backup.options import DEFAULT
 from peer.backup.target.folders import Folder
 from peer.backup.target.listings import Listing
-from peer.backup.target.marks import COVER_BYTES, MAX_BUSY, Cover
-from peer.backup.target.names import LAST_US, Content, Gone, Record, Sent
+from peer.backup.target.marks import COVER_BYTES, MAX_BUSY_BUCKETS, Cover
+from peer.backup.target.names import LAST_US, Content, Record, Removal, SizeAndHash
 from peer.backup.target.store import Entry
 from tools.restoring.grants import narrowed
 from tools.restoring.history import History
@@ -79,14 +79,16 @@ def test_all_contents_since_return_and_the_trash_stays_hidden(
     for time_us, (change, number) in enumerate(changes, 1):
         versions = Folder(name, entries).at()
         content = (
-            (Content(name, time_us, "0" * 16, ""), Sent(1, f"{time_us:032}"))
+            (Content(name, time_us, "0" * 16, ""), SizeAndHash(1, f"{time_us:032}"))
             if change == "put"
             else (None, None)
         )
-        file = Record(name, time_us, f"{time_us:032}", not number, "0" * 16, *content, Sent(1, "0" * 16), "")
+        file = Record(
+            name, time_us, f"{time_us:032}", not number, "0" * 16, *content, SizeAndHash(1, "0" * 16), ""
+        )
         if versions and change in ("remove", "tag"):
             file = versions[number % len(versions)]._replace(time_us=time_us)
-            file = Gone(name, time_us, file.slot) if change == "remove" else file
+            file = Removal(name, time_us, file.slot) if change == "remove" else file
         entries.append(Entry(file.name, 1, 0))
     folder = Folder(name, entries)
     states = [folder.at(time_us) for time_us in range(covered_us, 10)]
@@ -119,7 +121,7 @@ def test_whoever_waits_gets_an_exact_claim_if_one_comes_soon() -> None:
 
 def test_the_largest_cover_fits_its_room() -> None:
     assert (
-        len(msgspec.json.encode(Cover(LAST_US, LAST_US, LAST_US, (("b" * 63, LAST_US),) * MAX_BUSY)))
+        len(msgspec.json.encode(Cover(LAST_US, LAST_US, LAST_US, (("b" * 63, LAST_US),) * MAX_BUSY_BUCKETS)))
         <= COVER_BYTES
     )
 

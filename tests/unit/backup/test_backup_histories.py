@@ -56,8 +56,8 @@ def test_a_history_in_pages_says_the_same_as_its_folder(steps: list[tuple[str, i
         folder, history = source.folder("photos/a@/"), source.history("photos/a@/")
         assert [span[:2] for span in history.spans()] == [span[:2] for span in listings.spans_of(folder)]
         for time_us in times:
-            versions = [(record, span.folder.holds(record)) for record, span in history.at(time_us)]
-            assert versions == [(record, folder.holds(record)) for record in folder.at(time_us)]
+            versions = [(record, span.folder.is_intact(record)) for record, span in history.at(time_us)]
+            assert versions == [(record, folder.is_intact(record)) for record in folder.at(time_us)]
             assert history.unrecorded(time_us) == folder.unrecorded(time_us)
 
 
@@ -69,7 +69,7 @@ def test_memory_does_not_grow_with_the_versions_of_a_key(
     shutil.unpack_archive(ROOT / "tests/data/backup-1-inventory.tar.xz", tmp_path)
     target, identity = tmp_path / "target", tmp_path / "identity.txt"
     identities = for_identities(identity.read_text())
-    world = CopierWorld(for_recipient(*identities.opens.values()))
+    world = CopierWorld(for_recipient(*identities.openable_keys.values()))
     world.name = "many"
     for number in range(1, versions + 1):
         world.put(b"a", b"data", null=null)

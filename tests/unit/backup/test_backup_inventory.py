@@ -19,10 +19,10 @@ from peer.backup.leader.stocktaking import Stocktaking
 from peer.backup.options import DEFAULT
 from peer.backup.target import inventory_check
 from peer.backup.target.folders import folders_in
-from peer.backup.target.inventory import INVENTORIES, inventories
+from peer.backup.target.inventory import INVENTORIES, list_inventories
 from peer.backup.target.inventory_check import InventoryCheck, Loss
 from peer.backup.target.marks import Marks
-from peer.backup.target.names import Gone, folder_of, time_text
+from peer.backup.target.names import Removal, folder_of, time_to_name
 from peer.backup.target.opening import open_store
 from peer.backup.target.store import Address, Entry, Store, TargetError
 from peer.base.times import DAY_US, SECOND_US
@@ -63,7 +63,7 @@ class World(CopierWorld):
 
     async def begin_to_prune(self) -> None:
         marks = await Marks.read(self.store)
-        await self.stock.before_pruning((await marks.pruning(self.store, self.wall_us(), 0)).horizon)
+        await self.stock.before_pruning((await marks.begin_pruning(self.store, self.wall_us(), 0)).horizon)
         await self.prune()
 
     async def losses(self) -> list[Loss]:
@@ -147,7 +147,7 @@ def test_a_restore_lacks_exactly_what_is_named(steps: Any, chance: Any, bounds: 
                 assert await world.lacking(at_us) == {name for name, _ in before ^ await world.states(at_us)}
             await world.take()
 
-    with patch.multiple(inventory_check, HASHES_MOST=bounds[0], LINES_KEPT=bounds[1]):
+    with patch.multiple(inventory_check, MAX_HASHES=bounds[0], MAX_CACHED_LINES=bounds[1]):
         asyncio.run(main())
 
 
@@ -311,7 +311,8 @@ def peak_bytes(count: int) -> int:
             yield page
         for start in range(0, count if prefix == "photos/" else 0, 500):
             yield [
-                Entry(Gone(f"photos/{at}@/", START_US, "null").name, 0, 0) for at in range(start, start + 500)
+                Entry(Removal(f"photos/{at}@/", START_US, "null").name, 0, 0)
+                for at in range(start, start + 500)
             ]
 
     async def main() -> int:
@@ -329,13 +330,13 @@ def peak_bytes(count: int) -> int:
 
 @pytest.mark.slow
 def test_memory_does_not_grow_with_the_keys() -> None:
-    with patch.multiple(inventory_check, HASHES_MOST=3001, LINES_KEPT=100):
+    with patch.multiple(inventory_check, MAX_HASHES=3001, MAX_CACHED_LINES=100):
         assert peak_bytes(12_000) - peak_bytes(3000) < 9000 * 20
 
 
 async def say_pruned(world: World, until_us: int) -> None:
     """As a version without inventories does, which leaves them stale."""
-    await world.store.put(f".atoll/pruned/{time_text(until_us)}", b"")
+    await world.store.put(f".atoll/pruned/{time_to_name(until_us)}", b"")
 
 
 def records(world: World) -> list[str]:
@@ -393,10 +394,10 @@ def test_no_inventory_is_left_with_a_time_that_the_target_has_not_reached() -> N
         await (world := World()).found()
         world.ahead_us = DAY_US
         await world.take()
-        assert (await inventories(world.store))[0].time_us == world.now_us
+        assert (await list_inventories(world.store))[0].time_us == world.now_us
         world.now_us, world.ahead_us = world.now_us - DAY_US, 0
         await world.begin_to_prune()
-        assert (await inventories(world.store))[0].time_us == world.now_us
+        assert (await list_inventories(world.store))[0].time_us == world.now_us
 
     asyncio.run(main())
 

@@ -81,5 +81,5 @@ def test_a_key_whose_content_is_not_listed_is_named_unless_it_has_changed_since(
     del world.memory.files[asyncio.run(world.folder(b"a")).contents[0].name]
     if has_changed:
         world.put(b"a", b"new")
-    unlisted = copied.unlisted(lambda area: Lister(world.store).of(world.store.list(f"{area}/")))
+    unlisted = copied.unlisted(lambda area: Lister(world.store).listings_in(world.store.list(f"{area}/")))
     assert asyncio.run(unlisted) == ([] if has_changed else [order])

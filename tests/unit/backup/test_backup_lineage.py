@@ -12,7 +12,7 @@ from peer.backup.lineage import BackupIsNewer, Lineage
 from peer.backup.records import BackupTable, Ledger
 from peer.backup.setup import BackupToSet, Setup, TargetKeys
 from peer.backup.target.ciphers import PLAIN
-from peer.backup.target.marks import Marks, found
+from peer.backup.target.marks import Marks, create_backup
 from peer.backup.target.serials import Serial, read_serials
 from peer.errors import Conflict
 from tests.support.backup.catalog_world import OLD, Cluster, in_cluster
@@ -109,7 +109,9 @@ def test_a_backup_is_not_confirmed_while_a_bucket_is_closed() -> None:
 def test_another_backup_at_the_address_is_not_taken_over() -> None:
     async def story(it: Writing) -> None:
         it.store.files.clear()
-        await found(it.store, PLAIN, backup_id="b2", salt=bytes(32), cluster="other", generation=0, keep_s=60)
+        await create_backup(
+            it.store, PLAIN, backup_id="b2", salt=bytes(32), cluster="other", generation=0, keep_s=60
+        )
         with pytest.raises(Conflict, match="right disk"):
             await it.setup.apply("offsite", CONFIRM)
         await it.store.delete(".atoll/writers/00000001_other_0")

@@ -11,7 +11,7 @@ import pytest
 
 from peer.backup.target import inventory, marks
 from peer.backup.target.inventory_check import InventoryCheck
-from peer.backup.target.names import time_text
+from peer.backup.target.names import time_to_name
 from tests.support.backup.copier_world import CopierWorld
 from tests.support.cli.runner import Atoll, Ran
 from tools.lab.sim.backup.target import File
@@ -51,7 +51,7 @@ class Backup(CopierWorld):
         self.memory.files[name] = File(self.memory.files[name].data[::-1], self.now_us)
 
     def mark_pruned(self) -> None:
-        self.memory.files[f".atoll/pruned/{time_text(self.now_us)}"] = File(b"", self.now_us)
+        self.memory.files[f".atoll/pruned/{time_to_name(self.now_us)}"] = File(b"", self.now_us)
 
     def before_reading(self, change: Callable[[], object]) -> None:
         """Change the target between the listing of the key and its reading."""
@@ -64,7 +64,7 @@ class Backup(CopierWorld):
         self._monkeypatch.setattr(Proof, "_verify", late)
 
     def check(self) -> Ran:
-        asyncio.run(marks.claim(self.store, self.now_us + 1))
+        asyncio.run(marks.write_claim(self.store, self.now_us + 1))
         return self._atoll("backup", "check", "--from", str(self._atoll.home), "--all")
 
 

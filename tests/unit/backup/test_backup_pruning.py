@@ -13,8 +13,8 @@ from peer.backup.leader.comparison import Comparison, Plan
 from peer.backup.options import DEFAULT
 from peer.backup.target import inventory, marks
 from peer.backup.target.folders import Horizon
-from peer.backup.target.marks import Cover, Keep, Marks
-from peer.backup.target.names import LAST_US, Content, Record, parse
+from peer.backup.target.marks import Cover, KeepMark, Marks
+from peer.backup.target.names import LAST_US, Content, Record, parse_name
 from peer.base.times import DAY_US, SECOND_US
 from tests.support.backup.copier_world import CopierWorld
 
@@ -32,7 +32,7 @@ class World(CopierWorld):
         await self.sync(key)
 
     def names(self, kind: type) -> list[str]:
-        return sorted(name for name in self.memory.files if isinstance(parse(name), kind))
+        return sorted(name for name in self.memory.files if isinstance(parse_name(name), kind))
 
     async def compare(self, *, cautious_us: int | None = None, is_folder: bool = False) -> None:
         """A leader's daily comparison, for which all removals are covered."""
@@ -66,7 +66,7 @@ class World(CopierWorld):
 
 async def replaced_once() -> World:
     await (world := World()).found()
-    await marks.claim(world.store, world.now_us)
+    await marks.write_claim(world.store, world.now_us)
     for data in (b"old", b"new"):
         await world.copy(data)
     return world
@@ -89,7 +89,9 @@ def test_a_leap_of_the_only_clock_prunes_no_folder(is_folder: bool) -> None:
 def test_a_folders_clock_counts_no_further_than_the_cautious_time() -> None:
     async def main() -> None:
         await (world := World()).found()
-        pruning = await (await Marks.read(world.store)).pruning(world.store, 10 * DAY_US, 0, one_clock=True)
+        pruning = await (await Marks.read(world.store)).begin_pruning(
+            world.store, 10 * DAY_US, 0, shares_clock=True
+        )
         assert pruning.horizon == Horizon(9 * DAY_US, 9 * DAY_US)
 
     asyncio.run(main())
@@ -121,7 +123,7 @@ def test_a_comparison_renews_the_inventory_before_it_prunes() -> None:
         world.memory.log.clear()
         await world.compare()
         changes = [change.name for change in world.memory.log]
-        first_pruned = next(at for at, name in enumerate(changes) if parse(name))
+        first_pruned = next(at for at, name in enumerate(changes) if parse_name(name))
         assert any(name.startswith(inventory.INVENTORIES) for name in changes[:first_pruned])
 
     asyncio.run(main())
@@ -138,7 +140,7 @@ def test_a_target_that_has_lost_its_keep_is_not_pruned() -> None:
 
 
 def test_a_longer_keep_lasts_from_when_the_shorter_one_arrived_whatever_its_name_says() -> None:
-    keeps = [Keep(0, 0, 86_400), Keep(since_us=1, listed_us=5 * DAY_US, keep_s=1)]
+    keeps = [KeepMark(0, 0, 86_400), KeepMark(since_us=1, listed_us=5 * DAY_US, keep_s=1)]
     found = asyncio.run(World().found())._replace(keeps=keeps)
     assert found.keep_in_force(5 * DAY_US) == (86_400, 6 * DAY_US)
 
@@ -151,7 +153,7 @@ def test_a_content_stays_if_its_record_shows_up_beside_a_real_orphan() -> None:
         world.now_us += 30 * DAY_US
         listed = await world.folder(KEY)
         world.memory.files[record] = files[record]
-        pruning = await (await Marks.read(world.store)).pruning(world.store, world.now_us, 0)
+        pruning = await (await Marks.read(world.store)).begin_pruning(world.store, world.now_us, 0)
         assert await world.copier.prune(listed, pruning) == 1 and await world.restored() == {KEY: [b"new"]}
 
     asyncio.run(main())
@@ -178,8 +180,8 @@ def test_a_claim_from_the_future_or_a_damaged_one_covers_no_removal() -> None:
     async def main() -> None:
         await (world := World()).found()
         then_us, future_us = world.now_us - 1, world.now_us + DAY_US
-        name = await marks.claim(world.store, then_us, cover=Cover(then_us))
-        await marks.claim(world.store, future_us, cover=Cover(future_us))
+        name = await marks.write_claim(world.store, then_us, cover=Cover(then_us))
+        await marks.write_claim(world.store, future_us, cover=Cover(future_us))
         assert await marks.read_cover(world.store, world.now_us) == Cover(then_us)
         await world.store.put(name, b"rotten")
         assert await marks.read_cover(world.store, world.now_us) == Cover()

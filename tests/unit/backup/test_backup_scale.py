@@ -18,8 +18,8 @@ from peer.backup.items import Item
 from peer.backup.leader.comparison import Comparison, Plan
 from peer.backup.options import DEFAULT
 from peer.backup.target.ciphers import PLAIN
-from peer.backup.target.names import Content, Record, Sent, folder_of
-from peer.backup.target.records import Described, digest_of
+from peer.backup.target.names import Content, Record, SizeAndHash, folder_of
+from peer.backup.target.records import VersionDescription, state_digest
 from peer.backup.target.store import Entry
 from tests.support.cluster.throughput import proc_sum
 from tests.support.effort import few
@@ -30,7 +30,15 @@ STATE = {"modified_us": TIME_US, "bucket_created_us": TIME_US, "etag": "e" * 32,
 ITEM = Item("0" * 32, True, TIME_US, TIME_US, STATE, 4096, None)
 CONTENT = Content("", TIME_US, "0" * 16, "")
 RECORD = Record(
-    "", TIME_US, ITEM.version, True, "d" * 16, CONTENT, Sent(4096, "0" * 32), Sent(500, "0" * 16), ""
+    "",
+    TIME_US,
+    ITEM.version,
+    True,
+    "d" * 16,
+    CONTENT,
+    SizeAndHash(4096, "0" * 32),
+    SizeAndHash(500, "0" * 16),
+    "",
 )
 
 
@@ -55,7 +63,9 @@ class Sides:
             began_s, page = time.process_time(), []
             for key in (b"photos/%07d.jpg" % number for number in range(first, first + 500)):
                 folder = folder_of("one", key)
-                digest = digest_of(SALT, Described("one", key, ITEM.version, True, STATE, None, 4096))
+                digest = state_digest(
+                    SALT, VersionDescription("one", key, ITEM.version, True, STATE, None, 4096)
+                )
                 page.append(Entry(folder + content, 4096, TIME_US))
                 page.append(Entry(folder + record.replace(RECORD.digest, digest), 500, TIME_US))
             self.own_s += time.process_time() - began_s

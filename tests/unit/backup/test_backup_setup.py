@@ -9,7 +9,7 @@ import pytest
 from peer.backup.records import BackupTable
 from peer.backup.setup import BackupToSet, Setup, TargetKeys
 from peer.backup.target.ciphers import PLAIN
-from peer.backup.target.marks import Marks, found
+from peer.backup.target.marks import Marks, create_backup
 from tests.support.backup.catalog_world import OLD, Cluster, in_cluster
 from tools.lab.sim.backup.target import MemoryStore
 
@@ -23,7 +23,9 @@ def test_only_a_confirmation_changes_the_generation_that_may_write(monkeypatch: 
         store, cluster = MemoryStore(it.replica.env.wall_us), it.replica.epoch.cluster_id
         monkeypatch.setattr("peer.backup.setup.guarded_store", lambda *_, **__: store)
         monkeypatch.setattr("peer.backup.setup.need_allowed", AsyncMock())
-        await found(store, PLAIN, backup_id="b1", salt=bytes(32), cluster=cluster, generation=1, keep_s=60)
+        await create_backup(
+            store, PLAIN, backup_id="b1", salt=bytes(32), cluster=cluster, generation=1, keep_s=60
+        )
         backups = AsyncMock(table=BackupTable(it.replica))
         members = AsyncMock(members_without_backups=AsyncMock(return_value=[]))
         setup = Setup(it.replica, backups, it.objects, it.accounts.sealer, members)

@@ -26,8 +26,8 @@ from peer.backup.takeover import (
 )
 from peer.backup.target.ciphers import PLAIN
 from peer.backup.target.folders import Horizon, folders_in
-from peer.backup.target.marks import Marks, Pruning, found, take_over
-from peer.backup.target.names import NULL, Content, Gone, Record, Sent
+from peer.backup.target.marks import Marks, Pruning, create_backup, take_over
+from peer.backup.target.names import NULL, Content, Record, Removal, SizeAndHash
 from peer.backup.target.serials import Serial
 from peer.backup.target.snapshots import Snapshot, take_snapshot
 from peer.errors import Conflict
@@ -61,14 +61,14 @@ class RealCluster:
             for run in [run async for one in folders_in(self.store) for run in one.prunable(pruning.horizon)]:
                 await pruning.delete(run)
         elif step == "delete" and self.state.pop(folder, None):
-            await self.store.put(Gone(folder, now, NULL).name, b"")
+            await self.store.put(Removal(folder, now, NULL).name, b"")
         elif step == "put" or (step == "change" and folder in self.state):
             version = 0 if folder not in FILES else now if step == "put" else self.state[folder][0]
             self.state[folder] = version, now
             content = Content(folder, version, "0" * 16, "") if version else None
             record = Record(
                 folder, now, f"{version:032d}" * bool(version), True, f"{now:016x}", content,
-                content and Sent(1, "0" * 32), Sent(1, "0" * 16), "",
+                content and SizeAndHash(1, "0" * 32), SizeAndHash(1, "0" * 16), "",
             )  # fmt: skip
             for file in filter(None, (content, record)):
                 await self.store.put(file.name, b"x")
@@ -218,7 +218,7 @@ def with_spare(monkeypatch: pytest.MonkeyPatch) -> Story:
 
     def run(story: Callable[[Spare], Awaitable[None]]) -> None:
         async def scenario(it: Cluster) -> None:
-            await found(
+            await create_backup(
                 real.store, PLAIN, backup_id="b1", salt=bytes(32), cluster="real", generation=0, keep_s=60
             )
             await real.do("claim")

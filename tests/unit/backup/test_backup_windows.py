@@ -22,7 +22,7 @@ from peer.backup.options import DEFAULT
 from peer.backup.target import inventory, listings
 from peer.backup.target.folders import Folder, Horizon
 from peer.backup.target.marks import Pruning
-from peer.backup.target.names import Content, Record, folder_of, parse
+from peer.backup.target.names import Content, Record, folder_of, parse_name
 from peer.backup.target.store import Entry, TargetError
 from peer.base.times import DAY_US
 from tests.support.backup.copier_world import SALT, CopierWorld
@@ -70,7 +70,7 @@ class World(CopierWorld):
         return 0.0
 
     def files(self) -> dict[str, File]:
-        return {name: file for name, file in self.memory.files.items() if parse(name)}
+        return {name: file for name, file in self.memory.files.items() if parse_name(name)}
 
     def change(self, kind: str, pick: int) -> None:
         self.now_us += 4 * DAY_US * pick if kind == "days" else 1
@@ -102,7 +102,7 @@ class World(CopierWorld):
             cast(Any, self), DEFAULT, self.target, _nothing, lambda *what: self.findings.add(what)
         )
         await stock.take()
-        pages = inventory.read(self.store, (await inventory.inventories(self.store))[0], ("",))
+        pages = inventory.read(self.store, (await inventory.list_inventories(self.store))[0], ("",))
         lines = sorted([line async for _, page in pages for line in page])
         await self.copier.prune(
             listing, Pruning(self.store, Horizon(self.now_us - DAY_US, self.now_us - DAY_US))
@@ -138,7 +138,7 @@ def test_tiny_windows_give_the_same_files_and_findings(
 
 @pytest.fixture
 def small_windows() -> Iterator[None]:
-    with patch.multiple(listings, MAX_FILES=10, WINDOW=10):
+    with patch.multiple(listings, MAX_FILES=10, WINDOW_FILES=10):
         yield
 
 
@@ -205,7 +205,7 @@ def test_failures_say_what_to_do_and_leave_no_scratch_file(tmp_path: Path) -> No
     assert raised.value.cause == "full" and not list(spool.iterdir())
     of_a_killed_peer = asyncio.run(world.copier.lister.read(world.place))
     (spool / "other.tmp").touch()
-    listings.sweep(spool)
+    listings.delete_leftovers(spool)
     assert of_a_killed_peer.files == 40 and list(spool.iterdir()) == [spool / "other.tmp"]
 
 
@@ -241,7 +241,7 @@ def test_a_file_that_may_still_arrive_ends_its_slot_but_is_not_listed(tmp_path: 
     del world.memory.files[late.name]
     with tiny_windows():
         listing = asyncio.run(world.copier.lister.read(world.place))
-        asyncio.run(listing.expect(late))
+        asyncio.run(listing.add_expected(late))
         window = asyncio.run(listing.window(["null"], latest=True))
     assert window.slots == {"null": [first, late]} and late not in window.entries
 

@@ -18,7 +18,7 @@ import pytest
 from hypothesis import example, given, seed, settings
 from hypothesis import strategies as st
 
-from peer.backup.target.marks import Claim
+from peer.backup.target.marks import BackupClaim
 from peer.base.times import SECOND_US, iso_time
 from tests.support.effort import SEED, seconds
 from tests.support.restore.cluster import Bucket, Cluster
@@ -206,7 +206,7 @@ def test_undelete_of_more_files_than_are_compared_one_by_one(swapped):
 def test_only_a_change_of_accounts_counts_and_not_a_later_claim():
     def backup(place, claimed_us, changed_us, *buckets):
         holdings = {Subject(Aspect.ACCOUNTS): Holding(1, changed_us)}
-        return Candidate(place, Claim(claimed_us, buckets, ()), holdings=holdings)
+        return Candidate(place, BackupClaim(claimed_us, buckets, ()), holdings=holdings)
 
     source, idle, revoking = backup("nas", 10, 5), backup("usb", 99, 5, "a"), backup("usb", 12, 11, "a")
     assert judge(source, [idle]) == ([], []) and better_source(source, [idle]) is None
@@ -215,15 +215,15 @@ def test_only_a_change_of_accounts_counts_and_not_a_later_claim():
 
 
 def test_an_unreadable_backup_is_a_doubt_only_if_the_source_does_not_copy_all_that_is_wanted():
-    narrow = Candidate("nas", Claim(1, ("docs",), ()))
+    narrow = Candidate("nas", BackupClaim(1, ("docs",), ()))
     assert judge(narrow, [], ["usb"]).doubts and not judge(narrow, [], ["usb"], "docs").doubts
-    assert not judge(narrow._replace(claim=Claim(1, (), ())), [], ["usb"]).doubts
+    assert not judge(narrow._replace(claim=BackupClaim(1, (), ())), [], ["usb"]).doubts
 
 
 def test_a_takeover_does_not_make_stale_files_the_newer_ones():
     def backup(place, claimed_us, changed_us):
         holdings = {Subject(Aspect.FILES, "a"): Holding(changed_us, changed_us)}
-        return Candidate(place, Claim(claimed_us, (), ()), writer=place, holdings=holdings)
+        return Candidate(place, BackupClaim(claimed_us, (), ()), writer=place, holdings=holdings)
 
     taken, left = backup("nas", 99, 5), backup("usb", 12, 11)
     assert judge(taken, [left]).doubts and not judge(left, [taken]).doubts

@@ -7,8 +7,8 @@ from hypothesis import strategies as st
 
 from peer.backup.target.folders import Folder
 from peer.backup.target.listings import Listing
-from peer.backup.target.marks import Claim
-from peer.backup.target.names import Content, Gone, Record, Sent
+from peer.backup.target.marks import BackupClaim
+from peer.backup.target.names import Content, Record, Removal, SizeAndHash
 from peer.backup.target.store import Entry
 from tools.restoring.choice import Candidate, choose
 from tools.restoring.decisions import Ending, Result, ending_of, exit_code
@@ -21,8 +21,10 @@ COUNT = st.integers(0, 2)
 
 def record(time_us, version, is_marker):
     content = None if is_marker else Content(FOLDER, version, "0" * 16, "")
-    sent = content and Sent(1, "0" * 32)
-    return Record(FOLDER, time_us, f"{version:032}", False, "0" * 16, content, sent, Sent(1, "0" * 16), "")
+    sent = content and SizeAndHash(1, "0" * 32)
+    return Record(
+        FOLDER, time_us, f"{version:032}", False, "0" * 16, content, sent, SizeAndHash(1, "0" * 16), ""
+    )
 
 
 @given(st.lists(st.tuples(st.sampled_from(["put", "mark", "remove", "tag"]), st.integers(0, 5)), max_size=12))
@@ -37,7 +39,7 @@ def test_a_key_is_deleted_when_users_last_saw_it(steps):
             files.append(record(time_us, picked, False))
         elif picked and verb == "remove":
             del versions[picked]
-            files.append(Gone(FOLDER, time_us, f"{picked:032}"))
+            files.append(Removal(FOLDER, time_us, f"{picked:032}"))
         if versions and not versions[max(versions)]:
             deleted_us, last_seen = None, max(versions)
         elif deleted_us is None:
@@ -51,7 +53,8 @@ def test_a_key_is_deleted_when_users_last_saw_it(steps):
 
 def test_a_backup_that_was_taken_over_does_not_pass_for_the_newest():
     taken, left = (
-        Candidate(name, Claim(time_us, (), ()), writer=name) for name, time_us in (("new", 2), ("old", 1))
+        Candidate(name, BackupClaim(time_us, (), ()), writer=name)
+        for name, time_us in (("new", 2), ("old", 1))
     )
     assert choose([taken, left])[1] and not choose([taken, left._replace(writer="new")])[1]
 

@@ -15,7 +15,7 @@ from peer.backup.target import marks
 from peer.backup.target.ciphers import PLAIN, for_identities
 from peer.backup.target.folders import folders_in
 from peer.backup.target.marks import Marks
-from peer.backup.target.records import _decode, digest_of, read_record
+from peer.backup.target.records import _decode, read_record, state_digest
 from peer.backup.target.store import Address, TargetError
 from peer.base.times import DAY_US
 from peer.errors import Conflict, Invalid
@@ -69,9 +69,9 @@ def test_a_place_inside_a_backup_is_refused(outer: str) -> None:
         return world.memory if str(address) == outer else MemoryStore()
 
     for beside in (outer, f"{outer}2/b"):
-        asyncio.run(marks.refuse_nested(Address.parse(beside), opened))
+        asyncio.run(marks.require_not_nested(Address.parse(beside), opened))
     with pytest.raises(Conflict, match=f"inside the backup at {outer};"):
-        asyncio.run(marks.refuse_nested(Address.parse(f"{outer}/b/c"), opened))
+        asyncio.run(marks.require_not_nested(Address.parse(f"{outer}/b/c"), opened))
 
 
 def test_only_the_last_writer_may_write_and_the_recipient_never_changes() -> None:
@@ -79,10 +79,10 @@ def test_only_the_last_writer_may_write_and_the_recipient_never_changes() -> Non
         cipher = for_identities(str(pyrage.x25519.Identity.generate()))
         world = CopierWorld(cipher)
         found = await world.found()
-        found.require("id-one", "one", 1)
+        found.require_writer("id-one", "one", 1)
         for wrong in (("id-two", "one", 0), ("id-one", "two", 0)):
             with pytest.raises(Conflict):
-                found.require(*wrong)
+                found.require_writer(*wrong)
         with pytest.raises(Conflict, match="already"):
             await world.found(cluster="two")
         for other in (PLAIN, for_identities(str(pyrage.x25519.Identity.generate()))):
@@ -95,7 +95,7 @@ def test_only_the_last_writer_may_write_and_the_recipient_never_changes() -> Non
         assert found.writer == (2, "another", 3) and await found.read_salt(world.store, cipher) == bytes(32)
         for stopped in (("one", 3), ("another", 2)):
             with pytest.raises(Conflict, match="writes nothing"):
-                found.require("id-one", *stopped)
+                found.require_writer("id-one", *stopped)
 
     asyncio.run(story())
 
@@ -113,7 +113,7 @@ def test_whatever_keeps_are_set_each_moment_is_kept_as_long_as_was_promised_then
             for _ in range(wait_d):
                 promised.append((world.now_us + 1, world.now_us + 1 + keep_d * DAY_US))
                 world.now_us += DAY_US
-                horizon = (await found.pruning(world.store, world.now_us + 99 * DAY_US, 0)).horizon
+                horizon = (await found.begin_pruning(world.store, world.now_us + 99 * DAY_US, 0)).horizon
                 assert all(max(horizon) < at_us or until_us <= world.now_us for at_us, until_us in promised)
             if next_d is not None:
                 applies_us = await found.set_keep(world.store, (keep_d := next_d) * 86_400)
@@ -129,7 +129,9 @@ def test_thinning_keeps_the_first_and_the_last_claim_and_few_between() -> None:
         store, times = MemoryStore(), range(START_US + 1, START_US + 5 * DAY_US, DAY_US // 48)
         assert await marks.read_claims(store) is None
         for time_us in times:
-            await marks.claim(store, time_us, left_out=["secrets"] if time_us < START_US + DAY_US else [])
+            await marks.write_claim(
+                store, time_us, left_out=["secrets"] if time_us < START_US + DAY_US else []
+            )
         await marks.thin_claims(store)
         assert len(store.files) == 1 + 1 + 4 + 24
         assert await marks.read_claims(store) == (times[0], times[-1], (times[-1], (), ()))
@@ -142,10 +144,10 @@ def test_thinning_keeps_the_first_claim_after_a_change_of_the_buckets() -> None:
     async def story() -> None:
         store, times = MemoryStore(), range(START_US + 1, START_US + 3 * DAY_US, DAY_US // 48)
         for time_us in times:
-            await marks.claim(store, time_us, ["some"] if times[10] <= time_us < times[20] else [])
+            await marks.write_claim(store, time_us, ["some"] if times[10] <= time_us < times[20] else [])
         await marks.thin_claims(store)
         found = [await marks.read_claims(store, times[at]) for at in (9, 10, 19, 20)]
-        assert [one and one.at.buckets for one in found] == [(), ("some",), ("some",), ()]
+        assert [one and one.selected.buckets for one in found] == [(), ("some",), ("some",), ()]
 
     asyncio.run(story())
 
@@ -176,11 +178,11 @@ def test_a_target_of_format_1_is_read(kind: str) -> None:
 
     async def story() -> None:
         found, claims = await Marks.read(store), await marks.read_claims(store)
-        found.require("id-one", "one", 0)
+        found.require_writer("id-one", "one", 0)
         found.require_cipher(cipher)
         assert await found.read_salt(store, cipher) == SALT
         assert (found.keep_in_force(START_US)[0], found.pruned_us) == (86_400, START_US - DAY_US)
-        assert claims and claims.at[1:] == (("photos",), ("the secrets of accounts",))
+        assert claims and claims.selected[1:] == (("photos",), ("the secrets of accounts",))
         same = {key: [b"odd"] for key in ODD_KEYS[::6]}
         before = {
             b"2026/a.jpg": [b"first"],
@@ -192,6 +194,6 @@ def test_a_target_of_format_1_is_read(kind: str) -> None:
         assert await restored(store, cipher) == same | after
         async for folder in folders_in(store):
             for record in folder.at():
-                assert digest_of(SALT, await read_record(store, cipher, record)) == record.digest
+                assert state_digest(SALT, await read_record(store, cipher, record)) == record.digest
 
     asyncio.run(story())

@@ -10,8 +10,17 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from peer.backup.target import names
-from peer.backup.target.names import Content, Gone, Record, Sent, folder_of, key_of, parse, prefix_of
-from peer.backup.target.store import PREFIX_BYTES
+from peer.backup.target.names import (
+    Content,
+    Record,
+    Removal,
+    SizeAndHash,
+    folder_of,
+    key_of,
+    parse_name,
+    prefix_of,
+)
+from peer.backup.target.store import MAX_PREFIX_BYTES
 from tests.support.backup.copier_world import ODD_KEYS
 
 GARAGE_BYTES = 479
@@ -28,7 +37,7 @@ def check(area: str, key: bytes) -> str:
     found_area, beginning, whole = key_of(folder)
     assert found_area == area and key.startswith(beginning) and whole == (beginning == key)
     assert names.is_folder(folder) and unicodedata.is_normalized("NFC", folder)
-    assert len(folder.encode()) <= names.FOLDER_BYTES
+    assert len(folder.encode()) <= names.MAX_FOLDER_BYTES
     parts = folder.split("/")[:-1]
     assert [part for part in parts if part.endswith("@")] == parts[-1:]  # so no folder lies in another
     assert all(
@@ -84,15 +93,15 @@ def test_every_file_is_parsed_back_and_fits(time_us: int, size: int, suffix: str
         True,
         "d" * 16,
         content,
-        Sent(size, "c" * 32),
-        Sent(10**8 - 1, "e" * 16),
+        SizeAndHash(size, "c" * 32),
+        SizeAndHash(10**8 - 1, "e" * 16),
         suffix,
     )
     bare = record._replace(content=None, content_sent=None)
-    gones = Gone(folder, time_us, "null", True), Gone(folder, time_us, version)
+    gones = Removal(folder, time_us, "null", True), Removal(folder, time_us, version)
     for file in (content, record, record._replace(null=False), bare, bare._replace(version=""), *gones):
-        assert parse(file.name) == file
-        assert PREFIX_BYTES + names.FOLDER_BYTES + len(file.name.removeprefix(folder)) <= GARAGE_BYTES
+        assert parse_name(file.name) == file
+        assert MAX_PREFIX_BYTES + names.MAX_FOLDER_BYTES + len(file.name.removeprefix(folder)) <= GARAGE_BYTES
 
 
 @pytest.mark.parametrize(
@@ -112,4 +121,4 @@ def test_every_file_is_parsed_back_and_fits(time_us: int, size: int, suffix: str
     ],
 )
 def test_other_names_are_not_ours(name: str) -> None:
-    assert parse(name) is None
+    assert parse_name(name) is None

@@ -314,12 +314,12 @@ async def try_target(target: Target) -> None:
                 raise Conflict(
                     f"{address} holds a backup already; choose an empty place, or restore it: --from KIT"
                 )
-            await marks.refuse_foreign(store)
+            await marks.require_empty(store)
             if not address.folder:
                 await trial.run(store, address, None)
         finally:
             await store.close()
-    await marks.refuse_nested(address, lambda above: guarded_store(above, credentials, target.local))
+    await marks.require_not_nested(address, lambda above: guarded_store(above, credentials, target.local))
     if address.folder:
         await _try_folder(Path(address.folder))
 

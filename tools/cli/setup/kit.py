@@ -94,7 +94,7 @@ class Kit(msgspec.Struct, rename="kebab", omit_defaults=True, forbid_unknown_fie
         from peer.backup.target.ciphers import for_identities, for_recipient
 
         wanted = target.encrypt_to and for_recipient(target.encrypt_to).fingerprint
-        return next((key for key in self.backup_keys if wanted in for_identities(key).opens), None)
+        return next((key for key in self.backup_keys if wanted in for_identities(key).openable_keys), None)
 
     def text(self) -> str:
         fields = msgspec.to_builtins(self) | {"format": FORMAT, "check": self.check}

@@ -12,7 +12,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass
 from typing import Literal, NamedTuple
 
-from peer.backup.target.store import Entry, TargetError, whole
+from peer.backup.target.store import Entry, TargetError, read_all
 
 BLOCK_BYTES = 1 << 16
 
@@ -77,7 +77,7 @@ class MemoryStore:
     async def put(self, name: str, data: bytes) -> None:
         await self._change("put", name, bytes(data))
 
-    async def put_stream(self, name: str, blocks: AsyncIterator[bytes], size_about: int) -> None:
+    async def put_stream(self, name: str, blocks: AsyncIterator[bytes], size_hint: int) -> None:
         await self.put(name, b"".join([bytes(block) async for block in blocks]))
 
     async def duplicate(self, source: str, name: str, size: int) -> None:
@@ -95,8 +95,8 @@ class MemoryStore:
         for start in range(0, len(file.data), BLOCK_BYTES):
             yield file.data[start : start + BLOCK_BYTES]
 
-    async def read(self, name: str, most: int) -> bytes:
-        return await whole(self.get(name), most, name)
+    async def read(self, name: str, max_bytes: int) -> bytes:
+        return await read_all(self.get(name), max_bytes, name)
 
     async def list(self, prefix: str) -> AsyncIterator[builtins.list[Entry]]:
         assert not prefix or prefix.endswith("/"), prefix

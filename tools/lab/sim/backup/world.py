@@ -20,8 +20,8 @@ from peer.backup.records import Backup, Secrets, seal
 from peer.backup.service import Backups
 from peer.backup.target.ciphers import PLAIN
 from peer.backup.target.inventory_check import InventoryCheck, Loss
-from peer.backup.target.marks import Marks, found
-from peer.backup.target.names import time_in
+from peer.backup.target.marks import Marks, create_backup
+from peer.backup.target.names import time_from_name
 from peer.errors import AtollError
 from peer.reports.backups import BackupReport
 from tools.lab.sim.backup.judge import BackupJudge
@@ -186,7 +186,9 @@ class BackupWorld(ObjectWorld):
         self.story.note("target", f"{change.kind} {change.name.replace('/', ' ', 1).replace('@/', ' ')}")
         self.counts["pruned"] += change.kind == "delete" and not change.name.startswith(".")
         if change.kind == "put" and change.name.startswith(CLAIMS):
-            self._claimed("target", time_in(change.name.removeprefix(CLAIMS).removesuffix(".json")) or 0)
+            self._claimed(
+                "target", time_from_name(change.name.removeprefix(CLAIMS).removesuffix(".json")) or 0
+            )
 
     async def _watch_claims(self) -> None:
         seen: set[tuple[str, Any]] = set()
@@ -251,7 +253,7 @@ class BackupWorld(ObjectWorld):
 
     async def _add(self) -> None:
         cluster_id, keep_s = self.cluster.epoch.cluster_id, self._keeps[0][1]
-        await found(
+        await create_backup(
             self.target,
             PLAIN,
             backup_id=NAME,
