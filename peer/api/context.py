@@ -8,8 +8,8 @@ from dataclasses import dataclass, field
 from typing import Final, TypeAlias
 
 from peer.alerts.service import Alerts
+from peer.backup.configurator import BackupConfigurator
 from peer.backup.service import Backups
-from peer.backup.setup import Setup
 from peer.base.addresses import covers, host_of, is_address, is_loopback, named_url, with_host
 from peer.clusterkey.rotation import Rotation
 from peer.console.lab import Lab
@@ -113,7 +113,7 @@ class ApiContext(context.Context):
     alerts: Alerts
     mover: Mover
     backups: Backups
-    backup_setup: Setup
+    backup_setup: BackupConfigurator
     cluster: ClusterView
     endpoints: Endpoints
     workers: WorkersView

@@ -1,25 +1,25 @@
 """Keeps a copy of buckets, their settings and the accounts at a target, and takes in what a restore sends.
 
     records       the rows of backups
-    setup         adds, changes and removes one
+    configurator  adds, changes and removes one
     takeover      decides who may write a target, and what a repeated restore may do
     takeover_text  words those decisions
-    trial         tries a new target
-    reaching      opens a target behind the guard for outgoing requests
+    target_checks  tries a new target
+    guarded_stores  opens a target behind the guard for outgoing requests
     service       this peer's part in all backups; who leads
     omissions     which buckets no backup copies
     options       periods and bounds
     journal       the rows that this peer has committed lately
     leader        has the changes copied, and says when the backup is complete
     worker        syncs keys for leaders
-    turns         lets it go on while files wait for a sync
+    lane_limiter  lets it go on while files wait for a sync
     instance      one backup on one peer: what it covers, its limit, its right to write
     lineage       notices that the cluster is older than its backup
     copier        syncs, prunes and verifies one key
     renames       reuses the content that a renamed version has at the target
     items         what is copied: versions of keys in areas
     objects       a bucket as an area
-    states        the state of an object's version
+    version_states  the state of an object's version
     target        what lies at a target; knows no cluster
     catalog       the areas of accounts and buckets
     restore       takes in what a restore sends

@@ -24,7 +24,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iter
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from peer.backup.items import NOTHING_NOTED, Area, Changed, Item, Page, items_of
+from peer.backup.items import NOTHING_NOTED, Area, Item, Page, VersionChanged, items_of
 from peer.backup.renames import RenamedContents
 from peer.backup.target.batches import CURRENT_WRITER
 from peer.backup.target.ciphers import Cipher
@@ -74,7 +74,7 @@ Pace = Callable[[int], Awaitable[None]]
 """Waits until so many more bytes may be transferred."""
 
 
-class Synced(NamedTuple):
+class SyncResult(NamedTuple):
     files: int = 0
     """How many were written; `size` has their bytes."""
     size: int = 0
@@ -97,13 +97,13 @@ class Damage(NamedTuple):
     """Whether it is of a version that the cluster had last, so that a sync with `distrusted` copies it anew."""
 
 
-class Verified(NamedTuple):
+class VerifyResult(NamedTuple):
     files: int
     size: int
     damaged: list[Damage]
 
 
-class InDoubt(TargetError):
+class PutOutcomeUnknown(TargetError):
     """The put of `name` has failed (COPIER-4)."""
 
     def __init__(self, error: TargetError, name: str) -> None:
@@ -111,7 +111,7 @@ class InDoubt(TargetError):
         self.name = name
 
 
-class Outrun(Changed):
+class ReplacedTooFast(VersionChanged):
     """The bytes of a replaced version stay only for a while, and copying takes longer."""
 
     def __init__(self) -> None:
@@ -211,15 +211,15 @@ class Copier:
         deletions: bool,
         after_us: int = 0,
         distrusted: Collection[str] = (),
-    ) -> Synced:
+    ) -> SyncResult:
         """Write what the target lacks of a key. Raises Changed if it never held still long enough to be copied.
 
         Without `deletions` no removal is recorded. `after_us`: the last claim. A change that is found only now was made
         after it, whatever time it bears, and so it cannot alter what a restore to an earlier time brings back.
         `distrusted`: names of files that count as missing, or that may still arrive (COPIER-4)."""
         job = _Job(area, deletions, after_us, distrusted)
-        settled = await self._sync(job, key, noted)
-        return Synced(job.files, job.size, settled, job.listed, job.witnesses, job.changed_us)
+        settled = await self._sync_key(job, key, noted)
+        return SyncResult(job.files, job.size, settled, job.listed, job.witnesses, job.changed_us)
 
     async def sync_folders(
         self,
@@ -229,7 +229,7 @@ class Copier:
         deletions: bool,
         after_us: int = 0,
         distrusted: Collection[str] = (),
-    ) -> Synced:
+    ) -> SyncResult:
         """As `sync`, by the names of folders. Shortened ones cost a scan of the keys that begin so, which they
         share."""
         job = _Job(area, deletions, after_us, distrusted)
@@ -251,8 +251,8 @@ class Copier:
             if job.files > files:
                 orphaned[name] = listing
         keys += await self._keys_of(area, orphaned)  # COPIER-3
-        settled = [await self._sync(job, key, NOTHING_NOTED) for key in keys]
-        return Synced(job.files, job.size, all(settled), 0, job.witnesses)
+        settled = [await self._sync_key(job, key, NOTHING_NOTED) for key in keys]
+        return SyncResult(job.files, job.size, all(settled), 0, job.witnesses)
 
     async def prune(self, folder: Folder | Listing, pruning: Pruning) -> int:
         """Delete what has been superseded for long enough, and return how many files. `folder` may be an old listing."""
@@ -268,7 +268,7 @@ class Copier:
             orphans = await listing.orphans(pruning.horizon, after)
         return count
 
-    async def verify(self, folder: Folder | Listing) -> Verified:
+    async def verify(self, folder: Folder | Listing) -> VerifyResult:
         """Read a folder's records and contents back, and compare them with what was sent. Damage that a later record
         has made good, and files that were pruned meanwhile, are not reported."""
         listing = Listing(folder) if isinstance(folder, Folder) else folder
@@ -288,9 +288,9 @@ class Copier:
             again = await self.lister.read(listing.name)
             listed = (await again.window(record.slot for record, one in found if not one.current)).entries
             found = [(record, one) for record, one in found if one.current or record in listed]
-        return Verified(files, size, [one for _, one in found])
+        return VerifyResult(files, size, [one for _, one in found])
 
-    async def _sync(self, job: _Job, key: bytes, noted: Mapping[bytes, bytes]) -> bool:
+    async def _sync_key(self, job: _Job, key: bytes, noted: Mapping[bytes, bytes]) -> bool:
         """Return whether the key has settled."""
         name, copied = folder_of(job.area.name, key), False
         job.broken = 0
@@ -299,7 +299,7 @@ class Copier:
             files, job.listed = job.files, listing.files
             try:
                 page = await job.area.page(key, noted)
-                written = await self._write(job, key, listing, page, noted)
+                written = await self._write_missing(job, key, listing, page, noted)
                 if not copied:
                     job.changed_us = page.changed_us or max(
                         (item.changed_us for item in page.items), default=None
@@ -312,14 +312,14 @@ class Copier:
                     return True
             except _Secret:
                 return True
-            except Changed:
+            except VersionChanged:
                 pass
             finally:
                 listing.close()
             if job.broken == BROKEN_MOST:
                 break
         if not copied:
-            raise Outrun if job.broken == BROKEN_MOST else Changed
+            raise ReplacedTooFast if job.broken == BROKEN_MOST else VersionChanged
         return False
 
     async def _sum(self, area: Area, key: bytes) -> int:
@@ -332,7 +332,7 @@ class Copier:
         newest = await listing.newest()
         return (newest.name,) if newest and self._env.wall_us() - newest.modified_us < RECENT_US else ()
 
-    async def _write(
+    async def _write_missing(
         self, job: _Job, key: bytes, listing: Listing, page: Page, noted: Mapping[bytes, bytes]
     ) -> int:
         """Write what the listing lacks of the reading that begins with `page`. Return the sum of its digests."""
@@ -359,7 +359,7 @@ class Copier:
                     await self._copy(job, key, folder, item, digest, last, floors_us.get(item.version, 0))
                 except (Corrupt, Unavailable) as error:
                     unread.append(error)
-                    if isinstance(error, Changed) or len(unread) == UNREAD_MOST:
+                    if isinstance(error, VersionChanged) or len(unread) == UNREAD_MOST:
                         raise
             await listing.mark_seen(items, {item.modified_us for item in page.items})
             if page.next is None:
@@ -382,7 +382,7 @@ class Copier:
             for record in sorted(records, key=lambda record: record.version):
                 gone_us = await job.area.gone_us(key, record.version, record.null)
                 if record.null and any(item.null for item in (await job.area.page(key)).items):
-                    raise Changed  # the slot is taken again, and `gone_us` may lie after that
+                    raise VersionChanged  # the slot is taken again, and `gone_us` may lie after that
                 await self._remove(job, folder, record, gone_us, deleted=deleted)
 
     async def _give_up(self, job: _Job, listing: Listing, null_us: int) -> None:
@@ -438,7 +438,7 @@ class Copier:
         try:
             await self._store.put(name, data)
         except TargetError as error:
-            raise InDoubt(error, name) from None
+            raise PutOutcomeUnknown(error, name) from None
         job.wrote(name, len(data))
 
     def _new_content(self, folder: str, item: Item, floor_us: int) -> Content:
@@ -472,7 +472,7 @@ class Copier:
             blocks = sent.wrap(self._cipher.seal_stream(read))
         try:
             await self._store.put_stream(content.name, blocks, item.size)
-        except Changed:
+        except VersionChanged:
             job.broken += plain.size > 0
             raise
         finally:

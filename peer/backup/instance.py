@@ -13,8 +13,8 @@ from blake3 import blake3
 from peer.accounts.records import encode
 from peer.accounts.sealing import Sealer
 from peer.backup.catalog.areas import Catalog
-from peer.backup.catalog.states import Reading
-from peer.backup.copier import MAY_BE_LOST, Copier, Synced
+from peer.backup.catalog.common import RowReader
+from peer.backup.copier import MAY_BE_LOST, Copier, SyncResult
 from peer.backup.items import NOTHING_NOTED, Area, Page
 from peer.backup.lineage import Lineage
 from peer.backup.objects import BucketArea
@@ -42,7 +42,7 @@ _CAUSES: Final = {
 }
 
 
-class LeftOut(Exception):
+class BucketNotCovered(Exception):
     """The key belongs to a bucket that the backup does not cover. What the target has of it stays as it is."""
 
 
@@ -55,7 +55,7 @@ def cipher_of(backup: Backup) -> ciphers.Cipher:
     return ciphers.for_recipient(backup.recipient) if backup.recipient else ciphers.PLAIN
 
 
-def setting_of(backup: Backup) -> bytes:
+def settings_digest_of(backup: Backup) -> bytes:
     """A digest of all that cannot change while work goes on."""
     return blake3(encode(backup._replace(keep_s=0, bytes_per_s=0))).digest(16)
 
@@ -66,7 +66,7 @@ def scope_of(backup: Backup) -> str:
     return f"{backup.created_us} {backup.generation} {covered}"
 
 
-class Target:
+class BackupInstance:
     def __init__(
         self, replica: Replica, objects: Objects, sealer: Sealer, options: Options, backup: Backup, store: Store,
         paused: Callable[[], bool], moved: Callable[[int], None], since_us: int = 0, spool: Path | None = None,
@@ -79,7 +79,7 @@ class Target:
         self._moved = moved
         self.backup = backup
         self.store = store
-        self.setting, self.scope = setting_of(backup), scope_of(backup)
+        self.settings_digest, self.scope = settings_digest_of(backup), scope_of(backup)
         self.copier = Copier(
             replica.env,
             store,
@@ -125,19 +125,19 @@ class Target:
     async def _check_covered(self, area: str, key: bytes, found: bool) -> None:
         name = key.decode(errors="replace") if area == BUCKETS else area
         if not self.catalog.wants(name):
-            raise LeftOut
+            raise BucketNotCovered
         if self.backup.recipient or (area == BUCKETS and found):
             return
         bucket = None if area == BUCKETS else self._objects.buckets.known(name)  # as new as the reading
         if bucket is None:
-            bucket = await Reading(self._replica).bucket(name)
+            bucket = await RowReader(self._replica).bucket(name)
         if bucket is not None and not self.catalog.covers(bucket):
-            raise LeftOut
+            raise BucketNotCovered
 
     async def sync(
         self, area: Area, key: bytes, by_folder: bool, noted: Mapping[bytes, bytes], distrusted: Sequence[str], after_us: int
-    ) -> Synced:  # fmt: skip
-        await self.guard(self._options.guard_s)
+    ) -> SyncResult:  # fmt: skip
+        await self.require_writable(self._options.guard_s)
         async with self._reading:
             await self._read_claimed()
         after_us = max(after_us, self._claimed_us)
@@ -159,7 +159,7 @@ class Target:
         self.sent_bytes += synced.size
         return synced
 
-    async def guard(self, within_s: float) -> None:
+    async def require_writable(self, within_s: float) -> None:
         """Raise unless the target was this backup's, and this cluster's to write, at most `within_s` ago."""
         if self._is_guarded(within_s):
             return
@@ -186,7 +186,7 @@ class Target:
             if error.cause != "missing":
                 raise
         if seen is None or seen != self._seen:
-            await self.marks()
+            await self.read_marks()
             self._offset_s = math.inf
         self._seen = seen
         await self.lineage.check()
@@ -203,7 +203,7 @@ class Target:
     async def _is_damaged(self) -> bool:
         progress = await BackupTable(self._replica).progress(self.backup.name)
         checked = progress.checked or {}
-        return progress.mending or bool(checked.get("found") or checked.get("known"))
+        return progress.is_repairing or bool(checked.get("found") or checked.get("known"))
 
     def _doubt_us(self) -> int:
         """CLOCK-6, which does not notice a small step."""
@@ -213,7 +213,7 @@ class Target:
     def _is_guarded(self, within_s: float) -> bool:
         return self._guarded_s is not None and self._env.now() - self._guarded_s < within_s
 
-    async def marks(self) -> Marks:
+    async def read_marks(self) -> Marks:
         """Read all marks. Raises as `guard`."""
         marks, epoch = await Marks.read(self.store), self._replica.epoch
         marks.require_writer(self.backup.id, epoch.cluster_id, epoch.generation)

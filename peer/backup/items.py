@@ -44,7 +44,7 @@ class Page:
         return iter((self.items, self.next))
 
 
-class Changed(Unavailable):
+class VersionChanged(Unavailable):
     """The version was removed or replaced before its content was read. Read the key again."""
 
     def __init__(self) -> None:

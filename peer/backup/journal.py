@@ -62,6 +62,6 @@ class Journal:
         self.id = self._bytes = 0
 
 
-def parts_of(entry: bytes) -> tuple[bytes, bytes]:
+def split_entry(entry: bytes) -> tuple[bytes, bytes]:
     """(row key, ballot)"""
     return entry[BALLOT_BYTES:], entry[:BALLOT_BYTES]

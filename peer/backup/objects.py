@@ -7,8 +7,8 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from functools import partial
 from typing import Final, TypeVar
 
-from peer.backup.items import NOTHING_NOTED, Changed, Item, Page, items_of
-from peer.backup.states import state_of
+from peer.backup.items import NOTHING_NOTED, Item, Page, VersionChanged, items_of
+from peer.backup.version_states import state_of
 from peer.errors import Corrupt, NotFound, Unavailable
 from peer.objects import fields
 from peer.objects.callers import as_system
@@ -179,9 +179,9 @@ class BucketArea:
             with as_system():
                 found = await self._objects.find(self.name, key, version=head.version, customer=STORED)
         except NotFound:
-            raise Changed from None
+            raise VersionChanged from None
         if (found.bucket_id, found.head.attempt) != (known.id, head.attempt):
-            raise Changed
+            raise VersionChanged
         return found
 
     async def _content(self, known: Bucket, key: bytes, version: Version) -> AsyncIterator[bytes]:
@@ -203,7 +203,7 @@ class BucketArea:
                         lease = await anext(leases, None)
                 except Unavailable as error:
                     if error.code == "ObjectReplaced":
-                        raise Changed from None
+                        raise VersionChanged from None
                     raise
                 if lease is None:
                     return

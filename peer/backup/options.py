@@ -12,14 +12,14 @@ class Options:
     """A peer that knows of a backup reads the rows this often, in case it has missed a wake-up."""
     absent_s: float = 15.0
     """How long a leader waits for a silent journal that it needs, before it compares instead."""
-    look_s: float = 300.0
+    marker_poll_s: float = 300.0
     """An idle leader asks for the target's marker this often."""
     guard_s: float = 5.0
     """A peer writes only if it has seen the marker, and no other writer, at most this long ago."""
     retry_s: float = 1.0
-    retry_most_s: float = 60.0
+    max_retry_s: float = 60.0
     rest_files: int = 100
-    rest_most_s: float = 45.0
+    max_rest_s: float = 45.0
     """After a key was copied it rests a second for each `rest_files` files in its folder, but at most this long."""
     compare_s: float = 86_400.0
     check_s: float = 7 * 86_400.0

@@ -30,7 +30,7 @@ SPACE: Final = 20
 LEVEL: Final = FIRST_LEVEL
 """No format level is needed: an earlier peer stores these rows, and never looks at them."""
 ROWS_MOST: Final = 1000
-WAS_COMPLETE, WITNESSES, FAILING, LEFT = "was_complete_us", "witnesses", "failing", "left"
+WAS_COMPLETE, WITNESSES, FAILING, UNRESTORED_ACCOUNTS = "was_complete_us", "witnesses", "failing", "left"
 SETTLED: Final = "settled"
 """In `Restored.more`: a run has brought all but what is lost for good."""
 ACCOUNTS_DONE: Final = "accounts done"
@@ -138,7 +138,7 @@ class Progress(NamedTuple):
         return list((self.more or {}).get(FAILING, ()))
 
     @property
-    def mending(self) -> bool:
+    def is_repairing(self) -> bool:
         """Whether the target was found to have lost files since the last claim."""
         return bool((self.more or {}).get("mending"))
 
@@ -148,7 +148,7 @@ class Progress(NamedTuple):
         more = {name: value for name, value in (self.more or {}).items() if name not in given}
         return more | {name: value for name, value in given.items() if value} or None
 
-    def is_of(self, scope: str) -> bool:
+    def is_same_backup(self, scope: str) -> bool:
         """False if it is of an earlier backup with the same name."""
         return self.scope.partition(" ")[0] == scope.partition(" ")[0]
 
@@ -187,9 +187,9 @@ class Restored(NamedTuple):
         return not self.complete and not self.state.is_behind
 
     @property
-    def left(self) -> list[str]:
+    def unrestored_accounts(self) -> list[str]:
         """The keys of `.accounts` that it could not bring."""
-        return list((self.more or {}).get(LEFT, ()))
+        return list((self.more or {}).get(UNRESTORED_ACCOUNTS, ()))
 
     @property
     def state(self) -> RestoreState:
@@ -197,14 +197,14 @@ class Restored(NamedTuple):
         snapshot = msgspec.convert(more.get(SNAPSHOT), Snapshot | None)
         return RestoreState(self.at_us, self.complete, self.used, snapshot, bool(more.get(BEHIND)))
 
-    def noting(self, snapshot: Snapshot | None, *, is_behind: bool) -> Restored:
+    def with_snapshot(self, snapshot: Snapshot | None, *, is_behind: bool) -> Restored:
         if snapshot is None:
             return self
         noted = {SNAPSHOT: msgspec.to_builtins(snapshot), BEHIND: is_behind}
         return self._replace(more=(self.more or {}) | noted)
 
 
-class Pulse(NamedTuple):
+class RestoreHeartbeat(NamedTuple):
     """What a restore that closes buckets has last said of itself."""
 
     percent: int = 0
@@ -214,8 +214,8 @@ class Pulse(NamedTuple):
     more: dict[str, Any] | None = None
 
 
-def is_pulse_row(row: bytes) -> bool:
-    """Whether a row of the table SYSTEM holds the `Pulse`."""
+def is_heartbeat_row(row: bytes) -> bool:
+    """Whether a row of the table SYSTEM holds the `RestoreHeartbeat`."""
     return row.startswith(_SPACE_ID, 3) and row.startswith(_PULSE, PREFIX_BYTES)
 
 
@@ -232,7 +232,7 @@ class BackupTable:
         self._progress = Table(replica, SPACE, Progress, 1, LEVEL)
         self._ledgers = Table(replica, SPACE, Ledger, 1, LEVEL)
         self._restored = Table(replica, SPACE, Restored, 1, LEVEL)
-        self._pulses = Table(replica, SPACE, Pulse, 1, LEVEL)
+        self._pulses = Table(replica, SPACE, RestoreHeartbeat, 1, LEVEL)
 
     @property
     def prefix(self) -> bytes:
@@ -275,14 +275,16 @@ class BackupTable:
         return await self._ledgers.change(key, lambda now: change(now or Ledger())) or Ledger()
 
     @property
-    def pulse_row(self) -> bytes:
+    def heartbeat_row(self) -> bytes:
         return self._pulses.space.row_key(_PULSE)
 
-    async def pulse(self) -> Pulse | None:
+    async def heartbeat(self) -> RestoreHeartbeat | None:
         return await self._pulses.get(_PULSE)
 
-    async def set_pulse(self, percent: int, runs: bool) -> None:
-        await self._pulses.change(_PULSE, lambda now: Pulse(percent, runs, now.number + 1 if now else 0))
+    async def set_heartbeat(self, percent: int, runs: bool) -> None:
+        await self._pulses.change(
+            _PULSE, lambda now: RestoreHeartbeat(percent, runs, now.number + 1 if now else 0)
+        )
 
     async def restored(self) -> Restored | None:
         return await self._restored.get(RESTORED)

@@ -15,12 +15,12 @@ from collections.abc import Awaitable, Callable
 from typing import Final
 
 from peer.backup.items import Item
-from peer.backup.states import former_of
 from peer.backup.target.folders import Folder
 from peer.backup.target.listings import MAX_FILES
 from peer.backup.target.names import Content, Record, SizeAndHash, folder_of
 from peer.backup.target.records import close_stream
 from peer.backup.target.store import Entry, Store, TargetError
+from peer.backup.version_states import former_names_of
 
 log = logging.getLogger(__name__)
 
@@ -45,7 +45,7 @@ class RenamedContents:
         """The record of the item under its latest former name that was copied, even if it is superseded (RENAMED-1)."""
         if not item.size:
             return None
-        for former in former_of(item.state):
+        for former in former_names_of(item.state):
             folder = await self._list(folder_of(former.bucket, former.key), item.size)
             if folder is None:
                 return None

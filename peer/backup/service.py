@@ -18,8 +18,8 @@ from typing import Final, cast
 
 from peer.accounts.sealing import Sealer
 from peer.backup.catalog import areas as catalog
-from peer.backup.catalog.states import rows_in
-from peer.backup.instance import Target, scope_of, setting_of
+from peer.backup.catalog.common import rows_in
+from peer.backup.instance import BackupInstance, scope_of, settings_digest_of
 from peer.backup.journal import Cursor, Journal
 from peer.backup.leader.backlog import Failure
 from peer.backup.leader.comparison import label_of
@@ -28,7 +28,7 @@ from peer.backup.leader.rounds import Host
 from peer.backup.leader.troubles import failure_of
 from peer.backup.omissions import Omission, copies, omission_of
 from peer.backup.options import DEFAULT, Options
-from peer.backup.records import Backup, BackupTable, Progress, is_backup_row, is_pulse_row, unseal
+from peer.backup.records import Backup, BackupTable, Progress, is_backup_row, is_heartbeat_row, unseal
 from peer.backup.restore.watch import RestoreWatch
 from peer.backup.target import listings
 from peer.backup.target.folder_store import FolderStore
@@ -66,7 +66,7 @@ def _used_part(folder: Path) -> float:
 
 
 @dataclass(slots=True)
-class _Part:
+class _LocalState:
     """This peer's part in one backup."""
 
     progress: Progress
@@ -74,7 +74,7 @@ class _Part:
     since_us: int
     complete_us: int = 0
     """The claim, as it was last stored or told."""
-    target: Target | None = None
+    instance: BackupInstance | None = None
     leader: Leader | None = None
     task: asyncio.Task[None] | None = None
     failure: Failure | None = None
@@ -82,7 +82,7 @@ class _Part:
     greeted: str = ""
     """The member that it takes for the leader."""
     same_disk: bool = False
-    located_us: int | None = None
+    disk_checked_us: int | None = None
     """`Progress.compared_us` when `same_disk` was found out."""
     used_part: float = 0.0
     measured_at: tuple[int, int] | None = None
@@ -115,7 +115,7 @@ class Backups:
         self.worker = BackupWorker(replica, options, self._waiting)
         self.restores = RestoreWatch(replica, rows, objects.buckets)
         self._journal = Journal(replica.env, options.journal_bytes)
-        self._parts: dict[str, _Part] = {}
+        self._local: dict[str, _LocalState] = {}
         self._older: set[str] = set()
         """Members whose version has no backups."""
         self._outdated = asyncio.Event()
@@ -133,9 +133,9 @@ class Backups:
 
     async def close(self) -> None:
         """Close the stores, after the peer's tasks have ended."""
-        for part in self._parts.values():
-            if part.target is not None:
-                await part.target.store.close()
+        for part in self._local.values():
+            if part.instance is not None:
+                await part.instance.store.close()
 
     async def wake(self) -> None:
         """Have all living peers read the rows anew. One that misses this does so within `refresh_s`."""
@@ -149,7 +149,7 @@ class Backups:
         await self._tell_others(claim=True)
 
     def _want_claims(self) -> None:
-        for part in self._parts.values():
+        for part in self._local.values():
             if part.leader is not None:
                 part.leader.want_claim()
 
@@ -180,9 +180,9 @@ class Backups:
 
     def reports(self) -> list[BackupReport]:
         """What this peer knows of each backup, from memory."""
-        return [self._report(backup, self._parts[name]) for name, backup in self.known.items()]
+        return [self._report(backup, self._local[name]) for name, backup in self.known.items()]
 
-    def cover(self, bucket: Bucket, but_not: Bucket | None = None) -> bool:
+    def covers(self, bucket: Bucket, but_not: Bucket | None = None) -> bool:
         """Whether any backup copies this bucket, but not the other."""
         return any(
             copies(one, bucket) and not (but_not and copies(one, but_not)) for one in self.known.values()
@@ -195,11 +195,13 @@ class Backups:
         rows = rows_in(self._replica, bucket_names(self._replica.epoch.partition_power))
         return omission_of(backups, [Bucket.decode(payload) async for _, payload in rows])
 
-    def _report(self, backup: Backup, part: _Part) -> BackupReport:
-        leader, target, scope = part.leader, part.target, part.scope
+    def _report(self, backup: Backup, part: _LocalState) -> BackupReport:
+        leader, target, scope = part.leader, part.instance, part.scope
         stored = leader.register.progress if leader else part.progress
         stored = (
-            stored if stored.is_of(scope) else Progress(asked_us=stored.asked_us, asked_all=stored.asked_all)
+            stored
+            if stored.is_same_backup(scope)
+            else Progress(asked_us=stored.asked_us, asked_all=stored.asked_all)
         )
         was_complete_us = stored.was_complete_us if stored.scope == scope else 0
         before = Failure(*stored.failing) if stored.failing else None
@@ -233,7 +235,7 @@ class Backups:
         )  # fmt: skip
 
     def _waiting(self) -> int:
-        return sum(len(part.leader.backlog) for part in self._parts.values() if part.leader is not None)
+        return sum(len(part.leader.backlog) for part in self._local.values() if part.leader is not None)
 
     # --- rows and messages
 
@@ -241,7 +243,7 @@ class Backups:
         table = row[0]
         if table == SYSTEM and is_backup_row(row):
             self._outdated.set()
-        elif table == SYSTEM and is_pulse_row(row):
+        elif table == SYSTEM and is_heartbeat_row(row):
             self.restores.pulsed()
         elif self._journal.id and (table in (OBJECT, HISTORY) or catalog.key_of_row(row) is not None):
             self._journal.note(row, ballot)
@@ -249,7 +251,7 @@ class Backups:
     def _on_pull(self, message: messages.BackupPull, reply: Reply[BackupPullOk]) -> None:
         if not self.known:
             self._outdated.set()
-        for part in self._parts.values():
+        for part in self._local.values():
             if part.scope == message.scope:
                 part.complete_us = message.complete_us
         entries, cursor, end = self._journal.pull(Cursor(message.journal, message.number))
@@ -257,7 +259,7 @@ class Backups:
 
     def _on_sync(self, message: messages.BackupSync, reply: Reply[Items[Array]]) -> None:
         backup = self.known.get(message.name)
-        if backup is None or setting_of(backup) != message.setting or not self._begun:
+        if backup is None or settings_digest_of(backup) != message.setting or not self._begun:
             self._outdated.set()
             raise Unavailable("this peer has other settings of the backup")
         self.worker.on_sync(self._target(backup), message, reply)
@@ -298,7 +300,7 @@ class Backups:
                 except AtollError as error:
                     self._outdated.set()
                     log.debug("the backups cannot be read: %s", error)
-                for part in self._parts.values():
+                for part in self._local.values():
                     part.greeted = ""
                 self._older &= {one.id for one in self._replica.epoch.everybody}
                 for member in sorted(self._older):
@@ -309,41 +311,41 @@ class Backups:
     async def _refresh(self) -> None:
         try:
             async with self._refreshing:
-                leaders = {name: part.leader for name, part in self._parts.items() if part.leader}
+                leaders = {name: part.leader for name, part in self._local.items() if part.leader}
                 found = {backup.name: backup for backup in await self.table.all()}
                 stored = {name: await self.table.progress(name) for name in found}
                 self._follow(found, stored)
                 for name, leader in leaders.items():
                     leader.register.follow(stored.get(name, Progress()))
                 for name, backup in found.items():
-                    await self._locate(backup, self._parts[name])
-                    await self._measure(backup, self._parts[name])
+                    await self._check_same_disk(backup, self._local[name])
+                    await self._measure_disk_usage(backup, self._local[name])
         except AtollError:
             self._outdated.set()
             raise
 
-    async def _locate(self, backup: Backup, part: _Part) -> None:
+    async def _check_same_disk(self, backup: Backup, part: _LocalState) -> None:
         """Find out whether a folder shares this peer's disk. Again after each comparison, when its disk is awake anyway."""
         me = self._replica.epoch.member(self._replica.me)
         if (
             backup.machine
             and me
             and me.zone == backup.machine
-            and part.located_us != part.progress.compared_us
+            and part.disk_checked_us != part.progress.compared_us
         ):
-            part.located_us = part.progress.compared_us
+            part.disk_checked_us = part.progress.compared_us
             with suppress(AtollError, TimeoutError):
                 async with asyncio.timeout(LOCATE_S):
                     part.same_disk = await FolderStore(backup.address).examine(self._on_data_disk)
 
-    async def _measure(self, backup: Backup, part: _Part) -> None:
+    async def _measure_disk_usage(self, backup: Backup, part: _LocalState) -> None:
         """Find out how full a folder's disk is: when it was just used, and to see a warning end.
 
         After a failure the last figure stays, or its alert would end. The next try waits for the next use, because each
         one on a disk that hangs leaves a thread behind.
         """
-        state = part.progress.compared_us, part.target.sent_bytes if part.target else 0
-        is_here = part.located_us is not None and not part.same_disk
+        state = part.progress.compared_us, part.instance.sent_bytes if part.instance else 0
+        is_here = part.disk_checked_us is not None and not part.same_disk
         if not is_here or state == part.measured_at:
             return
         part.measured_at = state
@@ -355,44 +357,46 @@ class Backups:
 
     def _follow(self, found: dict[str, Backup], stored: dict[str, Progress]) -> None:
         for name, before in self.known.items():
-            if name not in found or setting_of(found[name]) != setting_of(before):
-                self._drop(self._parts.pop(name))
+            if name not in found or settings_digest_of(found[name]) != settings_digest_of(before):
+                self._drop(self._local.pop(name))
         if found and not self.known:
             self._outdated.set()  # `_run` waits for it
         self.known = found
         for name, backup in found.items():
-            part = self._parts.setdefault(name, _Part(stored[name], scope_of(backup), self._env.wall_us()))
+            part = self._local.setdefault(
+                name, _LocalState(stored[name], scope_of(backup), self._env.wall_us())
+            )
             stored_us = stored[name].complete_us if stored[name].scope == part.scope else 0
             part.complete_us = stored_us and max(stored_us, part.complete_us)
             part.progress = stored[name]
-            if part.target is not None:
-                part.target.backup = backup
+            if part.instance is not None:
+                part.instance.backup = backup
         if not found:
             self._journal.stop()
 
-    def _drop(self, part: _Part) -> None:
+    def _drop(self, part: _LocalState) -> None:
         self._resign(part)
-        if part.target is not None:
-            self.worker.drop(part.target)
-            self._env.spawn(self._close_later(part.target.store), "backup store")
+        if part.instance is not None:
+            self.worker.drop(part.instance)
+            self._env.spawn(self._close_later(part.instance.store), "backup store")
 
     async def _close_later(self, store: Store) -> None:
         """Cancelled uploads need their store to clean up."""
         try:
-            await self._env.sleep(self._options.retry_most_s)
+            await self._env.sleep(self._options.max_retry_s)
         finally:
             await store.close()
 
-    def _target(self, backup: Backup) -> Target:
-        part = self._parts[backup.name]
-        if part.target is None:
+    def _target(self, backup: Backup) -> BackupInstance:
+        part = self._local[backup.name]
+        if part.instance is None:
             credentials = unseal(self._sealer, backup).credentials
             store = self._open_store(Address.parse(backup.address), credentials, backup.local)
-            part.target = Target(
+            part.instance = BackupInstance(
                 self._replica, self._objects, self._sealer, self._options, backup, store,
                 self._is_paused, partial(self.worker.did, 0), part.since_us, self._spool,
             )  # fmt: skip
-        return part.target
+        return part.instance
 
     def _is_paused(self) -> bool:
         return self.worker.paused
@@ -408,7 +412,7 @@ class Backups:
 
     def _elect(self) -> None:
         for name, backup in self.known.items():
-            part, leader = self._parts[name], self._leader_of(backup)
+            part, leader = self._local[name], self._leader_of(backup)
             if leader != self._replica.me:
                 self._resign(part)
                 if leader is not None and leader != part.greeted:
@@ -421,14 +425,14 @@ class Backups:
         message = messages.BackupWake(0, False, False)
         call(self._replica.send, member, message, WAKE_S, partial(self._answered, member))
 
-    def _resign(self, part: _Part) -> None:
+    def _resign(self, part: _LocalState) -> None:
         if part.task is not None:
             part.task.cancel()
         if part.leader is not None:
             part.progress = part.leader.register.progress
         part.task = part.leader = part.failure = None
 
-    async def _lead(self, name: str, part: _Part) -> None:
+    async def _lead(self, name: str, part: _LocalState) -> None:
         change = partial(self.table.change_progress, name)
         host = Host(self._replica, self._options, change, self._is_paused, self._older, self._answered)
         while True:

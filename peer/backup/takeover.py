@@ -32,7 +32,7 @@ class RestoreState(Struct, frozen=True):
     """Whether a run has renewed the snapshot, and has not ended."""
 
 
-class Change(Enum):
+class TargetChange(Enum):
     """How a target differs from the snapshot of a restore."""
 
     NONE = auto()
@@ -51,7 +51,7 @@ class Change(Enum):
     """These two: the target was too large to list in time, so only its serial was compared."""
 
 
-class Takeover(Enum):
+class TakeoverDecision(Enum):
     """Whether a cluster may take over the target of another."""
 
     ALLOWED = auto()
@@ -61,7 +61,7 @@ class Takeover(Enum):
     OUTDATED = auto()
 
 
-class Begin(Enum):
+class BeginAction(Enum):
     """What the first step of a restore of everything does."""
 
     START = auto()
@@ -71,7 +71,7 @@ class Begin(Enum):
     REFUSE = auto()
 
 
-class Repeat(Enum):
+class RepeatAction(Enum):
     """What a further run of a restore of everything does (TAKEOVER-2)."""
 
     RENEW = auto()
@@ -90,17 +90,17 @@ def is_foreign(writer: str | None, cluster: str, found_id: str, added_id: str, *
     return not has_written if writer is None else writer != cluster
 
 
-def change_between(noted: Snapshot, now: Snapshot) -> Change:
+def change_between(noted: Snapshot, now: Snapshot) -> TargetChange:
     """Both have the same `since_us`."""
     if now.access != noted.access:
-        return Change.ACCESS
+        return TargetChange.ACCESS
     if now.pruned_us > max(noted.since_us, noted.pruned_us):
-        return Change.UNTRACEABLE
+        return TargetChange.UNTRACEABLE
     if now.latest != noted.latest and now.base != noted.base and not changed_without_writer(noted, now):
-        return Change.UNTRACEABLE
+        return TargetChange.UNTRACEABLE
     if now.removals != noted.removals:
-        return Change.REMOVED
-    return Change.NONE if now.latest == noted.latest else Change.ADDED
+        return TargetChange.REMOVED
+    return TargetChange.NONE if now.latest == noted.latest else TargetChange.ADDED
 
 
 def changed_without_writer(noted: Snapshot, now: Snapshot) -> bool:
@@ -121,30 +121,30 @@ def is_restored(state: RestoreState | None) -> bool:
     return state is not None and state.is_ended and not state.is_used and not state.is_behind
 
 
-def decide_takeover(state: RestoreState | None, change: Change) -> Takeover:
+def decide_takeover(state: RestoreState | None, change: TargetChange) -> TakeoverDecision:
     """TAKEOVER-1"""
     if not is_restored(state):
-        return Takeover.NOT_RESTORED
-    if change in (Change.NOT_NOTED, Change.SAME_SERIAL):
-        return Takeover.UNCERTAIN
-    return Takeover.ALLOWED if change is Change.NONE else Takeover.OUTDATED
+        return TakeoverDecision.NOT_RESTORED
+    if change in (TargetChange.NOT_NOTED, TargetChange.SAME_SERIAL):
+        return TakeoverDecision.UNCERTAIN
+    return TakeoverDecision.ALLOWED if change is TargetChange.NONE else TakeoverDecision.OUTDATED
 
 
-def decide_begin(state: RestoreState | None, at_us: int, *, is_empty: bool) -> Begin:
+def decide_begin(state: RestoreState | None, at_us: int, *, is_empty: bool) -> BeginAction:
     if state is None or state.at_us != at_us:
-        return Begin.START if is_empty else Begin.REFUSE
+        return BeginAction.START if is_empty else BeginAction.REFUSE
     if not state.is_ended:
-        return Begin.RESUME
-    return Begin.START if is_empty else Begin.REPEAT
+        return BeginAction.RESUME
+    return BeginAction.START if is_empty else BeginAction.REPEAT
 
 
-def decide_repeat(state: RestoreState, change: Change) -> Repeat:
+def decide_repeat(state: RestoreState, change: TargetChange) -> RepeatAction:
     """TAKEOVER-2"""
     if state.snapshot is None:
-        return Repeat.WARN
+        return RepeatAction.WARN
     is_past = 0 < state.at_us <= state.snapshot.since_us  # so no change since has altered what is restored
-    if change is Change.NONE:
-        return Repeat.RENEW
-    if change is Change.ADDED or (change is Change.REMOVED and is_past):
-        return Repeat.RENEW_AND_WARN if state.at_us else Repeat.RENEW
-    return Repeat.WARN if change is Change.REMOVED or is_past else Repeat.STOP
+    if change is TargetChange.NONE:
+        return RepeatAction.RENEW
+    if change is TargetChange.ADDED or (change is TargetChange.REMOVED and is_past):
+        return RepeatAction.RENEW_AND_WARN if state.at_us else RepeatAction.RENEW
+    return RepeatAction.WARN if change is TargetChange.REMOVED or is_past else RepeatAction.STOP

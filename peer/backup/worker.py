@@ -14,13 +14,13 @@ from contextlib import nullcontext
 from functools import partial
 from typing import Final, NamedTuple
 
-from peer.backup.copier import InDoubt
-from peer.backup.instance import LeftOut, Target, cause_of
+from peer.backup.copier import PutOutcomeUnknown
+from peer.backup.instance import BackupInstance, BucketNotCovered, cause_of
 from peer.backup.items import NOTHING_NOTED, Area, Page
+from peer.backup.lane_limiter import LaneLimiter
 from peer.backup.options import Options
 from peer.backup.target.names import folder_of
 from peer.backup.target.records import close_stream
-from peer.backup.turns import LaneTurns
 from peer.errors import AtollError
 from peer.jobs.workers import Worker
 from peer.replication import messages
@@ -29,9 +29,9 @@ from peer.replication.messages import Items
 from peer.replication.record import Array, Record
 from peer.replication.replica import Replica
 
-UNKNOWN, RUNS, DONE, LARGER, FAILED = range(5)
+UNKNOWN, RUNNING, DONE, LARGER, FAILED = range(5)
 """The outcome of an order begins with one of these. UNKNOWN: it was not tried."""
-OF_ALL_KEYS: Final = frozenset(
+GLOBAL_CAUSES: Final = frozenset(
     {
         "unreachable", "unavailable", "tls", "keys", "forbidden", "no-bucket", "full", "slow", "throttled", "marker",
         "writer", "newer", "paused",
@@ -40,7 +40,7 @@ OF_ALL_KEYS: Final = frozenset(
 """Causes for which the next key will probably fail, too."""
 ANSWER_S: Final = 0.5
 SLICE_S: Final = 0.1
-FORSAKEN_S: Final = 30.0
+SESSION_TIMEOUT_S: Final = 30.0
 """The orders of a leader that has not polled for this long are dropped."""
 FINISH_S: Final = 10.0
 READS_AT_ONCE: Final = 4
@@ -95,14 +95,14 @@ class _Larger(Exception):
 class _Session:
     """The orders of one leader, by ticket."""
 
-    def __init__(self, target: Target, options: Options, wake: Callable[[], None]) -> None:
+    def __init__(self, target: BackupInstance, options: Options, wake: Callable[[], None]) -> None:
         lanes = len(options.lanes)
         self.target = target
         self.after_us = 0
         self.queues: list[deque[tuple[int, Order, dict[bytes, bytes]]]] = [deque() for _ in range(lanes)]
         self.running: list[dict[int, asyncio.Task[None]]] = [{} for _ in range(lanes)]
         self.turns = [
-            LaneTurns(width, partial(self._has_queue, lane), wake)
+            LaneLimiter(width, partial(self._has_queue, lane), wake)
             for lane, (_, width) in enumerate(options.lanes)
         ]
         self.outcomes: dict[int, Array] = {}
@@ -160,7 +160,9 @@ class BackupWorker(Worker):
             return "the backup's limit of bytes a second"
         return super().slowed_by()
 
-    def on_sync(self, target: Target, message: messages.BackupSync, reply: Reply[Items[Array]]) -> None:
+    def on_sync(
+        self, target: BackupInstance, message: messages.BackupSync, reply: Reply[Items[Array]]
+    ) -> None:
         session = self._sessions.get(message.session)
         if session is None:
             session = self._sessions[message.session] = _Session(target, self._options, self.wake)
@@ -170,19 +172,19 @@ class BackupWorker(Worker):
             if ticket not in session.outcomes:
                 order = Order(area, key, by_folder, min(lane, len(session.queues) - 1), distrusted)
                 session.queues[order.lane].append((ticket, order, dict(noted)))
-                session.outcomes[ticket] = (RUNS,)
+                session.outcomes[ticket] = (RUNNING,)
         session.keep(message.tickets, self._cancel_later)
         if self.paused:
-            session.give_back(OrderFailed("paused", paused_on(self._replica)))
+            session.give_back(OrderFailed("paused", paused_text(self._replica)))
         if session.forsaken is not None:
             session.forsaken.cancel()
         session.forsaken = self.env.call_later(
-            FORSAKEN_S, partial(self._drop, message.session, self._cancel_later)
+            SESSION_TIMEOUT_S, partial(self._drop, message.session, self._cancel_later)
         )
         session.poll = message.tickets, reply, self.env.call_later(ANSWER_S, session.answer)
         self.wake()
 
-    def drop(self, target: Target) -> None:
+    def drop(self, target: BackupInstance) -> None:
         """Stop all work for a target."""
         for number in [number for number, session in self._sessions.items() if session.target is target]:
             self._drop(number, asyncio.Task.cancel)
@@ -237,16 +239,18 @@ class BackupWorker(Worker):
             )
             self.did()
             self.last_error = ""
-        except LeftOut:
+        except BucketNotCovered:
             outcome = OrderDone(wrote=False, settled=True)
         except _Larger as larger:
             outcome = OrderLarger(larger.lane)
         except Exception as error:  # noqa: BLE001 - the leader waits for an outcome whatever happens
             known = error if isinstance(error, AtollError) else self.env.failed("the backup of a key", error)
             cause = cause_of(known)
-            outcome = OrderFailed(cause, str(known), known.name if isinstance(known, InDoubt) else None)
+            outcome = OrderFailed(
+                cause, str(known), known.name if isinstance(known, PutOutcomeUnknown) else None
+            )
             self.last_error = str(known)
-            if cause in OF_ALL_KEYS:
+            if cause in GLOBAL_CAUSES:
                 session.give_back((UNKNOWN,))
         if session.running[order.lane].pop(ticket, None) is not None:
             session.outcomes[ticket] = outcome
@@ -256,7 +260,7 @@ class BackupWorker(Worker):
         self.wake()
 
 
-def paused_on(replica: Replica) -> str:
+def paused_text(replica: Replica) -> str:
     member = replica.epoch.member(replica.me)
     return f"the worker `backup` is paused on {member.name if member else replica.me}"
 

@@ -27,7 +27,7 @@ class By(Flag):
     RENAME = auto()
     REWIND = auto()
     RESTORE = auto()
-    """A restore that makes an old version current again. `peer.backup.states` decides what a backup holds."""
+    """A restore that makes an old version current again. `peer.backup.version_states` decides what a backup holds."""
     COMPLETION = auto()
     """Of an upload in parts, from the fields that it was begun with."""
     REENCRYPTION = auto()

@@ -21,9 +21,9 @@ from peer.api.dav.locktable import LockTable
 from peer.api.operators.encryption import encrypt_bucket
 from peer.api.operators.health import minio_status
 from peer.api.server import ApiServer
-from peer.backup.reaching import guarded_store
+from peer.backup.configurator import BackupConfigurator
+from peer.backup.guarded_stores import guarded_store
 from peer.backup.service import Backups
-from peer.backup.setup import Setup
 from peer.base import erasure, logs, system
 from peer.base.buffers import BufferPool
 from peer.base.machine import API, S3, Fitness, Shared
@@ -475,7 +475,7 @@ class Assembly:
             alerts=self.alerts,
             mover=self.mover,
             backups=self.backups,
-            backup_setup=Setup(
+            backup_setup=BackupConfigurator(
                 self.replica, self.backups, objects, self.accounts.sealer, self.cluster, config.data
             ),
             cluster=self.cluster,

@@ -30,7 +30,7 @@ def test_the_table_names_only_what_exists():
     ("changed", "test"),
     [
         ("peer/console/web/drive/new.js", "tests/browser/test_console.py"),
-        ("peer/backup/setup.py", "tests/cluster/backup/test_backup_commands.py"),
+        ("peer/backup/configurator.py", "tests/cluster/backup/test_backup_commands.py"),
         ("tools/clikit/audience.py", "tests/cluster/model/test_model.py"),  # by its import
         ("tests/support/model/laws.py", "tests/cluster/model/test_model.py"),  # through another helper
         (

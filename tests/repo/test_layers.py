@@ -305,7 +305,10 @@ GATE = {
     r"\b(as_system|acting_for)\b": (
         *("access/", "objects/callers.py"),
         "backup/objects.py",  # no caller's rights may make a key look deleted
-        *("backup/setup.py", "backup/trial.py"),  # whether a bucket or a trial's file exists, for operators
+        *(
+            "backup/configurator.py",
+            "backup/target_checks.py",
+        ),  # whether a bucket or a trial's file exists, for operators
         "objects/renames.py",  # it finishes what the gate has allowed (RENAME-5)
         "runtime/peer.py",  # workers
         *("accounts/quotas/enforcement.py", "accounts/quotas/reports.py"),  # limits and sums of buckets

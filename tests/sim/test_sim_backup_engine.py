@@ -10,7 +10,7 @@ from unittest.mock import patch
 
 import pytest
 
-from peer.backup.items import Changed
+from peer.backup.items import VersionChanged
 from peer.backup.objects import BucketArea
 from peer.backup.options import DEFAULT
 from peer.backup.service import Backups
@@ -173,7 +173,7 @@ def test_a_target_that_fails_for_one_key_is_not_called_unreachable() -> None:
             assert report(world)["cause"] == "one-key"
             assert report(world)["problem"] == "extra-a/0 is not copied: it answered 503"
 
-    run(schedule, retry_most_s=4.0)
+    run(schedule, max_retry_s=4.0)
 
 
 def test_a_check_of_all_that_is_asked_before_a_backup_has_a_leader_reads_all() -> None:
@@ -310,7 +310,7 @@ def test_a_key_with_a_grown_folder_rests_and_holds_up_the_claim_but_no_other_key
         assert await world.until_complete(15.0)
         assert len(world.target.files[max(contents(world, 0))].data) == 99
 
-    run(schedule, rest_files=1, rest_most_s=10.0)
+    run(schedule, rest_files=1, max_rest_s=10.0)
 
 
 def test_an_object_that_outruns_its_copy_is_named_and_tried_rarely() -> None:
@@ -321,7 +321,7 @@ def test_an_object_that_outruns_its_copy_is_named_and_tried_rarely() -> None:
             yield block
         if key == b"0":
             tries.append(key)
-            raise Changed
+            raise VersionChanged
 
     async def schedule(world: BackupWorld) -> None:
         with patch.object(BucketArea, "_content", breaking):
@@ -332,4 +332,4 @@ def test_an_object_that_outruns_its_copy_is_named_and_tried_rarely() -> None:
             assert report(world)["problem"].startswith("extra-a/0 is not copied: it is replaced faster")
         assert await world.until_complete() and contents(world, 0)
 
-    run(schedule, retry_most_s=4.0, lanes=((100, 4), (1 << 62, 1)))
+    run(schedule, max_retry_s=4.0, lanes=((100, 4), (1 << 62, 1)))

@@ -200,4 +200,4 @@ def test_pruning_waits_for_the_new_name_and_says_so() -> None:
         await world.nemesis.until(lambda: not contents(world, 0), 120.0)
         assert contents(world, 2) and not contents(world, 0)
 
-    run(schedule, keep_s=5, compare_s=20.0, retry_most_s=1.0)
+    run(schedule, keep_s=5, compare_s=20.0, max_retry_s=1.0)

@@ -21,7 +21,7 @@ from tools.lab.sim.backup.world import CLAIMS, NAME, BackupWorld
 
 
 def leader(world: BackupWorld) -> Any:
-    return world.backups[world.leader().name]._parts[NAME].leader
+    return world.backups[world.leader().name]._local[NAME].leader
 
 
 def test_a_round_reads_every_page_of_a_journal() -> None:

@@ -28,7 +28,7 @@ slow = pytest.mark.slow
 
 
 def leader(world: BackupWorld) -> Any:
-    return world.backups[world.leader().name]._parts[NAME].leader
+    return world.backups[world.leader().name]._local[NAME].leader
 
 
 def reports(world: BackupWorld) -> list[Any]:
@@ -142,7 +142,7 @@ def test_an_idle_backup_notices_that_its_target_went_back() -> None:
         await world.nemesis.until(lambda: bool(contents(world, 0)), 70.0)
         assert contents(world, 0)
 
-    run(schedule, look_s=20.0)
+    run(schedule, marker_poll_s=20.0)
 
 
 def test_no_claim_is_written_while_the_witnesses_cannot_be_read() -> None:
@@ -247,7 +247,7 @@ def test_a_failure_ends_although_nothing_is_left_to_write() -> None:
         assert not report(world)["problem"] and not any(name.startswith(TRIAL) for name in world.target.files)
         await world._set(world._backup._replace(generation=0))
 
-    run(schedule, look_s=20.0, retry_most_s=4.0)
+    run(schedule, marker_poll_s=20.0, max_retry_s=4.0)
 
 
 def test_a_check_counts_the_keys_that_cannot_be_copied() -> None:
@@ -271,7 +271,7 @@ def test_a_check_counts_the_keys_that_cannot_be_copied() -> None:
             assert await checked(world) == (1, 0)
         assert await checked(world) == (0, 0)
 
-    run(schedule, retry_most_s=1.0)
+    run(schedule, max_retry_s=1.0)
 
 
 @slow

@@ -10,7 +10,7 @@ from unittest.mock import patch
 
 import pytest
 
-from peer.backup.takeover import Takeover
+from peer.backup.takeover import TakeoverDecision
 from peer.backup.target.ciphers import PLAIN
 from peer.backup.target.folders import read_folder
 from peer.backup.target.marks import create_backup, read_claims, read_pruned_us
@@ -50,20 +50,20 @@ def test_the_serial_neither_refuses_an_idle_backup_nor_hides_the_last_files() ->
     async def schedule(world: BackupWorld) -> None:
         drill, cluster = Drill(world), world.cluster.epoch.cluster_id
         await asyncio.sleep(10)
-        assert await drill.step("restore") is Takeover.ALLOWED
+        assert await drill.step("restore") is TakeoverDecision.ALLOWED
         before = await read_serials(world.target, cluster)
         await ask(world, lambda _: world.backups[world.leader().name].want_claims())
         await asyncio.sleep(10)
         renewed = await read_serials(world.target, cluster)
-        assert renewed != before and await drill.judge() is Takeover.ALLOWED
+        assert renewed != before and await drill.judge() is TakeoverDecision.ALLOWED
         await drill.step("restore")
         await put(world, 0)
         await world.nemesis.until(
             lambda: any("extra-a/0@/" in one and "json" in one for one in world.target.files), 9
         )
-        assert await drill.judge() is Takeover.OUTDATED
+        assert await drill.judge() is TakeoverDecision.OUTDATED
         assert await read_serials(world.target, cluster) == renewed
-        assert await drill.step("restore") is Takeover.ALLOWED
+        assert await drill.step("restore") is TakeoverDecision.ALLOWED
 
     run(schedule)
 

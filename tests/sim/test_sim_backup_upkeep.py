@@ -58,7 +58,7 @@ def test_a_target_that_fills_before_its_first_pruning_prunes_and_resumes(kind: s
         with filled(world):
             await put(world, 1)
             if "bucket" in kind:
-                leader = world.backups[world.leader().name]._parts[NAME].leader
+                leader = world.backups[world.leader().name]._local[NAME].leader
                 await leader._tell(Missed(frozenset({BUCKETS[1]})))
             assert await world.until_complete(3 * KEEP_S) and len(contents(world, 0)) == 1
         names = [change.name for change in world.target.log[changes:]]
@@ -66,10 +66,10 @@ def test_a_target_that_fills_before_its_first_pruning_prunes_and_resumes(kind: s
 
     with ExitStack() as stack:
         stack.enter_context(patch("peer.backup.target.marks.DAY_US", 4_000_000))
-        stack.enter_context(patch.object(Backups, "_locate", AsyncMock()))
+        stack.enter_context(patch.object(Backups, "_check_same_disk", AsyncMock()))
         if "reserve" in kind:
             stack.enter_context(patch("peer.backup.leader.comparison.ensure_reserve", AsyncMock()))
-        run(schedule, keep_s=KEEP_S, compare_s=1000.0 if "bucket" in kind else 4.0, retry_most_s=1.0)
+        run(schedule, keep_s=KEEP_S, compare_s=1000.0 if "bucket" in kind else 4.0, max_retry_s=1.0)
 
 
 def test_rot_in_an_earlier_state_is_reported_once_and_new_rot_again() -> None:

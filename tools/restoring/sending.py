@@ -12,8 +12,8 @@ from typing import Any
 
 import msgspec
 
-from peer.backup.takeover import Change, Repeat, RestoreState, change_between, decide_repeat
-from peer.backup.takeover_text import outdated, repeat_doubt
+from peer.backup.takeover import RepeatAction, RestoreState, TargetChange, change_between, decide_repeat
+from peer.backup.takeover_text import outdated_text, repeat_warning
 from peer.backup.target.names import ACCOUNTS, BUCKETS, Record, key_of, prefix_of
 from peer.backup.target.records import VersionDescription
 from peer.backup.target.snapshots import Snapshot, read_serial
@@ -201,14 +201,14 @@ class Restore:
             return
         state = noted.state or RestoreState(self._plan.at_us or 0)
         now = state.snapshot and snapshot_of(self._source, state.snapshot)
-        change = change_between(state.snapshot, now) if state.snapshot and now else Change.NOT_NOTED
+        change = change_between(state.snapshot, now) if state.snapshot and now else TargetChange.NOT_NOTED
         repeat = decide_repeat(state, change)
-        if repeat is not Repeat.RENEW:
+        if repeat is not RepeatAction.RENEW:
             # An unfinished restore that an earlier version began must still be able to succeed.
-            tell = self._note if change is Change.NOT_NOTED and not has_ended else self._doubt
-            tell(repeat_doubt(state, change, repeat, str(self._source.address)))
-        self.may_take_over = repeat in (Repeat.RENEW, Repeat.RENEW_AND_WARN)
-        self.is_refused = repeat is Repeat.STOP
+            tell = self._note if change is TargetChange.NOT_NOTED and not has_ended else self._doubt
+            tell(repeat_warning(state, change, repeat, str(self._source.address)))
+        self.may_take_over = repeat in (RepeatAction.RENEW, RepeatAction.RENEW_AND_WARN)
+        self.is_refused = repeat is RepeatAction.STOP
         self._snapshot = now if self.may_take_over else None
 
     def _compare_with_beginning(self) -> None:
@@ -217,10 +217,10 @@ class Restore:
         if noted is None or self._source.read(read_serial)[0] == noted.serial:
             return
         change = change_between(noted, snapshot_of(self._source, noted))
-        if change is Change.NONE:
+        if change is TargetChange.NONE:
             return
         self.may_take_over = False
-        text = outdated(RestoreState(self._plan.at_us or 0), change, str(self._source.address))
+        text = outdated_text(RestoreState(self._plan.at_us or 0), change, str(self._source.address))
         if self._plan.at_us and not self.is_repeated:  # the cluster has all that was asked for
             self._note(text)
         else:

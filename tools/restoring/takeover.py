@@ -10,8 +10,8 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from peer.backup.takeover import Change, RestoreState, change_between, is_restored
-from peer.backup.takeover_text import OLDER_ACCESS, WARNINGS, require_takeover
+from peer.backup.takeover import RestoreState, TargetChange, change_between, is_restored
+from peer.backup.takeover_text import OLDER_ACCESS_WARNING, UNCERTAIN_WARNINGS, require_takeover
 from peer.backup.target.marks import Marks
 from peer.backup.target.names import BUCKETS, folder_of, is_area, key_of, prefix_of
 from peer.backup.target.records import VersionDescription
@@ -48,9 +48,9 @@ def check_takeover(source: Source, client: Client) -> str:
     if noted.is_writer:  # it may have been started from a snapshot since it took the target over
         return lacking_files(source, client)
     if not noted.is_known:
-        return WARNINGS[Change.NOT_NOTED]
+        return UNCERTAIN_WARNINGS[TargetChange.NOT_NOTED]
     earlier = noted.state.snapshot if noted.state and is_restored(noted.state) else None
-    change = change_between(earlier, snapshot_of(source, earlier)) if earlier else Change.NOT_NOTED
+    change = change_between(earlier, snapshot_of(source, earlier)) if earlier else TargetChange.NOT_NOTED
     warning = require_takeover(noted.state, change, str(source.address))
     return "; ".join(filter(None, (warning, _revived(source, noted.state), lacking_files(source, client))))
 
@@ -80,7 +80,7 @@ def dangers(
         " any"
     )
     if old and old.state == "held":
-        yield OLDER_ACCESS
+        yield OLDER_ACCESS_WARNING
     if not (place := old.to if old else to):
         return
     if "://" in place and not has_keys:  # for a new backup, the cluster refuses that

@@ -116,7 +116,7 @@ async def preview_move(call: Call, body: MoveToStart) -> MovePreview:
     target, _ = await call.context.gate.look(order.to_bucket, fresh=False)
     source, _ = await call.context.gate.look(order.bucket, fresh=False)
     is_rename = source.id == target.id or source.tenant == target.tenant == call.principal.caller.tenant
-    again = survey.size if call.context.backups.cover(target, source if is_rename else None) else 0
+    again = survey.size if call.context.backups.covers(target, source if is_rename else None) else 0
     locked = None if survey.locked is None else text_of(survey.locked)
     return MovePreview(survey.files, survey.size, survey.complete, again, locked)
 

@@ -11,8 +11,8 @@ from peer.api.context import Call
 from peer.api.declare import Answer, Later, route
 from peer.api.operators.admin import noted
 from peer.api.operators.omissions import omission_notes
+from peer.backup.configurator import KEEP_FROM, NAME, TARGET_VERSIONS, WARNING, BackupToSet
 from peer.backup.records import Backup
-from peer.backup.setup import KEEP_FROM, NAME, TARGET_VERSIONS, WARNING, BackupToSet
 from peer.base.shapes import about
 from peer.base.times import iso_time
 from peer.errors import Unavailable

@@ -16,7 +16,7 @@ from peer.api.declare import Raw, route
 from peer.api.operators.encryption import need_masters
 from peer.backup.restore.catalog import CatalogRestore
 from peer.backup.restore.steps import Entry, Outcome, Outcomes, Step
-from peer.backup.states import saved_of
+from peer.backup.version_states import parse_state
 from peer.base.documents import parse_json
 from peer.base.tasks import cancel_all
 from peer.errors import Invalid, NotFound, invalid_argument
@@ -99,7 +99,7 @@ async def _versions(call: Call, step: Step, rest: _Rest, written: set[tuple[str,
     for at, entry in enumerate(step.entries):
         check_bucket_name(entry.area)
         check_key(entry.key.encode())
-        saved = saved_of(
+        saved = parse_state(
             entry.version,
             entry.null,
             entry.size,

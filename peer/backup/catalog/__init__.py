@@ -3,5 +3,5 @@
 areas       both areas, as one backup sees them; start here
 accounts    the area `.accounts`
 buckets     the area `.buckets`
-states      what they share
+common      what they share
 """

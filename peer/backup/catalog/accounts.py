@@ -34,7 +34,7 @@ from peer.accounts.signin.throttles import NETWORKS, SIGNED_IN
 from peer.accounts.tables import SHARDS, Table
 from peer.accounts.tenants import MADE_FOR
 from peer.accounts.users import WANTED
-from peer.backup.catalog.states import Reading, State, rows_in, to_json, without
+from peer.backup.catalog.common import CatalogState, RowReader, rows_in, to_json, without
 from peer.backup.items import NOTHING_NOTED, Item, Page
 from peer.backup.target.names import ACCOUNTS
 from peer.base.caches import remember
@@ -60,9 +60,9 @@ FindBucket = Callable[[str], Awaitable[Bucket | None]]
 
 
 class Kind(NamedTuple):
-    """A table that is carried. `word` begins its keys; the other fields are those of `Table`."""
+    """A table that is carried. `prefix` begins its keys; the other fields are those of `Table`."""
 
-    word: bytes
+    prefix: bytes
     space: int
     record: type[Any]
     first: int | None = ID_BYTES
@@ -74,12 +74,12 @@ class Kind(NamedTuple):
     def key_of(self, column: bytes) -> bytes | None:
         """The key that carries the row with this key in the table; None for codes that expire."""
         if self is GIVEN_IDS:
-            return self.word + b"%d" % _BY_SHARD.shard_of(column)
+            return self.prefix + b"%d" % _BY_SHARD.shard_of(column)
         if self is KEYS and column.startswith(GIVEN, ID_BYTES):
-            return self.word + column[:ID_BYTES].hex().encode() + _ALL_GIVEN
+            return self.prefix + column[:ID_BYTES].hex().encode() + _ALL_GIVEN
         if self is PROOFS and column[ID_BYTES:-1] not in (APP.encode(), RECOVERY.encode()):
             return None
-        return self.word + column.hex().encode()
+        return self.prefix + column.hex().encode()
 
     def is_group(self, key: bytes) -> bool:
         return self is GIVEN_IDS or key.endswith(_ALL_GIVEN)
@@ -118,7 +118,7 @@ _BY_SPACE: Final = {kind.space.to_bytes(8, "big"): kind for kind in KINDS}
 
 
 def kind_of(key: bytes) -> Kind | None:
-    return next((kind for kind in KINDS if key.startswith(kind.word)), None)
+    return next((kind for kind in KINDS if key.startswith(kind.prefix)), None)
 
 
 def key_of_row(row: bytes) -> bytes | None:
@@ -149,13 +149,13 @@ class AccountsArea:
         return Page(await self.read(key, noted))
 
     async def read(self, key: bytes, noted: Mapping[bytes, bytes] = NOTHING_NOTED) -> list[Item]:
-        reading = Reading(self._replica)
+        reading = RowReader(self._replica)
         await reading.settle(noted)
         state = await self._state(key, reading)
         return [] if state is None else [Item("", True, 0, reading.changed_us, state)]
 
     async def gone_us(self, key: bytes, version: str, null: bool) -> int:
-        kind, reading = kind_of(key), Reading(self._replica)
+        kind, reading = kind_of(key), RowReader(self._replica)
         if kind is not None and not kind.is_group(key):
             for column in await self._columns(kind, key):
                 current = await reading.row(kind.table(self._replica).row(column))
@@ -168,7 +168,7 @@ class AccountsArea:
 
         async def find(name: str) -> Bucket | None:
             if name not in known:
-                return remember(known, name, await Reading(self._replica).bucket(name), BUCKETS_KNOWN)
+                return remember(known, name, await RowReader(self._replica).bucket(name), BUCKETS_KNOWN)
             return known[name]
 
         to_read = {ENCRYPTION}
@@ -188,7 +188,7 @@ class AccountsArea:
             for item in await self.read(key):
                 yield key, item
 
-    async def _state(self, key: bytes, reading: Reading) -> State | None:
+    async def _state(self, key: bytes, reading: RowReader) -> CatalogState | None:
         if key == ENCRYPTION:
             payload = (await reading.row(policy_row(self._replica.epoch.partition_power))).payload
             return None if payload is None else to_json(without(Policy.decode(payload)._asdict(), "master"))
@@ -198,14 +198,14 @@ class AccountsArea:
         for column in await self._columns(kind, key):
             payload = (await reading.row(kind.table(self._replica).row(column))).payload
             if payload and (
-                fields := await self._fields(kind, column, payload, Reading(self._replica).bucket)
+                fields := await self._fields(kind, column, payload, RowReader(self._replica).bucket)
             ):
                 rows[column.hex()] = fields
         return {"rows": rows} if rows else None
 
     async def _columns(self, kind: Kind, key: bytes) -> list[bytes]:
         """The keys in its table of the rows that a key carries."""
-        space, id = kind.table(self._replica).space, key.removeprefix(kind.word).removesuffix(_ALL_GIVEN)
+        space, id = kind.table(self._replica).space, key.removeprefix(kind.prefix).removesuffix(_ALL_GIVEN)
         try:
             if kind is GIVEN_IDS:
                 prefix, shard = b"", int(id) % SHARDS
@@ -218,7 +218,9 @@ class AccountsArea:
             return []  # somebody else's folder at the target
         return [column async for column, _ in rows_in(self._replica, space, prefix, shard)]
 
-    async def _fields(self, kind: Kind, column: bytes, payload: bytes, find: FindBucket) -> State | None:
+    async def _fields(
+        self, kind: Kind, column: bytes, payload: bytes, find: FindBucket
+    ) -> CatalogState | None:
         """What is carried of a row, with its secret opened; None for nothing."""
         record = _lasting(decode(kind.record, payload))
         if record is not None and self._plain:
@@ -238,21 +240,21 @@ class AccountsArea:
             del fields["password"]
         if needs_shares_level(record):
             fields[NEEDED_LEVEL] = SHARES_LEVEL
-        carried: State = to_json(fields)
+        carried: CatalogState = to_json(fields)
         return carried
 
     async def _portable(self, link: Link, find: FindBucket) -> Link | None:
         if self._wanted and link.bucket not in self._wanted:
             return None
-        return await rebound(link, find, lambda bucket: bucket.id, creation_of)
+        return await rebind_link(link, find, lambda bucket: bucket.id, portable_bucket_id)
 
 
-def creation_of(bucket: Bucket) -> bytes:
+def portable_bucket_id(bucket: Bucket) -> bytes:
     """Stands for the bucket's id in the state of a link, as a restored bucket has a new id."""
     return bucket.created_us.to_bytes(8, "big")
 
 
-async def rebound(
+async def rebind_link(
     link: Link, find: FindBucket, old: Callable[[Bucket], bytes], new: Callable[[Bucket], bytes]
 ) -> Link | None:
     """The link with `new` ids of its buckets in place of `old` ones; None if its bucket is gone."""

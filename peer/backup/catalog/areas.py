@@ -9,7 +9,7 @@ from peer.accounts.sealing import Sealer
 from peer.backup.catalog import accounts
 from peer.backup.catalog.accounts import KINDS, AccountsArea
 from peer.backup.catalog.buckets import OF_RIGHTS, BucketsArea, closed_buckets
-from peer.backup.catalog.states import rows_in
+from peer.backup.catalog.common import rows_in
 from peer.backup.items import Area
 from peer.backup.target.marks import encrypted_bucket_phrase
 from peer.backup.target.names import ACCOUNTS, BUCKETS

@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Callable, Mapping
 from typing import Final
 
 from peer.access.rules import PRINCIPALS
-from peer.backup.catalog.states import Reading, State, rows_in, to_json, without
+from peer.backup.catalog.common import CatalogState, RowReader, rows_in, to_json, without
 from peer.backup.items import NOTHING_NOTED, Item, Page
 from peer.backup.target.names import BUCKETS
 from peer.bucketsettings.places import InRegister
@@ -64,7 +64,7 @@ class BucketsArea:
         return Page(await self.read(key, noted))
 
     async def read(self, key: bytes, noted: Mapping[bytes, bytes] = NOTHING_NOTED) -> list[Item]:
-        reading, name = Reading(self._replica), key.decode(errors="replace")
+        reading, name = RowReader(self._replica), key.decode(errors="replace")
         await reading.settle(noted)
         for _ in range(TRIES):
             bucket = await reading.bucket(name)
@@ -76,7 +76,7 @@ class BucketsArea:
         raise Unavailable(f"the rights in bucket {name!r} keep changing; try again")
 
     async def gone_us(self, key: bytes, version: str, null: bool) -> int:
-        reading = Reading(self._replica)
+        reading = RowReader(self._replica)
         await reading.bucket(key.decode(errors="replace"))
         return reading.changed_us
 
@@ -85,7 +85,7 @@ class BucketsArea:
             for item in await self.read(key):
                 yield key, item
 
-    async def _settings(self, bucket: Bucket, reading: Reading) -> dict[str, bytes]:
+    async def _settings(self, bucket: Bucket, reading: RowReader) -> dict[str, bytes]:
         space = settings_space(self._replica.epoch.partition_power)
         shard, found = space.shard_of(bucket.id), {}
         rows = rows_in(self._replica, space, bucket.id, shard)
@@ -96,7 +96,7 @@ class BucketsArea:
                     found[name] = current.side or b""
         return found
 
-    def _state(self, bucket: Bucket, rights: Mapping[str, str], settings: dict[str, bytes]) -> State:
+    def _state(self, bucket: Bucket, rights: Mapping[str, str], settings: dict[str, bytes]) -> CatalogState:
         texts = without(rights, FORMER)
         if texts.get(PRINCIPALS, "{}") != "{}":
             translated, cluster, former = json.loads(rights.get(FORMER, "[null, null, null]"))
@@ -107,7 +107,7 @@ class BucketsArea:
                 else {CLUSTER: self._replica.epoch.cluster_id}
             )
         more = without(bucket.more, RIGHTS, RESTORED, CLOSED_FOR_RESTORE if bucket.is_closed else RESTORING)
-        state: State = to_json(
+        state: CatalogState = to_json(
             without(dataclasses.asdict(bucket), *LOCAL)
             | {"tenant": bucket.tenant.hex(), "encrypted": bucket.key_number != 0}
             | {"more": more, "rights": texts, "settings": settings}

@@ -20,9 +20,9 @@ from peer.backup.options import Options
 from peer.backup.worker import (
     DONE,
     FAILED,
+    GLOBAL_CAUSES,
     LARGER,
-    OF_ALL_KEYS,
-    RUNS,
+    RUNNING,
     Order,
     OrderDone,
     OrderFailed,
@@ -107,7 +107,7 @@ class Backlog:
     ) -> None:  # fmt: skip
         """`peers_for(partition)`: who can sync its keys, the best first. `terms()`: the bytes a second that each busy
         peer may send, and the claim. `ended(wrote, witnesses)` is called for each job that is done, and `copied` before
-        it. `batched`: as `Target.batched`."""
+        it. `batched`: as `BackupInstance.batched`."""
         self._replica = replica
         self._env = replica.env
         self._options = options
@@ -289,7 +289,7 @@ class Backlog:
         worked = failed = False
         for ticket, outcome in zip(tickets, outcomes, strict=True):
             status = outcome[0]
-            if status == RUNS:
+            if status == RUNNING:
                 continue
             job = peer.out.pop(ticket)
             job.out = False
@@ -306,7 +306,7 @@ class Backlog:
             job.again = None
             if status == FAILED:
                 failure = OrderFailed.of(outcome)
-                failed |= failure.cause in OF_ALL_KEYS
+                failed |= failure.cause in GLOBAL_CAUSES
                 job.distrust([] if failure.in_doubt is None else [failure.in_doubt])
                 self._failed(job, failure.cause, failure.text)
                 continue
@@ -316,7 +316,7 @@ class Backlog:
         if worked:
             peer.pause_s = peer.resume_s = 0.0
         elif failed:
-            peer.pause_s = Backoff(self._options.retry_s, self._options.retry_most_s).after(peer.pause_s)
+            peer.pause_s = Backoff(self._options.retry_s, self._options.max_retry_s).after(peer.pause_s)
             peer.resume_s = self._env.now() + peer.pause_s
             self._pass_on(peer)
 
@@ -334,7 +334,7 @@ class Backlog:
                 self._queue(self._jobs[key])
 
         options = self._options
-        rest_s = min(options.rest_most_s, files / options.rest_files)
+        rest_s = min(options.max_rest_s, files / options.rest_files)
         if rest_s > options.round_s and len(self._resting) < options.backlog:
             self._resting.add(key)
             self._env.call_later(rest_s, wake)
@@ -361,22 +361,22 @@ class Backlog:
 
     def _failed(self, job: Job, cause: str, message: str) -> None:
         before = self._failures.get(job)
-        own = cause not in OF_ALL_KEYS or (
+        own = cause not in GLOBAL_CAUSES or (
             before is not None and (before.own or before.done != self._count) and before.cause == cause
         )
         since_us = before.since_us if before else self._env.wall_us()
         self._failures[job] = Failure(cause, message, since_us, self._count, own)
         job.tries += 1
         job.failures += 1
-        most_s = self._options.retry_most_s
+        most_s = self._options.max_retry_s
         if own and job.failures >= 3:
-            most_s *= 1 if cause in OF_ALL_KEYS else 5
+            most_s *= 1 if cause in GLOBAL_CAUSES else 5
             watchers, job.watchers = job.watchers, []
             for watcher in watchers:
                 watcher(None)
         delay_s = Backoff(self._options.retry_s, most_s).pause_s(job.failures - 1)
         if cause == "outrun":  # each try sends for minutes
-            delay_s = self._options.retry_most_s * min(5 * job.failures, 15)
+            delay_s = self._options.max_retry_s * min(5 * job.failures, 15)
         timer = self._env.call_later(delay_s, partial(self._retry, job))
-        if cause in OF_ALL_KEYS:
+        if cause in GLOBAL_CAUSES:
             self._delayed[job] = timer

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 from peer.backup import objects
 from peer.backup.catalog import areas
-from peer.backup.journal import parts_of
+from peer.backup.journal import split_entry
 from peer.backup.leader.events import EVERYTHING, Areas
 from peer.backup.target.names import ACCOUNTS, BUCKETS
 from peer.backup.worker import Order
@@ -38,7 +38,7 @@ class Changes:
     async def of(self, entries: Sequence[bytes]) -> tuple[list[Change], Areas | None]:
         """The changed keys, and the areas in which further ones cannot be named."""
         touched: list[tuple[str | bytes, bytes, bytes, bytes]] = []
-        for row, ballot in map(parts_of, entries):
+        for row, ballot in map(split_entry, entries):
             if row[0] != SYSTEM:
                 touched += [(*of_object, row, ballot)] if (of_object := objects.key_of_row(row)) else []
             elif (found := areas.key_of_row(row)) and (key := await self._catalog.key_of(*found)):

@@ -53,7 +53,7 @@ class Claims:
         """The claim; 0: none."""
         self.was_complete_us = stored.was_complete_us
         self.damaged = stored.damaged
-        self.mending = stored.mending
+        self.mending = stored.is_repairing
         """These three as in `Progress`."""
         self.announced_us = self.complete_us or self.was_complete_us
         """The last claim, even if it was withdrawn."""

@@ -16,7 +16,7 @@ from typing import Any, Final, NamedTuple, Protocol, cast
 from zlib import crc32
 
 from peer.backup.copier import MAY_BE_LOST, Damage, lacks_an_earlier_state
-from peer.backup.instance import Target
+from peer.backup.instance import BackupInstance
 from peer.backup.leader.backlog import Backlog, Failure
 from peer.backup.leader.stocktaking import Stocktaking
 from peer.backup.leader.unlisted import Copied, Unlisted
@@ -143,7 +143,7 @@ class Comparison:
     its first finding on."""
 
     def __init__(
-        self, replica: Replica, options: Options, target: Target, lead: Lead, plan: Plan,
+        self, replica: Replica, options: Options, target: BackupInstance, lead: Lead, plan: Plan,
         remembered: Mapping[str, Any] | None = None,
     ) -> None:  # fmt: skip
         """`remembered`: `Progress.more`."""
@@ -243,7 +243,7 @@ class Comparison:
             return name.startswith(ROOT) and alone()
 
         name = self._target.backup.name
-        await self._target.guard(self._options.guard_s)
+        await self._target.require_writable(self._options.guard_s)
         try:
             if aborted := await self._target.store.abort_uploads(is_dead):
                 log.info("backup %s: aborted %d unfinished uploads at its target", name, aborted)
@@ -256,7 +256,7 @@ class Comparison:
         self.check.update({"read_keys": 0, "read_bytes": 0, "uncopied": 0, "unread": 0, "known": 0})
         self._sample, self._folders, self._unrecorded = [], 0, []
         self._copied = Copied(target, self._env.wall_us())
-        marks = await target.marks()
+        marks = await target.read_marks()
         pruning = await self._begin_pruning(marks)
         sums = array("Q", bytes(8 * self._options.groups))
         differing = [area for area in await self._areas() if await self._differs(area, sums, pruning)]
@@ -302,7 +302,7 @@ class Comparison:
         """Copies that wait for room go first, unless the target has shown that it needs the reserve."""
         is_needed = pruning is not None and pruning.has_made_room
         if not (self._target.held or self.plan.areas) and (is_needed or not self._lack_of_room()):
-            await self._target.guard(self._options.guard_s)
+            await self._target.require_writable(self._options.guard_s)
             await ensure_reserve(self._target.store)
 
     def _lack_of_room(self) -> Failure | None:
@@ -412,7 +412,7 @@ class Comparison:
             if await self._must_read(folder):
                 await self._read_back(folder)
             if pruning is not None and not self._target.held and await _may_prune(folder, pruning):
-                await self._target.guard(self._options.guard_s)
+                await self._target.require_writable(self._options.guard_s)
                 if await self._target.copier.prune(folder, pruning) and await folder.has_unused():
                     folder = await self._target.copier.lister.read(
                         folder.name
@@ -512,7 +512,7 @@ class Comparison:
         while self._open > most:
             self._restart_if_full()
             self._ended.clear()
-            timer = self._env.call_later(self._options.retry_most_s, self._ended.set)
+            timer = self._env.call_later(self._options.max_retry_s, self._ended.set)
             try:
                 await self._ended.wait()
             finally:

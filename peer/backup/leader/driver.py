@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Final, Self, assert_never
 
-from peer.backup.instance import Target
+from peer.backup.instance import BackupInstance
 from peer.backup.leader import events
 from peer.backup.leader.backlog import Backlog, Job
 from peer.backup.leader.changes import Change, Changes
@@ -26,7 +26,7 @@ from peer.backup.leader.watch import Watch
 from peer.backup.records import Progress
 from peer.backup.target import marks
 from peer.backup.target.names import ACCOUNTS, BUCKETS, key_of
-from peer.backup.worker import OF_ALL_KEYS, Order, OrderDone, paused_on
+from peer.backup.worker import GLOBAL_CAUSES, Order, OrderDone, paused_text
 from peer.base.backoff import Backoff
 from peer.errors import AtollError
 from peer.replication.ballot import counter_of
@@ -44,7 +44,9 @@ UNLISTED_S: Final = 3600.0
 class Leader:
     """After `take`, `run` leads until it is cancelled or another peer has taken the lead."""
 
-    def __init__(self, host: Host, target: Target, changes: Changes, stored: Progress, told_us: int) -> None:
+    def __init__(
+        self, host: Host, target: BackupInstance, changes: Changes, stored: Progress, told_us: int
+    ) -> None:
         self._host = host
         self._replica, self._env, self._options = host.replica, host.replica.env, host.options
         self._target = target
@@ -52,7 +54,7 @@ class Leader:
         self.claims = Claims(host.options, stored, told_us)
         self.register = Register(host, stored, self._hurry)
         self.backlog = Backlog(
-            host.replica, host.options, target.backup.name, target.setting, self._peers_for, self._terms, self._synced,
+            host.replica, host.options, target.backup.name, target.settings_digest, self._peers_for, self._terms, self._synced,
             target.batched, self._copied,
         )  # fmt: skip
         self._coverage = Coverage(host.options)
@@ -73,7 +75,7 @@ class Leader:
             self.backlog.add(Order(key_of(folder)[0], folder.encode(), True, 0, tuple(names)), None, 0)
 
     @classmethod
-    async def take(cls, host: Host, target: Target, told_us: int) -> Self:
+    async def take(cls, host: Host, target: BackupInstance, told_us: int) -> Self:
         """`told_us`: the last claim that this peer has heard."""
         changes = Changes(target.catalog)
         await changes.list_buckets()
@@ -131,7 +133,7 @@ class Leader:
     async def _round(self) -> None:
         self._nudged.set()
         if self._host.paused():
-            self.troubles.show("pause", "paused", paused_on(self._replica))
+            self.troubles.show("pause", "paused", paused_text(self._replica))
             return
         self.troubles.ended("pause")
         self._round_us = self._env.wall_us()
@@ -207,7 +209,7 @@ class Leader:
             self._interruptions.has_stopped = True
         await self._watch.look(failure.cause if failure else "")
         if troubles.needs_trial():
-            await self._target.guard(self._options.guard_s)
+            await self._target.require_writable(self._options.guard_s)
             await marks.try_writing(self._target.store)
             troubles.wrote()
         if not self._target.held:  # BACKUP-3
@@ -316,8 +318,8 @@ class Leader:
         what, pause_s = comparison.plan.why, 0.0
         while True:
             try:
-                await self._target.guard(0)
-                if not pause_s or self.troubles.of[what].cause in (*OF_ALL_KEYS, "peers"):
+                await self._target.require_writable(0)
+                if not pause_s or self.troubles.of[what].cause in (*GLOBAL_CAUSES, "peers"):
                     self.troubles.ended(what)
                 if self.claims.was_complete_us:  # an older disk may have come back
                     await self._watch.has_witnesses()
@@ -334,7 +336,7 @@ class Leader:
                 return
             except Exception as error:  # noqa: BLE001 - WORK-2
                 self.troubles.failed(what, error)
-                most_s = UNLISTED_S if isinstance(error, Unlisted) else self._options.retry_most_s
+                most_s = UNLISTED_S if isinstance(error, Unlisted) else self._options.max_retry_s
             pause_s = await self._pause(pause_s, most_s)
         self.troubles.ended(what)
         if not comparison.plan.areas:
@@ -351,7 +353,7 @@ class Leader:
         self, what: str, act: Callable[[], Awaitable[None]], nudged: asyncio.Event | None
     ) -> None:
         """Act whenever `nudged`, or else once a round, until another peer leads."""
-        pause_s, most_s = 0.0, self._options.retry_most_s if nudged else self._options.round_s
+        pause_s, most_s = 0.0, self._options.max_retry_s if nudged else self._options.round_s
         while True:
             try:
                 await act()

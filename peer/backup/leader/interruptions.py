@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from peer.backup.instance import Target
+from peer.backup.instance import BackupInstance
 from peer.backup.leader.claims import Claims
 from peer.backup.target.interruptions import Interruption
 from peer.backup.target.marks import read_claimed_us
@@ -18,7 +18,7 @@ BEHIND_US: Final = 120 * SECOND_US
 
 
 class Interruptions:
-    def __init__(self, target: Target, claims: Claims, guard_s: float) -> None:
+    def __init__(self, target: BackupInstance, claims: Claims, guard_s: float) -> None:
         self.has_stopped = False
         """Set by the driver while the backup fails, is held or is paused."""
         self._target = target
@@ -37,7 +37,7 @@ class Interruptions:
         after_us = 0 if claims.mending else max(claims.announced_us, self._marked_us - 1)
         is_behind = before_us - after_us > BEHIND_US and claims.pace.copied_in >= self._claimed_in
         if self.has_stopped or is_behind or not claims.complete_us:
-            await self._target.guard(self._guard_s)
+            await self._target.require_writable(self._guard_s)
             after_us = max(after_us, await read_claimed_us(store, before_us))
             if 0 < after_us < before_us - 1:
                 await store.put(Interruption(after_us, before_us).name, b"")

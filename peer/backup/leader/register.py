@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Any
 
-from peer.backup.instance import Target
+from peer.backup.instance import BackupInstance
 from peer.backup.leader.claims import Claims
 from peer.backup.leader.rounds import Host
 from peer.backup.records import Progress
@@ -17,12 +17,12 @@ class Deposed(Unavailable):
     """Another peer has taken the lead."""
 
 
-async def take_lead(host: Host, target: Target) -> Progress:
+async def take_lead(host: Host, target: BackupInstance) -> Progress:
     """Store a new term. What was stored for an earlier backup of this name, or for other buckets, is dropped."""
     scope, term = target.scope, host.replica.env.rng.getrandbits(62)
 
     def take(now: Progress) -> Progress:
-        if not now.is_of(scope):
+        if not now.is_same_backup(scope):
             is_asked = now.asked_us >= target.backup.created_us
             now = Progress(asked_us=now.asked_us, asked_all=now.asked_all) if is_asked else Progress()
         if now.scope != scope:

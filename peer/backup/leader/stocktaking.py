@@ -10,7 +10,7 @@ from __future__ import annotations
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable
 
-from peer.backup.instance import LeftOut, Target
+from peer.backup.instance import BackupInstance, BucketNotCovered
 from peer.backup.items import items_of
 from peer.backup.options import Options
 from peer.backup.target import inventory
@@ -27,7 +27,7 @@ log = logging.getLogger(__name__)
 
 class Stocktaking:
     def __init__(
-        self, env: Env, options: Options, target: Target, pause: Callable[[], Awaitable[None]],
+        self, env: Env, options: Options, target: BackupInstance, pause: Callable[[], Awaitable[None]],
         found: Callable[[str, str], None],
     ) -> None:  # fmt: skip
         """`found(folder, what)` is told of each new loss that no copy can make good; the folder may be ""."""
@@ -58,7 +58,7 @@ class Stocktaking:
             if error.cause == "damaged":
                 self._found("", str(error))
         since_us = time_us if check.inventory is None or check.is_stale else check.since_us
-        await self._target.guard(self._options.guard_s)
+        await self._target.require_writable(self._options.guard_s)
         try:
             nonce = self._env.rng.getrandbits(64)
             await inventory.write(store, check.number + 1, time_us, nonce, since_us, self._lines(check))
@@ -67,7 +67,7 @@ class Stocktaking:
                 raise
             log.warning("backup %s: its target gets no new inventory: %s", self._target.backup.name, error)
             return
-        await self._target.guard(self._options.guard_s)
+        await self._target.require_writable(self._options.guard_s)
         await inventory.delete_old(store, check.inventory)
 
     async def drop_previous(self) -> None:
@@ -100,5 +100,5 @@ class Stocktaking:
             key = keys.pop()
         try:
             return any({slot_of(item.version, item.null) == line.slot async for item in items_of(area, key)})
-        except LeftOut:
+        except BucketNotCovered:
             return False

@@ -9,7 +9,7 @@ from typing import Any, Final
 from peer.backup.instance import cause_of
 from peer.backup.leader.backlog import Backlog, Failure
 from peer.backup.leader.comparison import label_of
-from peer.backup.worker import OF_ALL_KEYS
+from peer.backup.worker import GLOBAL_CAUSES
 from peer.errors import AtollError, Unavailable
 from peer.replication.env import Env
 
@@ -47,7 +47,7 @@ class Troubles:
 
     def failed(self, what: str, error: Exception) -> None:
         failure = self.of[what] = failure_of(self._env, what, error, self.of.get(what))
-        if failure.cause in OF_ALL_KEYS:
+        if failure.cause in GLOBAL_CAUSES:
             self._remember(failure)
 
     def ended(self, what: str) -> None:

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
 from typing import Final
 
-from peer.backup.instance import LeftOut, Target
+from peer.backup.instance import BackupInstance, BucketNotCovered
 from peer.backup.items import items_of
 from peer.backup.target.listings import Listing
 from peer.backup.target.store import TargetError
@@ -29,7 +29,7 @@ class Unlisted(TargetError):
 class Copied:
     """The keys that one comparison has had copied."""
 
-    def __init__(self, target: Target, began_us: int) -> None:
+    def __init__(self, target: BackupInstance, began_us: int) -> None:
         self._target = target
         self._began_us = began_us
         self._orders: dict[str, Order] = {}
@@ -47,7 +47,7 @@ class Copied:
         return [order for order in list(self._orders.values()) if await self._is_unchanged(order)]
 
     async def _is_unchanged(self, order: Order) -> bool:
-        with suppress(LeftOut):
+        with suppress(BucketNotCovered):
             items = items_of(self._target.area(order.area), order.key)
             return {max(item.modified_us, item.restored_us) < self._began_us async for item in items} == {
                 True

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from typing import Final
 
-from peer.backup.instance import Target, cause_of
+from peer.backup.instance import BackupInstance, cause_of
 from peer.backup.leader import events
 from peer.backup.leader.pace import CLAIM_S
 from peer.backup.leader.witnesses import NEWEST, Witnesses, is_there
@@ -20,13 +20,13 @@ from peer.replication.replica import Replica
 log = logging.getLogger(__name__)
 
 IDLE_LOOKS: Final = 3
-"""An idle leader looks for its witnesses once in so many `look_s`."""
+"""An idle leader looks for its witnesses once in so many `marker_poll_s`."""
 _GONE: Final = ("marker", "writer", "newer", "no-bucket")
 
 
 class Watch:
     def __init__(
-        self, replica: Replica, options: Options, target: Target, witnesses: Sequence[str],
+        self, replica: Replica, options: Options, target: BackupInstance, witnesses: Sequence[str],
         tell: Callable[[events.Event], Awaitable[None]],
     ) -> None:  # fmt: skip
         self._replica, self._env = replica, replica.env
@@ -48,7 +48,7 @@ class Watch:
     ) -> bool:
         """Return False if the target has gone back."""
         target = self._target
-        await target.guard(self._options.guard_s)
+        await target.require_writable(self._options.guard_s)
         if not await self.has_witnesses():
             return False
         earlier = self.witnesses.names()
@@ -65,9 +65,11 @@ class Watch:
     async def look(self, failing_by: str) -> None:
         """Look at the target now and then, also while no claim is written. `failing_by`: the cause that is shown."""
         options = self._options
-        await self._guard(options.guard_s if failing_by in _GONE else options.look_s)
+        await self._guard(options.guard_s if failing_by in _GONE else options.marker_poll_s)
         # New witnesses are left to the next claim, unless that is overdue.
-        due_s = min(self._new_witness_s + 1.25 * CLAIM_S, self._witnessed_s + IDLE_LOOKS * options.look_s)
+        due_s = min(
+            self._new_witness_s + 1.25 * CLAIM_S, self._witnessed_s + IDLE_LOOKS * options.marker_poll_s
+        )
         if self._env.now() >= due_s:
             has_copied = self._new_witness_s < math.inf
             await self.has_witnesses()
@@ -76,7 +78,7 @@ class Watch:
 
     async def _guard(self, within_s: float) -> None:
         try:
-            await self._target.guard(within_s)
+            await self._target.require_writable(within_s)
         except AtollError as error:
             if cause_of(error) in _GONE:
                 await self._tell(events.TargetGone())

@@ -30,11 +30,11 @@ from peer.backup.catalog.accounts import (
     NEEDED_LEVEL,
     SUBJECTS,
     Kind,
-    creation_of,
     kind_of,
-    rebound,
+    portable_bucket_id,
+    rebind_link,
 )
-from peer.backup.catalog.states import Reading, State, from_json, typed, understanding
+from peer.backup.catalog.common import CatalogState, RowReader, check_types, from_json, reject_malformed
 from peer.backup.restore.steps import Outcome
 from peer.errors import Conflict
 from peer.notifications.targets import Target
@@ -65,10 +65,10 @@ class AccountsRestore:
         self._links = accounts.links
         self._need_masters = need_masters
 
-    async def put(self, key: bytes, state: State, *, dry: bool) -> Outcome:
-        with understanding(f"the account {key.decode(errors='replace')[:80]!r}"):
+    async def put(self, key: bytes, state: CatalogState, *, dry: bool) -> Outcome:
+        with reject_malformed(f"the account {key.decode(errors='replace')[:80]!r}"):
             if key == ENCRYPTION:
-                kind, new_buckets = None, typed(state["new_buckets"], bool)
+                kind, new_buckets = None, check_types(state["new_buckets"], bool)
             else:
                 kind = kind_of(key)
                 rows = dict(self._row(kind, key, *row) for row in state["rows"].items())
@@ -81,7 +81,7 @@ class AccountsRestore:
         worst = min((one.outcome for one in outcomes), key=("left", "missing", "restored", "there").index)
         return Outcome(worst, "; ".join(notes))
 
-    def _row(self, kind: Kind | None, key: bytes, named: str, carried: State) -> tuple[bytes, Any]:
+    def _row(self, kind: Kind | None, key: bytes, named: str, carried: CatalogState) -> tuple[bytes, Any]:
         """The inverse of `AccountsArea._fields`."""
         column, fields = bytes.fromhex(named), from_json(carried)
         if kind is None or kind.key_of(column) != key or fields.pop(NEEDED_LEVEL, 0) > READS:
@@ -95,7 +95,7 @@ class AccountsRestore:
             }
         if kind.record is User:
             fields.setdefault("password", "")
-        record = typed(kind.record(**fields), kind.record)
+        record = check_types(kind.record(**fields), kind.record)
         if column != _column_of(record, column):
             raise ValueError
         return column, record
@@ -124,8 +124,10 @@ class AccountsRestore:
             return Outcome("missing" if before is None else "there")
         if before is None and isinstance(record, AccessKey | Proof | Link):
             if isinstance(record, Link):
-                find, name = Reading(self._replica).bucket, record.bucket
-                if (record := await rebound(record, find, creation_of, lambda bucket: bucket.id)) is None:
+                find, name = RowReader(self._replica).bucket, record.bucket
+                if (
+                    record := await rebind_link(record, find, portable_bucket_id, lambda bucket: bucket.id)
+                ) is None:
                     return Outcome(
                         "left", f"a link or share leads into bucket {name!r}, which was not restored"
                     )

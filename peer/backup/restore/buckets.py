@@ -23,7 +23,7 @@ from peer.access.rules import BLOCK, OWNERSHIP, POLICY, PRINCIPALS, owner_of, po
 from peer.accounts.records import Limits, limits_of
 from peer.accounts.tenants import Tenants
 from peer.backup.catalog.buckets import CLUSTER, FORMER, RESTORED, RESTORING
-from peer.backup.catalog.states import State, from_json, typed, understanding, without
+from peer.backup.catalog.common import CatalogState, check_types, from_json, reject_malformed, without
 from peer.backup.restore.readers import Side
 from peer.backup.restore.steps import Note, Outcome
 from peer.base.times import SECOND_US
@@ -104,7 +104,7 @@ class BucketsRestore:
     async def before(
         self,
         name: str,
-        state: State,
+        state: CatalogState,
         *,
         into: str,
         dry: bool,
@@ -155,7 +155,7 @@ class BucketsRestore:
     async def after(
         self,
         name: str,
-        state: State,
+        state: CatalogState,
         *,
         into: str,
         dry: bool,
@@ -207,7 +207,7 @@ class BucketsRestore:
         await self._buckets.set_more(bucket, CLOSED_FOR_RESTORE, None, obeyed=True)
         return Outcome("restored")
 
-    async def sides(self, name: str, state: State, note: Note) -> tuple[list[Side], Side]:
+    async def sides(self, name: str, state: CatalogState, note: Note) -> tuple[list[Side], Side]:
         """The sources and the destination, as `Readers` takes them. Refuses what `before` would."""
         source = Place(name, note.source, not note.source or note.source.endswith("/"))
         place = Place(note.into or name, note.prefix, source.is_folder)
@@ -272,7 +272,7 @@ class BucketsRestore:
         near = (rule for rule in rules if rule.prefix.startswith(prefix) or prefix.startswith(rule.prefix))
         return any(rule.enabled and (rule.days or rule.date or rule.old_days) for rule in near)
 
-    async def _wanted(self, name: str, state: State, into: str, tenant: str) -> Wanted:
+    async def _wanted(self, name: str, state: CatalogState, into: str, tenant: str) -> Wanted:
         check_bucket_name(into or name)
         wanted = _saved(name, state)
         record = wanted.record
@@ -365,16 +365,17 @@ class BucketsRestore:
                 yield tenant.id
 
 
-def _saved(name: str, state: State) -> Wanted:
-    with understanding(f"the bucket {name[:80]!r}"):
+def _saved(name: str, state: CatalogState) -> Wanted:
+    with reject_malformed(f"the bucket {name[:80]!r}"):
         fields = from_json(state)
-        encrypted = typed(fields.pop("encrypted"), bool)
-        rights = typed(fields.pop("rights"), dict[str, str])
-        settings = typed(fields.pop("settings"), dict[str, bytes])
+        encrypted = check_types(fields.pop("encrypted"), bool)
+        rights = check_types(fields.pop("rights"), dict[str, str])
+        settings = check_types(fields.pop("settings"), dict[str, bytes])
         fields |= {"id": b"", "name": name, "generation": 1, "tenant": bytes.fromhex(fields["tenant"])}
         Bucket(**fields)  # refuses unknown fields
-        record = typed(
-            fields | {"more": without(typed(fields["more"], dict[str, Any]), RIGHTS, RESTORING) or None},
+        record = check_types(
+            fields
+            | {"more": without(check_types(fields["more"], dict[str, Any]), RIGHTS, RESTORING) or None},
             Bucket,
         )
         if not 1 <= record.shards <= MAX_SHARDS or record.versioning not in (NEVER, ENABLED, SUSPENDED):
@@ -385,7 +386,7 @@ def _saved(name: str, state: State) -> Wanted:
 
 def _try_reading(record: Bucket, rights: Mapping[str, str], settings: Mapping[str, bytes]) -> None:
     """Raise what requests would raise if these settings were stored."""
-    typed(json.loads(rights.get(PRINCIPALS, "{}")), dict[str, str])
+    check_types(json.loads(rights.get(PRINCIPALS, "{}")), dict[str, str])
     policy_in(rights, record.name)
     places: dict[type, Mapping[str, Any]] = {
         InRecord: record.more or {},
@@ -396,7 +397,7 @@ def _try_reading(record: Bucket, rights: Mapping[str, str], settings: Mapping[st
         place = InRegister(lifecycle.SETTING) if setting is LIFECYCLE else setting.place
         if isinstance(place, InRecord | InRights | InRegister) and place.name in places[type(place)]:
             setting.load(places[type(place)][place.name])
-    typed(list(limits_of(record)), Limits)
+    check_types(list(limits_of(record)), Limits)
 
 
 def _restricting(rights: Mapping[str, str]) -> dict[str, str]:

@@ -23,14 +23,22 @@ from peer.accounts.records import OPERATOR
 from peer.accounts.service import Accounts
 from peer.backup.catalog.accounts import TENANTS, USERS
 from peer.backup.catalog.buckets import closed_buckets
-from peer.backup.catalog.states import State, rows_in
-from peer.backup.records import ACCOUNTS_DONE, LEFT, SETTLED, BackupTable, Restored, Secrets, seal
+from peer.backup.catalog.common import CatalogState, rows_in
+from peer.backup.records import (
+    ACCOUNTS_DONE,
+    SETTLED,
+    UNRESTORED_ACCOUNTS,
+    BackupTable,
+    Restored,
+    Secrets,
+    seal,
+)
 from peer.backup.restore.accounts import AccountsRestore
 from peer.backup.restore.buckets import BucketsRestore
 from peer.backup.restore.readers import Readers
 from peer.backup.restore.shares import ended_shares
 from peer.backup.restore.steps import Entry, Note, Outcome, Step
-from peer.backup.takeover import Begin, decide_begin, invalidates_progress
+from peer.backup.takeover import BeginAction, decide_begin, invalidates_progress
 from peer.base.times import iso_time
 from peer.errors import Conflict, NotFound, invalid_argument
 from peer.objects.callers import OPERATORS
@@ -81,7 +89,7 @@ class CatalogRestore:
         if step.step in ("running", "stopped"):
             if note.percent == 100 and note.everything:
                 await self._mark(SETTLED)
-            await self._table.set_pulse(note.percent, step.step == "running")
+            await self._table.set_heartbeat(note.percent, step.step == "running")
             return [Outcome("restored")]
         if step.step == "accounts-done":
             await self._note_left(await self._begun(), step.entries, [Outcome("left")] * len(step.entries))
@@ -98,7 +106,7 @@ class CatalogRestore:
 
     async def _entries(self, step: Step) -> list[Outcome]:
         note = step.note
-        take: Callable[[str, State], Awaitable[Outcome]]
+        take: Callable[[str, CatalogState], Awaitable[Outcome]]
         begun = await self._begun() if step.step == "account" and not step.dry else None
         if step.step == "account":
             take = partial(self._account, begun=begun)
@@ -170,23 +178,25 @@ class CatalogRestore:
         before, found = await self._table.restored(), await self._content()
         state = before.state if before and before.backup_id == note.backup else None
         begin = decide_begin(state, note.at_us, is_empty=not found)
-        if begin is Begin.REFUSE:  # first, as nothing else would help
+        if begin is BeginAction.REFUSE:  # first, as nothing else would help
             raise _not_empty(found, before)
         need(self._replica.epoch, GIVEN_LEVEL)
         await self._buckets.need_masters(note.encrypted)
-        if begin is Begin.START:
+        if begin is BeginAction.START:
             return Outcome("missing") if dry else await self._start(note, salt, before)
         if not dry and (snapshot := note.snapshot):
             await self._table.change_restored(
-                lambda now: now and now.noting(snapshot, is_behind=invalidates_progress(now.state, snapshot))
+                lambda now: (
+                    now and now.with_snapshot(snapshot, is_behind=invalidates_progress(now.state, snapshot))
+                )
             )
-        if begin is Begin.RESUME:
+        if begin is BeginAction.RESUME:
             return Outcome("there")
         return Outcome("there", "this restore has ended before; accounts stay as they are now")
 
     async def _start(self, note: Note, salt: bytes, before: Restored | None) -> Outcome:
         row = Restored(note.backup, note.at_us, seal(self._sealer, note.backup, Secrets(None, salt)))
-        row = row.noting(note.snapshot, is_behind=False)
+        row = row.with_snapshot(note.snapshot, is_behind=False)
         other = Conflict(
             "another restore has begun meanwhile; let it end", code="ClusterNotEmpty", status=409
         )
@@ -196,7 +206,7 @@ class CatalogRestore:
 
         await self._table.change_restored(judge)
         if self._replica.epoch.format_level >= CLOSED_LEVEL:
-            await self._table.set_pulse(0, runs=True)
+            await self._table.set_heartbeat(0, runs=True)
         return Outcome("restored")
 
     async def _state(self, backup_id: str) -> Outcome:
@@ -208,8 +218,10 @@ class CatalogRestore:
             raise _not_begun()
         return note
 
-    async def _account(self, key: str, state: State, begun: Restored | None) -> Outcome:
-        dry = begun is None or (begun.has_accounts and (key not in begun.left or not _is_single(state)))
+    async def _account(self, key: str, state: CatalogState, begun: Restored | None) -> Outcome:
+        dry = begun is None or (
+            begun.has_accounts and (key not in begun.unrestored_accounts or not _is_single(state))
+        )
         outcome = await self._accounts.put(key.encode(), state, dry=dry)
         if outcome.outcome == "missing" and begun is not None:
             since = "had ended" if begun.complete else "had brought the accounts"
@@ -225,17 +237,17 @@ class CatalogRestore:
             for entry, one in zip(entries, outcomes, strict=True)
             if one.outcome == "left"
             and _is_single(entry.state)
-            and (not begun.has_accounts or entry.key in begun.left)
+            and (not begun.has_accounts or entry.key in begun.unrestored_accounts)
         }
         brought = {entry.key for entry in entries} - refused
 
         def noted(now: Restored | None) -> Restored | None:
             if now is None or now[:2] != begun[:2]:
                 return now
-            left = sorted({*now.left, *refused} - brought)[:LEFT_MOST]
-            return now._replace(more=(now.more or {}) | {LEFT: left})
+            left = sorted({*now.unrestored_accounts, *refused} - brought)[:LEFT_MOST]
+            return now._replace(more=(now.more or {}) | {UNRESTORED_ACCOUNTS: left})
 
-        if refused.difference(begun.left) or brought.intersection(begun.left):
+        if refused.difference(begun.unrestored_accounts) or brought.intersection(begun.unrestored_accounts):
             await self._table.change_restored(noted)
 
     async def _end(self, note: Note) -> Outcome:
@@ -252,7 +264,7 @@ class CatalogRestore:
             if now is None or now.backup_id != note.backup:
                 return _not_begun()
             if note.snapshot == now.state.snapshot:  # TAKEOVER-1
-                now = now.noting(note.snapshot, is_behind=False)
+                now = now.with_snapshot(note.snapshot, is_behind=False)
             return now._replace(complete=True, used=False)
 
         await self._table.change_restored(ended)
@@ -275,7 +287,7 @@ class CatalogRestore:
         return ""
 
 
-def _is_single(state: State) -> bool:
+def _is_single(state: CatalogState) -> bool:
     """Of a state with several rows, some may have been restored and removed since."""
     rows = state.get("rows")
     return not isinstance(rows, dict) or len(rows) == 1

@@ -20,7 +20,7 @@ from peer.accounts.records import ROOT_USER, Link, Moving, User, has_policies
 from peer.accounts.service import Accounts
 from peer.accounts.tables import in_batches
 from peer.backup.catalog.accounts import LINKS
-from peer.backup.catalog.states import State, from_json, understanding
+from peer.backup.catalog.common import CatalogState, from_json, reject_malformed
 from peer.backup.restore.steps import Reader
 from peer.objects.heads import ACL, Bucket
 
@@ -54,7 +54,7 @@ class Readers:
         accounts: Accounts,
         sources: Sequence[Side],
         destination: Side,
-        saved_links: Mapping[str, State],
+        saved_links: Mapping[str, CatalogState],
         now_us: int,
     ) -> None:
         self._accounts = accounts
@@ -105,7 +105,7 @@ class Readers:
                 continue
             for old, old_part in former.get(link.to or link.id, ()):
                 if _includes(old_part, part) and (old.id == link.id or old.moving is None):
-                    key = LINKS.word.decode() + (old.user + old.id).hex()
+                    key = LINKS.prefix.decode() + (old.user + old.id).hex()
                     yield Reader(who, not _is_as_saved(old, self._saved_links.get(key)), key)
                     break
             else:
@@ -168,11 +168,11 @@ def _working(link: Link) -> Link:
     return link.revived() if link.lost_files else link
 
 
-def _is_as_saved(link: Link, state: State | None) -> bool:
+def _is_as_saved(link: Link, state: CatalogState | None) -> bool:
     """Whether the link led to the same name then, and has since been neither prolonged nor freed of its password."""
     if state is None:
         return False
-    with understanding("a link"):
+    with reject_malformed("a link"):
         (saved,) = from_json(state["rows"]).values()
         return (
             (saved["bucket"], saved["key"]) == (link.bucket, link.key)

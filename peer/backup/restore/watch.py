@@ -1,6 +1,6 @@
 """Tells status which buckets are closed, and whether their restore runs.
 
-The command stores its `Pulse` every few seconds. The owners of that row report. Each goes by when it has last committed the
+The command stores its `RestoreHeartbeat` every few seconds. The owners of that row report. Each goes by when it has last committed the
 row, so no wall clock is involved. A cluster that was never restored into reads nothing.
 """
 
@@ -13,7 +13,7 @@ from contextlib import suppress
 from typing import Final
 
 from peer.backup.catalog.buckets import closed_buckets
-from peer.backup.records import BackupTable, Pulse
+from peer.backup.records import BackupTable, RestoreHeartbeat
 from peer.errors import AtollError
 from peer.objects.buckets import Buckets
 from peer.replication.env import RowStore
@@ -44,7 +44,7 @@ class RestoreWatch:
         self._due.set()
 
     async def run(self) -> None:
-        prefix = self._table.pulse_row
+        prefix = self._table.heartbeat_row
         with suppress(AtollError):
             if self._rows.scan("rows", prefix, prefix_end(prefix), 1):
                 self._due.set()
@@ -64,7 +64,7 @@ class RestoreWatch:
 
     async def _look(self) -> bool:
         """Return whether the report can change without a further pulse."""
-        pulse = await self._table.pulse() or Pulse()
+        pulse = await self._table.heartbeat() or RestoreHeartbeat()
         is_recent = self._env.now() - self._pulsed_s < SILENT_S
         closed = await closed_buckets(self._replica)
         if not closed and not await self._is_unfinished():

@@ -15,11 +15,11 @@ from unittest.mock import Mock
 
 import pytest
 
+from peer.backup.lane_limiter import LaneLimiter
 from peer.backup.target import batches, folder_store
 from peer.backup.target.escaping import EscapingStore
 from peer.backup.target.folder_store import FolderStore
 from peer.backup.target.store import Store, TargetError
-from peer.backup.turns import LaneTurns
 from tests.support.storage.spindles import MKFS_OPTIONS, spindles
 from tests.support.waiting import DEADLINE_S, until, wait_until
 
@@ -53,7 +53,7 @@ class Disk:
             self.harm.add("torn")
         os.replace(old, new, src_dir_fd=src_dir_fd, dst_dir_fd=dst_dir_fd)
 
-    async def put(self, store: Store, turns: LaneTurns, name: str) -> None:
+    async def put(self, store: Store, turns: LaneLimiter, name: str) -> None:
         async with turns.take():
             await store.put(name, name.encode())
         for path in (Path(name), *Path(name).parents[:-1]):
@@ -62,7 +62,7 @@ class Disk:
 
     async def copy(self, names: Sequence[str], store: Store | None = None) -> dict[str, str]:
         """As one peer does. Return the causes of the puts that have failed."""
-        store, turns = store or FolderStore(str(self.root)), LaneTurns(4, bool, lambda: None)
+        store, turns = store or FolderStore(str(self.root)), LaneLimiter(4, bool, lambda: None)
         puts = asyncio.gather(*(self.put(store, turns, name) for name in names), return_exceptions=True)
         errors = await asyncio.wait_for(puts, DEADLINE_S)
         assert all(isinstance(error, TargetError | None) for error in errors), errors
@@ -87,7 +87,7 @@ def disk(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.Mon
     monkeypatch.setattr(os, "rename", disk.rename)
     monkeypatch.setattr(folder_store, "BATCH_OPEN_FILES", 0)
     monkeypatch.setattr(batches, "MAX_WAIT_S", 1e6)
-    monkeypatch.setattr("peer.backup.turns.STRAGGLER_S", 1e6)
+    monkeypatch.setattr("peer.backup.lane_limiter.STRAGGLER_S", 1e6)
     yield disk
 
     def are_closed() -> bool:
@@ -139,7 +139,7 @@ def test_a_file_that_cannot_be_written_back_or_named_fails_alone(disk: Disk) -> 
 
 def test_a_link_waits_for_its_batch_and_fails_with_it(disk: Disk) -> None:
     async def main() -> None:
-        async with LaneTurns(1, bool, lambda: None).take():
+        async with LaneLimiter(1, bool, lambda: None).take():
             await FolderStore(str(disk.root)).duplicate("source", "link", 4)
 
     disk.before_sync = Mock(side_effect=OSError(errno.ENOSPC, "No space"))
@@ -209,11 +209,11 @@ def test_a_batch_that_hangs_fails_and_names_nothing_later(
 
 def test_a_put_that_is_cancelled_while_it_waits_leaves_nothing(disk: Disk) -> None:
     async def main() -> None:
-        store, backlog = FolderStore(str(disk.root)), LaneTurns(1, lambda: True, lambda: None)
+        store, backlog = FolderStore(str(disk.root)), LaneLimiter(1, lambda: True, lambda: None)
         cancelled, other = (asyncio.create_task(disk.put(store, backlog, name)) for name in "ab")
         await until(lambda: backlog.waiting == 2)
         cancelled.cancel()
-        await disk.put(store, LaneTurns(1, bool, lambda: None), "lone")  # which waits for no other lane
+        await disk.put(store, LaneLimiter(1, bool, lambda: None), "lone")  # which waits for no other lane
         await other
 
     asyncio.run(asyncio.wait_for(main(), DEADLINE_S))
@@ -224,7 +224,7 @@ def test_a_trial_write_under_a_lock_keeps_its_turn(disk: Disk) -> None:
     async def main() -> None:
         store, turns = (
             EscapingStore(FolderStore(str(disk.root)), writes=True),
-            LaneTurns(1, bool, lambda: None),
+            LaneLimiter(1, bool, lambda: None),
         )
         await asyncio.gather(*(disk.put(store, turns, f"area/.uploads/{name}") for name in "ab"))
 
@@ -250,7 +250,7 @@ def test_only_ext4_is_told_the_sizes_of_files(
 
     async def main() -> None:
         await (store := FolderStore(str(root))).probe()
-        async with LaneTurns(1, bool, lambda: None).take():
+        async with LaneLimiter(1, bool, lambda: None).take():
             await store.put("file", data)
 
     monkeypatch.setattr(folder_store, "BATCH_OPEN_FILES", 0)
@@ -271,7 +271,7 @@ def test_a_power_cut_under_a_real_file_system(
 ) -> None:
     root, acknowledged = tmp_path / "copy", set[str]()
 
-    async def put(store: FolderStore, turns: LaneTurns, name: str) -> None:
+    async def put(store: FolderStore, turns: LaneLimiter, name: str) -> None:
         with suppress(TargetError):
             async with turns.take():
                 await store.put(name, name.encode() * 1000)
@@ -280,7 +280,7 @@ def test_a_power_cut_under_a_real_file_system(
                 usb.cut_power()
 
     async def main() -> None:
-        peers = [(FolderStore(str(root)), LaneTurns(4, bool, lambda: None)) for _ in range(2)]
+        peers = [(FolderStore(str(root)), LaneLimiter(4, bool, lambda: None)) for _ in range(2)]
         await peers[0][0].probe()
         await asyncio.gather(*(put(*peers[number % 2], name) for number, name in enumerate(NAMES)))
 

@@ -16,7 +16,7 @@ from types import SimpleNamespace
 import pytest
 import uvloop
 
-from peer.backup.reaching import guarded_store
+from peer.backup.guarded_stores import guarded_store
 from peer.backup.target import escaping, folder_store, s3_past, s3_requests, s3_store
 from peer.backup.target.names import folder_of
 from peer.backup.target.opening import open_store, open_to_read

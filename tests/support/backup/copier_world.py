@@ -7,8 +7,8 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from pathlib import Path
 from typing import Any, cast
 
-from peer.backup.copier import Copier, Synced
-from peer.backup.items import NOTHING_NOTED, Changed, Item, Page
+from peer.backup.copier import Copier, SyncResult
+from peer.backup.items import NOTHING_NOTED, Item, Page, VersionChanged
 from peer.backup.target import marks
 from peer.backup.target.ciphers import PLAIN, Cipher
 from peer.backup.target.folders import Folder, folders_in, read_folder
@@ -76,7 +76,7 @@ class CopierWorld:
             if self.meanwhile:
                 await self.meanwhile.pop(0)()
             if version not in [item.version for item in self.keys[key].values()]:
-                raise Changed
+                raise VersionChanged
             yield data[1:]
 
         sized = (None, None) if data is None else (len(data), content)
@@ -119,7 +119,7 @@ class CopierWorld:
             self.store, self.cipher, backup_id=f"id-{cluster}", salt=SALT, cluster=cluster, generation=0, keep_s=keep_s
         )  # fmt: skip
 
-    async def sync(self, key: bytes, **options: Any) -> Synced:
+    async def sync(self, key: bytes, **options: Any) -> SyncResult:
         return await self.copier.sync(self, key, **{"deletions": True, **options})
 
     async def folder(self, key: bytes) -> Folder:

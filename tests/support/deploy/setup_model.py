@@ -16,7 +16,7 @@ import msgspec
 import pyrage
 import pytest
 
-from peer.backup.takeover import Change, RestoreState, Takeover, decide_takeover
+from peer.backup.takeover import RestoreState, TakeoverDecision, TargetChange, decide_takeover
 from peer.backup.target import ciphers
 from peer.errors import AtollError, Conflict, NotFound, Unavailable
 from peer.machine.looking import Seen
@@ -465,8 +465,10 @@ class Edges:
         cluster = self.machine.cluster
         noted = cluster.restored.get(medium.id)
         restore = None if noted is None else RestoreState(0, is_ended=True)
-        verdict = decide_takeover(restore, Change.NONE if noted == medium.serial else Change.ADDED)
-        if medium.writer != cluster.id and verdict is not Takeover.ALLOWED:
+        verdict = decide_takeover(
+            restore, TargetChange.NONE if noted == medium.serial else TargetChange.ADDED
+        )
+        if medium.writer != cluster.id and verdict is not TakeoverDecision.ALLOWED:
             raise Conflict("the backup has changed since the restore")
         return ""
 

@@ -9,13 +9,13 @@ from typing import Any
 
 import pytest
 
-from peer.backup.copier import InDoubt, Synced
+from peer.backup.copier import PutOutcomeUnknown, SyncResult
 from peer.backup.items import Item, Page
 from peer.backup.leader import backlog
 from peer.backup.leader.backlog import Backlog
 from peer.backup.options import DEFAULT
 from peer.backup.target.store import TargetError
-from peer.backup.worker import FORSAKEN_S, BackupWorker, Order
+from peer.backup.worker import SESSION_TIMEOUT_S, BackupWorker, Order
 from peer.errors import Unavailable
 from peer.replication.ballot import ceiling
 from peer.runtime.realenv import LoopEnv
@@ -26,7 +26,7 @@ CLAIM_US = 5000
 
 
 class Run(SimpleNamespace):
-    """One call of `Target.sync`. It lasts until `end` is set."""
+    """One call of `BackupInstance.sync`. It lasts until `end` is set."""
 
 
 class World:
@@ -77,7 +77,7 @@ class World:
 
     async def sync(
         self, area: Any, key: bytes, _: bool, noted: Any, distrusted: Any, after_us: int
-    ) -> Synced:
+    ) -> SyncResult:
         page, end = await area.page(key, noted), self.env.future()
         self.runs.put_nowait(
             Run(page=page, noted=self._noted, distrusted=distrusted, after_us=after_us, end=end)
@@ -90,7 +90,7 @@ class World:
     async def finish(self, run: Run | None = None, **outcome: Any) -> Run:
         """End this run or the next, and let the leader hear of it."""
         run = run or await self.begun()
-        run.end.set_result(Synced(**outcome))
+        run.end.set_result(SyncResult(**outcome))
         await asyncio.sleep(1)
         return run
 
@@ -172,7 +172,7 @@ async def test_a_key_that_kept_changing_is_synced_again_for_the_next_round(world
 @simulated
 async def test_a_file_that_may_still_arrive_is_distrusted_by_the_next_run(world: World) -> None:
     world.backlog.add(KEY, None, 1)
-    (await world.begun()).end.set_exception(InDoubt(TargetError("no answer", "slow"), "late"))
+    (await world.begun()).end.set_exception(PutOutcomeUnknown(TargetError("no answer", "slow"), "late"))
     assert (await world.begun()).distrusted == ("late",)
 
 
@@ -217,7 +217,7 @@ async def test_a_job_outlasts_a_silent_worker(world: World) -> None:
     world.backlog.add(KEY, None, 1)
     first = await world.begun()
     world.is_silent = True
-    await asyncio.sleep(FORSAKEN_S + 2)
+    await asyncio.sleep(SESSION_TIMEOUT_S + 2)
     assert not first.end.cancelled(), "it may have to correct an outdated state (COPIER-3)"
     world.is_silent = False
     await world.finish()

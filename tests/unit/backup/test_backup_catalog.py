@@ -21,7 +21,7 @@ from peer.accounts.records import Tenant, User
 from peer.accounts.signin.factors import SecondFactorRequired
 from peer.accounts.users import NewUser
 from peer.backup.catalog.areas import CARRIED, key_of_row
-from peer.backup.catalog.states import LEFT_OUT, from_json, to_json
+from peer.backup.catalog.common import LEFT_OUT, from_json, to_json
 from peer.backup.target.names import ACCOUNTS, BUCKETS
 from peer.bucketsettings import table
 from peer.objects.callers import Caller

@@ -216,7 +216,7 @@ def test_only_what_was_refused_can_come_after_the_end_and_only_once() -> None:
         await it.targets.delete("hooks")
         assert await outcomes() == ["restored"]
         restored = await BackupTable(it.replica).restored()
-        assert restored is not None and restored.complete and not restored.left
+        assert restored is not None and restored.complete and not restored.unrestored_accounts
         await it.targets.delete("hooks")
         assert [await outcomes() for _ in range(2)] == [["left"], ["left"]]
 

@@ -12,8 +12,8 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from peer.backup.copier import InDoubt
-from peer.backup.items import Changed
+from peer.backup.copier import PutOutcomeUnknown
+from peer.backup.items import VersionChanged
 from peer.backup.target import marks
 from peer.backup.target.ciphers import PLAIN, for_identities
 from peer.backup.target.folders import Folder, Horizon, folders_in
@@ -180,7 +180,7 @@ async def test_a_version_that_vanishes_while_it_is_copied_is_never_recorded() ->
 
     world.put(KEY, b"old")
     world.meanwhile = [replace] * 4
-    with pytest.raises(Changed):
+    with pytest.raises(VersionChanged):
         await world.sync(KEY)
     assert not world.memory.files
     world.meanwhile = [replace]
@@ -511,7 +511,7 @@ async def test_a_removal_that_arrives_late_does_not_hide_a_version_that_is_back(
     await world.sync(KEY)
     world.remove(KEY)
     world.memory.faults.full = True
-    with pytest.raises(InDoubt) as doubt:
+    with pytest.raises(PutOutcomeUnknown) as doubt:
         await world.sync(KEY)
     world.memory.faults.full, world.keys[KEY]["null"] = False, item
     await world.sync(KEY, distrusted=[doubt.value.name])

@@ -40,7 +40,7 @@ class World(CopierWorld):
         super().__init__(store=store)
         self.findings: list[str] = []
         self.target = SimpleNamespace(
-            store=self.store, held=False, guard=AsyncMock(), area=lambda _: self, backup=SimpleNamespace(name="offsite"),
+            store=self.store, held=False, require_writable=AsyncMock(), area=lambda _: self, backup=SimpleNamespace(name="offsite"),
             copier=self.copier,
         )  # fmt: skip
         self.stock = Stocktaking(

@@ -12,7 +12,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from peer.accounts.records import decode, encode
-from peer.backup.journal import ENTRY_BYTES, PAGE, Cursor, Journal, parts_of
+from peer.backup.journal import ENTRY_BYTES, PAGE, Cursor, Journal, split_entry
 from peer.backup.leader.continuity import YOUNG_S, Continuity, may_be_far_apart, unmet
 from peer.backup.records import Backup, Progress, Restored
 from ring.epoch import Epoch
@@ -43,7 +43,7 @@ def test_a_reader_gets_every_entry_in_order_or_is_told_of_the_break(bursts: list
             more, cursor, end = journal.pull(cursor)
             entries += more or []
         assert cursor.number == written
-        assert entries is None or [parts_of(entry) for entry in entries] == [(row, BALLOT) for row in rows]
+        assert entries is None or [split_entry(entry) for entry in entries] == [(row, BALLOT) for row in rows]
 
 
 def test_a_journal_that_was_stopped_does_not_go_on() -> None:

@@ -8,9 +8,9 @@ from unittest.mock import AsyncMock, patch
 
 import pytest
 
+from peer.backup.configurator import BackupConfigurator, BackupToSet, TargetKeys
 from peer.backup.lineage import BackupIsNewer, Lineage
 from peer.backup.records import BackupTable, Ledger
-from peer.backup.setup import BackupToSet, Setup, TargetKeys
 from peer.backup.target.ciphers import PLAIN
 from peer.backup.target.marks import Marks, create_backup
 from peer.backup.target.serials import Serial, read_serials
@@ -29,7 +29,9 @@ class Writing:
         self.it, self.cluster = it, it.replica.epoch.cluster_id
         self.store, self.table = MemoryStore(it.replica.env.wall_us), BackupTable(it.replica)
         members = AsyncMock(members_without_backups=AsyncMock(return_value=[]))
-        self.setup = Setup(it.replica, AsyncMock(table=self.table), it.objects, it.accounts.sealer, members)
+        self.setup = BackupConfigurator(
+            it.replica, AsyncMock(table=self.table), it.objects, it.accounts.sealer, members
+        )
 
     async def lineage(self) -> Lineage:
         return Lineage(self.it.replica, await self.table.find("offsite"), self.store)
@@ -42,8 +44,8 @@ def run(story: Callable[[Writing], Awaitable[None]]) -> None:
     async def scenario(it: Cluster) -> None:
         writing = Writing(it)
         with (
-            patch("peer.backup.setup.guarded_store", return_value=writing.store),
-            patch("peer.backup.setup.need_allowed", AsyncMock()),
+            patch("peer.backup.configurator.guarded_store", return_value=writing.store),
+            patch("peer.backup.configurator.require_allowed_address", AsyncMock()),
         ):
             await writing.setup.apply("offsite", ADD)
             await story(writing)
@@ -98,7 +100,7 @@ def test_only_a_confirmation_writes_after_a_clone_and_its_serial_is_the_highest(
 def test_a_backup_is_not_confirmed_while_a_bucket_is_closed() -> None:
     async def story(it: Writing) -> None:
         with (
-            patch("peer.backup.setup.closed_buckets", AsyncMock(return_value=["docs"])),
+            patch("peer.backup.configurator.closed_buckets", AsyncMock(return_value=["docs"])),
             pytest.raises(Conflict, match="count the rest as deleted"),
         ):
             await it.setup.apply("offsite", CONFIRM)

@@ -51,7 +51,7 @@ class World(CopierWorld):
             store=self.store,
             copier=self.copier,
             held=False,
-            guard=AsyncMock(),
+            require_writable=AsyncMock(),
             marks=lambda: Marks.read(self.store),
             area=lambda _: self,
             catalog=SimpleNamespace(areas=[], buckets=nothing, wants=bool),

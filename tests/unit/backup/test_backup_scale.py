@@ -78,7 +78,7 @@ def compare(sides: Sides) -> None:
 
     env = stub(now=lambda: 0.0, wall_us=lambda: TIME_US, clocks=stub(cautious_us=lambda: TIME_US))
     copier = Copier(env, stub(), PLAIN, SALT)
-    target = stub(store=sides, area=lambda _: sides, copier=copier, marks=AsyncMock(), held=False)
+    target = stub(store=sides, area=lambda _: sides, copier=copier, read_marks=AsyncMock(), held=False)
     replica, lead = stub(env=env, throttle=AsyncMock()), stub(backlog=stub(orders=list))
     comparison = Comparison(replica, DEFAULT, target, lead, Plan("daily", frozenset({"one"})))
     asyncio.run(comparison.run())

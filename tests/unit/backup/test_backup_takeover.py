@@ -13,13 +13,13 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from peer.backup.configurator import WARNING, BackupConfigurator, BackupToSet, TargetKeys
 from peer.backup.records import BackupTable
-from peer.backup.setup import WARNING, BackupToSet, Setup, TargetKeys
 from peer.backup.takeover import (
-    Change,
-    Repeat,
+    RepeatAction,
     RestoreState,
-    Takeover,
+    TakeoverDecision,
+    TargetChange,
     change_between,
     decide_repeat,
     decide_takeover,
@@ -119,21 +119,23 @@ def test_a_takeover_is_allowed_only_with_the_newest_state_and_always_after_mere_
         since.clear()
         for during, ends, after in runs:
             now = await take_snapshot(real.store, None, state and state.snapshot)
-            repeat = decide_repeat(state, change_between(state.snapshot, now)) if state else Repeat.RENEW
-            assert repeat is Repeat.RENEW or not since <= {"claim", "upload"}
-            if state and repeat is Repeat.RENEW:
+            repeat = (
+                decide_repeat(state, change_between(state.snapshot, now)) if state else RepeatAction.RENEW
+            )
+            assert repeat is RepeatAction.RENEW or not since <= {"claim", "upload"}
+            if state and repeat is RepeatAction.RENEW:
                 assert repeated(held, real.state) == real.state, "exit code 0, but something lives on"
-            if repeat is Repeat.RENEW:
+            if repeat is RepeatAction.RENEW:
                 since.discard("upload")
             await work(during)
-            if repeat is not Repeat.STOP:
+            if repeat is not RepeatAction.STOP:
                 held = repeated(held, real.state) if state else dict(real.state)
-                if repeat is Repeat.RENEW:
+                if repeat is RepeatAction.RENEW:
                     state = replace(state or RestoreState(0), snapshot=now, is_behind=not ends)
                 state = replace(state, is_ended=state.is_ended or ends)
             await work(after)
             now = await take_snapshot(real.store, None, state.snapshot)
-            if decide_takeover(state, change_between(state.snapshot, now)) is Takeover.ALLOWED:
+            if decide_takeover(state, change_between(state.snapshot, now)) is TakeoverDecision.ALLOWED:
                 assert held == real.state
             else:
                 assert not (ends and since <= {"claim"})
@@ -147,30 +149,34 @@ NOTED = Snapshot("serial 1", 100, 0, "1", "1", "0", "0")
 @pytest.mark.parametrize(
     ("changed", "change"),
     [
-        ({"serial": "serial 2", "pruned_us": 100, "base": "2"}, Change.NONE),
-        ({"pruned_us": 101}, Change.UNTRACEABLE),
-        ({"latest": "2", "base": "2"}, Change.ADDED),
-        ({"latest": "2", "base": "2", "serial": "serial 2"}, Change.UNTRACEABLE),
+        ({"serial": "serial 2", "pruned_us": 100, "base": "2"}, TargetChange.NONE),
+        ({"pruned_us": 101}, TargetChange.UNTRACEABLE),
+        ({"latest": "2", "base": "2"}, TargetChange.ADDED),
+        ({"latest": "2", "base": "2", "serial": "serial 2"}, TargetChange.UNTRACEABLE),
     ],
 )
-def test_a_mended_target_differs_from_one_whose_past_was_rewritten(changed: Any, change: Change) -> None:
+def test_a_mended_target_differs_from_one_whose_past_was_rewritten(
+    changed: Any, change: TargetChange
+) -> None:
     assert change_between(NOTED, replace(NOTED, **changed)) is change
 
 
 @pytest.mark.parametrize(
     ("at_us", "change", "repeat"),
     [
-        (100, Change.NONE, Repeat.RENEW),
-        (100, Change.ADDED, Repeat.RENEW_AND_WARN),
-        (100, Change.REMOVED, Repeat.RENEW_AND_WARN),
-        (100, Change.ACCESS, Repeat.WARN),
-        (101, Change.REMOVED, Repeat.WARN),
-        (101, Change.ACCESS, Repeat.STOP),
-        (0, Change.ACCESS, Repeat.STOP),
-        (0, Change.UNTRACEABLE, Repeat.STOP),
+        (100, TargetChange.NONE, RepeatAction.RENEW),
+        (100, TargetChange.ADDED, RepeatAction.RENEW_AND_WARN),
+        (100, TargetChange.REMOVED, RepeatAction.RENEW_AND_WARN),
+        (100, TargetChange.ACCESS, RepeatAction.WARN),
+        (101, TargetChange.REMOVED, RepeatAction.WARN),
+        (101, TargetChange.ACCESS, RepeatAction.STOP),
+        (0, TargetChange.ACCESS, RepeatAction.STOP),
+        (0, TargetChange.UNTRACEABLE, RepeatAction.STOP),
     ],
 )
-def test_a_repeat_brings_no_newer_files_to_revoked_keys(at_us: int, change: Change, repeat: Repeat) -> None:
+def test_a_repeat_brings_no_newer_files_to_revoked_keys(
+    at_us: int, change: TargetChange, repeat: RepeatAction
+) -> None:
     assert decide_repeat(RestoreState(at_us, snapshot=NOTED), change) is repeat
 
 
@@ -180,7 +186,9 @@ class Spare:
     def __init__(self, it: Cluster, real: RealCluster) -> None:
         self.it, self.real, self.table = it, real, BackupTable(it.replica)
         members = AsyncMock(members_without_backups=AsyncMock(return_value=[]))
-        self.setup = Setup(it.replica, AsyncMock(table=self.table), it.objects, it.accounts.sealer, members)
+        self.setup = BackupConfigurator(
+            it.replica, AsyncMock(table=self.table), it.objects, it.accounts.sealer, members
+        )
 
     async def begin(self, **more: Any) -> dict[str, Any]:
         state = await self.table.restore_state("b1")
@@ -213,8 +221,8 @@ Story = Callable[[Callable[[Spare], Awaitable[None]]], None]
 @pytest.fixture
 def with_spare(monkeypatch: pytest.MonkeyPatch) -> Story:
     real = RealCluster()
-    monkeypatch.setattr("peer.backup.setup.guarded_store", lambda *_, **__: real.store)
-    monkeypatch.setattr("peer.backup.setup.need_allowed", AsyncMock())
+    monkeypatch.setattr("peer.backup.configurator.guarded_store", lambda *_, **__: real.store)
+    monkeypatch.setattr("peer.backup.configurator.require_allowed_address", AsyncMock())
 
     def run(story: Callable[[Spare], Awaitable[None]]) -> None:
         async def scenario(it: Cluster) -> None:
@@ -281,7 +289,7 @@ def test_a_target_that_is_too_large_to_list_is_judged_by_its_serial(
     with_spare: Story, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def story(spare: Spare) -> None:
-        monkeypatch.setattr("peer.backup.setup.take_snapshot", lambda *_: asyncio.sleep(3600))
+        monkeypatch.setattr("peer.backup.configurator.take_snapshot", lambda *_: asyncio.sleep(3600))
         await spare.restore()
         await spare.real.do("claim")
         await spare.is_refused("may have newer files")

@@ -12,10 +12,10 @@ import pytest
 from blake3 import blake3
 
 from peer.backup.copier import Copier
-from peer.backup.items import Changed, Item
+from peer.backup.items import Item, VersionChanged
 from peer.backup.objects import BucketArea, key_of_row
-from peer.backup.states import LAST_US, saved_of, state_of
 from peer.backup.target.ciphers import PLAIN
+from peer.backup.version_states import LAST_US, parse_state, state_of
 from peer.base.etag import DEFAULT_CHUNK_BYTES
 from peer.base.times import DAY_US
 from peer.bucketsettings import table
@@ -98,7 +98,7 @@ class Site(Encrypted):
         sends: bool = True, dry: bool = False, only_mend: bool = False,
     ) -> Result:  # fmt: skip
         size = None if one.content is None else len(one.content)
-        saved = saved_of(
+        saved = parse_state(
             one.version, one.null, size, one.state, self.b.chunk_bytes, elsewhere=bucket != "bucket"
         )
         content = (
@@ -527,7 +527,7 @@ def test_wrong_content_changes_nothing(content: bytes) -> None:
         await it.store(content)
         (one,) = await it.backup()
         await it.purge()
-        saved = saved_of(one.version, False, len(content), one.state, it.b.chunk_bytes, elsewhere=False)
+        saved = parse_state(one.version, False, len(content), one.state, it.b.chunk_bytes, elsewhere=False)
         right = blake3(content).hexdigest()
         for sent, digest in ((content[:-1] + b"!", right), (content[:-1], ""), (content + b"!", "")):
             with pytest.raises(Invalid):
@@ -948,7 +948,7 @@ def test_a_state_depends_neither_on_the_peer_nor_on_the_chunk_size_after_a_resto
     state = state_of(bucket, head, [], DEFAULT_CHUNK_BYTES)
     assert state == state_of(bucket, head, [], int(str(DEFAULT_CHUNK_BYTES))) and "chunk_bytes" not in state
     for chunk_bytes in (DEFAULT_CHUNK_BYTES, 65_536):
-        saved = saved_of("0" * 32, True, head.size, state, chunk_bytes, elsewhere=False)
+        saved = parse_state("0" * 32, True, head.size, state, chunk_bytes, elsewhere=False)
         assert state_of(bucket, Head.decode(saved.head.encode()), [], chunk_bytes) == state
 
 
@@ -1032,7 +1032,7 @@ def test_the_times_of_changes_are_known_and_gone_content_says_so(versioning: int
         await it.purge()
         await asyncio.sleep(100)
         assert began_us <= await area.gone_us(KEY, item.version, item.null) < began_us + 10**6
-        with pytest.raises(Changed):
+        with pytest.raises(VersionChanged):
             await _bytes_of(item)
 
     simulate(scenario, versioning)

@@ -57,7 +57,7 @@ class World(CopierWorld):
         self.target: Any = SimpleNamespace(
             store=self.store, copier=self.copier, area=lambda _: self, held=False
         )
-        self.target.guard = self.target.marks = _nothing
+        self.target.require_writable = self.target.read_marks = _nothing
         send = self.copier._send
 
         def send_in_any_order(job: Any, folder: str, item: Item, floor_us: int) -> Any:

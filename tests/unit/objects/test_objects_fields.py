@@ -8,7 +8,7 @@ from unittest.mock import MagicMock
 
 import pytest
 
-from peer.backup.states import saved_of, state_of
+from peer.backup.version_states import parse_state, state_of
 from peer.base.etag import DEFAULT_CHUNK_BYTES
 from peer.objects import fields
 from peer.objects.copies import Changes
@@ -92,7 +92,7 @@ def test_each_kind_of_copy_carries_its_fields() -> None:
 
 def restored(head: Head, *, elsewhere: bool) -> Head:
     state = state_of(Bucket(b"id", "box", 1, 1, 1), head, [], DEFAULT_CHUNK_BYTES)
-    return saved_of("0" * 32, False, head.size, state, DEFAULT_CHUNK_BYTES, elsewhere=elsewhere).head
+    return parse_state("0" * 32, False, head.size, state, DEFAULT_CHUNK_BYTES, elsewhere=elsewhere).head
 
 
 def exported(head: Head) -> str:
@@ -104,7 +104,7 @@ def exported(head: Head) -> str:
 @pytest.mark.parametrize("field", fields.FIELDS.values(), ids=lambda field: field.name)
 def test_backup_and_export_treat_a_field_as_decided(field: Field[Any]) -> None:
     assert field in DECIDED, (
-        "append a row to DECIDED; see peer/backup/states.py and tools/cli/machine/recover.py"
+        "append a row to DECIDED; see peer/backup/version_states.py and tools/cli/machine/recover.py"
     )
     example, is_restored, is_exported = DECIDED[field]
     head = Head.decode(HEAD._replace(more=field.into(None, example)).encode())

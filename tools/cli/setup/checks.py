@@ -14,8 +14,8 @@ from pathlib import Path
 
 from peer.accounts.names import check_name
 from peer.alerts.faults import Message
-from peer.backup import trial
-from peer.backup.reaching import guarded_store, need_allowed
+from peer.backup import target_checks
+from peer.backup.guarded_stores import guarded_store, require_allowed_address
 from peer.backup.target import marks
 from peer.backup.target.store import Address, Credentials
 from peer.base.addresses import covers
@@ -306,7 +306,7 @@ async def try_target(target: Target) -> None:
             "a folder needs no credentials; leave out --backup-credentials-file and --backup-ca-file"
         )
     if not address.folder:
-        await need_allowed(address, target.local)
+        await require_allowed_address(address, target.local)
     if not address.folder or os.path.exists(address.folder):
         store = guarded_store(address, credentials, target.local)
         try:
@@ -316,7 +316,7 @@ async def try_target(target: Target) -> None:
                 )
             await marks.require_empty(store)
             if not address.folder:
-                await trial.run(store, address, None)
+                await target_checks.check_round_trip(store, address, None)
         finally:
             await store.close()
     await marks.require_not_nested(address, lambda above: guarded_store(above, credentials, target.local))

@@ -17,7 +17,7 @@ from pathlib import Path
 
 import pyrage
 
-from peer.backup.reaching import guarded_store
+from peer.backup.guarded_stores import guarded_store
 from peer.backup.target.marks import Marks
 from peer.backup.target.store import Address, Credentials
 from peer.base.rootkey import new_root_key

@@ -184,7 +184,7 @@ async def clocks_ahead(world: BackupWorld) -> None:
 
 async def _read_then_list(self: Any, job: Any, key: bytes, noted: Any) -> bool:
     page = await job.area.page(key, noted)
-    await self._write(job, key, await self.lister.read(folder_of(job.area.name, key)), page, noted)
+    await self._write_missing(job, key, await self.lister.read(folder_of(job.area.name, key)), page, noted)
     return True
 
 
@@ -258,7 +258,7 @@ BACKUP_CONTROLS = by_name(
     ),
     _control(
         "read_before_listing", "a slow peer records a new version as removed", two_copiers,
-        Replaced(Copier, "_sync", _read_then_list), versions=True,
+        Replaced(Copier, "_sync_key", _read_then_list), versions=True,
     ),
     _control(
         "late_put_forgotten", "a record that arrives late brings a deleted object back", late_record,
@@ -286,10 +286,10 @@ BACKUP_CONTROLS = by_name(
     ),
     _control(
         "stale_takeover", "a drill's cluster takes over a backup with newer files", partial(drill_then, "write"),
-        Replaced(takeover, "change_between", lambda *_: takeover.Change.NONE),
+        Replaced(takeover, "change_between", lambda *_: takeover.TargetChange.NONE),
     ),
     _control(
         "repeat_renews", "a repeated restore permits a takeover with revoked access", partial(drill_then, "revoke"),
-        Replaced(takeover, "decide_repeat", lambda *_: takeover.Repeat.RENEW),
+        Replaced(takeover, "decide_repeat", lambda *_: takeover.RepeatAction.RENEW),
     ),
 )  # fmt: skip

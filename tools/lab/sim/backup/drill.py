@@ -14,7 +14,7 @@ from peer.accounts.records import Group
 from peer.accounts.shelf import row_of
 from peer.backup import takeover
 from peer.backup.catalog.accounts import GROUPS
-from peer.backup.takeover import Change, Repeat, RestoreState, Takeover
+from peer.backup.takeover import RepeatAction, RestoreState, TakeoverDecision, TargetChange
 from peer.backup.target import snapshots
 from peer.backup.target.folders import folders_in
 from peer.backup.target.names import ACCOUNTS, BUCKETS, Record
@@ -39,7 +39,7 @@ class Drill:
         for name in self._rng.choices(list(STEPS), list(STEPS.values()), k=steps):
             await self.step(name)
 
-    async def step(self, name: str) -> Takeover:
+    async def step(self, name: str) -> TakeoverDecision:
         """Return what a takeover would be told afterwards."""
         world, rng = self._world, self._rng
         world.story.note("drill", name)
@@ -72,9 +72,9 @@ class Drill:
         else:
             repeat = takeover.decide_repeat(state, takeover.change_between(state.snapshot, now))
             self._world.counts[f"repeats: {repeat.name}"] += 1
-            if repeat is Repeat.STOP:
+            if repeat is RepeatAction.STOP:
                 return
-            renews = repeat is Repeat.RENEW
+            renews = repeat is RepeatAction.RENEW
             self._state = replace(state, snapshot=now, is_behind=True) if renews else state
         for folder, record in (await _newest(target)).items():
             is_catalog = folder.startswith((ACCOUNTS, BUCKETS))
@@ -85,15 +85,15 @@ class Drill:
         if ends:
             self._state = replace(self._state, is_ended=True, is_behind=self._state.is_behind and not renews)
 
-    async def judge(self) -> Takeover:
+    async def judge(self) -> TakeoverDecision:
         copy, noted = MemoryStore(), self._state.snapshot if self._state else None
         copy.files = dict(self._world.target.files)
         now = await snapshots.take_snapshot(copy, None, noted)
-        change = takeover.change_between(noted, now) if noted else Change.NOT_NOTED
+        change = takeover.change_between(noted, now) if noted else TargetChange.NOT_NOTED
         verdict, newest = takeover.decide_takeover(self._state, change), await _newest(copy)
         self._world.counts[f"takeovers: {verdict.name}"] += 1
         states = [{(name, one.digest) for name, one in side.items()} for side in (newest, self._held)]
-        if verdict is Takeover.ALLOWED and (wrong := states[0] ^ states[1]):
+        if verdict is TakeoverDecision.ALLOWED and (wrong := states[0] ^ states[1]):
             self._world.problems.append(
                 f"BACKUP-3 broken: a spare may take over, but differs in {min(wrong)[0]}"
             )

@@ -48,7 +48,7 @@ KEEPS_S: Final = (12, 20, 40)
 """All are longer than a pause and a late put together."""
 COMPLETE_S: Final = 120.0
 ENGINE: Final = Options(
-    round_s=0.5, refresh_s=3.0, absent_s=3.0, look_s=20.0, guard_s=2.0, retry_s=0.3, retry_most_s=2.0, compare_s=25.0,
+    round_s=0.5, refresh_s=3.0, absent_s=3.0, marker_poll_s=20.0, guard_s=2.0, retry_s=0.3, max_retry_s=2.0, compare_s=25.0,
     check_s=70.0, groups=8, sample=4, lanes=((600, 4), (4000, 2), (1 << 62, 1)), cover_waits=1, cover_wait_s=0.0,
 )  # fmt: skip
 WEIGHTS: Final = {name: weight for name, weight in FAULTS.items() if name not in LEFT_OUT}

@@ -39,7 +39,7 @@ LEFT_OUT: Final = {
 }
 """The system spaces that no backup carries. A test fails for a space that is neither here nor in `areas.CARRIED`."""
 
-State = dict[str, Any]
+CatalogState = dict[str, Any]
 T = TypeVar("T")
 
 
@@ -68,13 +68,13 @@ def from_json(value: Any) -> Any:
     )
 
 
-def typed(value: Any, kind: type[T]) -> T:
+def check_types(value: Any, kind: type[T]) -> T:
     """Check the types of a value from a backup, so that no row is stored on which a peer would fail later."""
     return msgspec.convert(msgpack.unpackb(msgpack.packb(value)), kind, builtin_types=(bytes,))
 
 
 @contextlib.contextmanager
-def understanding(what: str) -> Iterator[None]:
+def reject_malformed(what: str) -> Iterator[None]:
     """Turn the errors of a malformed state into Invalid. Their texts are not shown, as they may quote a secret."""
     try:
         yield
@@ -96,7 +96,7 @@ def without(more: Mapping[str, T] | None, *names: str) -> dict[str, T]:
     return {name: value for name, value in (more or {}).items() if name not in names}
 
 
-class Reading:
+class RowReader:
     """Reads the rows behind one key, and remembers when the last of them changed."""
 
     def __init__(self, replica: Replica) -> None:

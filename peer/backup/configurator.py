@@ -19,16 +19,16 @@ import msgspec
 from msgspec import Struct
 
 from peer.accounts.sealing import Sealer
-from peer.backup import trial
+from peer.backup import target_checks
 from peer.backup.catalog.buckets import closed_buckets
-from peer.backup.catalog.states import without
+from peer.backup.catalog.common import without
+from peer.backup.guarded_stores import guarded_store, require_allowed_address
 from peer.backup.instance import cipher_of
 from peer.backup.lineage import CONFIRMED, BackupIsNewer, Lineage
-from peer.backup.reaching import guarded_store, need_allowed
 from peer.backup.records import Backup, Secrets, seal, unseal
 from peer.backup.service import Backups
-from peer.backup.takeover import Change, change_between, is_foreign, is_restored
-from peer.backup.takeover_text import OLDER_ACCESS, refusal, require_takeover
+from peer.backup.takeover import TargetChange, change_between, is_foreign, is_restored
+from peer.backup.takeover_text import OLDER_ACCESS_WARNING, refusal, require_takeover
 from peer.backup.target import marks as target
 from peer.backup.target.ciphers import PLAIN, for_recipient
 from peer.backup.target.marks import Marks
@@ -103,7 +103,7 @@ class Members(Protocol):
     async def members_without_backups(self) -> list[str]: ...
 
 
-class Setup:
+class BackupConfigurator:
     """One for each peer."""
 
     def __init__(
@@ -254,10 +254,10 @@ class Setup:
         try:
             async with asyncio.timeout(DEADLINE_S):
                 if address.folder:
-                    await trial.need_folder(address.folder, draft.machine, self._machines())
+                    await target_checks.require_usable_folder(address.folder, draft.machine, self._machines())
                 else:
-                    await need_allowed(address, draft.local)
-                    trial.refuse_own_port(address, self._replica.epoch.members)
+                    await require_allowed_address(address, draft.local)
+                    target_checks.refuse_own_port(address, self._replica.epoch.members)
                 store = opened(address)
                 try:
                     marks, warning = await self._examined(store, draft, wish.confirm)
@@ -265,7 +265,7 @@ class Setup:
                         await target.require_not_nested(address, opened)
                     # Not earlier: it makes a folder take writes, even an empty mount point.
                     await store.probe()
-                    has_versions = await trial.run(store, address, self._objects)
+                    has_versions = await target_checks.check_round_trip(store, address, self._objects)
                     more = without(draft.more, WARNING) | ({WARNING: warning} if warning else {})
                     draft = draft._replace(more=more | {TARGET_VERSIONS: has_versions})
                     return await self._claimed(store, marks, draft, credentials, wish.confirm)
@@ -317,7 +317,7 @@ class Setup:
         state = await self._table.restore_state(backup_id)
         noted = state.snapshot if state and is_restored(state) else None
         warning = require_takeover(
-            state, await self._change(store, noted) if noted else Change.NOT_NOTED, address
+            state, await self._change(store, noted) if noted else TargetChange.NOT_NOTED, address
         )
         if not confirm:
             raise refusal(
@@ -327,13 +327,13 @@ class Setup:
             )
         return warning
 
-    async def _change(self, store: Store, noted: Snapshot) -> Change:
+    async def _change(self, store: Store, noted: Snapshot) -> TargetChange:
         try:
             async with asyncio.timeout(LISTING_S):
                 return change_between(noted, await take_snapshot(store, self._spool, noted))
         except TimeoutError:
             serial, _ = await read_serial(store)
-            return Change.SAME_SERIAL if serial == noted.serial else Change.OTHER_SERIAL
+            return TargetChange.SAME_SERIAL if serial == noted.serial else TargetChange.OTHER_SERIAL
 
     async def _claimed(
         self, store: Store, marks: Marks | None, draft: Backup, credentials: Credentials | None, confirm: bool
@@ -363,7 +363,7 @@ class Setup:
                     return draft._replace(generation=generation)
                 serial = await lineage.confirm()
                 # As if it were added anew: its progress is about a past that the target has left behind.
-                more = (draft.more or {}) | {CONFIRMED: list(serial), WARNING: OLDER_ACCESS}
+                more = (draft.more or {}) | {CONFIRMED: list(serial), WARNING: OLDER_ACCESS_WARNING}
                 draft = draft._replace(created_us=serial.time_us, more=more)
             marks = await target.take_over(
                 store, cipher, salt=salt, cluster=epoch.cluster_id, generation=generation

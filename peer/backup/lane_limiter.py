@@ -16,7 +16,7 @@ STRAGGLER_S: Final = 0.25
 """Without a backlog, the lane's other keys are waited for until so long after its last file."""
 
 
-class LaneTurns:
+class LaneLimiter:
     """Lets `width` keys work at once. Of the `keys` that have begun, `waiting` wait for a batch."""
 
     def __init__(self, width: int, has_queue: Callable[[], bool], freed: Callable[[], None]) -> None:
@@ -43,7 +43,7 @@ class LaneTurns:
 
 
 class _Turn:
-    def __init__(self, turns: LaneTurns) -> None:
+    def __init__(self, turns: LaneLimiter) -> None:
         self._turns = turns
         self._is_held = False
 

@@ -98,7 +98,7 @@ def state_of(bucket: Bucket, head: Head, parts: list[Part], chunk_bytes: int) ->
     return _without_defaults(msgspec.json.decode(msgspec.json.encode(state)))  # lists for tuples
 
 
-def former_of(state: dict[str, Any]) -> list[Former]:
+def former_names_of(state: dict[str, Any]) -> list[Former]:
     """The former names in the JSON of a state, the latest first."""
     names = state["origin"][3] if "origin" in state else ()
     return [Former(bucket, key.encode(), version, older) for bucket, key, version, older in names]
@@ -113,7 +113,7 @@ def _without_defaults(fields: dict[str, Any]) -> dict[str, Any]:
     }
 
 
-def saved_of(
+def parse_state(
     version: str, null: bool, size: int | None, given: dict[str, Any], chunk_bytes: int, *, elsewhere: bool
 ) -> Saved:
     """The reverse of `state_of`. `elsewhere`: it gets another name, so it loses its ACL, as a copy does, and the

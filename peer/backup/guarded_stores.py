@@ -26,6 +26,6 @@ def guarded_store(
     return EscapingStore(store, writes=True)
 
 
-async def need_allowed(address: Address, local: bool) -> None:
+async def require_allowed_address(address: Address, local: bool) -> None:
     """Raise Invalid for an address that no target may have, without connecting to it."""
     await check_target(address.endpoint, local, Resolver())

@@ -6,8 +6,8 @@ from unittest.mock import AsyncMock
 
 import pytest
 
+from peer.backup.configurator import BackupConfigurator, BackupToSet, TargetKeys
 from peer.backup.records import BackupTable
-from peer.backup.setup import BackupToSet, Setup, TargetKeys
 from peer.backup.target.ciphers import PLAIN
 from peer.backup.target.marks import Marks, create_backup
 from tests.support.backup.catalog_world import OLD, Cluster, in_cluster
@@ -21,14 +21,14 @@ def test_only_a_confirmation_changes_the_generation_that_may_write(monkeypatch: 
 
     async def scenario(it: Cluster) -> None:
         store, cluster = MemoryStore(it.replica.env.wall_us), it.replica.epoch.cluster_id
-        monkeypatch.setattr("peer.backup.setup.guarded_store", lambda *_, **__: store)
-        monkeypatch.setattr("peer.backup.setup.need_allowed", AsyncMock())
+        monkeypatch.setattr("peer.backup.configurator.guarded_store", lambda *_, **__: store)
+        monkeypatch.setattr("peer.backup.configurator.require_allowed_address", AsyncMock())
         await create_backup(
             store, PLAIN, backup_id="b1", salt=bytes(32), cluster=cluster, generation=1, keep_s=60
         )
         backups = AsyncMock(table=BackupTable(it.replica))
         members = AsyncMock(members_without_backups=AsyncMock(return_value=[]))
-        setup = Setup(it.replica, backups, it.objects, it.accounts.sealer, members)
+        setup = BackupConfigurator(it.replica, backups, it.objects, it.accounts.sealer, members)
         change = BackupToSet(keep_s=86_400)
         for wish, generation in ((ADD, 1), (change, 1), (BackupToSet(confirm=True), 2), (change, 2)):
             assert (await setup.apply("offsite", wish)).generation == generation

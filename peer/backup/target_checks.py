@@ -22,7 +22,7 @@ _OF_DATA: Final = ("rows", "segments")
 """What every data directory holds."""
 
 
-async def run(store: Store, address: Address, objects: Objects | None) -> bool:
+async def check_round_trip(store: Store, address: Address, objects: Objects | None) -> bool:
     """Write, list and read a file, and return whether the target keeps versions. The file stays if the target refuses to
     delete it."""
     name, data = f"{TRIAL}{secrets.token_hex(16)}", secrets.token_hex(32).encode()
@@ -64,7 +64,7 @@ def _own(address: Address) -> Invalid:
     )
 
 
-async def need_folder(folder: str, machine: str, machines: Sequence[str]) -> None:
+async def require_usable_folder(folder: str, machine: str, machines: Sequence[str]) -> None:
     """Raise unless the folder exists on this machine, outside of all data directories."""
     try:
         why = await asyncio.to_thread(_unfit, Path(folder))
