@@ -23,8 +23,7 @@ from tests.support.cluster import forked
 from tests.support.effort import only
 from tests.support.s3.comparison import Account
 from tests.support.waiting import wait_until
-from tools.cli.setup.kit import KIT, Kit
-from tools.cli.setup.kit import Target as KitTarget
+from tools.cli.setup.kit import KIT, Kit, KitTarget
 from tools.dev.layout import peer_environment
 
 NUMBERS = count()

@@ -32,7 +32,7 @@ FLAGS = f"--backup /mnt/usb/atoll --alert {HOOK} --yes"
 KILLER = """
 import os, sys
 from tools.cli.root import main
-from tools.cli.setup import proof, steps, system
+from tools.cli.setup import steps, system, verify
 
 def fatal(step):
     def call(*arguments, **more):
@@ -46,7 +46,7 @@ def fatal(step):
         return result
     return call
 
-steps_of = {system: "put run own", steps: "add_backup make_operator", proof: "_await_copy"}
+steps_of = {system: "write_file run chown_to_service", steps: "add_backup make_operator", verify: "_wait_for_backup"}
 for module, names in steps_of.items():
     for name in names.split():
         setattr(module, name, fatal(getattr(module, name)))

@@ -70,7 +70,7 @@ def test_a_run_that_does_not_go_on_changes_nothing(machine, tmp_path, words, sai
 
 
 def test_no_cluster_is_asked_without_a_key(machine):
-    assert host.ring_of([f"{machine.address}:{machine.port}"], []) is None
+    assert host.fetch_ring([f"{machine.address}:{machine.port}"], []) is None
 
 
 def test_an_alert_that_does_not_arrive_changes_nothing(machine):
@@ -81,7 +81,7 @@ def test_an_alert_that_does_not_arrive_changes_nothing(machine):
 def test_a_backup_on_a_data_disk_is_refused(machine, tmp_path, monkeypatch):
     toml = machine.etc / "atoll.toml"
     toml.write_text(toml.read_text().replace("trial = true\n", ""))
-    monkeypatch.setattr(checks.Checked, "_check_mount", lambda *_, **__: None)
+    monkeypatch.setattr(checks.Preflight, "_check_mount", lambda *_, **__: None)
     assert "would be lost with it" in attempt(machine, "--backup", tmp_path / "usb", "--yes").said
 
 
@@ -135,8 +135,8 @@ def test_what_a_disk_remembers_is_read_with_the_rights_of_its_owner(tmp_path, mo
     done = subprocess.CompletedProcess((), 0, b"ab" * 32, b"")
     monkeypatch.setattr(subprocess, "run", lambda words, **more: runs.append(more.get("user")) or done)
     (tmp_path / "key").write_text("cd" * 32)
-    machine = host.Host("nas", {}, disk=disk, options={option: str(tmp_path / "key")})
-    assert host._secret(machine, MASTER) == "ab" * 32 and runs == [os.geteuid() + 1]
+    machine = host.Host("nas", {}, member_dir=disk, options={option: str(tmp_path / "key")})
+    assert host._read_secret(machine, MASTER) == "ab" * 32 and runs == [os.geteuid() + 1]
 
 
 def test_the_service_does_not_get_the_files_of_root(tmp_path, monkeypatch):
@@ -154,7 +154,7 @@ def test_the_service_does_not_get_the_files_of_root(tmp_path, monkeypatch):
         patch.setattr(system, "user_id", lambda: 1234)
         patch.setattr(system, "run", lambda *words, **_: runs.append(words))
         with pytest.raises(AtollError, match="belongs to root"):
-            system.own(tmp_path, "peer.json", [tmp_path])
+            system.chown_to_service(tmp_path, "peer.json", [tmp_path])
     assert not runs
 
 
@@ -263,9 +263,9 @@ def test_a_backup_on_such_a_share_does_not_stop_an_upgrade(tmp_path, monkeypatch
     (marker := tmp_path / steps.MARKER).parent.mkdir(exist_ok=True)
     marker.touch()
     monkeypatch.setattr(system, "user_id", lambda: os.geteuid() + 1)
-    monkeypatch.setattr(system, "own", squashed)
+    monkeypatch.setattr(system, "chown_to_service", squashed)
     kit, state = kits.Kit(kits.KIT), SimpleNamespace(folders=[str(tmp_path)])
-    steps.own_folders(SimpleNamespace(kit=kit, state=state, work=SimpleNamespace(backup="")))
+    steps.chown_backup_folders(SimpleNamespace(kit=kit, state=state, work=SimpleNamespace(backup="")))
     assert "keeps its owner" in capsys.readouterr().err
 
 

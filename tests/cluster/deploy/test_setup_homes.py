@@ -254,7 +254,7 @@ def test_machines_that_have_moved_without_a_vpn_are_invited_again(owner, monkeyp
         server.sh(START_VPN)
         server.boot()
     with monkeypatch.context() as patch:  # the owner leaves it waiting
-        patch.setattr(steps, "wait", lambda obstacle: obstacle())
+        patch.setattr(steps, "wait_while", lambda obstacle: obstacle())
         assert "keeps trying" in ann.attempt(*shlex.split(READDRESS)[1:], "--yes").said
     wait_until(lambda: not ann.attempt("setup", "--invite").code, "it invites")
     for server in others:

@@ -10,7 +10,7 @@ import pytest
 
 from tests.support.deploy.stand_in import Site
 from tests.support.deploy.stories import found, names, store, take_kit
-from tools.cli.setup.words import PUT_ASIDE
+from tools.cli.setup.messages import MOVE_FILES_ASIDE
 from tools.clikit.exits import DEGRADED, PARTLY
 from tools.restoring.command import Command
 
@@ -217,7 +217,7 @@ def test_a_drill_that_is_refused_for_good_names_a_way_that_works(site, monkeypat
         assert "run the command again" in spare.attempt(*drill, stdin=kit).said
     spare.atoll("mb", "meanwhile")
     code, said = spare.attempt(*drill, stdin=kit)
-    assert code and "command again" not in said and PUT_ASIDE in said, said
+    assert code and "command again" not in said and MOVE_FILES_ASIDE in said, said
     spare.reinstall()
     shutil.rmtree(spare.disk)
     spare.disk.mkdir()
@@ -231,7 +231,7 @@ def test_a_drill_that_is_refused_for_good_names_a_way_that_works(site, monkeypat
     server.atoll("rb", "photos", "--yes")
     server.atoll("backup", "status", "--wait")
     code, said = spare.attempt(*drill, stdin=kit)
-    assert code and "command again" not in said and PUT_ASIDE in said, said
+    assert code and "command again" not in said and MOVE_FILES_ASIDE in said, said
 
 
 def test_a_disk_and_a_backup_are_moved_behind_links_as_setup_advises(site):

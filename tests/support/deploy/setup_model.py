@@ -21,13 +21,13 @@ from peer.backup.target import ciphers
 from peer.errors import AtollError, Conflict, NotFound, Unavailable
 from peer.machine.looking import Seen
 from peer.objects.encryption.masters import fingerprint_of
-from tools.cli.setup import checks, command, facts, proof, run, state, steps, system, words
+from tools.cli.setup import checks, command, facts, messages, run, state, steps, system, verify
 from tools.cli.setup import kit as kits
 from tools.cli.setup.host import Host
-from tools.cli.setup.kit import CLUSTER, KEYS, MASTER, ROOT, Kit, Target
-from tools.cli.setup.options import FILES
+from tools.cli.setup.kit import CLUSTER, KEYS, MASTER, ROOT, Kit, KitTarget
+from tools.cli.setup.options import SECRET_FILES
 from tools.cli.setup.plan import Answers
-from tools.cli.setup.state import State
+from tools.cli.setup.state import SetupState
 from tools.restoring.choice import Verdict
 from tools.restoring.comparing import Comparison
 
@@ -57,7 +57,7 @@ class Cluster:
     is_drill: bool
     """What the owner has meant it to be."""
     files: frozenset[int] = frozenset()
-    backups: dict[str, Target] = field(default_factory=dict)
+    backups: dict[str, KitTarget] = field(default_factory=dict)
     restored: dict[str, int] = field(default_factory=dict)
     """The serial that a backup had when it was restored, by its id."""
     webhooks: str = "resume"
@@ -96,7 +96,7 @@ class Machine:
             kept["advertise"] = given["advertise"]
         elif "host" in given:
             kept.pop("advertise", None)
-        if "zone" not in kept or given.get("zone") == msgspec.json.decode(self.state, type=State).zone:
+        if "zone" not in kept or given.get("zone") == msgspec.json.decode(self.state, type=SetupState).zone:
             kept["zone"] = given.get("zone", self.name)
         self.runs = True
 
@@ -210,8 +210,8 @@ class Edges:
         path = SimpleNamespace(isfile=self._exists, lexists=self._exists, expanduser=lambda _: HOME)
         os = SimpleNamespace(path=path, environ={}, umask=nothing)
         checked = SimpleNamespace(
-            afterwards=None,
-            new=[],
+            planned_ring=None,
+            new_peers=[],
             directories=[],
             is_running=False,
             check_folder=self._reach,
@@ -221,7 +221,7 @@ class Edges:
         edges = {
             system: {"has_systemd": lambda: True, "refuse_hidden_program": nothing, "lock": nullcontext},
             state: {"os": os},
-            State: {"read": self._read_state, "save": lambda saved: self._save_state(saved)},
+            SetupState: {"read": self._read_state, "save": lambda saved: self._save_state(saved)},
             kits: {"read": self._read_kit},
             ciphers: {
                 "for_recipient": for_recipient,
@@ -236,19 +236,23 @@ class Edges:
             },
             Host: {
                 "ring": lambda _: self._ring(),
-                "for_people": lambda _, url: url,
+                "url_for_users": lambda _, url: url,
                 "peer": SimpleNamespace(host="0.0.0.0", tls=None, tls_cert=None, public_url=""),
             },
             command: {
                 "os": os,
                 "observe_host": self._host,
-                "_note_kit": lambda plan, at: plan.state.kits.extend({str(at)} - set(plan.state.kits)),
+                "_remember_kit": lambda plan, at: plan.state.kits.extend({str(at)} - set(plan.state.kits)),
                 "can_ask": bool,
                 "confirm": nothing,
                 "note": nothing,
                 "click": SimpleNamespace(echo=nothing),
             },
-            checks: {"Checked": lambda *_: checked, "ring_of": self._ring_at, "try_target": self._try_target},
+            checks: {
+                "Preflight": lambda *_: checked,
+                "fetch_ring": self._ring_at,
+                "probe_target": self._try_target,
+            },
             run: {
                 "observe_cluster": self._cluster,
                 "observe_place": self._look,
@@ -263,23 +267,27 @@ class Edges:
                 "links_url": str,
                 "note": nothing,
             },
-            run.Run: {"_waits": False},
+            run.SetupRun: {"_waits_for_others": False},
             steps: {
                 "write_kit": self._write_kit,
                 "changed_files": lambda plan: {},
-                "start": self._start,
-                "finish_founding": self._finish_founding,
+                "write_and_start": self._start,
+                "finish_bootstrap": self._finish_bootstrap,
                 "switch_webhooks": self._switch_webhooks,
-                "keep_profile": nothing,
-                "await_zone": nothing,
+                "write_root_profile": nothing,
+                "wait_for_zone": nothing,
                 "add_backup": self._add_backup,
                 "remove_backup": self._remove_backup,
-                "try_backup": nothing,
+                "revalidate_backup": nothing,
                 "make_operator": nothing,
                 "note": nothing,
             },
-            proof: {"prove_storage": lambda *_: 0, "offer_code": nothing, "report_health": lambda _: 0},
-            words: {"fate_lines": self._tell},
+            verify: {
+                "check_storage": lambda *_: 0,
+                "offer_safer_code": nothing,
+                "report_health": lambda _: 0,
+            },
+            messages: {"advice_lines": self._tell},
         }
         with pytest.MonkeyPatch.context() as patch:
             for module, names in edges.items():
@@ -302,8 +310,8 @@ class Edges:
         kit = parsed(self.pasted if name == "-" else self.machine.files[name])
         return msgspec.json.decode(msgspec.json.encode(kit), type=Kit)  # a copy
 
-    def _read_state(self) -> State:
-        return msgspec.json.decode(self.machine.state, type=State)
+    def _read_state(self) -> SetupState:
+        return msgspec.json.decode(self.machine.state, type=SetupState)
 
     def _host(self, _directories=()) -> Host:
         machine, cluster = self.machine, self.machine.cluster
@@ -317,12 +325,12 @@ class Edges:
         return Host(
             options["zone"] if is_renamed else (options | kept).get("zone", machine.name),
             {DISK: seen},
-            listed=[DISK] * bool(options),
-            disk=cluster and DISK,
+            configured_dirs=[DISK] * bool(options),
+            member_dir=cluster and DISK,
             cluster=cluster.id if cluster else "",
             has_served=machine.runs,
             is_installed=bool(cluster and options),
-            written=options,
+            configured=options,
             options=({"host": "0.0.0.0"} if cluster else {}) | kept | options,
             secrets=secrets,
             unreadable=frozenset([MASTER] if lacks_master else []),
@@ -341,22 +349,22 @@ class Edges:
                 return SimpleNamespace(cluster_id=one.cluster.id)
         return None
 
-    def _cluster(self, *_) -> facts.Cluster:
+    def _cluster(self, *_) -> facts.ClusterFacts:
         cluster = self.machine.cluster
         master = cluster.keys.get(MASTER)
         fingerprint = master and fingerprint_of(bytes.fromhex(master)).hex()
-        return facts.Cluster(
+        return facts.ClusterFacts(
             cluster.backups, self._addresses(), fingerprint, dict.fromkeys(cluster.backups, 1)
         )
 
-    def _look(self, target: Target, _) -> facts.Found | facts.FoundBackup:
+    def _look(self, target: KitTarget, _) -> facts.PlaceStatus | facts.BackupAtPlace:
         if target.place in self.world.away:
-            return facts.Found.NOT_MOUNTED if target.machine else facts.Found.UNKNOWN
+            return facts.PlaceStatus.NOT_MOUNTED if target.machine else facts.PlaceStatus.UNKNOWN
         medium = self.world.media.get(target.place)
         return (
-            facts.FoundBackup(for_recipient(medium.recipient).fingerprint)
+            facts.BackupAtPlace(for_recipient(medium.recipient).fingerprint)
             if medium
-            else facts.Found.NO_BACKUP
+            else facts.PlaceStatus.NO_BACKUP
         )
 
     def _addresses(self) -> dict[str, str]:
@@ -366,12 +374,12 @@ class Edges:
         if str(place) in self.world.away:
             raise Unavailable(f"{place} is away")
 
-    def _try_target(self, target: Target) -> None:
+    def _try_target(self, target: KitTarget) -> None:
         self._reach(target.place)
         if target.place in self.world.media:
             raise Conflict(f"{target.place} holds a backup already")
 
-    def _can_read(self, kit: Kit, target: Target) -> bool:
+    def _can_read(self, kit: Kit, target: KitTarget) -> bool:
         world, place = self.world, target.place
         return place in world.media and place not in world.away and world.opens_medium(kit, place)
 
@@ -381,7 +389,7 @@ class Edges:
             readable, key=lambda name: len(self.world.media[readable[name]].files), default=min(kit.backups)
         )
 
-    def _opened(self, kit: Kit, target: Target, _):
+    def _opened(self, kit: Kit, target: KitTarget, _):
         if not self._can_read(kit, target):
             raise NotFound(f"{target.place} cannot be read")
         return nullcontext((self.world.media[target.place], None))
@@ -392,7 +400,7 @@ class Edges:
 
     # --- changing
 
-    def _save_state(self, saved: State) -> None:
+    def _save_state(self, saved: SetupState) -> None:
         self.machine.state = msgspec.json.encode(saved)
         assert b"AGE-SECRET-KEY" not in self.machine.state, "SETUP-4"
         self._step()
@@ -409,8 +417,8 @@ class Edges:
     def _start(self, plan, _directories) -> Host:
         machine = self.machine
         plan.state.save()
-        for name in filter(plan.files.__contains__, FILES):
-            machine.secrets[name] = plan.files[name]
+        for name in filter(plan.secret_files.__contains__, SECRET_FILES):
+            machine.secrets[name] = plan.secret_files[name]
             self._step()
         machine.options = {
             name: value for name, value in (machine.options | plan.changes).items() if value is not None
@@ -434,7 +442,7 @@ class Edges:
         assert any(keys.items() <= secrets.items() for secrets in written), "SETUP-2: a key is in no kit"
         machine.cluster = Cluster(world.new_id()[:32], keys | {ROOT: "random:key"}, self.is_drill)
 
-    def _finish_founding(self, plan, _host) -> Host:
+    def _finish_bootstrap(self, plan, _host) -> Host:
         assert not plan.work.has_root_key, "SETUP-2: the owner may have replaced the root key since"
         self.machine.cluster.keys[ROOT] = plan.kit.secrets[ROOT]
         self._step()
@@ -487,6 +495,6 @@ class Edges:
             assert takes_over
             assert not cluster.is_drill, "a drill has taken a backup over"
             medium.writer, cluster.restored = cluster.id, {}
-        cluster.backups[name] = Target(wanted.to, wanted.encrypt_to)
+        cluster.backups[name] = KitTarget(wanted.to, wanted.encrypt_to)
         world.back_up(cluster)
         self._step()

@@ -28,7 +28,7 @@ from tools.cli.setup.host import observe_host
 from tools.dev.cluster import LAUNCHER
 from tools.dev.layout import peer_environment
 
-_RUN, _PUT = system.run, system.put
+_RUN, _PUT = system.run, system.write_file
 
 
 class Done(NamedTuple):
@@ -124,7 +124,7 @@ class Machine:
             "lock": nullcontext,
             "user_id": os.getuid,
             "make_user": lambda: owner,
-            "put": lambda path, text, mode, _owner=None: _PUT(path, text, mode),
+            "write_file": lambda path, text, mode, _owner=None: _PUT(path, text, mode),
             "run": self._run,
         }
         with pytest.MonkeyPatch.context() as patch:

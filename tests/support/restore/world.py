@@ -25,7 +25,7 @@ from tests.support.restore.cluster import Area, Bucket, Cluster
 from tests.support.restore.reference import BUCKET, Diary
 from tools.cli.backup import commands  # noqa: F401  (before anything is replaced)
 from tools.cli.root import run
-from tools.cli.setup.kit import KIT, Kit, Target
+from tools.cli.setup.kit import KIT, Kit, KitTarget
 from tools.clikit.parallel import JobResult
 from tools.lab.sim.backup.target import MemoryStore
 from tools.restoring.source import Source
@@ -261,7 +261,7 @@ def _in_turn(jobs, work, **_):
 @contextmanager
 def commands_in_memory(places=("/a", "/b")):
     """While this lasts, `World.atoll` works. `--from KIT` names these targets."""
-    kit = Kit(KIT, backups={place[1:]: Target(f"nas:{place}") for place in places})
+    kit = Kit(KIT, backups={place[1:]: KitTarget(f"nas:{place}") for place in places})
     loop = asyncio.new_event_loop()
     replaced = {
         "tools.cli.backup.restore.open_source": functools.partial(_Source, loop),

@@ -20,13 +20,13 @@ from peer.errors import AtollError
 from peer.machine.mounts import place_of
 from tests import ROOT
 from tools.cli.setup import facts, options, rules, steps, system
-from tools.cli.setup.facts import Cluster, Found, observe
+from tools.cli.setup.facts import ClusterFacts, PlaceStatus, observe
 from tools.cli.setup.host import Host, observe_host
-from tools.cli.setup.kit import CLUSTER, INVITATION, KEYS, KIT, MASTER, Kit, Target, is_kit, parse, read
-from tools.cli.setup.kit_rules import Fate, choose_fate, earlier_keys
-from tools.cli.setup.plan import Answers, Plan
-from tools.cli.setup.run import Run
-from tools.cli.setup.state import State, Task
+from tools.cli.setup.kit import CLUSTER, INVITATION, KEYS, KIT, MASTER, Kit, KitTarget, is_kit, parse, read
+from tools.cli.setup.kit_rules import KitAdvice, choose_advice, earlier_keys
+from tools.cli.setup.plan import Answers, SetupPlan
+from tools.cli.setup.run import SetupRun
+from tools.cli.setup.state import SetupState, Task
 
 TEXT = (ROOT / "tests/data/kit-1.txt").read_text()
 NEWER = "ee" * 32
@@ -38,12 +38,16 @@ def old():
 
 def test_a_kit_of_format_1_opens_its_backup():
     (target,) = old().backups.values()
-    assert (target.machine, target.place) == ("nas-1", "/mnt/usb/atoll") and old().identity(target) in TEXT
+    assert (target.machine, target.place) == ("nas-1", "/mnt/usb/atoll") and old().private_key_for(
+        target
+    ) in TEXT
 
 
 @given(st.dictionaries(st.text(), st.text(), min_size=1), st.text())
 def test_any_text_survives_in_a_kit(texts, text):
-    kit = Kit(KIT, machines=texts, secrets={"smtp-password": text}, backups={"a": Target(text, None, texts)})
+    kit = Kit(
+        KIT, machines=texts, secrets={"smtp-password": text}, backups={"a": KitTarget(text, None, texts)}
+    )
     assert kit.text().isascii() and parse(kit.text(), "kit") == kit
 
 
@@ -77,7 +81,7 @@ MANGLERS = [
 def test_a_kit_survives_mail(manglers, is_drill):
     kit = old()
     kit.drill, kit.options["trial"] = is_drill, True
-    kit.backups["b.2"] = Target(
+    kit.backups["b.2"] = KitTarget(
         "https://s3.test/a-b", None, {"secret_key": "a/b+c" * 9}, ["x", "y"], 1000, True
     )
     text = kit.text()
@@ -122,11 +126,11 @@ def test_an_edit_keeps_the_other_lines():
     text = (
         '# mine\n[serve] # too\ndata = [\n "/a]", # first\n]\ntls = "auto"\npublic_url = "x"\ndrain = "1s"\n'
     )
-    edited = options.edited(text, {"data": ["/b"], "tls": None, "public-url": "y"})
+    edited = options.edit_toml(text, {"data": ["/b"], "tls": None, "public-url": "y"})
     assert tomllib.loads(edited) == {"serve": {"data": ["/b"], "public-url": "y", "drain": "1s"}}
     assert edited.startswith("# mine\n[serve] # too\n")
     with pytest.raises(AtollError, match="cannot be edited"):
-        options.edited('serve = {tls = "auto"}', {"tls": "off"})
+        options.edit_toml('serve = {tls = "auto"}', {"tls": "off"})
 
 
 class Machine:
@@ -136,15 +140,17 @@ class Machine:
         self.etc.mkdir()
 
     def plan(self, kit=None, existing=(), **answers):
-        state = State.read()
-        plan = Plan(
+        state = SetupState.read()
+        plan = SetupPlan(
             observe(observe_host([self.disk]), state, kit, answers.get("kit"), answers.get("advertise")),
             state,
         )
-        plan.decide(Answers({}, **answers))
+        plan.apply_answers(Answers({}, **answers))
         if existing:
-            plan.take_cluster(Cluster({name: plan.kit.backups[name] for name in existing}, {}, None, {}))
-        plan.take_place()
+            plan.apply_cluster(
+                ClusterFacts({name: plan.kit.backups[name] for name in existing}, {}, None, {})
+            )
+        plan.apply_backup_option()
         plan.decide_kit()
         return plan
 
@@ -182,7 +188,7 @@ def machine(tmp_path, monkeypatch):
 def test_a_repeated_run_keeps_its_keys_and_a_backup_that_exists(machine):
     first = machine.begin(machine.plan(backup="/mnt/a"))
     again = machine.plan(backup="/mnt/a")
-    assert again.kit.check == first.kit.check and not again.writes_kit and not again.changes
+    assert again.kit.checksum == first.kit.checksum and not again.writes_kit and not again.changes
     for existing, places in (((), ["/mnt/b"]), (["main"], ["/mnt/a", "/mnt/b"])):
         other = machine.plan(None, existing, backup="/mnt/b")
         assert [target.place for target in other.kit.backups.values()] == places
@@ -216,13 +222,13 @@ def test_a_reinstalled_system_goes_by_its_disks_and_never_loses_a_master_key(mac
     with pytest.raises(AtollError, match="master key is missing"):
         machine.plan()
     plan = machine.plan(kit)
-    assert (plan.task, plan.changes["drain"], plan.files[MASTER]) == (
-        Task.REVIVE,
+    assert (plan.task, plan.changes["drain"], plan.secret_files[MASTER]) == (
+        Task.REINSTALL,
         "2.0s",
         kit.secrets[MASTER],
     )
     (machine.etc / "master").write_text(both := f"{NEWER}\n{kit.secrets[MASTER]}")
-    assert machine.plan(kit).files[MASTER] == both
+    assert machine.plan(kit).secret_files[MASTER] == both
     (machine.etc / "master").write_text(f"{NEWER}\nmistyped")
     with pytest.raises(AtollError, match="malformed"):
         machine.plan(kit)
@@ -264,20 +270,20 @@ def test_a_kit_is_given_up_only_for_a_tried_one_that_opens_as_much():
     """SETUP-6"""
     host, new = Host("nas", {}), old()
     new.secrets[MASTER] = NEWER
-    assert choose_fate(old(), new, host, False) is Fate.KEEP
+    assert choose_advice(old(), new, host, False) is KitAdvice.KEEP
     new.earlier_keys = earlier_keys(new, old())
-    assert choose_fate(old(), new, host, False) is Fate.REPLACED
-    assert choose_fate(old(), new, host, True) is Fate.OF_REAL_CLUSTER
-    assert choose_fate(old(), None, host, False) is choose_fate(None, new, host, False) is Fate.KEEP
-    assert choose_fate(old(), structs.replace(new, backups={}), host, False) is Fate.NAMES_OTHER_BACKUP
+    assert choose_advice(old(), new, host, False) is KitAdvice.REPLACED
+    assert choose_advice(old(), new, host, True) is KitAdvice.OF_REAL_CLUSTER
+    assert choose_advice(old(), None, host, False) is choose_advice(None, new, host, False) is KitAdvice.KEEP
+    assert choose_advice(old(), structs.replace(new, backups={}), host, False) is KitAdvice.NAMES_OTHER_BACKUP
 
 
 @pytest.mark.parametrize(
     ("mount", "listed", "found"),
     [
-        ("/mnt/usb", "/mnt/usb", Found.NO_BACKUP),
-        ("/mnt", "/mnt/usb", Found.NOT_MOUNTED),
-        ("/", "", Found.NOT_MOUNTED),
+        ("/mnt/usb", "/mnt/usb", PlaceStatus.NO_BACKUP),
+        ("/mnt", "/mnt/usb", PlaceStatus.NOT_MOUNTED),
+        ("/", "", PlaceStatus.NOT_MOUNTED),
     ],
 )
 def test_an_empty_mount_point_is_no_empty_disk(tmp_path, monkeypatch, mount, listed, found):
@@ -285,29 +291,29 @@ def test_an_empty_mount_point_is_no_empty_disk(tmp_path, monkeypatch, mount, lis
     monkeypatch.setattr(facts, "place_of", lambda _: place)
     monkeypatch.setattr(facts, "shares_disk", lambda *_: mount == "/")
     for folder in (tmp_path, tmp_path / "atoll"):
-        assert facts.observe_place(Target(f"nas:{folder}"), is_trial=False) is found
+        assert facts.observe_place(KitTarget(f"nas:{folder}"), is_trial=False) is found
 
 
 def test_a_kit_without_the_newest_master_key_displaces_none_and_is_refused(machine):
     machine.hold(kit := old())
     (machine.etc / "master").write_text(NEWER)
     plan = machine.plan(kit)
-    assert plan.files[MASTER].split() == [kit.secrets[MASTER], NEWER]
-    plan.take_cluster(Cluster({}, {}, "the fingerprint of a third key", {}))
+    assert plan.secret_files[MASTER].split() == [kit.secrets[MASTER], NEWER]
+    plan.apply_cluster(ClusterFacts({}, {}, "the fingerprint of a third key", {}))
     with pytest.raises(AtollError, match="newer master key"):
         plan.decide_kit()
 
 
 def test_the_disks_of_another_cluster_are_refused_even_if_their_keys_are_unreadable():
-    host = Host("nas", {Path("/d"): None}, disk=Path("/d"), cluster="0" * 32)
-    assert rules.choose_task(host, State(), old()) is rules.Refusal.DISK_OF_OTHER_CLUSTER
+    host = Host("nas", {Path("/d"): None}, member_dir=Path("/d"), cluster="0" * 32)
+    assert rules.choose_task(host, SetupState(), old()) is rules.Refusal.DISK_OF_OTHER_CLUSTER
 
 
 def test_no_kit_is_written_without_the_private_key_of_a_backup(machine):
     machine.hold(kit := old())
     (machine.etc / "master").write_text(kit.secrets[MASTER])
     plan = machine.plan()
-    plan.take_cluster(Cluster(kit.backups, {}, None, {}))
+    plan.apply_cluster(ClusterFacts(kit.backups, {}, None, {}))
     plan.state.work.backup, plan.answers.kit = "main", machine.etc / "kit"
     with pytest.raises(AtollError, match="needs the private key"):
         plan.decide_kit()
@@ -317,7 +323,7 @@ def test_a_backup_that_begins_anew_keeps_its_settings_through_an_interruption(ma
     machine.hold(kit := old())
     plan, emptied = machine.plan(kit), structs.replace(kit.backups["main"], buckets=["photos"])
     plan.work.backup, plan.work.emptied = "main", emptied
-    plan.take_cluster(Cluster({}, {}, None, {}))
+    plan.apply_cluster(ClusterFacts({}, {}, None, {}))
     assert plan.kit.backups == {"main": emptied}
 
 
@@ -331,13 +337,13 @@ def test_a_repeated_run_does_not_confirm_a_backup_again(machine):
 
 
 def test_a_restart_waits_until_the_others_can_spare_the_machine(machine, monkeypatch):
-    monkeypatch.setattr(Run, "_restarts", True)
-    monkeypatch.setattr(Run, "_waits", True)
+    monkeypatch.setattr(SetupRun, "_restarts_service", True)
+    monkeypatch.setattr(SetupRun, "_waits_for_others", True)
     monkeypatch.setattr(Host, "peer", None)
     monkeypatch.setattr(steps, "may_stop", lambda _: False)
-    monkeypatch.setattr(steps, "wait", lambda obstacle: obstacle())
+    monkeypatch.setattr(steps, "wait_while", lambda obstacle: obstacle())
     with pytest.raises(AtollError, match="cannot spare"):
-        Run(machine.plan()).try_others()
+        SetupRun(machine.plan()).run_live_checks()
 
 
 def test_a_machine_that_has_served_only_joins(machine):
@@ -348,7 +354,9 @@ def test_a_machine_that_has_served_only_joins(machine):
             machine.plan(kit)
     plan = machine.plan(Kit(INVITATION, machines={"other": "192.0.2.1:7402"}, secrets={CLUSTER: NEWER}))
     assert (
-        plan.changes["join"] == ["192.0.2.1:7402"] and plan.files == {CLUSTER: NEWER} and not plan.writes_kit
+        plan.changes["join"] == ["192.0.2.1:7402"]
+        and plan.secret_files == {CLUSTER: NEWER}
+        and not plan.writes_kit
     )
 
 
@@ -358,5 +366,5 @@ def test_after_a_reinstallation_links_have_the_new_address(machine, monkeypatch)
     for own, shown in (("192.0.2.7", "192.0.2.8"), ("", "192.0.2.7")):  # the second is that of a NAT
         machine.hold(old(), host="0.0.0.0", advertise="192.0.2.7", own_address=own)
         host = observe_host([machine.disk])
-        assert host.for_people("https://192.0.2.7:7401/#x") == f"https://{shown}:7401/#x"
-        assert host.has_lost("192.0.2.7") == bool(own) and not host.has_lost("")
+        assert host.url_for_users("https://192.0.2.7:7401/#x") == f"https://{shown}:7401/#x"
+        assert host.has_lost_address("192.0.2.7") == bool(own) and not host.has_lost_address("")

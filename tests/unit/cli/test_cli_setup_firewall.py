@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from peer.errors import AtollError
 from peer.runtime.settings import PeerConfig
 from tools.cli.setup import firewall, system
-from tools.cli.setup.firewall import Ports, allowed_by_firewalld, allowed_by_ufw, blocked
+from tools.cli.setup.firewall import Ports, allowed_by_firewalld, allowed_by_ufw, blocked_ports
 from tools.cli.setup.host import Host, Seen
 
 UFW = "Status: active\nDefault: deny (incoming), allow (outgoing), disabled (routed)\n\nTo   Action   From\n"
@@ -39,7 +39,7 @@ API = [Ports(7401, 7401, "tcp")]
     ],
 )
 def test_the_rules_of_ufw(rule, is_open):
-    assert (not blocked(API, 1, allowed_by_ufw(f"{UFW}{rule}\n", "eth0"))) == is_open
+    assert (not blocked_ports(API, 1, allowed_by_ufw(f"{UFW}{rule}\n", "eth0"))) == is_open
 
 
 @pytest.mark.parametrize(
@@ -54,15 +54,15 @@ def test_the_rules_of_ufw(rule, is_open):
     ],
 )
 def test_the_zones_of_firewalld(listing, is_open):
-    assert (not blocked(API, 1, allowed_by_firewalld(listing))) == is_open
+    assert (not blocked_ports(API, 1, allowed_by_firewalld(listing))) == is_open
 
 
 @given(st.integers(1, 60_000), st.integers(0, 70), st.integers(1, 70), st.sampled_from(["tcp", "udp"]))
 def test_the_rule_that_setup_prints_is_read_as_opening_its_ports(first, more, used, protocol):
     wanted = [ports := Ports(first, first + more, protocol)]
-    assert blocked(wanted, used, allowed_by_ufw(UFW, "")) == wanted
-    assert not blocked(wanted, used, allowed_by_ufw(f"{UFW}{ports.text(':')} ALLOW IN Anywhere", ""))
-    assert not blocked(wanted, used, allowed_by_firewalld(ZONE.format(ports.text("-"))))
+    assert blocked_ports(wanted, used, allowed_by_ufw(UFW, "")) == wanted
+    assert not blocked_ports(wanted, used, allowed_by_ufw(f"{UFW}{ports.text(':')} ALLOW IN Anywhere", ""))
+    assert not blocked_ports(wanted, used, allowed_by_firewalld(ZONE.format(ports.text("-"))))
 
 
 @pytest.fixture

@@ -20,7 +20,7 @@ from peer.errors import AtollError
 from tests.support.deploy.setup_model import CREDENTIALS, HOME, Cluster, Edges, Killed, Machine, World, parsed
 from tests.support.effort import SEED, few, seconds
 from tools.cli.setup.kit import CLUSTER, INVITATION, KEYS, MASTER, ROOT, Kit
-from tools.cli.setup.kit_rules import Fate
+from tools.cli.setup.kit_rules import KitAdvice
 
 PLACES = ("/mnt/usb/atoll", "https://store.test/copy", "/mnt/usb2/atoll")
 
@@ -197,7 +197,7 @@ class Owner:
         """To delete a kit is to delete its copy in the password manager, too."""
         for path, fate in {} if isinstance(fates, AtollError) else fates.items():
             text = pasted if path == "-" else machine.files.pop(path)
-            if fate is Fate.REPLACED:
+            if fate is KitAdvice.REPLACED:
                 world.vault = [kit for kit in world.vault if kit != text]
             elif text not in world.vault and parsed(text).atoll != INVITATION:
                 world.vault.append(text)

@@ -6,7 +6,7 @@ from typing import Any
 
 import click
 
-from tools.cli.setup.kit import RENEW
+from tools.cli.setup.kit import RENEW_ADVICE
 from tools.clikit.common_options import connects, lists
 from tools.clikit.output import emit_one
 from tools.clikit.session import connect, note
@@ -35,7 +35,7 @@ def on() -> None:
     """Encrypt all new buckets. Every peer needs the master key."""
     with connect() as client:
         _show(client.encryption(new_buckets=True))
-    note(RENEW)
+    note(RENEW_ADVICE)
 
 
 @encryption.command()
@@ -58,7 +58,7 @@ def rotate() -> None:
     with connect() as client:
         sealed = client.rotate_master()
     note(f"{sealed} keys were encrypted with the newest master key; the older ones are no longer needed")
-    note(RENEW)
+    note(RENEW_ADVICE)
 
 
 def _show(state: dict[str, Any]) -> None:

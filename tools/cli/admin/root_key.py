@@ -12,7 +12,7 @@ from peer.base.rootkey import ROOT_OFF, new_root_key
 from peer.client.profile import Profile, read_profiles
 from peer.client.sync import Client
 from peer.errors import AtollError, Conflict, Denied, Invalid, NoPeerAnswers, Unavailable
-from tools.cli.setup.kit import RENEW
+from tools.cli.setup.kit import RENEW_ADVICE
 from tools.clikit import profiles
 from tools.clikit.common_options import confirms, connects, current, lists
 from tools.clikit.exits import PARTLY, need_linux
@@ -55,7 +55,7 @@ def key_root(replace: bool, off: bool) -> int:
                 dataclasses.replace(found, access_key=keys[0], secret_key=keys[1], token=None), keys, problem
             )
     _show(keys)
-    note(RENEW)
+    note(RENEW_ADVICE)
     if is_root:
         _update_profile(found, keys)
     return _report(ended)
@@ -106,7 +106,7 @@ def recover_root(data: Path) -> int:
             note(f"{outcome}: {problem}\nthe key shown serves `atoll` for an hour; run this again later")
             return PARTLY
     _show(keys)
-    note(RENEW)
+    note(RENEW_ADVICE)
     _pass_on(local_url(peer), keys)
     return _report(ended)
 

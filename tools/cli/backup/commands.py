@@ -21,7 +21,7 @@ from peer.errors import AtollError, Invalid, NotFound
 from tools.cli.backup import text as backup_text
 from tools.cli.backup.reading import get, ls
 from tools.cli.backup.restore import open_source, opened, reads_target, restore
-from tools.cli.setup.kit import RENEW
+from tools.cli.setup.kit import RENEW_ADVICE
 from tools.clikit import candidates
 from tools.clikit.common_options import DAY_S, LIFETIME, Seconds, confirms, connects, current, lists
 from tools.clikit.exits import DEGRADED, DONE, PARTLY
@@ -198,7 +198,7 @@ def _renewal(made: BackupInfo, encrypt_to: str | None, keys: Path | None, ca: st
         options += f" --backup {made.to} --backup-credentials-file FILE"
     if ca:
         options += " --backup-ca-file FILE"
-    return RENEW + options
+    return RENEW_ADVICE + options
 
 
 def _advice(made: BackupInfo, encrypt_to: str | None, renewal: str | None, *, plain: bool) -> Iterator[str]:

@@ -16,7 +16,7 @@ from click.core import ParameterSource
 
 from peer.errors import AtollError, Invalid, NotFound, Unavailable
 from tools.cli.setup import kit as kits
-from tools.cli.setup.kit import Kit, Target
+from tools.cli.setup.kit import Kit, KitTarget
 from tools.clikit.common_options import confirms, connects, lists
 from tools.clikit.moments import PastTime
 from tools.clikit.output import clean
@@ -86,7 +86,7 @@ def opened(
 
     bucket, key = named or (None, "")
     wanted, verdict = Wanted(bucket, key, us_of(at) if at else None, files, undeletes), Verdict([], [])
-    others: list[Target] = []
+    others: list[KitTarget] = []
     credentials, text = store_credentials(keys, ca), None if identity is None else kits.read_input(identity)
     if is_kit := _is_kit(place):
         kit = _completed(kits.read(place), credentials, text)
@@ -146,15 +146,15 @@ def _is_kit(place: str) -> bool:
     return place == "-" or (os.path.exists(path) and not os.path.isdir(path))
 
 
-def _private_key(kit: Kit, target: Target) -> str | None:
+def _private_key(kit: Kit, target: KitTarget) -> str | None:
     """Never None for an encrypted backup, or a plain one could be put in its place."""
-    if not (key := kit.identity(target)) and target.encrypt_to:
+    if not (key := kit.private_key_for(target)) and target.encrypt_to:
         raise Invalid(f"this kit lacks the private key for {target.place}; give it as --identity")
     return key
 
 
 def opened_target(
-    kit: Kit, target: Target, target_at: datetime | None
+    kit: Kit, target: KitTarget, target_at: datetime | None
 ) -> AbstractContextManager[tuple[Source, Cipher | None]]:
     return _opened(target.place, target.credentials, _private_key(kit, target), target_at)
 

@@ -23,7 +23,7 @@ from peer.runtime.examine import OK, PROBLEM, WARNING, Finding
 from peer.runtime.settings import PeerConfig, is_wildcard
 from tools.cli.cluster import checkup, probes
 from tools.cli.machine.peer_command import Choice, need_key, peer_options
-from tools.cli.setup.state import State, Work
+from tools.cli.setup.state import PendingWork, SetupState
 from tools.clikit.common_options import Settings, connects, current, lists
 from tools.clikit.exits import DEGRADED, DOWN, remedy, sentence
 from tools.clikit.output import Records, clean, count_text, write
@@ -92,7 +92,7 @@ def _findings(options: dict[str, Any]) -> Iterator[Finding]:
     neither --endpoint nor --profile is given."""
     yield from examine.machine()
     with suppress(OSError, Invalid):
-        yield from _of_setup(State.read())
+        yield from _of_setup(SetupState.read())
     settings = current()
     if options["data"] is not None:
         try:
@@ -115,11 +115,11 @@ def _findings(options: dict[str, Any]) -> Iterator[Finding]:
     yield from _cluster(settings)
 
 
-def _of_setup(state: State) -> Iterator[Finding]:
-    for path in state.kits_here:
+def _of_setup(state: SetupState) -> Iterator[Finding]:
+    for path in state.kits_on_disk:
         message = f"{path} is still on this server, where a thief finds it and a fire destroys it"
         yield Finding("recovery kit", WARNING, message, "put it into a password manager, and delete it here")
-    if state.work != Work():
+    if state.work != PendingWork():
         yield Finding("setup", WARNING, "`atoll setup` has not finished", "run the same command again")
     elif state.drill:
         message = "this cluster is a drill, without backup and alerts"

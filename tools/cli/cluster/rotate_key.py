@@ -7,7 +7,7 @@ from typing import Any
 import click
 
 from peer.errors import AtollError, Conflict
-from tools.cli.setup.kit import RENEW
+from tools.cli.setup.kit import RENEW_ADVICE
 from tools.clikit.common_options import confirms, connects, lists
 from tools.clikit.exits import PARTLY, REFUSED
 from tools.clikit.output import count_text, emit_one
@@ -72,7 +72,7 @@ def rotate_key(plan: bool) -> int:
         "remove the old line from the file of --cluster-key-file, and replace your copy of cluster.key. If an old disk"
         " may be in other hands, run `atoll key root --replace` now"
     )
-    note(RENEW)
+    note(RENEW_ADVICE)
     return PARTLY if done["away"] or done["unreadable"] else 0
 
 

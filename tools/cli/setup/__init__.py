@@ -18,11 +18,11 @@ kit_rules  whether and where a kit is written, and which kits the owner keeps
 plan       applies the rules, and computes the options and the kit
 
 Report and execute:
-words      the sentences for the rules' decisions
+messages   the sentences for the rules' decisions
 checks     preflight checks, and the ring that a plan leads to
 firewall   the ports that ufw or firewalld blocks
 steps      carries a plan out
-proof      tries the result
+verify     tries the result
 system     the user, the unit and systemd
 
 SETUP-1  Nothing changes until all answers and checks are good.

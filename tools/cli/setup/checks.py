@@ -37,11 +37,11 @@ from ring.epoch import Epoch
 from ring.levels import READS
 from ring.space import usable_bytes
 from tools.cli.machine.serve_command import machines_in
-from tools.cli.setup import firewall, options, system, words
-from tools.cli.setup.host import ring_of
-from tools.cli.setup.kit import CLUSTER, MASTER, Target
+from tools.cli.setup import firewall, messages, options, system
+from tools.cli.setup.host import fetch_ring
+from tools.cli.setup.kit import CLUSTER, MASTER, KitTarget
 from tools.cli.setup.options import SMTP_PASSWORD
-from tools.cli.setup.plan import Plan
+from tools.cli.setup.plan import SetupPlan
 from tools.cli.setup.state import Task
 
 EARLIEST_S = 1_767_225_600
@@ -58,10 +58,10 @@ _SECOND = (
 )
 
 
-class Checked:
+class Preflight:
     """Raises for what must not be, and adds the rest to the plan's warnings."""
 
-    def __init__(self, plan: Plan, ring: Epoch | None) -> None:
+    def __init__(self, plan: SetupPlan, ring: Epoch | None) -> None:
         """`ring`: that of this machine, if it runs."""
         self._plan, self._warn, self.ring = plan, plan.warnings.append, ring
         self.is_running = system.is_running()
@@ -74,20 +74,20 @@ class Checked:
             )
         survey = self._survey()
         self.directories = [disk.path for disk in survey.disks if disk.peer]
-        self.new = [disk.peer for disk in survey.disks if disk.peer and disk.state == "new"]
+        self.new_peers = [disk.peer for disk in survey.disks if disk.peer and disk.state == "new"]
         self._peer = survey.peer
         self._check_options()
-        self.afterwards = self._afterwards(survey.machine.code)
+        self.planned_ring = self._afterwards(survey.machine.code)
         plan.warnings += firewall.warnings(plan.host, self._peer, has_other_machines=self._has_other_machines)
 
     @property
     def _has_other_machines(self) -> bool:
         hosts = {member.host for member in self.ring.members} if self.ring else set()
-        machines = self._plan.base.machines if self._plan.task is Task.REVIVE else {}
+        machines = self._plan.base_kit.machines if self._plan.task is Task.REINSTALL else {}
         return bool(self._plan.options.get("join")) or len(hosts) > 1 or len(machines) > 1
 
     def _check_machine(self) -> None:
-        plan, service = self._plan, system.service()
+        plan, service = self._plan, system.unit_status()
         if time.time() < EARLIEST_S:
             raise Invalid(
                 f"the clock shows {time.strftime('%Y-%m-%d')}; set it, as with `timedatectl set-ntp true`"
@@ -97,24 +97,24 @@ class Checked:
         ):
             raise Conflict(
                 f"{service['FragmentPath']} does not run a plain `atoll serve` as the user {system.USER};"
-                f" move its options to {plan.host.file}, remove it, and run `systemctl daemon-reload`"
+                f" move its options to {plan.host.config_file}, remove it, and run `systemctl daemon-reload`"
             )
         for finding in examine.machine():
             if finding.state == examine.PROBLEM:
                 raise StartupError(f"{finding.message}; {finding.remedy}")
             if finding.state == examine.WARNING and finding.check == "clock":
                 self._warn(f"{finding.message}; {finding.remedy}")
-        plan.warnings.extend(Budget(memory_bytes(), len(plan.host.seen)).warnings())
+        plan.warnings.extend(Budget(memory_bytes(), len(plan.host.disks)).warnings())
 
     def _ring_to_join(self) -> Epoch:
         plan, keys = self._plan, self._plan.kit.keys(CLUSTER)
-        twin = None if plan.may_share_zone else plan.base.machines.get(plan.host.name)
-        if twin and not self.is_running and ring_of([twin], keys):
+        twin = None if plan.may_share_zone else plan.base_kit.machines.get(plan.host.name)
+        if twin and not self.is_running and fetch_ring([twin], keys):
             raise Conflict(
                 f"the cluster has a machine named {plan.host.name} already;"
                 " rename this one: hostnamectl set-hostname NAME"
             )
-        if not (ring := ring_of(places := plan.options.get("join", ()), keys)):
+        if not (ring := fetch_ring(places := plan.options.get("join", ()), keys)):
             raise Unavailable(
                 f"the cluster does not answer at {', '.join(places)}; open its ports from 7402 on, TCP and UDP,"
                 " or make a new invitation"
@@ -125,11 +125,13 @@ class Checked:
 
     def _survey(self) -> disks.Plan:
         plan, host = self._plan, self._plan.host
-        stated = {name: value for name, value in (host.written | plan.changes).items() if value is not None}
-        given = options.for_peers(stated)
+        stated = {
+            name: value for name, value in (host.configured | plan.changes).items() if value is not None
+        }
+        given = options.peer_config_fields(stated)
         join = (options.as_text(stated["join"]),) if "join" in stated else ()
         machine = MachineConfig(
-            paths=tuple(host.seen),
+            paths=tuple(host.disks),
             given=given,
             join=machines_in(join, given.get("peer_port", whereabouts.FIRST_PEER_PORT)),
             trial=bool(stated.get("trial")),
@@ -137,22 +139,22 @@ class Checked:
             state=system.STATE,
             forces_zone=plan.may_share_zone,
         )
-        added = [path for path in host.seen if path not in host.listed or not host.is_installed]
+        added = [path for path in host.disks if path not in host.configured_dirs or not host.is_installed]
         for path in added:
-            if host.seen[path].place:
+            if host.disks[path].place:
                 self._check_mount(
-                    path, must=len(host.seen) > 1 and not (machine.trial or host.seen[path].member)
+                    path, must=len(host.disks) > 1 and not (machine.trial or host.disks[path].member)
                 )
         looks = {
-            path: replace(seen, in_use="") if self.is_running else seen for path, seen in host.seen.items()
+            path: replace(seen, in_use="") if self.is_running else seen for path, seen in host.disks.items()
         }
         try:
             survey = disks.plan(machine, whereabouts.find(machine), looks, {})
         except (Invalid, StartupError) as error:
-            raise Invalid(str(error).replace("--trial", f"`trial = true` in {host.file}")) from None
+            raise Invalid(str(error).replace("--trial", f"`trial = true` in {host.config_file}")) from None
         for disk in survey.disks:
             if looks[disk.path].in_use or (
-                disk.problem and disk.path in added and plan.task is not Task.REVIVE
+                disk.problem and disk.path in added and plan.task is not Task.REINSTALL
             ):
                 raise Invalid(disk.message)
             if disk.problem or disk.shares:
@@ -168,7 +170,7 @@ class Checked:
             is_mount_point = place.listed_mount.strip("/") or re.match("/(mnt|media)/", str(path))
             if (
                 (must or is_mount_point)
-                and self._plan.task is not Task.REVIVE
+                and self._plan.task is not Task.REINSTALL
                 and not self._plan.options.get("trial")
             ):
                 why = (
@@ -181,13 +183,13 @@ class Checked:
             self._warn(f"{path} is on the system's disk{keyed}, and would not survive a reinstallation")
         elif Path(place.listed_mount) == place.mount:
             line = rf"(?m)^\s*[^#\s]+\s+{re.escape(in_fstab)}/?\s+\S+\s+(\S+)"
-            flags = ",".join(re.findall(line, system.text_in(FSTAB) or "")).split(",")
+            flags = ",".join(re.findall(line, system.read_if_exists(FSTAB) or "")).split(",")
             if "x-systemd.automount" not in flags and ("noauto" in flags or "nofail" not in flags):
                 self._warn(
                     f"give {place.mount} the options defaults,nofail in {FSTAB}, so that each reboot works"
                 )
         elif not (
-            place.pool.startswith("zfs") or system.service(system.mount_unit(place.mount))["FragmentPath"]
+            place.pool.startswith("zfs") or system.unit_status(system.mount_unit(place.mount))["FragmentPath"]
         ):
             self._warn(
                 f"{place.mount} will be missing after a reboot; add {in_fstab} to {FSTAB}, with defaults,nofail"
@@ -206,14 +208,16 @@ class Checked:
             check_name(plan.work.operator)
         if not self.is_running:
             try:
-                for peer in (self._peer, *self.new):
+                for peer in (self._peer, *self.new_peers):
                     preflight.try_ports(peer)
             except StartupError as error:
-                remedy = f"stop that program, such as `make run`, or set `port` in {plan.host.file}"
+                remedy = f"stop that program, such as `make run`, or set `port` in {plan.host.config_file}"
                 raise Conflict(f"{str(error).partition(': ')[0]}; {remedy}") from None
-        if "tls-cert" in plan.files:
+        if "tls-cert" in plan.secret_files:
             try:
-                _, leaf = context_of(Pair(plan.files["tls-cert"].encode(), plan.files["tls-key"].encode()))
+                _, leaf = context_of(
+                    Pair(plan.secret_files["tls-cert"].encode(), plan.secret_files["tls-key"].encode())
+                )
             except Unusable as error:
                 raise Invalid(f"--tls-cert: {error}") from None
             if (
@@ -229,24 +233,30 @@ class Checked:
                 raise Invalid(f"the certificate is for {', '.join(names_in(leaf))}, not for {name}")
 
     def _afterwards(self, code: str) -> Epoch | None:
-        seen = self._plan.host.seen
-        members = [member_of(peer, secrets.token_hex(8), seen[peer.data].at.total_bytes) for peer in self.new]
+        seen = self._plan.host.disks
+        members = [
+            member_of(peer, secrets.token_hex(8), seen[peer.data].at.total_bytes) for peer in self.new_peers
+        ]
         if self.ring is None:
-            return first_epoch(self.new[0], code, members) if members and not self._plan.host.disk else None
-        ring = balanced(self.ring)
+            return (
+                first_epoch(self.new_peers[0], code, members)
+                if members and not self._plan.host.member_dir
+                else None
+            )
+        ring = balanced_ring(self.ring)
         if self._plan.changes_zone:
             own, zone = {one.member for one in seen.values()}, self._plan.host.name
             moved = (replace(one, zone=zone) if one.id in own else one for one in ring.members)
-            ring = balanced(replace(ring, members=tuple(moved)))
+            ring = balanced_ring(replace(ring, members=tuple(moved)))
         coming = arrivals([Arrival(member) for member in members], ring, guess=True, own_zone=True)
-        return balanced(admitted(ring, coming)) if coming else ring
+        return balanced_ring(admitted(ring, coming)) if coming else ring
 
     def check_folder(self, folder: Path) -> None:
         """For a backup that this machine is to write."""
         self._check_mount(folder, must=False)
         if shares_disk(folder, self.directories) and not self._plan.options.get("trial"):
             problem = f"{folder} is on one of Atoll's disks, and would be lost with it"
-            if self.new or not (folder.is_dir() and any(folder.iterdir())):
+            if self.new_peers or not (folder.is_dir() and any(folder.iterdir())):
                 raise Invalid(f"{problem}; choose another disk")
             self._warn(f"{problem}; add a backup on another disk")  # both are in use already
         if not folder.parent.is_dir():
@@ -256,11 +266,11 @@ class Checked:
         """Refuse a new place on a disk that the unit would pin. One that is in use only gets a warning."""
         plan, host = self._plan, self._plan.host
         in_use = {
-            path: bool(seen.member) or (host.is_installed and path in host.listed)
-            for path, seen in host.seen.items()
+            path: bool(seen.member) or (host.is_installed and path in host.configured_dirs)
+            for path, seen in host.disks.items()
         }
         if rows := plan.options.get("rows"):
-            in_use[Path(rows)] = bool(host.disk)
+            in_use[Path(rows)] = bool(host.member_dir)
         for folder in plan.state.folders:
             in_use[Path(folder)] = folder in used_folders or os.path.exists(Path(folder, marks.MARKER))
         pinned: dict[Path, bool] = {}
@@ -269,13 +279,13 @@ class Checked:
                 if system.is_pinned(mount := system.mount_point(place_of(path))):
                     pinned[mount] = pinned.get(mount) or is_used
         for mount, is_used in pinned.items():
-            if not (is_used or plan.task is Task.REVIVE or plan.options.get("trial")):
-                raise Invalid(words.pinned(mount, is_in_use=False))
-            self._warn(words.pinned(mount, is_in_use=True))
+            if not (is_used or plan.task is Task.REINSTALL or plan.options.get("trial")):
+                raise Invalid(messages.pinned_mount_text(mount, is_in_use=False))
+            self._warn(messages.pinned_mount_text(mount, is_in_use=True))
 
     def check_kit(self) -> None:
         path = Path(self._plan.work.kit)
-        folders = (*self._plan.host.seen, *map(Path, self._plan.state.folders))
+        folders = (*self._plan.host.disks, *map(Path, self._plan.state.folders))
         if any(path.resolve().is_relative_to(folder.resolve()) for folder in folders):
             raise Invalid(f"{path} would lie beside the data that its keys protect; give another --kit")
         try:
@@ -286,7 +296,7 @@ class Checked:
         except OSError as error:
             raise Invalid(f"{path} cannot be written: {error.strerror}; give another --kit") from None
 
-    async def try_alerts(self) -> None:
+    async def send_test_alert(self) -> None:
         """Sends a message."""
         message = Message(
             "Trial: setup reaches you", ["Atoll is being set up. The service sends a second trial."]
@@ -297,7 +307,7 @@ class Checked:
                 raise Unavailable(f"a trial alert has not reached {receiver.name}: {problem}")
 
 
-async def try_target(target: Target) -> None:
+async def probe_target(target: KitTarget) -> None:
     """Raise unless a new backup can go there. It writes and removes a file."""
     address = Address.parse(target.place)
     credentials = Credentials(**target.credentials) if target.credentials else None
@@ -339,20 +349,20 @@ async def _try_folder(folder: Path) -> None:
         ) from None
 
 
-def refuse_living(plan: Plan, drill: bool | None) -> None:
+def refuse_if_old_cluster_runs(plan: SetupPlan, drill: bool | None) -> None:
     """For a kit whose cluster is to be restored, or to lose its backup."""
-    kit = plan.base
+    kit = plan.base_kit
     keys = kit.keys(CLUSTER) + [key.partition("=")[2] for key in kit.earlier_keys if key.startswith(CLUSTER)]
     for place in () if drill else plan.state.former:
-        if (ring := ring_of([place], keys)) and ring.cluster_id != plan.host.cluster:
-            invite = words.INVITE.format(place.rpartition(":")[0])
+        if (ring := fetch_ring([place], keys)) and ring.cluster_id != plan.host.cluster:
+            invite = messages.INVITE_COMMAND.format(place.rpartition(":")[0])
             raise Conflict(
                 f"the cluster of this kit still runs. To add this machine to it: {invite}"
                 "\nTo try a restore beside it, give --drill. To replace it, stop all its machines first"
             )
 
 
-def room(ring: Epoch) -> int:
+def usable_capacity(ring: Epoch) -> int:
     """For large objects, in empty disks."""
     free = {
         member.id: int(member.weight * (1 - RESERVED)) - floor_bytes(member.weight) for member in ring.members
@@ -360,7 +370,7 @@ def room(ring: Epoch) -> int:
     return usable_bytes(ring, free)
 
 
-def balanced(ring: Epoch) -> Epoch:
+def balanced_ring(ring: Epoch) -> Epoch:
     """The ring when all data has moved."""
     ring = completed(ring) if ring.kind == "joint" else ring
     for _ in range(MAX_STEPS):

@@ -21,14 +21,14 @@ from peer.errors import AtollError, Conflict, Denied, Invalid
 from tools.cli.setup import checks, firewall, system
 from tools.cli.setup import kit as kits
 from tools.cli.setup.facts import observe
-from tools.cli.setup.host import machines_of, observe_host
+from tools.cli.setup.host import machine_addresses, observe_host
 from tools.cli.setup.kit import INVITATION, MASTER, ROOT, Kit, read_input
+from tools.cli.setup.messages import INVITE_COMMAND, RESTORE_REFUSED
 from tools.cli.setup.options import KEY_COMMAND, SHARED, SMTP_PASSWORD
-from tools.cli.setup.plan import Answers, Plan
-from tools.cli.setup.questions import ONCE_MORE, Questions, receivers
-from tools.cli.setup.run import Run
-from tools.cli.setup.state import State, Task
-from tools.cli.setup.words import INVITE, RESTORE_REFUSED
+from tools.cli.setup.plan import Answers, SetupPlan
+from tools.cli.setup.questions import RETRY_HINT, Questions, receivers
+from tools.cli.setup.run import SetupRun
+from tools.cli.setup.state import SetupState, Task
 from tools.clikit.common_options import Folder, confirms, current
 from tools.clikit.exits import UnsafeRefusal, sentence
 from tools.clikit.moments import PastTime
@@ -126,7 +126,7 @@ def _set_up(directories: tuple[Path, ...], source: str | None, answers: Answers,
         if asks and plan.task is Task.RESTORE and answers.drill is None:
             question = "Is the old cluster gone for good? Then this one takes over its backup and alerts"
             answers.drill = not click.confirm(question, err=True)
-        if asks and plan.task is Task.FOUND:
+        if asks and plan.task is Task.CREATE:
             run = _interview(begin, answers, plan.facts.user, dry_run)
         else:
             run = _prepare(plan, answers, dry_run)
@@ -134,12 +134,12 @@ def _set_up(directories: tuple[Path, ...], source: str | None, answers: Answers,
             return 0 if dry_run else _carry_out(run)
 
 
-def _interview(begin: Callable[[Answers], Plan], flags: Answers, user: str, dry_run: bool) -> Run:
+def _interview(begin: Callable[[Answers], SetupPlan], flags: Answers, user: str, dry_run: bool) -> SetupRun:
     """Ask and prepare until all is well, or the user gives up."""
 
     def check(answers: Answers) -> None:
-        (plan := begin(answers)).decide(answers)
-        with Run(plan) as run:
+        (plan := begin(answers)).apply_answers(answers)
+        with SetupRun(plan) as run:
             run.check()
 
     questions = Questions(flags, user, check)
@@ -153,43 +153,45 @@ def _interview(begin: Callable[[Answers], Plan], flags: Answers, user: str, dry_
         except (AtollError, OSError) as error:  # such as a wrong password, which only a trial shows
             if not click.confirm(clean_lines(f"{sentence(error)}\nTry again?"), default=True, err=True):
                 raise
-        note(ONCE_MORE)
+        note(RETRY_HINT)
 
 
-def _prepare(plan: Plan, answers: Answers, dry_run: bool) -> Run:
+def _prepare(plan: SetupPlan, answers: Answers, dry_run: bool) -> SetupRun:
     """Check the plan, show it, and have it confirmed. The caller closes the run."""
-    plan.decide(answers)
+    plan.apply_answers(answers)
     with ExitStack() as on_failure:
-        run = on_failure.enter_context(Run(plan))
+        run = on_failure.enter_context(SetupRun(plan))
         run.check()
-        click.echo(clean_lines("\n".join([*run.lines(), *(run.files() if dry_run else ())])))
+        click.echo(clean_lines("\n".join([*run.summary_lines(), *(run.file_previews() if dry_run else ())])))
         if not dry_run:
             confirm("Go on?")
-            run.try_others()
+            run.run_live_checks()
         on_failure.pop_all()
     return run
 
 
-def _carry_out(run: Run) -> int:
+def _carry_out(run: SetupRun) -> int:
     try:
-        return run.carry_out()
+        return run.apply()
     except (AtollError, OSError, KeyboardInterrupt) as error:
         if not (isinstance(error, AtollError) and error.code == RESTORE_REFUSED):
             note("setup is not finished; fix the cause below, and run the command again")
         raise
 
 
-def _begin(directories: tuple[Path, ...], source: str | None, given: Kit | None, answers: Answers) -> Plan:
+def _begin(
+    directories: tuple[Path, ...], source: str | None, given: Kit | None, answers: Answers
+) -> SetupPlan:
     """All that comes before the questions."""
-    state = State.read()
-    plan = Plan(observe(observe_host(directories), state, given, answers.kit, answers.advertise), state)
+    state = SetupState.read()
+    plan = SetupPlan(observe(observe_host(directories), state, given, answers.kit, answers.advertise), state)
     if source and os.path.isfile(source):
-        _note_kit(plan, Path(source).resolve())
+        _remember_kit(plan, Path(source).resolve())
     is_undecided = plan.task is Task.RESTORE and not plan.is_repeated
     if is_undecided or plan.work.resumes or (plan.state.drill and answers.drill is False):
-        checks.refuse_living(plan, answers.drill)
+        checks.refuse_if_old_cluster_runs(plan, answers.drill)
     ends_reinstalled = answers.drill is False and plan.state.drill and not plan.state.former
-    if plan.base.drill and (is_undecided or ends_reinstalled):
+    if plan.base_kit.drill and (is_undecided or ends_reinstalled):
         plan.warnings.append(
             "this is the kit of a drill, so setup cannot see whether the real cluster still runs, or has a newer backup"
             " elsewhere; the real kit names all its backups"
@@ -197,7 +199,7 @@ def _begin(directories: tuple[Path, ...], source: str | None, given: Kit | None,
     return plan
 
 
-def _note_kit(plan: Plan, path: Path) -> None:
+def _remember_kit(plan: SetupPlan, path: Path) -> None:
     plan.state.kits = list(dict.fromkeys((*plan.state.kits, str(path))))
     if path.stat().st_mode & 0o044:
         plan.warnings.append(f"others may be able to read the keys in {path}; run `chmod 600` on it")
@@ -234,7 +236,7 @@ def _invite() -> int:
         raise Conflict(
             "the service atoll does not run here; start it with `atoll setup`, or ask another machine"
         )
-    if State.read().drill:
+    if SetupState.read().drill:
         raise Conflict("a drill takes no further machines; end it with `atoll setup --from KIT --no-drill`")
     if is_loopback(host.peer.advertised_host):
         raise Conflict("other machines cannot reach this one; change that with `atoll setup --name ITS-NAME`")
@@ -242,13 +244,13 @@ def _invite() -> int:
         raise Conflict(f"this machine cannot read its {min(host.unreadable)}; run `atoll setup` here first")
     if sys.stdout.isatty():
         raise Invalid(
-            f"an invitation holds keys, and is not shown. On the new machine, run:\n{INVITE.format(host.name)}"
+            f"an invitation holds keys, and is not shown. On the new machine, run:\n{INVITE_COMMAND.format(host.name)}"
         )
     if stat.S_ISREG(os.fstat(1).st_mode):
         os.fchmod(1, 0o600)
     private = (ROOT, MASTER) if KEY_COMMAND in host.options else (ROOT,)
     with host.client() as client:
-        invitation = Kit(INVITATION, str(date.today()), host.cluster, machines_of(client))
+        invitation = Kit(INVITATION, str(date.today()), host.cluster, machine_addresses(client))
     invitation.options = {name: value for name, value in host.options.items() if name in SHARED}
     invitation.secrets = {name: text for name, text in host.secrets.items() if name not in private}
     for warning in firewall.warnings(host, host.first_peer, has_other_machines=True):

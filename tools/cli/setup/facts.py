@@ -28,10 +28,10 @@ from peer.runtime.advertise import is_own
 from peer.runtime.settings import parse_address
 from tools.cli.setup import kit as kits
 from tools.cli.setup import system
-from tools.cli.setup.host import Host, machines_of
-from tools.cli.setup.kit import CLUSTER, MASTER, ROOT, Kit, Target
-from tools.cli.setup.options import FILES
-from tools.cli.setup.state import State
+from tools.cli.setup.host import Host, machine_addresses
+from tools.cli.setup.kit import CLUSTER, MASTER, ROOT, Kit, KitTarget
+from tools.cli.setup.options import SECRET_FILES
+from tools.cli.setup.state import SetupState
 from tools.clikit.local_peer import local_client
 
 LOOK_S = 30.0
@@ -40,18 +40,18 @@ LOOK_S = 30.0
 @dataclass(frozen=True, slots=True)
 class Facts:
     host: Host
-    given: Kit | None
+    given_kit: Kit | None
     """What --from names."""
-    begun: Kit | None
+    unfinished_kit: Kit | None
     """The kit that an unfinished run has written."""
     today: str
     user: str
     home: str
-    fresh: Mapping[str, str]
+    fresh_keys: Mapping[str, str]
     """Random cluster, master and root keys, in case the plan needs them."""
     fresh_backup_key: tuple[str, str]
     """Private and public."""
-    files: frozenset[str] = frozenset()
+    existing_files: frozenset[str] = frozenset()
     """Those that exist, of the paths that options name and that a new kit could get."""
     own_addresses: frozenset[str] = frozenset()
     """The addresses in the kits that lead to this machine."""
@@ -61,10 +61,10 @@ class Facts:
 
 
 @dataclass(frozen=True, slots=True)
-class Cluster:
+class ClusterFacts:
     """What a running cluster says about itself."""
 
-    backups: Mapping[str, Target]
+    backups: Mapping[str, KitTarget]
     """Without credentials."""
     machines: Mapping[str, str]
     master: str | None
@@ -75,7 +75,7 @@ class Cluster:
     """Those of several machines."""
 
 
-class Found(Enum):
+class PlaceStatus(Enum):
     """What is at the place that --backup names, unless that is a backup."""
 
     UNKNOWN = auto()
@@ -84,13 +84,13 @@ class Found(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class FoundBackup:
+class BackupAtPlace:
     fingerprint: str
     """Of the key that it is encrypted to."""
 
 
 def observe(
-    host: Host, state: State, given: Kit | None, new_kit: Path | None, advertise: str | None = None
+    host: Host, state: SetupState, given: Kit | None, new_kit: Path | None, advertise: str | None = None
 ) -> Facts:
     begun = kits.read(state.work.kit) if os.path.isfile(state.work.kit) else None
     known = [kit for kit in (given, begun) if kit]
@@ -98,7 +98,7 @@ def observe(
         os.path.expanduser(f"~{os.environ.get('SUDO_USER', '')}"),
         os.environ.get("SUDO_USER", "root"),
     )
-    paths = [host.options.get(FILES[MASTER][0], ""), system.ETC / FILES[MASTER][1]]
+    paths = [host.options.get(SECRET_FILES[MASTER][0], ""), system.ETC / SECRET_FILES[MASTER][1]]
     paths += [kit.options.get(name, "") for kit in known for name in ("apply", "rows")]
     paths += glob.glob(glob.escape(str(new_kit or f"{home}/atoll-kit")) + "*")
     identity = pyrage.x25519.Identity.generate()
@@ -109,30 +109,34 @@ def observe(
         today=str(date.today()),
         user="admin" if user == "root" else user,
         home=home,
-        fresh={CLUSTER: secrets.token_hex(32), MASTER: secrets.token_hex(32), ROOT: ":".join(new_root_key())},
+        fresh_keys={
+            CLUSTER: secrets.token_hex(32),
+            MASTER: secrets.token_hex(32),
+            ROOT: ":".join(new_root_key()),
+        },
         fresh_backup_key=(str(identity), str(identity.to_public())),
-        files=frozenset(filter(os.path.lexists, map(str, paths))),
+        existing_files=frozenset(filter(os.path.lexists, map(str, paths))),
         own_addresses=frozenset(place for kit in known for place in kit.machines.values() if _is_here(place)),
         addresses=frozenset(one for one in (advertise, host.options.get("advertise")) if one and is_own(one)),
         hostname=socket.gethostname(),
     )
 
 
-def observe_cluster(host: Host, patience_s: float) -> Cluster:
+def observe_cluster(host: Host, patience_s: float) -> ClusterFacts:
     with local_client(host.peer, patience_s) as client:
         backups, keep_s = {}, {}
         for backup in client.backups():
             raw, to = backup.raw, ":".join(filter(None, (backup.raw["machine"], backup.to)))
-            backups[backup.name] = Target(
+            backups[backup.name] = KitTarget(
                 to, raw["recipient"], None, raw["buckets"], raw["bytes_per_s"], raw["local"]
             )
             keep_s[backup.name] = raw["keep_s"]
         zones = [zone for zone, _ in {(node.raw["zone"], node.api_url) for node in client.nodes()}]
         shared = frozenset(zone for zone in zones if zones.count(zone) > 1)
-        return Cluster(backups, machines_of(client), client.encryption()["master"], keep_s, shared)
+        return ClusterFacts(backups, machine_addresses(client), client.encryption()["master"], keep_s, shared)
 
 
-def observe_place(target: Target, is_trial: bool) -> Found | FoundBackup:
+def observe_place(target: KitTarget, is_trial: bool) -> PlaceStatus | BackupAtPlace:
     """Only reads."""
     address = Address.parse(target.place)
 
@@ -145,14 +149,14 @@ def observe_place(target: Target, is_trial: bool) -> Found | FoundBackup:
             await store.close()
 
     if not (address.folder or "access_key" in (target.credentials or ())):
-        return Found.UNKNOWN
+        return PlaceStatus.UNKNOWN
     try:
         if not (address.folder and _is_missing(address.folder)) and (marks := asyncio.run(find())):
-            return FoundBackup(marks.marker.fingerprint)
+            return BackupAtPlace(marks.marker.fingerprint)
         is_there = not address.folder or _is_mounted(Path(address.folder), is_trial)
     except (AtollError, OSError):
-        return Found.UNKNOWN
-    return Found.NO_BACKUP if is_there else Found.NOT_MOUNTED
+        return PlaceStatus.UNKNOWN
+    return PlaceStatus.NO_BACKUP if is_there else PlaceStatus.NOT_MOUNTED
 
 
 def _is_missing(folder: str) -> bool:
@@ -173,9 +177,9 @@ def _is_mounted(folder: Path, is_trial: bool) -> bool:
     return may_share or not shares_disk(folder, [Path("/")])
 
 
-def observe_kits(state: State) -> dict[str, Kit | None]:
+def observe_kits(state: SetupState) -> dict[str, Kit | None]:
     """The kits that setup has read or written, and that are still here. None for a damaged one."""
-    found: dict[str, Kit | None] = dict.fromkeys(state.kits_here)
+    found: dict[str, Kit | None] = dict.fromkeys(state.kits_on_disk)
     for path in found:
         with suppress(Invalid):
             found[path] = kits.read(path)

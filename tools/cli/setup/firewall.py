@@ -41,9 +41,9 @@ def warnings(host: Host, peer: PeerConfig, *, has_other_machines: bool) -> Itera
         if command := _opening(ports, 1, host.lan_address(peer)):
             yield f"the firewall has no rule that lets browsers and S3 clients in; add one: {command}"
     if has_other_machines:
-        last = min(peer.peer_port + max(PEER_PORTS, len(host.seen)) - 1, EVERY_PORT.last)
+        last = min(peer.peer_port + max(PEER_PORTS, len(host.disks)) - 1, EVERY_PORT.last)
         ports = [Ports(peer.peer_port, last, protocol) for protocol in ("tcp", "udp")]
-        if command := _opening(ports, len(host.seen), peer.advertised_host, for_peers=True):
+        if command := _opening(ports, len(host.disks), peer.advertised_host, for_peers=True):
             yield f"the firewall of {host.name} has no rule that lets the other machines in; add one there: {command}"
 
 
@@ -52,11 +52,11 @@ def _opening(wanted: Sequence[Ports], used: int, address: str, *, for_peers: boo
     interface = lasting_addresses(six=":" in address).get(address, "")
     commands = []
     if (status := _output("ufw", "status", "verbose")).startswith("Status: active"):
-        closed = blocked(wanted, used, allowed_by_ufw(status, interface, for_peers=for_peers))
+        closed = blocked_ports(wanted, used, allowed_by_ufw(status, interface, for_peers=for_peers))
         commands += [f"sudo ufw allow {ports.text(':')}" for ports in closed]
     zone = _output("firewall-cmd", f"--get-zone-of-interface={interface}").split() if interface else []
     listing = _output("firewall-cmd", *(f"--zone={name}" for name in zone), "--list-all")
-    if listing and (closed := blocked(wanted, used, allowed_by_firewalld(listing))):
+    if listing and (closed := blocked_ports(wanted, used, allowed_by_firewalld(listing))):
         flags = " ".join(f"--add-port={ports.text('-')}" for ports in closed)
         commands += [f"sudo firewall-cmd --permanent --zone={listing.split()[0]} {flags}"]
         commands += ["sudo firewall-cmd --reload"]
@@ -71,7 +71,7 @@ def _output(*words: str) -> str:
         return ""
 
 
-def blocked(wanted: Sequence[Ports], used: int, allowed: Sequence[Ports]) -> list[Ports]:
+def blocked_ports(wanted: Sequence[Ports], used: int, allowed: Sequence[Ports]) -> list[Ports]:
     """Only the first `used` ports of each range must be open."""
 
     def is_open(port: int, protocol: str) -> bool:

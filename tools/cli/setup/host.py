@@ -30,8 +30,8 @@ from ring.epoch import Epoch
 from tools.cli.machine import braces
 from tools.cli.setup import options, system
 from tools.cli.setup.kit import CLUSTER, MASTER, ROOT
-from tools.cli.setup.options import FILES, KEY_COMMAND, SMTP_PASSWORD, Options
-from tools.cli.setup.state import State
+from tools.cli.setup.options import KEY_COMMAND, SECRET_FILES, SMTP_PASSWORD, Options
+from tools.cli.setup.state import SetupState
 from tools.clikit.local_peer import local_client
 from tools.clikit.session import keys_in
 
@@ -42,16 +42,16 @@ PATIENCE_S = 60.0
 class Host:
     name: str
     """Its zone."""
-    seen: Mapping[Path, Seen]
-    listed: Sequence[Path] = ()
+    disks: Mapping[Path, Seen]
+    configured_dirs: Sequence[Path] = ()
     """The directories in atoll.toml."""
-    disk: Path | None = None
+    member_dir: Path | None = None
     """The member that knows most."""
     cluster: str = ""
     has_served: bool = False
     is_installed: bool = False
     variables: Options = field(default_factory=dict)
-    written: Options = field(default_factory=dict)
+    configured: Options = field(default_factory=dict)
     """The options in atoll.toml and in `variables`."""
     options: Options = field(default_factory=dict)
     """These, and what the member remembers."""
@@ -60,32 +60,36 @@ class Host:
     """The secrets that its options name in vain."""
 
     @property
-    def file(self) -> Path:
+    def config_file(self) -> Path:
         return system.ETC / "atoll.toml"
 
     @property
     def peer(self) -> settings.PeerConfig:
         """The options with which the member was started last."""
-        assert self.disk is not None
-        return settings.PeerConfig(data=self.disk, **settings.merged({}, self.seen[self.disk].options))
+        assert self.member_dir is not None
+        return settings.PeerConfig(
+            data=self.member_dir, **settings.merged({}, self.disks[self.member_dir].options)
+        )
 
     @property
     def first_peer(self) -> settings.PeerConfig:
         """`peer`, with the machine's first port for peers."""
-        ports = (seen.options.get("peer_port", self.peer.peer_port) for seen in self.seen.values())
+        ports = (seen.options.get("peer_port", self.peer.peer_port) for seen in self.disks.values())
         return replace(self.peer, peer_port=min(ports))
 
-    def has_lost(self, address: str) -> bool:
+    def has_lost_address(self, address: str) -> bool:
         """Whether the disks remember this as the machine's own address, and it has another one now."""
-        return any(seen.own_address == address != "" for seen in self.seen.values()) and not is_own(address)
+        return any(seen.own_address == address != "" for seen in self.disks.values()) and not is_own(address)
 
     def lan_address(self, peer: settings.PeerConfig) -> str:
         """Where people reach it. That is what it advertises, unless this is on a VPN, or lost."""
         advertised = peer.advertised_host
-        is_elsewhere = vpn_of(advertised) or (settings.is_wildcard(peer.host) and self.has_lost(advertised))
+        is_elsewhere = vpn_of(advertised) or (
+            settings.is_wildcard(peer.host) and self.has_lost_address(advertised)
+        )
         return next(iter(lan_addresses(six=":" in advertised) if is_elsewhere else []), advertised)
 
-    def for_people(self, url: str) -> str:
+    def url_for_users(self, url: str) -> str:
         peer = self.peer
         before, after = (
             address_text(host, peer.api_port) for host in (peer.advertised_host, self.lan_address(peer))
@@ -98,16 +102,16 @@ class Host:
 
     def ring(self) -> Epoch | None:
         """None unless the member answers."""
-        if self.disk is None or not self.seen[self.disk].in_use:
+        if self.member_dir is None or not self.disks[self.member_dir].in_use:
             return None
         host = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(self.peer.host, self.peer.host)
-        return ring_of([address_text(host, self.peer.peer_port)], self.secrets[CLUSTER].split())
+        return fetch_ring([address_text(host, self.peer.peer_port)], self.secrets[CLUSTER].split())
 
 
 def observe_host(directories: Sequence[Path] = ()) -> Host:
     """`directories` are added to those of atoll.toml, or replace them while none of these was ever used."""
-    variables = options.in_environment(system.text_in(system.ETC / "environment") or "")
-    written = options.in_file(system.ETC / "atoll.toml") | variables
+    variables = options.from_environment(system.read_if_exists(system.ETC / "environment") or "")
+    written = options.from_file(system.ETC / "atoll.toml") | variables
     listed = _expanded(map(Path, written.get("data", ())))
     has_served = (system.STATE / "disks.json").exists()
     seen = _looks([*listed, *_expanded(directories)])
@@ -120,9 +124,9 @@ def observe_host(directories: Sequence[Path] = ()) -> Host:
 
     disk = max((path for path in seen if seen[path].member), key=rank, default=None)
     member = seen[disk] if disk else Seen()
-    merged = options.over(options.on_disk(member.options), written)
+    merged = options.overlay(options.from_disk(member.options), written)
     name, cluster = member.zone or merged.get("zone") or socket.gethostname(), member.known.cluster_id
-    if (chosen := State.read().zone) and chosen == written.get("zone"):  # the ring may not have it yet
+    if (chosen := SetupState.read().zone) and chosen == written.get("zone"):  # the ring may not have it yet
         name = chosen
     return _with_secrets(
         Host(name, seen, listed, disk, cluster, has_served, is_installed, variables, written, merged)
@@ -131,30 +135,32 @@ def observe_host(directories: Sequence[Path] = ()) -> Host:
 
 def _with_secrets(host: Host) -> Host:
     secrets, unreadable = {}, set()
-    for name in FILES:
+    for name in SECRET_FILES:
         try:
-            if text := _secret(host, name):
+            if text := _read_secret(host, name):
                 secrets[name] = text
         except (AtollError, OSError):
             unreadable.add(name)
     with suppress(AtollError):
-        if host.disk and ROOT_OFF not in (keys := keys_in(host.disk / ROOT_FILE)):
+        if host.member_dir and ROOT_OFF not in (keys := keys_in(host.member_dir / ROOT_FILE)):
             secrets[ROOT] = ":".join(keys)
     return replace(host, secrets=secrets, unreadable=frozenset(unreadable))
 
 
-def _secret(host: Host, name: str) -> str:
-    option, usual = FILES[name]
+def _read_secret(host: Host, name: str) -> str:
+    option, usual = SECRET_FILES[name]
     value = options.as_text(host.options.get(option, ""))
     if name == CLUSTER:
-        file = host.disk / KEY_FILE if host.disk else Path(value or system.ETC / usual)
+        file = host.member_dir / KEY_FILE if host.member_dir else Path(value or system.ETC / usual)
         return "\n".join(key.hex() for key in read_cluster_keys(file))
     if name == MASTER:
         if KEY_COMMAND in host.options:
             text = _output(host, *shlex.split(host.options[KEY_COMMAND]))
         elif value:
             text = _content(host, value)
-        elif not (text := host.variables.get("encryption-key") or system.text_in(system.ETC / usual) or ""):
+        elif not (
+            text := host.variables.get("encryption-key") or system.read_if_exists(system.ETC / usual) or ""
+        ):
             return ""
         return "\n".join(key.hex() for key in masters_in(text.removeprefix("\ufeff"), option))
     if name == "alert":
@@ -169,18 +175,20 @@ def _content(host: Host, file: str) -> str:
 
 def _output(host: Host, *command: str) -> str:
     """SETUP-5"""
-    if host.disk is None:
+    if host.member_dir is None:
         return system.run(*command)
-    return system.run_as(host.disk.stat().st_uid or (host.disk / PEER_FILE).lstat().st_uid, *command)
+    return system.run_as(
+        host.member_dir.stat().st_uid or (host.member_dir / PEER_FILE).lstat().st_uid, *command
+    )
 
 
-def machines_of(client: Client) -> dict[str, str]:
+def machine_addresses(client: Client) -> dict[str, str]:
     """For each machine, the address of its first peer that lives."""
     nodes = sorted(client.nodes(), key=lambda node: (node.state != "alive", node.raw["peer_address"]))
     return dict(sorted({node.raw["zone"]: node.raw["peer_address"] for node in reversed(nodes)}.items()))
 
 
-def ring_of(addresses: Iterable[str], keys: Iterable[str]) -> Epoch | None:
+def fetch_ring(addresses: Iterable[str], keys: Iterable[str]) -> Epoch | None:
     """None unless a member answers to one of the keys."""
     secrets = list(map(bytes.fromhex, keys))
     return asyncio.run(ring_at(list(map(settings.parse_address, addresses)), secrets)) if secrets else None

@@ -23,7 +23,7 @@ INVITATION: Final = "invitation"
 FORMAT: Final = 1
 CLUSTER, MASTER, ROOT = KEYS = "cluster-key", "master-key", "root-key"
 CERTIFICATE: Final = "tls-cert", "tls-key"
-RENEW: Final = "if you keep a recovery kit, renew it now on a server: sudo atoll setup --from OLD-KIT"
+RENEW_ADVICE: Final = "if you keep a recovery kit, renew it now on a server: sudo atoll setup --from OLD-KIT"
 _HOW: Final = {
     KIT: """\
 # Whoever has this file can read all your data. Keep it away from the server, as in a password manager.
@@ -38,7 +38,7 @@ _DRILL: Final = "# This is the kit of a drill. It has your real keys, too, but c
 _TYPOGRAPHY: Final = str.maketrans("\u201c\u201d\u201e\u00a0", '""" ')
 
 
-class Target(msgspec.Struct, rename="kebab", omit_defaults=True, forbid_unknown_fields=True):
+class KitTarget(msgspec.Struct, rename="kebab", omit_defaults=True, forbid_unknown_fields=True):
     """A backup, with the arguments of `Client.set_backup`."""
 
     to: str
@@ -68,7 +68,7 @@ class Kit(msgspec.Struct, rename="kebab", omit_defaults=True, forbid_unknown_fie
     options: dict[str, str | bool | list[str]] = {}
     secrets: dict[str, str] = {}
     """Cluster and master keys are one on a line, the newest first. The root key is ACCESS:SECRET."""
-    backups: dict[str, Target] = {}
+    backups: dict[str, KitTarget] = {}
     backup_keys: list[str] = []
     earlier_keys: list[str] = []
     """NAME=KEY"""
@@ -79,7 +79,7 @@ class Kit(msgspec.Struct, rename="kebab", omit_defaults=True, forbid_unknown_fie
         return self.secrets.get(name, "").splitlines()
 
     @property
-    def check(self) -> str:
+    def checksum(self) -> str:
         """Shows a mistyped key. As the last line, it also shows that the text is complete."""
         return _digest([*map(self.keys, KEYS), self.backup_keys])
 
@@ -89,7 +89,7 @@ class Kit(msgspec.Struct, rename="kebab", omit_defaults=True, forbid_unknown_fie
         backups = sorted((target.place, target.encrypt_to or "") for target in self.backups.values())
         return _digest([*(self.keys(name)[:1] for name in KEYS), backups])
 
-    def identity(self, target: Target) -> str | None:
+    def private_key_for(self, target: KitTarget) -> str | None:
         """The private key of an encrypted backup, if this kit has it."""
         from peer.backup.target.ciphers import for_identities, for_recipient
 
@@ -97,21 +97,21 @@ class Kit(msgspec.Struct, rename="kebab", omit_defaults=True, forbid_unknown_fie
         return next((key for key in self.backup_keys if wanted in for_identities(key).openable_keys), None)
 
     def text(self) -> str:
-        fields = msgspec.to_builtins(self) | {"format": FORMAT, "check": self.check}
+        fields = msgspec.to_builtins(self) | {"format": FORMAT, "check": self.checksum}
         lines = [_DRILL if fields.pop("drill", False) else "", _HOW[self.atoll]]
         for name, value in fields.items():
             if isinstance(value, dict):
-                lines += [f"{name}.{assignment(*entry)}\n" for entry in value.items()]
+                lines += [f"{name}.{toml_assignment(*entry)}\n" for entry in value.items()]
             else:
-                lines.append(f"{assignment(name, value)}\n")
+                lines.append(f"{toml_assignment(name, value)}\n")
         return "".join(lines)
 
 
-def assignment(name: str, value: Any) -> str:
+def toml_assignment(name: str, value: Any) -> str:
     """A line of TOML, all in ASCII."""
     name = name if re.fullmatch(r"[A-Za-z0-9_-]+", name) else json.dumps(name, ensure_ascii=False)
     if isinstance(value, dict):
-        return f"{name} = {{{', '.join(assignment(*entry) for entry in value.items())}}}"
+        return f"{name} = {{{', '.join(toml_assignment(*entry) for entry in value.items())}}}"
     line = f"{name} = {json.dumps(value, ensure_ascii=False)}"
     return re.sub(r"[^ -~]", lambda letter: f"\\U{ord(letter[0]):08x}", line)
 
@@ -165,7 +165,7 @@ def _decoded(text: str, name: str) -> Kit:
         raise Invalid(
             f'{damaged}{line}; give one whole kit, from `atoll = "..."` to `check = "..."`'
         ) from None
-    if check != kit.check:
+    if check != kit.checksum:
         why = "a key has a wrong letter" if check else "its last line, `check = ...`, is missing"
         raise Invalid(f"{damaged}: {why}; copy all of it again")
     return kit

@@ -14,12 +14,12 @@ from typing import Any
 from peer.errors import Invalid
 from peer.runtime.settings import OPTIONS, PeerConfig
 from tools.cli.machine.serve_command import serve
-from tools.cli.setup.kit import CLUSTER, MASTER, assignment
+from tools.cli.setup.kit import CLUSTER, MASTER, toml_assignment
 from tools.clikit.config_file import defaults_for, read_config
 
 Options = dict[str, Any]
 SMTP_PASSWORD, KEY_COMMAND = "smtp-password", "encryption-key-command"
-FILES = {
+SECRET_FILES = {
     CLUSTER: ("cluster-key-file", "key"),
     MASTER: ("encryption-key-file", "master"),
     "tls-cert": ("tls-cert", "fullchain.pem"),
@@ -28,25 +28,25 @@ FILES = {
     SMTP_PASSWORD: ("smtp-password-file", "smtp-password"),
 }
 """For each secret, its option and its file in /etc/atoll."""
-OF_ONE_MACHINE = ("apply", "buckets", "access-log", "rows", "trial")
+PER_MACHINE = ("apply", "buckets", "access-log", "rows", "trial")
 """A kit has them, for a reinstalled system only."""
 NOT_IN_A_DRILL = ("alert", "smtp", "smtp-password-file", "code-hook", "registration")
 _NAMES = {field: option.flag.partition("/")[0][2:] for field, option in OPTIONS.items() if option.flag}
 REMEMBERED = {name for field, name in _NAMES.items() if OPTIONS[field].remembered}
 SHARED = {*REMEMBERED, "port", "replicas", "chunk-size", "partition-power"}
-SHARED -= {"host", "advertise", "zone", "name", "capacity", *(option for option, _ in FILES.values())}
+SHARED -= {"host", "advertise", "zone", "name", "capacity", *(option for option, _ in SECRET_FILES.values())}
 """What all machines have alike, apart from secrets."""
 NEW_FILE = (
     "# The options of `atoll serve` (docs/settings.md). After a change: systemctl restart atoll\n[serve]\n"
 )
 
 
-def in_file(path: Path) -> Options:
+def from_file(path: Path) -> Options:
     values = defaults_for(read_config(path), ["serve"], serve, None) if path.exists() else {}
     return {name.replace("_", "-"): value for name, value in values.items()}
 
 
-def in_environment(text: str) -> Options:
+def from_environment(text: str) -> Options:
     """The ATOLL_* variables in an environment file of systemd."""
     options: Options = {}
     for variable, value in re.findall(r"""(?m)^\s*ATOLL_(\w+)\s*=[ \t]*("(?:\\.|[^"])*"|'[^']*'|.*)""", text):
@@ -57,7 +57,7 @@ def in_environment(text: str) -> Options:
     return options
 
 
-def on_disk(remembered: Mapping[str, Any]) -> Options:
+def from_disk(remembered: Mapping[str, Any]) -> Options:
     """Those that a disk remembers, unless they are defaults or its own."""
     options: Options = {}
     for field in fields(PeerConfig):
@@ -68,14 +68,14 @@ def on_disk(remembered: Mapping[str, Any]) -> Options:
     return options
 
 
-def over(below: Options, above: Options) -> Options:
+def overlay(below: Options, above: Options) -> Options:
     """Both together. As in `atoll serve`, one kind of TLS or of master key displaces the other."""
     rivals = ({"tls", "tls-cert", "tls-key"}, {"encryption-key-file", KEY_COMMAND})
     displaced = {name for group in rivals if not group.isdisjoint(above) for name in group}
     return {name: value for name, value in below.items() if name not in displaced} | above
 
 
-def for_peers(options: Options) -> dict[str, Any]:
+def peer_config_fields(options: Options) -> dict[str, Any]:
     """The fields of PeerConfig, but for lists of places, and secrets."""
     given: dict[str, Any] = {}
     for field, name in (("s3_port", "port"), ("api_port", "port"), ("peer_port", "port"), *_NAMES.items()):
@@ -98,7 +98,7 @@ def as_text(value: str | list[str]) -> str:
     return value if isinstance(value, str) else ",".join(value)
 
 
-def edited(text: str, changes: Options) -> str:
+def edit_toml(text: str, changes: Options) -> str:
     """atoll.toml with these options; None removes one. Its comments and other lines stay."""
     wanted = tomllib.loads(text)
     table = "peer" if "peer" in wanted and "serve" not in wanted else "serve"
@@ -109,7 +109,7 @@ def edited(text: str, changes: Options) -> str:
             del wanted[table][spelling]
             text = re.sub(rf'(?m)^[ \t]*{spelling}\s*=\s*(\[("[^"]*"|[^\]"])*\])?.*\n?', "", text)
         if value is not None and (header := re.search(rf"(?m)^\s*\[\s*{table}\s*\].*", text)):
-            text = f"{text[: header.end()]}\n{assignment(name, value)}{text[header.end() :]}"
+            text = f"{text[: header.end()]}\n{toml_assignment(name, value)}{text[header.end() :]}"
         wanted[table] |= {} if value is None else {name: value}
     with suppress(tomllib.TOMLDecodeError):
         if tomllib.loads(text) == wanted:

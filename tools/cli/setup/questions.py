@@ -18,7 +18,7 @@ from tools.cli.setup.plan import Answers
 from tools.clikit.exits import sentence
 from tools.clikit.output import note
 
-ONCE_MORE = "Once more. Enter keeps an answer, and `none` clears it."
+RETRY_HINT = "Once more. Enter keeps an answer, and `none` clears it."
 
 
 class Questions:
@@ -51,7 +51,7 @@ class Questions:
             except (AtollError, OSError) as error:
                 if not self._has_asked:  # a flag is wrong
                     raise
-                note(f"{sentence(error)}\n{ONCE_MORE}")
+                note(f"{sentence(error)}\n{RETRY_HINT}")
 
     def _name(self, answers: Answers) -> None:
         if answers.name:

@@ -13,11 +13,11 @@ from peer.backup.target.ciphers import PLAIN, for_recipient
 from peer.base.addresses import is_address, is_loopback
 from peer.runtime.settings import is_wildcard
 from tools.cli.setup import system
-from tools.cli.setup.facts import Cluster, Facts, Found, FoundBackup
+from tools.cli.setup.facts import BackupAtPlace, ClusterFacts, Facts, PlaceStatus
 from tools.cli.setup.host import Host
-from tools.cli.setup.kit import CLUSTER, INVITATION, KEYS, MASTER, ROOT, Kit, Target
-from tools.cli.setup.options import FILES, KEY_COMMAND, NOT_IN_A_DRILL, Options
-from tools.cli.setup.state import Drill, State, Task, Work
+from tools.cli.setup.kit import CLUSTER, INVITATION, KEYS, MASTER, ROOT, Kit, KitTarget
+from tools.cli.setup.options import KEY_COMMAND, NOT_IN_A_DRILL, SECRET_FILES, Options
+from tools.cli.setup.state import DrillPhase, PendingWork, SetupState, Task
 from tools.restoring.choice import Verdict
 from tools.restoring.doubts import Doubt, Kind
 
@@ -40,12 +40,12 @@ class Refusal(Enum):
     OTHER_TIME_RESTORED = auto()
     TOO_LATE_FOR_DRILL = auto()
     DRILL_NEEDS_KIT = auto()
-    DRILL_SILENT = auto()
+    DRILL_NOT_ANSWERING = auto()
     MASTER_KEY_UNREADABLE = auto()
     MASTER_KEY_MISSING = auto()
     MASTER_KEY_OUTDATED = auto()
     ENCRYPTION_IS_FIXED = auto()
-    CLUSTER_SILENT = auto()
+    CLUSTER_NOT_ANSWERING = auto()
     STORE_UNCLEAR = auto()
     BACKUP_NOT_IN_KIT = auto()
     NO_BACKUP_IN_KIT = auto()
@@ -66,32 +66,35 @@ def belongs_to(host: Host, kit: Kit) -> bool:
     return shared == {CLUSTER, ROOT} or SequenceMatcher(None, host.cluster, kit.cluster).ratio() > 0.75
 
 
-def state_applies(facts: Facts, state: State) -> bool:
+def state_applies(facts: Facts, state: SetupState) -> bool:
     """False if earlier runs have put no key to use, and this one does not continue them: they are then forgotten."""
-    if facts.host.disk or CLUSTER in facts.host.secrets:
+    if facts.host.member_dir or CLUSTER in facts.host.secrets:
         return True
-    if facts.begun is None:
+    if facts.unfinished_kit is None:
         return False
-    return facts.given is None or facts.given.check in (state.source, facts.begun.check)
+    return facts.given_kit is None or facts.given_kit.checksum in (
+        state.source,
+        facts.unfinished_kit.checksum,
+    )
 
 
-def choose_task(host: Host, state: State, given: Kit | None) -> Task | Refusal:
-    if given and not belongs_to(host, given) and given.check != state.source:
-        if host.disk:
+def choose_task(host: Host, state: SetupState, given: Kit | None) -> Task | Refusal:
+    if given and not belongs_to(host, given) and given.checksum != state.source:
+        if host.member_dir:
             return Refusal.DISK_OF_OTHER_CLUSTER
         if host.secrets.keys() & KEYS:
             return Refusal.KEYS_OF_OTHER_CLUSTER
     if state.work.task is not Task.UPDATE:
         return state.work.task  # SETUP-3
-    if not host.seen:
+    if not host.disks:
         return Refusal.NO_DISKS_GIVEN
-    if host.disk:
-        return Task.UPDATE if host.is_installed else Task.REVIVE
+    if host.member_dir:
+        return Task.UPDATE if host.is_installed else Task.REINSTALL
     if given and given.atoll == INVITATION:
         return Task.JOIN
-    if host.has_served or "join" in host.written or (given and CLUSTER in host.secrets):
+    if host.has_served or "join" in host.configured or (given and CLUSTER in host.secrets):
         return Refusal.DISKS_MISSING
-    return Task.RESTORE if given else Task.FOUND
+    return Task.RESTORE if given else Task.CREATE
 
 
 # --- --advertise and --zone
@@ -101,7 +104,7 @@ def choose_address(facts: Facts, task: Task, wanted: str | None, listening: str)
     """The options for --advertise. `listening` is the service's --host."""
     host = facts.host
     if wanted is None:
-        needs_vpn = task is Task.REVIVE and host.disk and host.seen[host.disk].own_vpn
+        needs_vpn = task is Task.REINSTALL and host.member_dir and host.disks[host.member_dir].own_vpn
         return Refusal.VPN_MISSING if needs_vpn and not facts.addresses else {}
     if not is_address(wanted):
         return Refusal.NOT_AN_ADDRESS
@@ -123,14 +126,19 @@ def choose_zone(facts: Facts, task: Task, wanted: str | None) -> Options | Refus
     host = facts.host
     if wanted is not None and not re.fullmatch(r"\w[\w.-]{0,62}", wanted, re.ASCII):
         return Refusal.NOT_A_ZONE
-    is_one_zone = {seen.zone for seen in host.seen.values() if seen.member} == {host.name}
-    if task is Task.REVIVE and is_one_zone and host.name != facts.hostname and "zone" not in host.written:
+    is_one_zone = {seen.zone for seen in host.disks.values() if seen.member} == {host.name}
+    if (
+        task is Task.REINSTALL
+        and is_one_zone
+        and host.name != facts.hostname
+        and "zone" not in host.configured
+    ):
         wanted = wanted or host.name
-    name = host.written.get("name", facts.hostname.partition(".")[0])
+    name = host.configured.get("name", facts.hostname.partition(".")[0])
     return {"zone": wanted, "name": name} if wanted else {}
 
 
-def check_rezoning(before: str, after: str, cluster: Cluster | None) -> Refusal | None:
+def check_rezoning(before: str, after: str, cluster: ClusterFacts | None) -> Refusal | None:
     """A backup to a folder is written by any machine of the zone that it names."""
     if cluster is None:
         return Refusal.ZONE_NEEDS_CLUSTER
@@ -141,49 +149,49 @@ def check_rezoning(before: str, after: str, cluster: Cluster | None) -> Refusal 
 # --- the drill
 
 
-def next_drill(now: Drill, wish: bool | None, base: Kit) -> Drill | Refusal:
+def next_drill_phase(now: DrillPhase, wish: bool | None, base: Kit) -> DrillPhase | Refusal:
     """`wish` is --drill or --no-drill. Every restore begins as a drill, and no drill begins again once it ends."""
-    if wish is True and now is not Drill.RUNNING:
+    if wish is True and now is not DrillPhase.RUNNING:
         return Refusal.TOO_LATE_FOR_DRILL
-    if wish is False and now is Drill.RUNNING:
-        return Drill.ENDING if base.secrets else Refusal.DRILL_NEEDS_KIT
+    if wish is False and now is DrillPhase.RUNNING:
+        return DrillPhase.ENDING if base.secrets else Refusal.DRILL_NEEDS_KIT
     return now
 
 
-def revives_drill(host: Host, kit: Kit) -> bool:
+def is_reinstalled_drill(host: Host, kit: Kit) -> bool:
     """After a reinstallation only the kit says so. Disks that remember alerts show that the drill has ended since."""
     return kit.drill and host.options.keys().isdisjoint(NOT_IN_A_DRILL)
 
 
-def is_about_restore(state: State, given: Kit | None, wish: bool | None) -> bool:
+def concerns_restore(state: SetupState, given: Kit | None, wish: bool | None) -> bool:
     """Whether a run restores, ends a drill, or repeats such a command. `wish` is --drill or --no-drill."""
-    has_old_kit = given is not None and given.check == state.source
+    has_old_kit = given is not None and given.checksum == state.source
     return has_old_kit or wish is not None or state.work.resumes
 
 
-class Inheritance(Enum):
+class TakeoverCheck(Enum):
     """What a run must find out about the restored backup before it changes anything."""
 
-    NOTHING = auto()
-    CHECK = auto()
+    NONE = auto()
+    REQUIRED = auto()
     """The run is refused unless the cluster may take the backup over."""
-    CHECK_OR_LEAVE = auto()
+    OPTIONAL = auto()
     """If it may not, the new backup of this run takes its place."""
 
 
-def choose_inheritance(
-    state: State, kit: Kit, existing: Collection[str] | None, was_ending: bool
-) -> Inheritance | Refusal:
+def choose_takeover_check(
+    state: SetupState, kit: Kit, existing: Collection[str] | None, was_ending: bool
+) -> TakeoverCheck | Refusal:
     """`existing`: the cluster's backups, if it answers. `was_ending`: an earlier run began to end the drill."""
-    if state.phase is not Drill.ENDING or not state.inherits or state.work.task is Task.RESTORE:
-        return Inheritance.NOTHING
+    if state.drill_phase is not DrillPhase.ENDING or not state.inherits or state.work.task is Task.RESTORE:
+        return TakeoverCheck.NONE
     if existing is None:
-        return Inheritance.NOTHING if was_ending else Refusal.DRILL_SILENT
+        return TakeoverCheck.NONE if was_ending else Refusal.DRILL_NOT_ANSWERING
     if state.inherits in existing:
-        return Inheritance.NOTHING
+        return TakeoverCheck.NONE
     if state.inherits not in kit.backups:
         return Refusal.DRILL_NEEDS_KIT
-    return Inheritance.CHECK_OR_LEAVE if state.work.backup else Inheritance.CHECK
+    return TakeoverCheck.OPTIONAL if state.work.backup else TakeoverCheck.REQUIRED
 
 
 _OF_THE_CHOICE = (Kind.OTHER_IN_FUTURE, Kind.OTHER_WRITER, Kind.OTHERS_UNNAMED)
@@ -194,7 +202,7 @@ def topic_of(doubt: Doubt) -> str:
     return "" if doubt.kind in _OF_THE_CHOICE else doubt.names[0]
 
 
-def lasting_topics(verdict: Verdict) -> set[str]:
+def topics_to_keep(verdict: Verdict) -> set[str]:
     """What an earlier comparison has found stays, unless this one could look at it again."""
     unread = (Kind.OTHER_UNREADABLE, Kind.OTHER_UNKNOWN)
     return {"", *(topic_of(doubt) for doubt in verdict.doubts + verdict.notes if doubt.kind in unread)}
@@ -204,7 +212,7 @@ def lasting_topics(verdict: Verdict) -> set[str]:
 
 
 def choose_keys(
-    facts: Facts, work: Work, own: Kit, base: Kit, encrypt: bool | None
+    facts: Facts, work: PendingWork, own: Kit, base: Kit, encrypt: bool | None
 ) -> dict[str, str] | Refusal:
     """The machine's secrets, with the keys that it is to have. `own` has this cluster's keys, or is empty. `base` may
     be the kit of the cluster that is restored, whose keys are never used again."""
@@ -212,13 +220,13 @@ def choose_keys(
     if _has_broken_master_key(facts, work.task):
         return Refusal.MASTER_KEY_UNREADABLE
     keys = {**host.secrets, MASTER: "\n".join(_master_keys(host, work.task, own))}
-    keys[CLUSTER] = "\n".join(_cluster_keys(host, own)) or facts.fresh[CLUSTER]
-    if work.task.founds and not work.has_root_key:
-        keys[ROOT] = own.secrets.get(ROOT) or facts.fresh[ROOT]
-    may_choose = work.task is Task.RESTORE or (work.task is Task.FOUND and not host.disk)
+    keys[CLUSTER] = "\n".join(_cluster_keys(host, own)) or facts.fresh_keys[CLUSTER]
+    if work.task.creates_cluster and not work.has_root_key:
+        keys[ROOT] = own.secrets.get(ROOT) or facts.fresh_keys[ROOT]
+    may_choose = work.task is Task.RESTORE or (work.task is Task.CREATE and not host.member_dir)
     by_default = MASTER in base.secrets or not base.secrets
     if may_choose and not keys[MASTER] and (by_default if encrypt is None else encrypt):
-        keys[MASTER] = facts.fresh[MASTER]
+        keys[MASTER] = facts.fresh_keys[MASTER]
     if MASTER in host.unreadable and not keys[MASTER]:
         return Refusal.MASTER_KEY_MISSING
     if encrypt not in (None, bool(keys[MASTER])):
@@ -228,16 +236,16 @@ def choose_keys(
 
 def _has_broken_master_key(facts: Facts, task: Task) -> bool:
     """A file that is there but unreadable may hold a key that no kit has, so it must not be replaced."""
-    host, (option, usual) = facts.host, FILES[MASTER]
-    is_named = KEY_COMMAND in host.options or host.options.get(option) in facts.files
-    is_there = (is_named and task is Task.UPDATE) or str(system.ETC / usual) in facts.files
+    host, (option, usual) = facts.host, SECRET_FILES[MASTER]
+    is_named = KEY_COMMAND in host.options or host.options.get(option) in facts.existing_files
+    is_there = (is_named and task is Task.UPDATE) or str(system.ETC / usual) in facts.existing_files
     return MASTER in host.unreadable and is_there
 
 
 def _master_keys(host: Host, task: Task, own: Kit) -> list[str]:
     """The newest first. A running machine takes none from a kit, which may be outdated."""
     held = host.secrets.get(MASTER, "").splitlines()
-    if task is Task.REVIVE:  # an outdated kit may have been tried just before
+    if task is Task.REINSTALL:  # an outdated kit may have been tried just before
         held = [key for key in held if f"{MASTER}={key}" not in own.earlier_keys]
     more = [key for key in own.keys(MASTER) if key not in held]
     if task is not Task.UPDATE:
@@ -254,7 +262,7 @@ def _cluster_keys(host: Host, own: Kit) -> list[str]:
 # --- --backup
 
 
-class Change(Enum):
+class BackupChange(Enum):
     KEEP = auto()
     """The kit has this place already."""
     MOVE = auto()
@@ -266,15 +274,15 @@ class Change(Enum):
 
 
 class BackupChoice(NamedTuple):
-    change: Change
+    change: BackupChange
     name: str
 
 
 def choose_backup(
-    wanted: Target,
-    found: Found | FoundBackup,
-    state: State,
-    backups: Mapping[str, Target],
+    wanted: KitTarget,
+    found: PlaceStatus | BackupAtPlace,
+    state: SetupState,
+    backups: Mapping[str, KitTarget],
     existing: Collection[str],
 ) -> BackupChoice | Refusal:
     """Which of the kit's `backups` --backup means. The cluster writes those in `existing`."""
@@ -283,48 +291,52 @@ def choose_backup(
         if name in existing and target.to == wanted.to:
             return _choose_for_existing(name, target, found)
         if name not in existing and target.place == wanted.place:
-            return BackupChoice(Change.KEEP, name)
+            return BackupChoice(BackupChange.KEEP, name)
     if state.inherits and not inherited:
         return Refusal.DRILL_NEEDS_KIT
     if (
         inherited
-        and state.phase is Drill.ENDING
+        and state.drill_phase is DrillPhase.ENDING
         and state.inherits not in existing
         and _holds(found, inherited)
     ):
-        return BackupChoice(Change.MOVE, state.inherits)
+        return BackupChoice(BackupChange.MOVE, state.inherits)
     if work.backup and work.backup not in existing:
-        return BackupChoice(Change.MOVE, work.backup)
+        return BackupChoice(BackupChange.MOVE, work.backup)
     if work.task is Task.RESTORE and backups:  # prefer a folder for a folder, and a store for a store
         return BackupChoice(
-            Change.MOVE, max(backups, key=lambda name: backups[name].place[0] == wanted.place[0])
+            BackupChange.MOVE, max(backups, key=lambda name: backups[name].place[0] == wanted.place[0])
         )
-    if work.task not in (Task.UPDATE, Task.FOUND):
+    if work.task not in (Task.UPDATE, Task.CREATE):
         return Refusal.BACKUP_NOT_IN_KIT
-    return BackupChoice(Change.ADD, next(name for name in numbered("main") if name not in backups))
+    return BackupChoice(
+        BackupChange.ADD, next(name for name in numbered_names("main") if name not in backups)
+    )
 
 
-def _choose_for_existing(name: str, target: Target, found: Found | FoundBackup) -> BackupChoice | Refusal:
-    if found is Found.NO_BACKUP:
-        return BackupChoice(Change.RESTART, name)
-    if found is Found.NOT_MOUNTED:
+def _choose_for_existing(
+    name: str, target: KitTarget, found: PlaceStatus | BackupAtPlace
+) -> BackupChoice | Refusal:
+    if found is PlaceStatus.NO_BACKUP:
+        return BackupChoice(BackupChange.RESTART, name)
+    if found is PlaceStatus.NOT_MOUNTED:
         return Refusal.BACKUP_NOT_MOUNTED
-    if found is Found.UNKNOWN or _holds(found, target):
-        return BackupChoice(Change.KEEP, name)
+    if found is PlaceStatus.UNKNOWN or _holds(found, target):
+        return BackupChoice(BackupChange.KEEP, name)
     return Refusal.OTHER_BACKUP_THERE
 
 
-def _holds(found: Found | FoundBackup, target: Target) -> bool:
-    return found == FoundBackup(
+def _holds(found: PlaceStatus | BackupAtPlace, target: KitTarget) -> bool:
+    return found == BackupAtPlace(
         (for_recipient(target.encrypt_to) if target.encrypt_to else PLAIN).fingerprint
     )
 
 
-def choose_store(backups: Mapping[str, Target]) -> BackupChoice | Refusal:
+def choose_store(backups: Mapping[str, KitTarget]) -> BackupChoice | Refusal:
     """For credentials without --backup."""
     stores = [name for name, target in backups.items() if not target.machine]
-    return BackupChoice(Change.KEEP, stores[0]) if len(stores) == 1 else Refusal.STORE_UNCLEAR
+    return BackupChoice(BackupChange.KEEP, stores[0]) if len(stores) == 1 else Refusal.STORE_UNCLEAR
 
 
-def numbered(name: str) -> Iterator[str]:
+def numbered_names(name: str) -> Iterator[str]:
     return itertools.chain([name], (f"{name}-{number}" for number in itertools.count(2)))

@@ -10,31 +10,31 @@ import msgspec
 
 from peer.errors import Invalid
 from tools.cli.setup import system
-from tools.cli.setup.kit import Target
+from tools.cli.setup.kit import KitTarget
 
 
 class Task(Enum):
     UPDATE = ""
     """The machine has the service already."""
-    FOUND = "found"
+    CREATE = "found"
     JOIN = "join"
-    REVIVE = "revive"
+    REINSTALL = "revive"
     """The disks are members, but the system is new."""
     RESTORE = "restore"
 
     @property
-    def founds(self) -> bool:
-        return self in (Task.FOUND, Task.RESTORE)
+    def creates_cluster(self) -> bool:
+        return self in (Task.CREATE, Task.RESTORE)
 
 
-class Drill(Enum):
+class DrillPhase(Enum):
     NONE = auto()
     RUNNING = auto()
     ENDING = auto()
     """The cluster is to take over the backup and the alerts."""
 
 
-class Work(msgspec.Struct, omit_defaults=True):
+class PendingWork(msgspec.Struct, omit_defaults=True):
     """What a run has begun and not finished."""
 
     task: Task = Task.UPDATE
@@ -42,7 +42,7 @@ class Work(msgspec.Struct, omit_defaults=True):
     """The path of the kit that it writes."""
     backup: str = ""
     """The name of the backup that it adds, or restores."""
-    emptied: Target | None = None
+    emptied: KitTarget | None = None
     """That backup as the cluster had it, if it is removed and added anew. Without credentials."""
     keep_s: int | None = None
     """Of `emptied`."""
@@ -55,8 +55,8 @@ class Work(msgspec.Struct, omit_defaults=True):
     """Whether the new cluster has got the root key of its kit."""
 
 
-class State(msgspec.Struct, omit_defaults=True):
-    work: Work = msgspec.field(default_factory=Work)
+class SetupState(msgspec.Struct, omit_defaults=True):
+    work: PendingWork = msgspec.field(default_factory=PendingWork)
     kits: list[str] = []
     """Where kits were written or read."""
     edition: str = ""
@@ -83,27 +83,29 @@ class State(msgspec.Struct, omit_defaults=True):
     """The last --zone. While atoll.toml has it, too, `atoll serve` moves the disks into that zone."""
 
     @property
-    def phase(self) -> Drill:
-        return Drill.RUNNING if self.drill else Drill.ENDING if self.work.resumes else Drill.NONE
+    def drill_phase(self) -> DrillPhase:
+        return (
+            DrillPhase.RUNNING if self.drill else DrillPhase.ENDING if self.work.resumes else DrillPhase.NONE
+        )
 
     @property
-    def is_whole(self) -> bool:
+    def is_restore_complete(self) -> bool:
         """Whether the restored cluster has all that the old one's backups hold. Otherwise the exit code is 7."""
         return not (self.is_incomplete or self.left_out)
 
     @property
-    def kits_here(self) -> list[str]:
+    def kits_on_disk(self) -> list[str]:
         return list(filter(os.path.isfile, self.kits))
 
     @staticmethod
-    def read() -> State:
+    def read() -> SetupState:
         file = system.ETC / "setup.json"
         try:
-            return msgspec.json.decode(file.read_bytes(), type=State)
+            return msgspec.json.decode(file.read_bytes(), type=SetupState)
         except FileNotFoundError:
-            return State()
+            return SetupState()
         except msgspec.DecodeError:
             raise Invalid(f"{file} is damaged; remove it, and run `atoll setup` again") from None
 
     def save(self) -> None:
-        system.put(system.ETC / "setup.json", msgspec.json.encode(self).decode() + "\n", 0o644)
+        system.write_file(system.ETC / "setup.json", msgspec.json.encode(self).decode() + "\n", 0o644)

@@ -22,10 +22,10 @@ from peer.runtime.tls_options import links_url
 from peer.storage.datadir import CA_FILE, OWN_FILES, PEER_FILE
 from tools.cli.setup import kit as kits
 from tools.cli.setup import system
-from tools.cli.setup.host import Host, machines_of, observe_host
-from tools.cli.setup.kit import ROOT, Target
-from tools.cli.setup.options import FILES, NEW_FILE, edited
-from tools.cli.setup.plan import Plan
+from tools.cli.setup.host import Host, machine_addresses, observe_host
+from tools.cli.setup.kit import ROOT, KitTarget
+from tools.cli.setup.options import NEW_FILE, SECRET_FILES, edit_toml
+from tools.cli.setup.plan import SetupPlan
 from tools.clikit import profiles
 from tools.clikit.local_peer import local_url, may_stop
 from tools.clikit.progress import Waiting
@@ -38,7 +38,7 @@ REPEATS = 2
 PROFILE = "this-server"
 
 
-def wait(obstacle: Callable[[], str], within_s: float = WAIT_S) -> str:
+def wait_while(obstacle: Callable[[], str], within_s: float = WAIT_S) -> str:
     """Show the obstacle until there is none. Returns the last one if the time is up."""
     until_s = time.monotonic() + within_s
     with Waiting() as screen:
@@ -48,7 +48,7 @@ def wait(obstacle: Callable[[], str], within_s: float = WAIT_S) -> str:
     return text
 
 
-def persist(step: Callable[P, T]) -> Callable[P, T]:
+def retry_if_unavailable(step: Callable[P, T]) -> Callable[P, T]:
     """Repeat a step after a lost answer, as of a busy machine."""
 
     @wraps(step)
@@ -63,19 +63,21 @@ def persist(step: Callable[P, T]) -> Callable[P, T]:
     return repeated
 
 
-def wait_until_spare(host: Host) -> None:
-    if wait(lambda: "" if may_stop(host.peer) else f"waiting until the other machines can spare {host.name}"):
+def wait_until_safe_to_stop(host: Host) -> None:
+    if wait_while(
+        lambda: "" if may_stop(host.peer) else f"waiting until the other machines can spare {host.name}"
+    ):
         raise Unavailable(
             f"the other machines cannot spare {host.name}; see `atoll status`."
             " To go on at the cost of an outage, run `systemctl stop atoll` first"
         )
 
 
-def write_kit(plan: Plan) -> None:
+def write_kit(plan: SetupPlan) -> None:
     """SETUP-2. It belongs to the user of sudo, who will fetch it."""
     plan.state.save()
     path = plan.work.kit
-    system.put(Path(path), plan.kit.text(), 0o600, (system.sudo_uid(), -1))
+    system.write_file(Path(path), plan.kit.text(), 0o600, (system.sudo_uid(), -1))
     if kits.read(path) != plan.kit:
         raise AtollError(f"{path} does not hold what was written to it; remove it, and give another --kit")
     plan.state.kits.append(path)
@@ -83,40 +85,46 @@ def write_kit(plan: Plan) -> None:
     plan.state.save()
 
 
-def changed_files(plan: Plan) -> dict[Path, str]:
+def changed_files(plan: SetupPlan) -> dict[Path, str]:
     """The files that differ from what is there, in the order in which they are written."""
     host = plan.host
     texts = {
-        system.ETC / file: f"{plan.files[name]}\n" for name, (_, file) in FILES.items() if name in plan.files
+        system.ETC / file: f"{plan.secret_files[name]}\n"
+        for name, (_, file) in SECRET_FILES.items()
+        if name in plan.secret_files
     }
     if changes := plan.changes:
-        texts[host.file] = edited(read_text(host.file) if host.file.exists() else NEW_FILE, changes)
-    rows = [seen.rows.real for seen in host.seen.values() if seen.rows]
+        texts[host.config_file] = edit_toml(
+            read_text(host.config_file) if host.config_file.exists() else NEW_FILE, changes
+        )
+    rows = [seen.rows.real for seen in host.disks.values() if seen.rows]
     more = map(Path, filter(None, (plan.options.get("rows"), *plan.state.folders)))
-    texts |= system.units([*host.seen, *rows, *more])
-    return {path: text for path, text in texts.items() if system.text_in(path) != text}
+    texts |= system.unit_files([*host.disks, *rows, *more])
+    return {path: text for path, text in texts.items() if system.read_if_exists(path) != text}
 
 
-def start(plan: Plan, directories: list[Path]) -> Host:
+def write_and_start(plan: SetupPlan, directories: list[Path]) -> Host:
     """Write the files, and have the service run with them. Returns the machine as it is then."""
     texts, (uid, gid) = changed_files(plan), system.make_user()
     plan.work.restart |= bool(texts)
     plan.state.save()
     for path, text in texts.items():
-        if path == plan.host.file:
-            system.put(path, text, 0o640, (0, gid))
+        if path == plan.host.config_file:
+            system.write_file(path, text, 0o640, (0, gid))
         else:
-            system.put(path, text, *((0o600, (uid, gid)) if path.parent == system.ETC else (0o644, (0, 0))))
-    for name in plan.files:  # also those that were made by hand
-        os.chown(path := system.ETC / FILES[name][1], uid, gid)
+            system.write_file(
+                path, text, *((0o600, (uid, gid)) if path.parent == system.ETC else (0o644, (0, 0)))
+            )
+    for name in plan.secret_files:  # also those that were made by hand
+        os.chown(path := system.ETC / SECRET_FILES[name][1], uid, gid)
         path.chmod(0o600)
     for directory in directories:
         names = [directory / name for name in OWN_FILES if os.path.lexists(directory / name)]
         rows = [path.resolve() for path in names if path.name == "rows" and (path / "atoll.db").exists()]
-        system.own(directory, PEER_FILE, names + rows)
+        system.chown_to_service(directory, PEER_FILE, names + rows)
     if rows_home := plan.options.get("rows"):
-        system.own(Path(rows_home), PEER_FILE, ())
-    own_folders(plan)
+        system.chown_to_service(Path(rows_home), PEER_FILE, ())
+    chown_backup_folders(plan)
     system.run("systemctl", "daemon-reload")
     system.run("systemctl", "enable", "atoll")
     if plan.work.restart or not system.is_running():
@@ -127,18 +135,18 @@ def start(plan: Plan, directories: list[Path]) -> Host:
         system.run("systemctl", "start", "--no-block", "atoll")
         plan.work.restart = False
         plan.state.save()
-    if why := wait(_starting):
+    if why := wait_while(_starting):
         raise Unavailable(f"the service is not ready yet, and keeps trying: {why}")
     return observe_host()
 
 
-def own_folders(plan: Plan) -> None:
+def chown_backup_folders(plan: SetupPlan) -> None:
     new = plan.kit.backups.get(plan.work.backup)
     for folder in map(Path, plan.state.folders):
         is_anothers = os.path.exists(folder / MARKER) and (folder / MARKER).lstat().st_uid != system.user_id()
         try:
             if is_anothers or (new and new.place == str(folder)):
-                system.own(folder, MARKER, [folder.resolve()])
+                system.chown_to_service(folder, MARKER, [folder.resolve()])
         except Conflict:
             raise
         except (AtollError, PermissionError) as error:
@@ -152,51 +160,51 @@ def own_folders(plan: Plan) -> None:
 
 
 def _starting() -> str:
-    service = system.service()
+    service = system.unit_status()
     if service["ActiveState"] == "failed" or service["SubState"] == "auto-restart":
         lines = system.run("journalctl", "--unit=atoll", "--lines=8", "--output=cat", "--no-pager")
         raise StartupError(f"the service does not start. Its log ends with:\n{lines.strip()}")
     return "" if service["ActiveState"] == "active" else service["StatusText"] or "starting"
 
 
-@persist
-def finish_founding(plan: Plan, host: Host) -> Host:
+@retry_if_unavailable
+def finish_bootstrap(plan: SetupPlan, host: Host) -> Host:
     """Give the new cluster the root key of its kit, and the kit the cluster's id and address."""
     with host.client() as client:
         client.set_root_key(*plan.kit.secrets[ROOT].split(":", 1))
         if (path := Path(plan.work.kit)).is_file():
             kit = msgspec.structs.replace(
-                kits.read(str(path)), cluster=host.cluster, machines=machines_of(client)
+                kits.read(str(path)), cluster=host.cluster, machines=machine_addresses(client)
             )
-            system.put(path, kit.text(), 0o600, (path.stat().st_uid, -1))
+            system.write_file(path, kit.text(), 0o600, (path.stat().st_uid, -1))
     plan.work.has_root_key = True
     plan.state.save()
     return replace(host, secrets={**host.secrets, ROOT: plan.kit.secrets[ROOT]})
 
 
-def await_zone(host: Host) -> str:
+def wait_for_zone(host: Host) -> str:
     """The peers change their zone when all disks work and the data fits. Returns a warning, or ""."""
-    own = {seen.member for seen in host.seen.values()}
+    own = {seen.member for seen in host.disks.values()}
 
     def obstacle() -> str:
         ring = host.ring()
         is_there = ring and all(one.zone == host.name for one in ring.members if one.id in own)
         return "" if is_there else f"not all disks are in the zone {host.name} yet"
 
-    why = wait(obstacle, ZONE_S)
+    why = wait_while(obstacle, ZONE_S)
     return why and f"{why}; `atoll status` says what Atoll waits for"
 
 
 def switch_webhooks(host: Host, verb: str) -> None:
     with host.client() as client:
-        if wait(
+        if wait_while(
             lambda: "waiting for all disks" * bool(client.command_workers(verb, "notifications")["failed"])
         ):
             raise Unavailable(f"not all disks could {verb} their webhooks; see `atoll status`")
 
 
-@persist
-def add_backup(plan: Plan, host: Host, name: str, *, takes_over: bool) -> str:
+@retry_if_unavailable
+def add_backup(plan: SetupPlan, host: Host, name: str, *, takes_over: bool) -> str:
     """Returns a warning, or ""."""
     target = plan.kit.backups[name]
     with host.client() as client:
@@ -226,20 +234,20 @@ def _may_name(client: Client, bucket: str) -> bool:
     return True
 
 
-@persist
+@retry_if_unavailable
 def remove_backup(host: Host, name: str) -> None:
     with host.client() as client, suppress(NotFound):
         client.remove_backup(name)
 
 
-@persist
-def try_backup(host: Host, name: str, target: Target) -> None:
+@retry_if_unavailable
+def revalidate_backup(host: Host, name: str, target: KitTarget) -> None:
     """Only the cluster can tell its backup from an earlier one with the same key, as on a disk that was replaced."""
     with host.client() as client:
         client.set_backup(name, target.to, local=target.local)
 
 
-@persist
+@retry_if_unavailable
 def make_operator(host: Host, name: str) -> str:
     """Returns a link at which the operator chooses a password, or else signs in."""
     with host.client() as client:
@@ -252,7 +260,7 @@ def make_operator(host: Host, name: str) -> str:
         return client.make_sign_in_link(name, invite=not user.password).url
 
 
-def keep_profile(host: Host) -> str:
+def write_root_profile(host: Host) -> str:
     """Have the commands of root reach the cluster. Returns a warning, or ""."""
     known, peer, name, page = read_profiles(), host.peer, PROFILE, links_url(host.peer)
     if ROOT not in host.secrets:

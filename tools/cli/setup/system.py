@@ -69,14 +69,14 @@ def lock() -> TextIO:
     return file
 
 
-def service(unit: str = "atoll") -> dict[str, str]:
+def unit_status(unit: str = "atoll") -> dict[str, str]:
     names = ["ActiveState", "SubState", "StatusText", "ExecStart", "User", "FragmentPath"]
     shown = run("systemctl", "show", f"--property={','.join(names)}", "--", unit) if has_systemd() else ""
     return dict.fromkeys(names, "") | dict(line.partition("=")[::2] for line in shown.splitlines())
 
 
 def is_running() -> bool:
-    return service()["SubState"] in ("start", "running", "reload")
+    return unit_status()["SubState"] in ("start", "running", "reload")
 
 
 def mount_unit(point: Path) -> str:
@@ -132,7 +132,7 @@ def is_pinned(mount: Path) -> bool:
     return len(mount.parts) == 2 and str(mount) not in SYSTEM_MOUNTS
 
 
-def units(directories: Iterable[Path]) -> dict[Path, str]:
+def unit_files(directories: Iterable[Path]) -> dict[Path, str]:
     """The unit and its drop-in, for a service that writes to these directories."""
     writable, mounts = set(), set()
     for path in directories:
@@ -156,13 +156,13 @@ def units(directories: Iterable[Path]) -> dict[Path, str]:
     return {UNIT: unit, DROP_IN: "\n".join(lines).replace("%", "%%") + "\n"}
 
 
-def text_in(path: Path) -> str | None:
+def read_if_exists(path: Path) -> str | None:
     with suppress(FileNotFoundError):
         return path.read_text(errors="replace")
     return None
 
 
-def put(path: Path, text: str, mode: int, owner: tuple[int, int] = (-1, -1)) -> None:
+def write_file(path: Path, text: str, mode: int, owner: tuple[int, int] = (-1, -1)) -> None:
     """Replace a file atomically and durably, with its owner and mode."""
     path.parent.mkdir(parents=True, exist_ok=True)
     part = path.with_name(f".{path.name}.part")
@@ -177,7 +177,7 @@ def put(path: Path, text: str, mode: int, owner: tuple[int, int] = (-1, -1)) -> 
     sync_directory(path.parent)
 
 
-def own(directory: Path, mark: str, contents: Iterable[Path]) -> None:
+def chown_to_service(directory: Path, mark: str, contents: Iterable[Path]) -> None:
     """Give the service a directory, and what of `contents` belongs to the owner of its file `mark`. That file
     comes last, so that this can be repeated."""
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)

@@ -14,10 +14,10 @@ from ring.changes import ChangeRefused
 from ring.space import survives
 from ring.wishes import AUTO, with_wish
 from tools.cli.backup.restore import opened_target
-from tools.cli.setup.checks import balanced, room
+from tools.cli.setup.checks import balanced_ring, usable_capacity
 from tools.cli.setup.host import Host
-from tools.cli.setup.kit import Kit, Target
-from tools.cli.setup.steps import persist, wait
+from tools.cli.setup.kit import Kit, KitTarget
+from tools.cli.setup.steps import retry_if_unavailable, wait_while
 from tools.clikit.exits import DEGRADED, DONE, PARTLY, UnsafeRefusal
 from tools.clikit.output import note, size_text
 from tools.clikit.session import confirm
@@ -28,8 +28,8 @@ TRIAL_BYTES = 1 << 20
 SETTLE_S, COPY_S = 120.0, 300.0
 
 
-@persist
-def prove_storage(host: Host, kit: Kit | None) -> int:
+@retry_if_unavailable
+def check_storage(host: Host, kit: Kit | None) -> int:
     """Store and read an object, and read the backups of `kit` while they have it. Returns an exit code."""
     bucket, body = f"atoll-setup-{host.cluster[:8]}", os.urandom(TRIAL_BYTES)
     with host.client() as client:
@@ -51,11 +51,11 @@ def prove_storage(host: Host, kit: Kit | None) -> int:
             client.delete_bucket(bucket)
         for backup in client.backups():
             if codes.get(backup.name) == DONE and not backup.raw["problem"]:
-                _await_copy(client, backup.name)  # or a restore would bring the trial back
+                _wait_for_backup(client, backup.name)  # or a restore would bring the trial back
     return max(codes.values(), default=PARTLY if absent else DONE)
 
 
-def _is_absent(host: Host, target: Target) -> bool:
+def _is_absent(host: Host, target: KitTarget) -> bool:
     """Such as the other disk of a rotation."""
     return target.machine == host.name and not os.path.exists(os.path.join(target.place, MARKER))
 
@@ -67,7 +67,7 @@ def _prove_backup(host: Host, kit: Kit, name: str) -> int:
         return DONE
     try:
         with host.client() as client:
-            if why := _await_copy(client, name):
+            if why := _wait_for_backup(client, name):
                 raise Unavailable(why)
         with opened_target(kit, target, None) as (source, identities):
             code = Proof(source, identities).run(None)
@@ -85,7 +85,7 @@ def _prove_backup(host: Host, kit: Kit, name: str) -> int:
     return code
 
 
-def _await_copy(client: Client, name: str) -> str:
+def _wait_for_backup(client: Client, name: str) -> str:
     now = client.backups()[0].as_of
 
     def obstacle() -> str:
@@ -94,28 +94,28 @@ def _await_copy(client: Client, name: str) -> str:
             "" if backup.copied_up_to and backup.copied_up_to >= now else f"backup {name}: {backup.message}"
         )
 
-    return wait(obstacle, COPY_S)
+    return wait_while(obstacle, COPY_S)
 
 
-def prove_alerts(host: Host) -> None:
+def check_alerts(host: Host) -> None:
     with host.client() as client:
         if problem := client.test_target("@alert"):
             raise Unavailable(f"the service's trial alert has not reached {problem}")
     note("ok: a trial alert was sent; see that it arrives")
 
 
-def offer_code(host: Host) -> None:
+def offer_safer_code(host: Host) -> None:
     """Say whether a machine may fail, and offer the code with which one may."""
     if (ring := host.ring()) is None:
         return
-    if survives(ring := balanced(ring)).zones:
+    if survives(ring := balanced_ring(ring)).zones:
         return note("Once the data is spread, any one machine may fail.")
     with suppress(ChangeRefused):
         if survives(coded := with_wish(ring, AUTO)).zones:
-            how = f"With {coded.code or 'copies'}, which holds {size_text(room(coded))}, any machine may fail"
+            how = f"With {coded.code or 'copies'}, which holds {size_text(usable_capacity(coded))}, any machine may fail"
             with suppress(UnsafeRefusal, Conflict), host.client() as client:
                 confirm(f"{how}, but not with {ring.code}. Switch?")
-                wait(lambda: _set_code(client), SETTLE_S)
+                wait_while(lambda: _set_code(client), SETTLE_S)
                 client.set_code(AUTO)
                 return note(f"{how}, once the data is recoded.")
             return note(
@@ -134,11 +134,11 @@ def _set_code(client: Client) -> str:
     return ""
 
 
-@persist
+@retry_if_unavailable
 def report_health(host: Host) -> int:
     """Data that still moves is no fault."""
     with host.client() as client:
-        wait(
+        wait_while(
             lambda: "" if client.health() == "healthy" else client.cluster().raw["summary"]["title"], SETTLE_S
         )
         cluster = client.cluster().raw

@@ -10,21 +10,21 @@ from peer.errors import AtollError, Conflict, Invalid, Unavailable
 from tools.cli.setup import system
 from tools.cli.setup.facts import Facts
 from tools.cli.setup.kit import Kit
-from tools.cli.setup.kit_rules import Fate, Gap, Missing
+from tools.cli.setup.kit_rules import KitAdvice, MissingSecret, SecretKind
 from tools.cli.setup.rules import Refusal
-from tools.cli.setup.state import State
+from tools.cli.setup.state import SetupState
 
-INVITE = "ssh root@{} atoll setup --invite | sudo atoll setup DISK... --from -"
-PUT_ASIDE = "systemctl stop atoll; mv /etc/atoll /etc/atoll.old; mv /var/lib/atoll /var/lib/atoll.old"
-AFTER_A_FIRE = "sudo atoll setup DISK... --from KIT --no-drill"
+INVITE_COMMAND = "ssh root@{} atoll setup --invite | sudo atoll setup DISK... --from -"
+MOVE_FILES_ASIDE = "systemctl stop atoll; mv /etc/atoll /etc/atoll.old; mv /var/lib/atoll /var/lib/atoll.old"
+RESTORE_COMMAND = "sudo atoll setup DISK... --from KIT --no-drill"
 DRILL = (
     "This is a drill: it gets none of the real cluster's later changes. If that is ever lost, restore anew on empty"
-    f" disks: {AFTER_A_FIRE}\nTo keep this cluster instead, if the old one is gone for good: sudo atoll setup --from KIT"
+    f" disks: {RESTORE_COMMAND}\nTo keep this cluster instead, if the old one is gone for good: sudo atoll setup --from KIT"
     " --no-drill"
 )
 NOT_COMPARED = (
     "this drill is not compared with the real cluster's backup, and does not take it over. If that has later changes"
-    f" which you trust, restore anew on empty disks: {AFTER_A_FIRE}"
+    f" which you trust, restore anew on empty disks: {RESTORE_COMMAND}"
 )
 INCOMPLETE = (
     "the restore into this cluster was incomplete, and setup does not repeat it. Files may be missing, because the"
@@ -36,7 +36,7 @@ RESTORE_REFUSED = "RestoreRefused"
 """The code of an error that no repetition removes."""
 PASTED = "-"
 """In place of the path of a kit that is in no file."""
-_START_ANEW = f"If all its disks are lost for good, put its files aside first: {PUT_ASIDE}"
+_START_ANEW = f"If all its disks are lost for good, put its files aside first: {MOVE_FILES_ASIDE}"
 _REFUSALS: Mapping[Refusal, tuple[type[AtollError], str]] = {
     Refusal.DISK_OF_OTHER_CLUSTER: (
         Conflict,
@@ -51,7 +51,7 @@ _REFUSALS: Mapping[Refusal, tuple[type[AtollError], str]] = {
     Refusal.DISKS_MISSING: (
         Conflict,
         "this machine belongs to a cluster, but none of its disks is there. Mount them, or join with new"
-        f" ones: {INVITE.format('OTHER-MACHINE')}\n{_START_ANEW}",
+        f" ones: {INVITE_COMMAND.format('OTHER-MACHINE')}\n{_START_ANEW}",
     ),
     Refusal.UNFINISHED_KIT_MISSING: (
         Invalid,
@@ -100,17 +100,17 @@ _REFUSALS: Mapping[Refusal, tuple[type[AtollError], str]] = {
     Refusal.OTHER_TIME_RESTORED: (
         Conflict,
         "the state of {time} is restored here; leave the time out."
-        f" For another one, begin again with empty disks, after: {PUT_ASIDE}",
+        f" For another one, begin again with empty disks, after: {MOVE_FILES_ASIDE}",
     ),
     Refusal.TOO_LATE_FOR_DRILL: (
         Conflict,
-        f"this was begun with --no-drill. For a drill, use empty disks, after: {PUT_ASIDE}",
+        f"this was begun with --no-drill. For a drill, use empty disks, after: {MOVE_FILES_ASIDE}",
     ),
     Refusal.DRILL_NEEDS_KIT: (
         Invalid,
         "this is a drill; also give its kit as --from, which names the restored backup",
     ),
-    Refusal.DRILL_SILENT: (
+    Refusal.DRILL_NOT_ANSWERING: (
         Unavailable,
         "the drill does not answer here yet; run setup without --no-drill first",
     ),
@@ -140,7 +140,7 @@ _REFUSALS: Mapping[Refusal, tuple[type[AtollError], str]] = {
         Invalid,
         'setup chooses encryption only once; see "Encryption at rest" in docs/security.md',
     ),
-    Refusal.CLUSTER_SILENT: (
+    Refusal.CLUSTER_NOT_ANSWERING: (
         Unavailable,
         "the cluster does not answer here yet; run setup without --backup first",
     ),
@@ -156,32 +156,37 @@ _REFUSALS: Mapping[Refusal, tuple[type[AtollError], str]] = {
 }
 
 
-def error(refusal: Refusal, facts: Facts, state: State, place: str = "") -> AtollError:
+def refusal_error(refusal: Refusal, facts: Facts, state: SetupState, place: str = "") -> AtollError:
     kind, text = _REFUSALS[refusal]
-    time, given = state.at or state.target_at or "the newest time", facts.given and facts.given.atoll
+    time, given = state.at or state.target_at or "the newest time", facts.given_kit and facts.given_kit.atoll
     return kind(
         text.format(
-            place=place, disk=facts.host.disk, given=given, etc=system.ETC, kit=state.work.kit, time=time
+            place=place,
+            disk=facts.host.member_dir,
+            given=given,
+            etc=system.ETC,
+            kit=state.work.kit,
+            time=time,
         )
     )
 
 
-def shared_folder(name: str, zone: str) -> str:
+def shared_folder_warning(name: str, zone: str) -> str:
     return (
         f"any machine of the zone {zone} may write the backup {name}, and fails unless it has the same folder; share"
         " that between them, or back up to an S3 bucket"
     )
 
 
-def restore_refused(why: str) -> AtollError:
+def restore_refused_error(why: str) -> AtollError:
     return Conflict(
-        f"{why}.\nThis setup cannot be finished. Copy out what you have stored here since, and run: {PUT_ASIDE}\nThen"
+        f"{why}.\nThis setup cannot be finished. Copy out what you have stored here since, and run: {MOVE_FILES_ASIDE}\nThen"
         " repeat the command with empty disks",
         code=RESTORE_REFUSED,
     )
 
 
-def pinned(mount: Path, *, is_in_use: bool) -> str:
+def pinned_mount_text(mount: Path, *, is_in_use: bool) -> str:
     better = Path("/mnt", "disk" if mount == Path("/mnt") else mount.name)
     problem = (
         f"the disk at {mount} is mounted directly below /, where the service does not notice that it is replaced, and"
@@ -199,7 +204,7 @@ def pinned(mount: Path, *, is_in_use: bool) -> str:
     )
 
 
-def newer_backup(place: str) -> AtollError:
+def newer_backup_error(place: str) -> AtollError:
     return Conflict(
         f"the backup at {place} has later changes than the one that this drill has read. To get them, restore anew on"
         f" empty disks, with --backup {shlex.quote(place)}; that names any buckets that are then left to restore",
@@ -207,11 +212,11 @@ def newer_backup(place: str) -> AtollError:
     )
 
 
-def takeover_refusal(why: AtollError, place: str, state: State) -> AtollError:
+def takeover_error(why: AtollError, place: str, state: SetupState) -> AtollError:
     """Adds the commands for the ways that `why` names."""
     again = ["sudo", "atoll", "backup", "restore", "--from", place, "--identity", "KIT"]
     again += ["--at", state.at.isoformat()] if state.at else []
-    anew = f"For a new cluster on this machine: {PUT_ASIDE}; then, with empty disks: {AFTER_A_FIRE}"
+    anew = f"For a new cluster on this machine: {MOVE_FILES_ASIDE}; then, with empty disks: {RESTORE_COMMAND}"
     ways = {
         "OtherWriter": f"Only if that says to repeat the restore: {shlex.join(again)}; then run this command again.\n{anew}",
         "OtherBackupIsNewer": anew,
@@ -220,31 +225,31 @@ def takeover_refusal(why: AtollError, place: str, state: State) -> AtollError:
     return Conflict(text) if isinstance(why, Conflict) else Invalid(text)
 
 
-def gap_text(gap: Gap, kit: Kit) -> str:
+def missing_secret_text(gap: MissingSecret, kit: Kit) -> str:
     match gap.missing:
-        case Missing.MASTER_KEY:
+        case SecretKind.MASTER_KEY:
             return "needs the master key, which this machine lacks; run this on another one"
-        case Missing.PRIVATE_KEY:
+        case SecretKind.PRIVATE_KEY:
             return f"needs the private key of the backup {gap.backup}; give --from OLD-KIT or --identity backup.key"
-        case Missing.CREDENTIALS:
+        case SecretKind.CREDENTIALS:
             to = kit.backups[gap.backup].to
             return f"needs the credentials for {to}; give it as --backup, with --backup-credentials-file"
 
 
-_FATES: Mapping[Fate, str] = {
-    Fate.NEW: "\nThe recovery kit is {}. Without it, a lost system disk or a fire can cost you all data."
+_FATES: Mapping[KitAdvice, str] = {
+    KitAdvice.NEW: "\nThe recovery kit is {}. Without it, a lost system disk or a fire can cost you all data."
     "\nPut it into a password manager, and then delete it from this machine.",
-    Fate.NEW_OF_DRILL: "\nThe kit of this drill is {}. It replaces no other kit, but has your real keys, too."
+    KitAdvice.NEW_OF_DRILL: "\nThe kit of this drill is {}. It replaces no other kit, but has your real keys, too."
     "\nStore it elsewhere for as long as you keep the drill, and then take it off this machine.",
-    Fate.OF_REAL_CLUSTER: "Keep {}: only that sets your real cluster up again. Keep it away from this machine.",
-    Fate.NAMES_OTHER_BACKUP: "Also keep {}, away from this machine: it names a backup that the new kit does not.",
-    Fate.KEEP: "Keep {}, but not on this machine: move it into a password manager.",
-    Fate.REPLACED: "The new kit replaces {}, which you can delete.",
-    Fate.INVITATION: "An invitation holds keys, so delete {}.",
+    KitAdvice.OF_REAL_CLUSTER: "Keep {}: only that sets your real cluster up again. Keep it away from this machine.",
+    KitAdvice.NAMES_OTHER_BACKUP: "Also keep {}, away from this machine: it names a backup that the new kit does not.",
+    KitAdvice.KEEP: "Keep {}, but not on this machine: move it into a password manager.",
+    KitAdvice.REPLACED: "The new kit replaces {}, which you can delete.",
+    KitAdvice.INVITATION: "An invitation holds keys, so delete {}.",
 }
 
 
-def fate_lines(fates: Mapping[str, Fate]) -> Iterator[str]:
+def advice_lines(fates: Mapping[str, KitAdvice]) -> Iterator[str]:
     for fate, text in _FATES.items():
         if paths := [path for path in fates if fates[path] is fate]:
             yield text.format(
