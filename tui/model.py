@@ -13,7 +13,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Literal
 
 from peer.base.words import seconds_text, share_text
-from peer.status.standing import used_part
+from peer.status.node_status import used_part
 from tui import reading
 
 if TYPE_CHECKING:

@@ -1,9 +1,10 @@
-"""Alerts: tells the operator by mail or webhook when a fault begins or ends (`--alert`). Start at `teller`.
+"""Alerts: tells the operator by mail or webhook when a fault begins or ends (`--alert`). Start at `notifier`.
 
-teller      decides what is sent when, and by which peer: a pure state machine
+notifier    decides what is sent when, and by which peer: a pure state machine
 channel     the tellers of one receiver, and reminders
 faults      which faults are told, and the words of a message
-early       the faults that warn ahead of time
+message     the text of an alert
+early_warnings     the faults that warn ahead of time
 progress    whether a repair advances
 receivers   the mail addresses and webhooks
 formats     what each chat service gets

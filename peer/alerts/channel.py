@@ -1,10 +1,10 @@
-"""The tellers of one receiver on one peer, and when they remind it. Pure.
+"""The notifiers of one receiver on one peer, and when they remind it. Pure.
 
 Up to version 0.27, a peer takes a fault that it does not know for resolved, and says so. So the faults that were added
-since have a teller and a record of their own, which such a peer never sees.
+since have a notifier and a record of their own, which such a peer never sees.
 
 ALERT-9  No fault is in the record of a version that cannot detect it.
-ALERT-10  While a fault lasts that was told, a reminder follows `remind_s` after the last message of either teller.
+ALERT-10  While a fault lasts that was told, a reminder follows `remind_after_s` after the last message of either notifier.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 
-from peer.alerts.teller import TIMES, News, Stance, Teller, Times, Told
+from peer.alerts.notifier import TIMES, AlertTimes, Notification, Notifier, NotifierState, SentRecord
 
 FIRST_CODES: Final = frozenset(
     {
@@ -27,29 +27,35 @@ FIRST_CODES: Final = frozenset(
 class Channel:
     """`records`: the last messages of the first and of the later faults. All pairs are in this order."""
 
-    def __init__(self, me: str, records: Sequence[Told], now_s: float, times: Times = TIMES) -> None:
-        self.tellers = [Teller(me, told, now_s, times) for told in records]
+    def __init__(
+        self, me: str, records: Sequence[SentRecord], now_s: float, times: AlertTimes = TIMES
+    ) -> None:
+        self.notifiers = [Notifier(me, told, now_s, times) for told in records]
 
     @property
     def told(self) -> set[str]:
         """The faults that the receiver knows of."""
-        return {fault for teller in self.tellers for fault in teller.stance.told.faults}
+        return {fault for notifier in self.notifiers for fault in notifier.state.last_sent.faults}
 
-    def learn(self, others: Sequence[Mapping[str, Stance]], now_s: float) -> None:
-        for teller, stances in zip(self.tellers, others, strict=True):
+    def adopt(self, others: Sequence[Mapping[str, NotifierState]], now_s: float) -> None:
+        for notifier, stances in zip(self.notifiers, others, strict=True):
             for stance in stances.values():
-                teller.learn(stance.told, now_s)
+                notifier.adopt(stance.last_sent, now_s)
 
-    def look(
-        self, faults: Collection[str], others: Sequence[Mapping[str, Stance]], now_s: float, wall_us: int
-    ) -> list[tuple[Teller, News]]:
-        """As `Teller.look`. The second teller reminds, because the turn of the first may be with an older peer."""
-        first, later = self.tellers
+    def evaluate(
+        self,
+        faults: Collection[str],
+        others: Sequence[Mapping[str, NotifierState]],
+        now_s: float,
+        wall_us: int,
+    ) -> list[tuple[Notifier, Notification]]:
+        """As `Notifier.look`. The second notifier reminds, because the turn of the first may be with an older peer."""
+        first, later = self.notifiers
         known_to_all = {fault for fault in faults if fault.partition(" ")[0] in FIRST_CODES}
-        is_stale = first.is_stale(now_s, wall_us) and later.is_stale(now_s, wall_us)
+        is_stale = first.is_reminder_due(now_s, wall_us) and later.is_reminder_due(now_s, wall_us)
         remind = is_stale and not self.told.isdisjoint(faults)
         due = [
-            (first, first.look(known_to_all, others[0], now_s, wall_us)),
-            (later, later.look(set(faults) - known_to_all, others[1], now_s, wall_us, remind=remind)),
+            (first, first.evaluate(known_to_all, others[0], now_s, wall_us)),
+            (later, later.evaluate(set(faults) - known_to_all, others[1], now_s, wall_us, remind=remind)),
         ]
-        return [(teller, news) for teller, news in due if news]
+        return [(notifier, news) for notifier, news in due if news]

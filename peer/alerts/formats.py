@@ -11,7 +11,7 @@ import re
 from typing import Final
 from urllib.parse import SplitResult, parse_qsl, urlencode, urlsplit
 
-from peer.alerts.faults import Message
+from peer.alerts.message import Message
 from peer.errors import Invalid
 
 Body = dict[str, object]

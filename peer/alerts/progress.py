@@ -22,7 +22,7 @@ class Progress:
         counts = {
             member: report.get("repaired", 0)
             for member, report in healing.items()
-            if member in snapshot.lacking or report.get("fetching") or report.get("merging")
+            if member in snapshot.lacking_copies or report.get("fetching") or report.get("merging")
         }
         counts[_CLUSTER] = sum(report.get("repaired", 0) for report in healing.values())
         unchanged = {name: old for name, old in self._counts.items() if counts.get(name) == old[0]}

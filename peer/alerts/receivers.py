@@ -14,8 +14,8 @@ from urllib.parse import urlsplit
 from peer.accounts.mail.outbox import Carrier
 from peer.accounts.mail.texts import Mail
 from peer.accounts.names import deliverable
-from peer.alerts.faults import Message
 from peer.alerts.formats import cut, refusal_in, request_for
+from peer.alerts.message import Message
 from peer.base.textfile import read_text
 from peer.errors import AtollError, Invalid, StartupError
 from peer.outgoing.guard import check_url

@@ -1,4 +1,4 @@
-"""Looks at the cluster, and sends what the tellers decide."""
+"""Looks at the cluster, and sends what the notifiers decide."""
 
 from __future__ import annotations
 
@@ -11,10 +11,11 @@ from functools import partial
 from typing import Final, NoReturn
 
 from peer.alerts.channel import Channel
-from peer.alerts.faults import Message, faults_in, message_of
+from peer.alerts.faults import current_faults
+from peer.alerts.message import Message, compose_message
+from peer.alerts.notifier import TIMES, AlertTimes, Notification, Notifier, NotifierState, SentRecord
 from peer.alerts.progress import Progress
 from peer.alerts.receivers import Receiver
-from peer.alerts.teller import TIMES, News, Stance, Teller, Times, Told
 from peer.base.machine import Board
 from peer.base.words import names
 from peer.errors import AtollError, NotFound
@@ -28,7 +29,7 @@ from peer.status.timeline.journal import ADMIN, INFO, WARNING, Journal
 
 log = logging.getLogger("atoll.alerts")
 
-TRIAL: Final = "@alert"
+TEST_TARGET: Final = "@alert"
 """Stands for the receivers where a target of notifications is tested. No target can have this name."""
 ROW: Final = b"alerts"
 LATER: Final = "/later"
@@ -42,15 +43,15 @@ class Alerts:
 
     def __init__(
         self, env: Env, notes: Notes, cluster: ClusterView, journal: Journal, receivers: Sequence[Receiver],
-        board: Board | None, times: Times = TIMES,
+        board: Board | None, times: AlertTimes = TIMES,
     ) -> None:  # fmt: skip
         self._env, self._notes, self._cluster, self._journal = env, notes, cluster, journal
         self.receivers, self._board, self._times = receivers, board, times
         self._channels: dict[str, Channel] = {}
-        self._kept: dict[str, Told] = {}
+        self._kept: dict[str, SentRecord] = {}
         self._keeping: asyncio.Task[None] | None = None
         self._members = 1
-        self._progress = Progress(times.hold_s)
+        self._progress = Progress(times.alert_after_s)
         self._polls = cluster.polls
         self._polls.on_watcher = self._on_watcher
         # The members that name the same receivers and come before this one, each with its boot, since a restart may
@@ -64,7 +65,7 @@ class Alerts:
     def report(self) -> dict[str, AlertReport]:
         """By the id of each receiver, this peer's stances."""
         return {
-            id: {**_report(channel.tellers[0]), "later": _report(channel.tellers[1])}
+            id: {**_report(channel.notifiers[0]), "later": _report(channel.notifiers[1])}
             for id, channel in self._channels.items()
         }
 
@@ -73,34 +74,34 @@ class Alerts:
         me = self._cluster.peer()["id"]
         self._kept = {id: _told(*told) for id, told in self._notes.load(ROW, {}).items()}
         for receiver in self.receivers:
-            records = [self._kept.get(key, Told()) for key in _keys(receiver.id)]
+            records = [self._kept.get(key, SentRecord()) for key in _keys(receiver.id)]
             self._channels[receiver.id] = Channel(me, records, self._env.now(), self._times)
         await every(self._env, self._pause_s, self._look_or_stand_by, "a look for alerts")
 
     @property
-    def _tellers(self) -> dict[str, Teller]:
+    def _notifiers(self) -> dict[str, Notifier]:
         """By the key of their stored record."""
         return {
-            key: teller
+            key: notifier
             for id, channel in self._channels.items()
-            for key, teller in zip(_keys(id), channel.tellers, strict=True)
+            for key, notifier in zip(_keys(id), channel.notifiers, strict=True)
         }
 
     @property
     def _look_s(self) -> float:
         """Each look asks all peers, so a large cluster is looked at less often."""
-        return self._times.look_s * min(max(1, self._members / 20), 4)
+        return self._times.poll_interval_s * min(max(1, self._members / 20), 4)
 
     @property
     def _is_quiet(self) -> bool:
-        return all(teller.is_quiet for teller in self._tellers.values())
+        return all(notifier.is_idle for notifier in self._notifiers.values())
 
     def _pause_s(self) -> float:
         """With something to tell, a pause must not be shortened (ALERT-3)."""
-        pause_s = max(self._look_s, self._cluster.rest_s)
+        pause_s = max(self._look_s, self._cluster.min_pause_s)
         return self._env.until_tick_s(pause_s) if self._is_quiet else pause_s
 
-    def changed(self) -> None:
+    def request_poll(self) -> None:
         """The ring, a member or this peer's condition has changed: look at the next turn."""
         self._must_poll = True
 
@@ -115,37 +116,37 @@ class Alerts:
     async def _look_or_stand_by(self) -> None:
         """Look, unless other peers do so in place of this one (ALERT-7, ALERT-8)."""
         now_s, times, is_watcher = self._env.now(), self._times, False
-        are_enough = sum(map(self._is_predecessor, self._working)) >= times.max_lookers
+        are_enough = sum(map(self._is_predecessor, self._working)) >= times.max_pollers
         try:
-            if are_enough and now_s - max(self._looked_s, self._watched_s) < times.spare_s:
-                for teller in self._tellers.values():
-                    teller.step_aside()
+            if are_enough and now_s - max(self._looked_s, self._watched_s) < times.spare_poll_interval_s:
+                for notifier in self._notifiers.values():
+                    notifier.step_aside()
                 self._must_poll = True
             elif not self._must_poll and now_s - self._watched_s < MISSED_LOOKS * self._look_s:
-                for teller in self._tellers.values():
-                    teller.stand_by(now_s)
+                for notifier in self._notifiers.values():
+                    notifier.stand_by(now_s)
             else:
-                await self._look()
+                await self._poll()
                 is_watcher = self._is_quiet
         finally:
             self._polls.is_watcher = is_watcher
 
-    async def _look(self) -> None:
+    async def _poll(self) -> None:
         self._must_poll = True  # also if it fails
         # With nothing to tell, the poll of the health journal on the same tick is recent enough.
-        await self._cluster.refresh(anew=not self._polls.is_watcher)
+        await self._cluster.refresh(force=not self._polls.is_watcher)
         snapshot, now_s = self._cluster.snapshot(), self._env.now()
         cluster, self._members = self._cluster.overview_of(snapshot), len(snapshot.epoch.members)
         advances = self._progress.advances(snapshot, now_s)
         for receiver in self.receivers:
             channel, stances = self._channels[receiver.id], _stances(snapshot, receiver)
-            channel.learn(stances, now_s)
-            living = [{id: one for id, one in some.items() if snapshot.lives(id)} for some in stances]
-            faults = faults_in(cluster, snapshot, channel.told, advances=advances)
-            for teller, news in channel.look(faults, living, now_s, self._env.wall_us()):
-                still = [] if news.begun or news.over else sorted(faults & channel.told)
-                compose = partial(message_of, cluster, snapshot, news.begun, news.over, still)
-                self._env.spawn(self._send(receiver, teller, news, compose), "alert")
+            channel.adopt(stances, now_s)
+            living = [{id: one for id, one in some.items() if snapshot.is_living(id)} for some in stances]
+            faults = current_faults(cluster, snapshot, channel.told, advances=advances)
+            for notifier, news in channel.evaluate(faults, living, now_s, self._env.wall_us()):
+                still = [] if news.begun or news.resolved else sorted(faults & channel.told)
+                compose = partial(compose_message, cluster, snapshot, news.begun, news.resolved, still)
+                self._env.spawn(self._send(receiver, notifier, news, compose), "alert")
         if self._board is not None:
             zone = next(one.zone for one in snapshot.epoch.members if one.id == snapshot.me)
             others = {one.id for one in snapshot.living if one.zone != zone}
@@ -164,15 +165,15 @@ class Alerts:
         self._working = {member for member in before if not any(one[member].failures for one in stances)}
 
     async def _send(
-        self, receiver: Receiver, teller: Teller, news: News, compose: Callable[[], Message]
+        self, receiver: Receiver, notifier: Notifier, news: Notification, compose: Callable[[], Message]
     ) -> None:
-        """Whatever fails, the teller must learn the outcome: until then no peer sends."""
+        """Whatever fails, the notifier must learn the outcome: until then no peer sends."""
         problem = "the software has failed"
         try:
             message = compose()
-            problem = await receiver.send(message, news.told.stamp_us)
+            problem = await receiver.send(message, news.record.stamp_us)
         finally:
-            teller.failed() if problem else teller.sent(news, self._env.now())
+            notifier.on_failed() if problem else notifier.on_sent(news, self._env.now())
         # Viewers read the journal, so only the log has the address, and the problem, which may quote it.
         numbered = f"receiver {self.receivers.index(receiver) + 1} of --alert"
         if problem:
@@ -192,11 +193,13 @@ class Alerts:
                 await self._notes.keep(ROW, records)
                 self._kept = records
 
-        records = {id: one.stance.told for id, one in self._tellers.items() if one.stance.told.stamp_us}
+        records = {
+            id: one.state.last_sent for id, one in self._notifiers.items() if one.state.last_sent.stamp_us
+        }
         if records != self._kept and (self._keeping is None or self._keeping.done()):
             self._keeping = self._env.spawn(keep(), "record of alerts")
 
-    async def trial(self) -> str:
+    async def send_test(self) -> str:
         """Send a message to this peer's receivers. Return "" if all accepted it, otherwise the problems. Raises
         NotFound if it has none. The message says nothing about health, which may be seconds out of date."""
         cluster, snapshot = await self._cluster.overview(), self._cluster.snapshot()
@@ -216,25 +219,27 @@ class Alerts:
         )
 
 
-def _told(stamp_us: int, faults: Sequence[str], ends: int, *_: object) -> Told:
-    return Told(stamp_us, tuple(faults), ends)
+def _told(stamp_us: int, faults: Sequence[str], ends: int, *_: object) -> SentRecord:
+    return SentRecord(stamp_us, tuple(faults), ends)
 
 
 def _keys(receiver_id: str) -> tuple[str, str]:
     return receiver_id, receiver_id + LATER
 
 
-def _report(teller: Teller) -> StanceReport:
-    told, sending, seasoned, failures = teller.stance
+def _report(notifier: Notifier) -> StanceReport:
+    told, sending, seasoned, failures = notifier.state
     return StanceReport(told=told, sending=sending, seasoned=seasoned, failures=failures)
 
 
-def _stance(report: StanceReport) -> Stance:
-    return Stance(_told(*report["told"]), report["sending"], report["seasoned"], report["failures"])
+def _stance(report: StanceReport) -> NotifierState:
+    return NotifierState(_told(*report["told"]), report["sending"], report["seasoned"], report["failures"])
 
 
-def _stances(snapshot: Snapshot, receiver: Receiver) -> tuple[dict[str, Stance], dict[str, Stance]]:
-    """For each of the two tellers, those of the other members that name the receiver, by their last reports."""
+def _stances(
+    snapshot: Snapshot, receiver: Receiver
+) -> tuple[dict[str, NotifierState], dict[str, NotifierState]]:
+    """For each of the two notifiers, those of the other members that name the receiver, by their last reports."""
     reports = {
         member: report
         for member, info in snapshot.infos.items()

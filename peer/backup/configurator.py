@@ -98,7 +98,7 @@ class BackupToSet(Struct):
 class Members(Protocol):
     """`peer.status.cluster.ClusterView` implements it."""
 
-    def lives(self, member: str) -> bool: ...
+    def is_living(self, member: str) -> bool: ...
 
     async def members_without_backups(self) -> list[str]: ...
 
@@ -437,7 +437,7 @@ class BackupConfigurator:
             raise invalid_argument(
                 f"there is no machine {draft.machine[:80]!r}, only {listed(self._machines()[:20])}"
             )
-        living = next(filter(self._members.lives, there), None)
+        living = next(filter(self._members.is_living, there), None)
         if living is None:
             raise _conflict(
                 f"no peer of {draft.machine} runs, so its folder cannot be tried; start it", "MachineDown"

@@ -51,7 +51,7 @@ log = logging.getLogger(__name__)
 WAKE_S: Final = 2.0
 LOCATE_S: Final = 10.0
 WATCHED_PART: Final = FILLING - 0.05
-"""A folder this full is measured at each refresh. Its alert must end above this (`alerts.early.SLACK`)."""
+"""A folder this full is measured at each refresh. Its alert must end above this (`alerts.early_warnings.SLACK`)."""
 
 OpenStore = Callable[[Address, Credentials | None, bool], Store]
 """Gets address, credentials, and whether the address may be a local one."""

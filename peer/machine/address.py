@@ -16,7 +16,7 @@ from peer.machine.looking import Seen
 from peer.machine.whereabouts import source_towards
 from peer.runtime.advertise import is_own
 from peer.runtime.settings import PeerConfig, is_wildcard
-from peer.status.local.interface import is_virtual, lasting_addresses
+from peer.status.local.interface import is_virtual, stable_addresses
 
 log = logging.getLogger("atoll.serve")
 
@@ -80,7 +80,7 @@ class Address:
         self._was_own |= is_own(self.meant)
         if not (self._may_move and self._was_own):
             return self.meant
-        usable = lasting_addresses(six=":" in self.meant)
+        usable = stable_addresses(ipv6=":" in self.meant)
         for address in (self.meant, self.present):
             if is_own(address) and not is_loopback(address):  # ADDRESS-1
                 # A secondary address is not listed, but is reached from the first one of its interface.

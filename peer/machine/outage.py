@@ -11,9 +11,9 @@ from typing import Final
 
 import uvloop
 
-from peer.alerts.faults import Message
+from peer.alerts.message import Message
+from peer.alerts.notifier import TIMES, AlertTimes, Notification, Notifier, SentRecord
 from peer.alerts.receivers import Receiver
-from peer.alerts.teller import TIMES, News, Teller, Times, Told
 from peer.base.machine import is_service
 from peer.machine.children import Child, Children
 from peer.runtime.mail import receivers_of
@@ -29,20 +29,20 @@ PAUSES_S: Final = (0.0, 5.0, 20.0)
 class Outage:
     """`problems` are those of the disks, with their remedies; none while a peer runs."""
 
-    def __init__(self, children: Children, times: Times = TIMES) -> None:
+    def __init__(self, children: Children, times: AlertTimes = TIMES) -> None:
         self._children = children
-        self._teller = Teller("", Told(), time.monotonic(), times)
-        self._sending: tuple[Child, News] | None = None
+        self._notifier = Notifier("", SentRecord(), time.monotonic(), times)
+        self._sending: tuple[Child, Notification] | None = None
 
     def follow(self, options: PeerConfig, problems: Sequence[str], *, serving: bool) -> None:
         """Call it at every tick. An outage ends only when a peer is `serving`."""
-        now_s, teller = time.monotonic(), self._teller
+        now_s, notifier = time.monotonic(), self._notifier
         if self._sending is not None and self._sending[0].code is not None:
             (job, sent), self._sending = self._sending, None
-            teller.sent(sent, now_s) if job.value else teller.failed()
-        faults = ["no_disk"] if problems else () if serving else teller.stance.told.faults
-        remind = bool(problems and teller.stance.told.faults) and teller.is_stale(now_s, 0)
-        if news := teller.look(faults, {}, now_s, 0, remind=remind):
+            notifier.on_sent(sent, now_s) if job.value else notifier.on_failed()
+        faults = ["no_disk"] if problems else () if serving else notifier.state.last_sent.faults
+        remind = bool(problems and notifier.state.last_sent.faults) and notifier.is_reminder_due(now_s, 0)
+        if news := notifier.evaluate(faults, {}, now_s, 0, remind=remind):
             self._sending = self._children.job(partial(_tell, options, problems, remind)), news
 
     def last_word(self, options: PeerConfig, problems: Sequence[str]) -> Child:

@@ -47,7 +47,7 @@ from peer.runtime.notify import Supervisor
 from peer.runtime.run import run_peer
 from peer.runtime.settings import PeerConfig, is_wildcard
 from peer.runtime.twin import HANGS_S
-from peer.status.standing import DISK_CODES
+from peer.status.node_status import DISK_CODES
 from peer.storage.durable import EXIT_IO_ERROR
 
 log = logging.getLogger("atoll.serve")

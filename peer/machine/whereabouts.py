@@ -19,7 +19,7 @@ from peer.errors import Invalid
 from peer.machine.settings import MachineConfig
 from peer.rpc.resolver import LOOKUPS_MOST, resolve_blocking
 from peer.runtime.settings import DEFAULT_PORT, is_wildcard
-from peer.status.local.interface import interfaces, is_virtual, lasting_addresses
+from peer.status.local.interface import interfaces, is_virtual, stable_addresses
 
 log = logging.getLogger("atoll.machine")
 
@@ -176,7 +176,7 @@ def _is_own(address: str) -> bool:
 def _own_address(wildcard: str, addresses: Addresses) -> str:
     """The address to advertise: the one towards the list, of the host name, of the first real interface, or loopback."""
     six = ":" in wildcard
-    lasting = lasting_addresses(six=six)
+    lasting = stable_addresses(ipv6=six)
 
     def candidates() -> Iterable[str]:
         # IPv6 prefers to send from a temporary address.

@@ -9,26 +9,26 @@ from peer.base.times import SECOND_US
 from peer.metrics.families import Families, counters, gauges
 from peer.reports.backups import BackupReport
 from peer.reports.records import BackupState
-from peer.status.backups import Standing
+from peer.status.backups import BackupHealth
 
 STATES: Final = get_args(BackupState)
 _BACKUP: Final = ["backup"]
 
 
-def families(standings: Sequence[Standing], own: Sequence[BackupReport]) -> Families:
+def families(backups: Sequence[BackupHealth], own: Sequence[BackupReport]) -> Families:
     """`own`: the reports of this peer."""
-    reports = {one.name: one.report for one in standings}
+    reports = {one.name: one.report for one in backups}
     yield gauges(
         "atoll_backup_state", "1 for the state of a backup, 0 for the others.", ["backup", "state"],
-        (((one.name, state), float(state == one.state)) for one in standings for state in STATES),
+        (((one.name, state), float(state == one.state)) for one in backups for state in STATES),
     )  # fmt: skip
     yield gauges(
         "atoll_backup_behind_seconds", "Changes that are younger may not be at the target.", _BACKUP,
-        {one.name: one.behind_s for one in standings},
+        {one.name: one.behind_s for one in backups},
     )  # fmt: skip
     yield gauges(
         "atoll_backup_away", "1 while its disk is rotated out, and another backup copies in its place.", _BACKUP,
-        {one.name: float(bool(one.stand_in)) for one in standings},
+        {one.name: float(bool(one.covered_by)) for one in backups},
     )  # fmt: skip
     yield gauges(
         "atoll_backup_waiting_keys", "Keys that are known to have changed, and are not copied yet.", _BACKUP,

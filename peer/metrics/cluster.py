@@ -13,7 +13,7 @@ from peer.replication.replica import Replica
 from peer.reports.records import Health, State, Verdict
 from peer.status.cluster import ClusterView
 from peer.status.local.vitals import BLOCKED, FULL, READ_ONLY, SLOW
-from peer.status.standing import LIVING
+from peer.status.node_status import LIVING
 
 STATES = get_args(State)
 FLAGS = (FULL, SLOW, READ_ONLY, BLOCKED)

@@ -125,7 +125,7 @@ class Backlog(TypedDict):
 
 
 class StanceReport(TypedDict):
-    """The peer's `Stance` towards one receiver of alerts (`peer.alerts.teller`)."""
+    """The peer's `NotifierState` towards one receiver of alerts (`peer.alerts.notifier`)."""
 
     told: tuple[int, tuple[str, ...], int]
     sending: bool

@@ -350,22 +350,22 @@ class Assembly:
         self.cluster = ClusterView(self.replica, lambda: self.running.membership, self.about, __version__)
         self.cluster.polls.counters = partial(counters, self.sources)
         self.workers = WorkersView(self.replica, self.healing.workers, self.cluster, self.healing.rate_limit)
-        self.cluster_journal = ClusterJournal(self.replica, self.journal, self.cluster.lives)
+        self.cluster_journal = ClusterJournal(self.replica, self.journal, self.cluster.is_living)
         self.history = History(self.replica, self.cluster)
         self.events = Events(self.cluster, self.workers, self.cluster_journal, self.history)
         self.health_journal = HealthJournal(self.replica, self.cluster, self.journal)
         notes, receivers = meta.Notes(self.env, self.rows), receivers_of(self.machine_config, self.journal)
         self.alerts = Alerts(self.env, notes, self.cluster, self.journal, receivers, self.sources.board)
         self.running.alerts = self.alerts.report
-        self.changes.on_any.append(self.alerts.changed)
-        self.sampler = Sampler(self.env, notes, lambda: self.rows.sequence, self.cluster.polled)
+        self.changes.on_any.append(self.alerts.request_poll)
+        self.sampler = Sampler(self.env, notes, lambda: self.rows.sequence, self.cluster.poll_snapshot)
         damage_log = DamageLog(self.env, notes)
         self.reporter.on_damage, self.running.damage_found_s = damage_log.note, lambda: damage_log.found_s
         self.running.growth = lambda: self.sampler.samples
         self.changes.connect(self.sources, self.book, self.peers, self.events, self.reporter)
 
     def _fitness(self) -> Fitness:
-        if self.cluster.waits_for():
+        if self.cluster.inactive_reasons():
             return Fitness.WAITING
         if SLOW in self.vitals.flags:
             return Fitness.SLOW_DISK
@@ -403,7 +403,7 @@ class Assembly:
         damage_search = DamageSearch(self.replica, self.rows, self.chunks, self.healing, objects.damage)
         self.running.losses = damage_search.report
         self.widened = Widened(self.replica, objects)
-        self.cluster.widened = self.widened.names
+        self.cluster.widened_deny_buckets = self.widened.names
         self.hasher = Argon2()
         options = AccountOptions(
             **{name: getattr(config, name) for name in ACCOUNTS},
@@ -461,7 +461,7 @@ class Assembly:
         self.running.restore = lambda: self.backups.restores.report
         note = partial(self.reporter.process, "client_hidden", level=WARNING)
         proxies = Proxies(parse_networks(config.trusted_proxies), note, self.env.now)
-        self.rotation = Rotation(self.replica, self.cluster_keys, self.cluster.lives)
+        self.rotation = Rotation(self.replica, self.cluster_keys, self.cluster.is_living)
         self.running.old_seals = lambda: self.rotation.is_unfinished
         context = ApiContext(
             objects=objects,

@@ -13,7 +13,7 @@ from peer.runtime.identity_files import follow_root_key
 from peer.status.local.about import about
 from peer.status.local.sources import Sources
 from peer.status.local.vitals import DEGRADED, IDLE, WAKING
-from peer.status.standing import LIVING
+from peer.status.node_status import LIVING
 from peer.status.timeline.events import Events
 from peer.status.timeline.reporter import Reporter
 from peer.storage.datadir import DataDir

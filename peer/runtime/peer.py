@@ -95,7 +95,7 @@ class Peer:
 
     def waits_for(self) -> list[str]:
         """A list with the first thing that this peer waits for before it can serve, in words; empty if it serves."""
-        waits = self._parts.cluster.waits_for()
+        waits = self._parts.cluster.inactive_reasons()
         return [self._twin.advice] if waits and self._twin is not None and self._twin.advice else waits
 
     # --- start

@@ -103,5 +103,5 @@ def _lan_names(config: PeerConfig) -> list[str]:
     advertised = config.advertised_host
     if not (is_wildcard(config.host) and is_address(advertised)) or is_loopback(advertised):
         return []
-    lan = lan_addresses(six=":" in config.host)
+    lan = lan_addresses(ipv6=":" in config.host)
     return [] if advertised in lan else [*sorted(lan), f"{socket.gethostname().partition('.')[0]}.local"]

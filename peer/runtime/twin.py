@@ -92,7 +92,7 @@ class Twin:
         parts = self._parts
         me = parts.replica.epoch.member(parts.me)
         served = "member" in self._states(twin.id) or not self._board.notice().disks
-        missing = not (served or parts.cluster.lives(twin.id)) or self._has_failed(twin.id)
+        missing = not (served or parts.cluster.is_living(twin.id)) or self._has_failed(twin.id)
         advice = ""
         if me is not None and me.zone == twin.zone and missing:
             otherwise = going_on(me.zone, str(self._directory.path), twin.name, service=is_service())

@@ -4,10 +4,10 @@ The records are in `peer.reports`. Start at `cluster`, then `members`.
 
 cluster          the cluster as one peer sees it: answers most of /v1/cluster
 members          a snapshot of all members
-infos            asks the members what they report about themselves
+poller           asks the members what they report about themselves
 deltas           sends a report as its difference from the last one
 disks            the disks of machines under `atoll serve`, and their faults
-standing         how one peer is doing, in a word
+node_status      how one peer is doing, in a word
 backups          how each backup stands, and the warnings about it
 precautions      notes about a missing backup or alert
 restores         what status says of an unfinished restore

@@ -1,6 +1,6 @@
 """Judges the backups from what the peers report: their states in words, and the warnings.
 
-Viewers see summaries and warnings, so these name no bucket, key or store. `Standing.problem` is for operators.
+Viewers see summaries and warnings, so these name no bucket, key or store. `BackupHealth.problem` is for operators.
 """
 
 from __future__ import annotations
@@ -16,9 +16,9 @@ from peer.reports.advice import Advice, Step, advice, step
 from peer.reports.backups import BEING_RESTORED, FILLING, BackupReport, SettingsReport
 from peer.reports.records import BackupState, BackupSummary, Look, Reason
 from peer.reports.report import Report
-from peer.status.standing import ACT, FINE, MIND
+from peer.status.node_status import ACT, FINE, MIND
 
-FAILS_LONG_S: Final = 60
+FAILURE_GRACE_S: Final = 60
 """A backup that has failed for this long is a warning. Before that its target may be restarting."""
 LATE_S: Final = 15 * 60
 FIRST_LATE_S: Final = 86_400
@@ -79,7 +79,7 @@ CAUSES: Final = {
     ),
     "key": ("an object cannot be read", "`atoll backup status {name}` names it. If `atoll get` fails too, restore it."),
 }  # fmt: skip
-"""By cause: what is wrong, and what to do unless `Standing._steps` says it."""
+"""By cause: what is wrong, and what to do unless `BackupHealth._steps` says it."""
 _OF_FOLDERS: Final = {
     "no-bucket": "its disk is not mounted, or its folder is gone",
     "marker": "its disk is not mounted, or is another one, or was emptied",
@@ -99,7 +99,7 @@ _NEWER: Final = (
 )
 
 
-class Standing:
+class BackupHealth:
     """One backup, by its leader's report if there is one. `now_us` is by the clock of the peer that made the report.
     `machines`: those of the ring, if known. `stuck` names the disks and machines that take no writes.
     `by_setup`: whether that peer runs as `atoll setup` installs it."""
@@ -109,7 +109,7 @@ class Standing:
     ) -> None:  # fmt: skip
         self.report, self.now_us, self.name = report, now_us, report["name"]
         self._by_setup = by_setup
-        self.stand_in: str | None = None
+        self.covered_by: str | None = None
         """While its disk is rotated out, the backup that copies in its place."""
         self.behind_s = self._since(report["complete_us"] or self._unclaimed_us())
         self._was_us = 0 if report["complete_us"] else report.get("was_complete_us", 0)
@@ -120,7 +120,7 @@ class Standing:
         self._orphaned = bool(machine and machines) and machine not in machines
         if self._orphaned:
             self.problem, self._cause = f"the ring has no peer of the machine {machine}", "machine-gone"
-        elif not report["leads"] and self.behind_s > FAILS_LONG_S:
+        elif not report["leads"] and self.behind_s > FAILURE_GRACE_S:
             where = f" of the machine {machine}" if machine else ""
             self.problem, self._cause = f"no peer{where} is copying now", "machine" if machine else "peers"
         self._awaited = stuck if self._cause in ("peers", "key") else ""
@@ -140,7 +140,7 @@ class Standing:
     def _since(self, then_us: int) -> float:
         return max(0, self.now_us - then_us) / SECOND_US
 
-    def is_covered_by(self, other: Standing) -> bool:
+    def is_covered_by(self, other: BackupHealth) -> bool:
         """Whether its disk is not mounted and was up to date not long ago, while the other folder has all that it would."""
         mine, theirs = self.report.get("settings"), other.report.get("settings")
         if not (mine and theirs and mine["folder"] and theirs["folder"]):
@@ -266,7 +266,7 @@ class Standing:
         return " ".join(dict.fromkeys(todos + [one["remedy"] for one in self._early_warnings()]))
 
     def warnings(self) -> list[Reason]:
-        warnings, code = self.troubles(), "backup_same_disk"
+        warnings, code = self.alert_warnings(), "backup_same_disk"
         if self.same_disk:
             warnings.append(
                 {"code": code, "message": f"the backup {self.name} {_SAME_DISK}", "remedy": remedy(code)}
@@ -290,11 +290,11 @@ class Standing:
             for code, why in whys.items()
         ]
 
-    def troubles(self) -> list[Reason]:
+    def alert_warnings(self) -> list[Reason]:
         """The warnings that raise alerts."""
         report = self.report
         since_us = report["failing_since_us"] or report["complete_us"] or report["created_us"]
-        has_lasted = self._since(since_us) >= FAILS_LONG_S or self._is_late or self._orphaned
+        has_lasted = self._since(since_us) >= FAILURE_GRACE_S or self._is_late or self._orphaned
         warnings: list[Reason] = [
             {
                 "code": f"backup_{state}",
@@ -303,7 +303,7 @@ class Standing:
                 "remedy": todo,
             }
             for state, (why, todo) in self._faults.items()
-            if state != "failing" or (has_lasted and not self.stand_in)
+            if state != "failing" or (has_lasted and not self.covered_by)
         ]
         if warnings and warnings[0]["code"] == "backup_failing" and (steps := self._steps()):
             warnings[0]["steps"] = steps
@@ -312,7 +312,9 @@ class Standing:
     def summary(self) -> BackupSummary:
         report, state = self.report, self.state
         checked_us = report["checked"]["ended_us"] if report["checked"] else 0
-        look: Look = FINE if state == "complete" and not self.same_disk else ACT if self.troubles() else MIND
+        look: Look = (
+            FINE if state == "complete" and not self.same_disk else ACT if self.alert_warnings() else MIND
+        )
         told = self._faults[state][0] if self._faults else _WELL[state]
         if state == "partial" and report["left_out"][-1].startswith(BEING_RESTORED):
             told = "a bucket is not completely restored yet"
@@ -323,8 +325,8 @@ class Standing:
             "damaged": f"damaged: {told}",
             "copying": "copying: the target does not have everything yet",
         }.get(state, f"{state}: {told}; {self._extent()}")
-        if self.stand_in and state == "failing":
-            told = f"its disk is not mounted, which is fine for {AWAY_DAYS} days while {self.stand_in} is up to date"
+        if self.covered_by and state == "failing":
+            told = f"its disk is not mounted, which is fine for {AWAY_DAYS} days while {self.covered_by} is up to date"
             message = f"away: {told}; {self._extent()}"
         if (settings := report.get("settings")) and settings["buckets"]:
             only = f"copies only {counted(len(settings['buckets']), 'bucket')}"
@@ -342,7 +344,7 @@ class Standing:
             "was_copied_up_to": iso_time(self._was_us) if self._was_us else None,
             "behind_s": round(self.behind_s, 3),
             "checked": iso_time(checked_us) if checked_us else None,
-            "away": bool(self.stand_in) and not self.troubles(),
+            "away": bool(self.covered_by) and not self.alert_warnings(),
         }
 
     def _extent(self) -> str:
@@ -360,23 +362,25 @@ _WELL: Final = {
 }
 
 
-def standings(infos: Iterable[Report], machines: Collection[str] = (), stuck: str = "") -> list[Standing]:
+def evaluate_backups(
+    infos: Iterable[Report], machines: Collection[str] = (), stuck: str = ""
+) -> list[BackupHealth]:
     """The backups that the answering peers know, by name. Of two peers that lead one, the less advanced counts."""
-    told: dict[str, list[Standing]] = {}
+    told: dict[str, list[BackupHealth]] = {}
     for info in infos:
         by_setup = bool((machine := info.get("machine")) and machine.get("service"))
         for report in info.get("backups", ()):
-            standing = Standing(report, info["wall_us"], machines, stuck, by_setup)
+            standing = BackupHealth(report, info["wall_us"], machines, stuck, by_setup)
             told.setdefault(report["name"], []).append(standing)
     chosen = [max(told[name], key=_weight) for name in sorted(told)]
     for standing in chosen:  # each peer knows only its own disk
         standing.same_disk = any(other.same_disk for other in told[standing.name])
         standing.used_part = max(other.used_part for other in told[standing.name])
-        standing.stand_in = next((other.name for other in chosen if standing.is_covered_by(other)), None)
+        standing.covered_by = next((other.name for other in chosen if standing.is_covered_by(other)), None)
     return chosen
 
 
-def _weight(one: Standing) -> tuple[int, bool, int]:
+def _weight(one: BackupHealth) -> tuple[int, bool, int]:
     report = one.report
     return report["created_us"], report["leads"], report["complete_us"] * (-1 if report["leads"] else 1)
 

@@ -15,13 +15,13 @@ from peer.replication.replica import Replica
 from peer.reports import records
 from peer.reports.advice import advice, for_services
 from peer.reports.report import Report
-from peer.status import distances, precautions, restores, standing
+from peer.status import distances, node_status, precautions, restores
 from peer.status.capacity import explain, room, shortage
-from peer.status.infos import Infos
 from peer.status.members import Snapshot, flags_of, in_order
+from peer.status.node_status import LIVING
 from peer.status.placement.ringview import RingView, epoch_of
+from peer.status.poller import ReportPoller
 from peer.status.reasons import hanging, is_refused, lacks_master, read_only
-from peer.status.standing import LIVING
 from peer.status.timeline import growth
 from peer.status.tolerance import coding, links
 from peer.status.tolerance.reach import cut_from
@@ -62,14 +62,14 @@ class ClusterView:
         self._replica = replica
         self._members = members
         self._own_info = info
-        self.polls = Infos(replica, info, self.lives)
+        self.polls = ReportPoller(replica, info, self.is_living)
         self._partitions = Partitions(replica.owners_of)
         self._ring = RingView()
         self._located: RealZonesEpoch | None = None
         self._version = version
         self._started_s = time.monotonic()
         self._rested_s = 0.0
-        self.widened: Callable[[], list[str]] = list
+        self.widened_deny_buckets: Callable[[], list[str]] = list
         """Returns the buckets whose Deny binds more since this peer was upgraded."""
         replica.serve(messages.Info, self.polls.on_info, votes=False)
 
@@ -84,7 +84,7 @@ class ClusterView:
         view = members.get(member) if members is not None else None
         return cast(records.State, view.state) if view is not None else "unknown"
 
-    def lives(self, member: str) -> bool:
+    def is_living(self, member: str) -> bool:
         """Whether a member's state in gossip is "alive" or "suspect"."""
         return self.state(member) in LIVING
 
@@ -96,23 +96,23 @@ class ClusterView:
 
     def living(self) -> list[str]:
         """The ids of the living members, sorted. Raises Unavailable before this peer has a ring."""
-        return sorted(member.id for member in self._replica.epoch.members if self.lives(member.id))
+        return sorted(member.id for member in self._replica.epoch.members if self.is_living(member.id))
 
-    async def refresh(self, anew: bool = False) -> None:
-        """Ask the living peers for their state; without `anew`, only if that was not done a moment ago. Raises
+    async def refresh(self, force: bool = False) -> None:
+        """Ask the living peers for their state; without `force`, only if that was not done a moment ago. Raises
         Unavailable before this peer has a ring."""
-        await self.polls.refresh(anew)
+        await self.polls.refresh(force)
 
-    async def counters(self) -> dict[str, Report]:
-        """As `infos`, but a report may have only the counters of requests. Only whole ones pass around a cut link."""
+    async def poll_counters(self) -> dict[str, Report]:
+        """As `poll_reports`, but a report may have only the counters of requests. Only whole ones pass around a cut link."""
         members = self._members()
-        return await (self.infos() if members and members.links.unreached() else self.polls.counted())
+        return await (self.poll_reports() if members and members.links.unreached() else self.polls.counted())
 
     def snapshot(self) -> Snapshot:
         """What this peer knows about every member now. Raises Unavailable before this peer has a ring."""
         members, infos, epoch = self._members(), self.polls, self._replica.epoch
         views = {view.id: view for view in members.members()} if members is not None else {}
-        told = {member.id: infos.of(member.id) for member in epoch.everybody}
+        told = {member.id: infos.last_report(member.id) for member in epoch.everybody}
         current = infos.answered | {self._replica.me}
         hosts = {one: views[one].host for one in current & views.keys()}
         strays = self._replica.strays = find_strays(epoch, told, hosts)
@@ -123,17 +123,17 @@ class ClusterView:
             epoch = self._located
         return Snapshot(epoch, self._replica.me, views, told, infos.answered, infos.silent, infos.offsets)
 
-    async def polled(self) -> Snapshot:
+    async def poll_snapshot(self) -> Snapshot:
         """A `snapshot` after a `refresh`."""
         await self.polls.refresh()
         return self.snapshot()
 
-    async def infos(self, anew: bool = False) -> dict[str, Report]:
+    async def poll_reports(self, force: bool = False) -> dict[str, Report]:
         """Poll the living peers. Return member id -> what that peer reports about itself, for those that answered, this
         one included. A poll that has just run or is under way is reused, so the answers may be a second old. With
-        `anew`, a new poll is made."""
-        await self.polls.refresh(anew)
-        return {member.id: self.polls.of(member.id) for member in self.snapshot().answering}
+        `force`, a new poll is made."""
+        await self.polls.refresh(force)
+        return {member.id: self.polls.last_report(member.id) for member in self.snapshot().answering}
 
     async def all_answer(self) -> bool:
         """Whether every member answers, and knows what its disk holds."""
@@ -179,7 +179,7 @@ class ClusterView:
         snapshot = self.snapshot()
         found = []
         for member in in_order(snapshot.epoch.members):
-            if snapshot.reads(member.id) < level:
+            if snapshot.readable_level(member.id) < level:
                 view = snapshot.views.get(member.id)
                 why = (
                     f"version {view.version}" if view is not None else "not heard of since this peer started"
@@ -190,7 +190,7 @@ class ClusterView:
     async def members_without_backups(self) -> list[str]:
         """The members whose version cannot take part in a backup, each as "name (version)". One that does not answer
         is judged by its last report, or else by whether gossip knows it with another version than this one."""
-        await self.polls.refresh(anew=True)
+        await self.polls.refresh(force=True)
         snapshot, found = self.snapshot(), []
         for member in in_order(snapshot.epoch.members):
             info, view = snapshot.info(member.id), snapshot.views.get(member.id)
@@ -202,9 +202,9 @@ class ClusterView:
     def used_bytes(self, member: str) -> int | None:
         """Bytes of chunks that a member holds, as it reported last. None if it never reported. Also None if it is not
         living or did not answer just now, because an old answer may be far off."""
-        if not self.lives(member) or member in self.polls.silent:
+        if not self.is_living(member) or member in self.polls.silent:
             return None
-        return self.polls.of(member).get("used_bytes")
+        return self.polls.last_report(member).get("used_bytes")
 
     # --- health
 
@@ -212,7 +212,7 @@ class ClusterView:
         """Whether this peer is ready to serve clients, and the reasons why not. It is ready if it takes part in the
         ring, reaches a majority of the peers or of the machines, has a writable disk with room, is not
         recovering, and lacks no master key. Raises Unavailable before this peer has a ring."""
-        reasons, info = self.waits_for(), self._own_info()
+        reasons, info = self.inactive_reasons(), self._own_info()
         if (epoch := self._replica.epochs.current) is not None:
             reasons += self._apart(epoch, cut_from(info))
         if info.get("full"):
@@ -226,7 +226,7 @@ class ClusterView:
         return not reasons, reasons
 
     def _apart(self, epoch: Epoch, cut: set[str]) -> list[str]:
-        dead = {member.id for member in epoch.members if not self.lives(member.id) or member.id in cut}
+        dead = {member.id for member in epoch.members if not self.is_living(member.id) or member.id in cut}
         reached = len(epoch.members) - len(dead)
         if 2 * reached > len(epoch.members) or sees_majority(epoch.members, dead):
             return []
@@ -238,7 +238,7 @@ class ClusterView:
         and deletions. Raises Unavailable before this peer has a ring."""
         return bool(self._own_info().get("full"))
 
-    def waits_for(self) -> list[str]:
+    def inactive_reasons(self) -> list[str]:
         """A list with the first reason why this peer does not take part in the ring; [] if it does. Its disk is left
         out, because the verdict reports the disks of all peers."""
         if self._replica.epochs.current is None:
@@ -252,12 +252,12 @@ class ClusterView:
     def verdict(self, snapshot: Snapshot | None = None) -> records.Health:
         """The cluster's health, from `snapshot` or else a new one. Raises Unavailable before this peer has a ring."""
         began_s = time.monotonic()
-        health = verdict(snapshot or self.snapshot(), self._partitions, self.waits_for())
+        health = verdict(snapshot or self.snapshot(), self._partitions, self.inactive_reasons())
         self._rested_s = began_s + min(MAX_REST_S, REST_FACTOR * (time.monotonic() - began_s))
         return health
 
     @property
-    def rest_s(self) -> float:
+    def min_pause_s(self) -> float:
         """The least pause of a loop that judges the cluster. A verdict blocks the event loop, and on an overloaded
         machine the faults that this causes would make the next one longer still."""
         return self._rested_s - time.monotonic()
@@ -295,7 +295,7 @@ class ClusterView:
             for out in map(silent.union, snapshot.reach_after(0).views(gone))
         )
 
-    def afterwards(self, wanted: Epoch) -> str:
+    def describe_tolerance_after(self, wanted: Epoch) -> str:
         """What may fail once the ring is `wanted`, in words; "" without a code if the cluster is shown by machine
         neither now nor then."""
         snapshot, wanted = self.snapshot(), staying(wanted)
@@ -346,7 +346,7 @@ class ClusterView:
             facts["redundancy"]["message"] = "Some objects are damaged, and no peer can repair them."
         if snapshot.by_machine:
             spread = self._partitions.spread(epoch)
-            margin = snapshot.reach.margin(spread, snapshot.unspread)
+            margin = snapshot.reach.margin(spread, snapshot.lacking_or_spreading)
             spare = Keyless(snapshot).spare_machines((coded.margin(margin) if coded else margin).machines)
             facts["machines"] = {
                 "each": machines.listed(snapshot, spread, facts["nodes"], coded),
@@ -359,9 +359,11 @@ class ClusterView:
         left = room.of_cluster(epoch, shortage.free_after_moves(snapshot), out)
         if left and left["bytes"] and refused != "none":
             left = {"bytes": 0, "message": "no room for more: too few disks take writes"}
-        filling = any(node["standing"]["space"] in (standing.MIND, standing.ACT) for node in facts["nodes"])
+        filling = any(
+            node["standing"]["space"] in (node_status.MIND, node_status.ACT) for node in facts["nodes"]
+        )
         if left and filling and (steps := shortage.steps_for_room(snapshot)):
-            left["remedy"] = advice(*for_services(steps, snapshot.services))["remedy"]
+            left["remedy"] = advice(*for_services(steps, snapshot.setup_machines))["remedy"]
         if left and health["verdict"] != "unavailable":
             facts["room"] = growth.judged(left, snapshot, self._replica.env.wall_us() // 1_000_000)
         facts["space"], notes = explain.describe_space(snapshot)
@@ -380,18 +382,18 @@ class ClusterView:
         if notes:
             facts["notes"] = notes
         limit = ""
-        if not (coded or snapshot.mirrored):
+        if not (coded or snapshot.is_mirror):
             noun = "disk" if snapshot.by_machine else "peer"
             limit = for_good(epoch, snapshot.non_voting, health["tolerates"], noun)
         hangs = hanging(snapshot.reports)
         judged = answers.judged(
-            facts, paused=bool(snapshot.paused), hanging=hangs, limit=limit, refused=refused
+            facts, paused=bool(snapshot.paused_workers), hanging=hangs, limit=limit, refused=refused
         )
         # Gossip is slow to give up far members. Their polls allow for full queues, so silence means more.
         overdue = set(filter(self._replica.preference.is_far, snapshot.silent)) - snapshot.dead
         if overdue and self._partitions.count(snapshot, overdue, coded)[0]["unavailable"]:
-            judged = answers.in_doubt(judged, snapshot.subjects(overdue))
-        return answers.of_drill(judged, snapshot.paused) if snapshot.is_drill else judged
+            judged = answers.in_doubt(judged, snapshot.display_names(overdue))
+        return answers.of_drill(judged, snapshot.paused_workers) if snapshot.is_drill else judged
 
     def _refused(self, snapshot: Snapshot) -> answers.Refused:
         """A row needs a majority of its owners. For a chunk, fallbacks may stand in for them (SPREAD-1)."""
@@ -421,7 +423,7 @@ class ClusterView:
         notes = room.unused(snapshot.epoch, room.free_bytes(snapshot.epoch, snapshot.infos))
         if closed := restores.closed_names(snapshot):
             notes.append({"code": "buckets_closed", "message": f"Closed until they are restored: {closed}."})
-        if not (buckets := self.widened()):
+        if not (buckets := self.widened_deny_buckets()):
             return notes
         message = (
             "Since the upgrade, a Deny in the policy of these buckets also binds the API, the page and links:"
@@ -514,11 +516,11 @@ class ClusterView:
         members = chain(*snapshot.machines.values()) if snapshot.by_machine else in_order(epoch.members)
         free = room.free_bytes(epoch, snapshot.infos)
         nodes = (self._node(snapshot, one, moving, placed, weights, free.get(one.id)) for one in members)
-        judged = list(map(standing.judged, nodes))
+        judged = list(map(node_status.with_standing, nodes))
         for node in judged:
-            if node["id"] in snapshot.rolled_back & snapshot.dead and not standing.ailing(node):
+            if node["id"] in snapshot.rolled_back & snapshot.dead and not node_status.has_unusable_disk(node):
                 node["standing"]["word"] = "rolled back"
-            elif node["id"] in snapshot.silent and node["standing"]["word"] == standing.CATCHING_UP:
+            elif node["id"] in snapshot.silent and node["standing"]["word"] == node_status.CATCHING_UP:
                 node["standing"]["word"] = "not answering"
         return judged
 
@@ -540,7 +542,7 @@ class ClusterView:
             **snapshot.addresses(member),  # type: ignore[typeddict-item]
             "zone": member.zone,
             "state": snapshot.state(member.id),
-            "whole": member.id not in snapshot.lacking,
+            "whole": member.id not in snapshot.lacking_copies,
             "ring": ring_state(member, moving or held + seats > 0 or epoch.unsettled),
             "incarnation": view.incarnation if view is not None else 0,
             "boot": self._replica.identity.boot if me else view.boot if view is not None else 0,

@@ -20,7 +20,7 @@ MAX_BASES: Final = 64
 """An asker whose report has been dropped gets a whole one."""
 
 
-def name_of(packed: bytes) -> bytes:
+def digest_of(packed: bytes) -> bytes:
     return blake3(packed).digest(8)
 
 
@@ -34,7 +34,7 @@ class Encoder:
         """`known` is the name of the asker's packed report."""
         packed = msgpack.packb(report)
         compressor = zlib.compressobj(zdict=self._sent.pop(known, b""))
-        self._sent[name_of(packed)] = packed
+        self._sent[digest_of(packed)] = packed
         if len(self._sent) > MAX_BASES:
             del self._sent[next(iter(self._sent))]
         return compressor.compress(packed) + compressor.flush()

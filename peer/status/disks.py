@@ -9,7 +9,7 @@ from peer.base.words import with_hardware
 from peer.reports.advice import Step, advice, either, step
 from peer.reports.records import Disk, Reason
 from peer.reports.report import DiskReport, Report
-from peer.status.standing import DISK_CODES, DISKS
+from peer.status.node_status import DISK_CODES, DISK_WORDS
 from ring.members import Member
 
 WITHOUT = "take this path off Atoll's list of directories, and restart Atoll."
@@ -93,7 +93,9 @@ class Disks:
 
 def trouble(disk: Disk | DiskReport) -> str:
     """What is wrong with a disk, to follow its path and a colon."""
-    return disk["problem"].removeprefix(disk["path"]).lstrip(": ") or DISKS.get(disk["state"], disk["state"])
+    return disk["problem"].removeprefix(disk["path"]).lstrip(": ") or DISK_WORDS.get(
+        disk["state"], disk["state"]
+    )
 
 
 def _fine(told: DiskReport) -> DiskReport:
@@ -130,7 +132,7 @@ def _disk(told: DiskReport) -> Disk:
     disk: Disk = {
         "path": told["path"],
         "state": state,
-        "word": DISKS.get(state, state),
+        "word": DISK_WORDS.get(state, state),
         "look": "act" if state == "failed" else "mind" if state in DISK_CODES or state == "new" else "fine",
         "problem": told["problem"],
         "remedy": told["remedy"],

@@ -56,9 +56,9 @@ class Endpoints:
 
 
 def _endpoint(snapshot: Snapshot, url: str, members: list[Member]) -> Endpoint:
-    one = min(members, key=lambda member: (not snapshot.lives(member.id), member.id))
+    one = min(members, key=lambda member: (not snapshot.is_living(member.id), member.id))
     name = one.name if len(members) == 1 else one.zone
-    return Endpoint(one.id, name, url, snapshot.addresses(one)["s3_url"], snapshot.lives(one.id))
+    return Endpoint(one.id, name, url, snapshot.addresses(one)["s3_url"], snapshot.is_living(one.id))
 
 
 def _origin(url: str) -> str:

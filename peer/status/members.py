@@ -21,10 +21,10 @@ from peer.replication.agreement.epochs import tag_of
 from peer.reports.records import Addresses, State
 from peer.reports.report import CodingReport, HealingReport, Report
 from peer.status import reasons
-from peer.status.backups import Standing, standings
+from peer.status.backups import BackupHealth, evaluate_backups
 from peer.status.disks import Disks
 from peer.status.local.vitals import IDLE
-from peer.status.standing import LIVING
+from peer.status.node_status import LIVING
 from peer.status.tolerance.reach import CUT_S, Place, Reach
 from ring.epoch import Epoch
 from ring.levels import READS
@@ -65,11 +65,11 @@ class Snapshot:
         view = self.views.get(member)
         return cast(State, view.state) if view is not None else "unknown"
 
-    def lives(self, member: str) -> bool:
+    def is_living(self, member: str) -> bool:
         """Whether the member's state in gossip is "alive" or "suspect"."""
         return self.state(member) in LIVING
 
-    def reads(self, member: str) -> int:
+    def readable_level(self, member: str) -> int:
         """The highest format level that the member can read, from gossip; 0 if gossip does not know it."""
         if member == self.me:
             return READS
@@ -86,7 +86,7 @@ class Snapshot:
     def coding(self, member: str) -> CodingReport | None:
         return self.healing(member).get("coding")
 
-    def has_looked(self, member: str) -> bool:
+    def has_counted_misplaced(self, member: str) -> bool:
         """Whether the member has counted its misplaced bytes under this epoch, by its last report."""
         if self.info(member).get("replication", {}).get("epoch_tag") != tag_of(self.epoch):
             return False
@@ -97,11 +97,13 @@ class Snapshot:
         """Whether the member may hold fragments outside of its seats. In a settled epoch none does (SEAT-5), unless it
         says so."""
         told = self.coding(member)
-        if told is not None and told["misplaced"] and self.lives(member):
+        if told is not None and told["misplaced"] and self.is_living(member):
             return True
-        return self.epoch.unsettled and (not self.has_looked(member) or bool(told and told["misplaced"]))
+        return self.epoch.unsettled and (
+            not self.has_counted_misplaced(member) or bool(told and told["misplaced"])
+        )
 
-    def called_at(self, member: str) -> tuple[str, int] | None:
+    def dial_address(self, member: str) -> tuple[str, int] | None:
         """Host and peer port where this peer tries to reach a member that it does not believe alive; None if not known."""
         host, port = self.info(self.me).get("called_at", {}).get(member) or ("", 0)
         return (host, port) if host else None
@@ -113,7 +115,7 @@ class Snapshot:
         tries to reach it, the other ports are those in the ring, and TLS is assumed if this peer has it.
         """
         view, own = self.views.get(member.id), self.views.get(self.me)
-        if view is None and (place := self.called_at(member.id)) is not None:
+        if view is None and (place := self.dial_address(member.id)) is not None:
             member = replace(member, host=place[0], peer_port=place[1])
         at, says = view or member, view or own
         scheme = "https" if says is not None and TLS in says.flags else "http"
@@ -129,7 +131,7 @@ class Snapshot:
     @cached_property
     def living(self) -> tuple[Member, ...]:
         """The members of the ring whose state in gossip is "alive" or "suspect"."""
-        return tuple(member for member in self.epoch.members if self.lives(member.id))
+        return tuple(member for member in self.epoch.members if self.is_living(member.id))
 
     @cached_property
     def answering(self) -> tuple[Member, ...]:
@@ -138,17 +140,17 @@ class Snapshot:
         return tuple(member for member in self.living if member.id == self.me or member.id in self._answered)
 
     @cached_property
-    def backups(self) -> list[Standing]:
+    def backups(self) -> list[BackupHealth]:
         infos = (self.info(member.id) for member in self.answering)
-        return standings(infos, self.machines, self.named(self.stuck))
+        return evaluate_backups(infos, self.machines, self.describe(self.unwritable))
 
     @cached_property
     def dead(self) -> frozenset[str]:
         """Members that are not living, including former members while the ring is being changed."""
-        return frozenset(member.id for member in self.epoch.everybody if not self.lives(member.id))
+        return frozenset(member.id for member in self.epoch.everybody if not self.is_living(member.id))
 
     @cached_property
-    def forgetful(self) -> tuple[Member, ...]:
+    def without_database(self) -> tuple[Member, ...]:
         """Dead members that, as a living member reports, have lost their databases and wait until a majority admits
         them again."""
         told = {member for living in self.living for member in self.info(living.id).get("forgetful", ())}
@@ -200,7 +202,7 @@ class Snapshot:
         return frozenset(member.id for member in self.living if member.name in names)
 
     @cached_property
-    def stuck(self) -> frozenset[str]:
+    def unwritable(self) -> frozenset[str]:
         """Members that can store no metadata now."""
         rowless = {member for member in self.full if self.info(member).get("takes_rows") is False}
         return self.non_voting | self.read_only | self.hanging | rowless
@@ -212,7 +214,7 @@ class Snapshot:
         return gossiped | {one.id for one in self.answering if self.info(one.id).get("full")}
 
     @cached_property
-    def lacking(self) -> frozenset[str]:
+    def lacking_copies(self) -> frozenset[str]:
         """Members that may lack copies: those that do not vote, are behind, damaged, read-only or hanging, or have
         missed changes."""
         return (
@@ -225,16 +227,20 @@ class Snapshot:
         )
 
     @cached_property
-    def unspread(self) -> frozenset[str]:
-        """Members that do not count against the loss of a machine: `lacking` ones, and those that still fetch chunks
+    def lacking_or_spreading(self) -> frozenset[str]:
+        """Members that do not count against the loss of a machine: `lacking_copies` ones, and those that still fetch chunks
         which may be on one machine only."""
-        return self.lacking.union(one.id for one in self.living if self.healing(one.id).get("spreading"))
+        return self.lacking_copies.union(
+            one.id for one in self.living if self.healing(one.id).get("spreading")
+        )
 
     @cached_property
     def outdated(self) -> tuple[Member, ...]:
         """Living members whose software cannot read the ring's format level. The other members do not communicate with
         them."""
-        return tuple(member for member in self.living if self.reads(member.id) < self.epoch.format_level)
+        return tuple(
+            member for member in self.living if self.readable_level(member.id) < self.epoch.format_level
+        )
 
     @cached_property
     def hints_dropped(self) -> bool:
@@ -269,7 +275,7 @@ class Snapshot:
     # --- with a code
 
     @cached_property
-    def coded(self) -> bool:
+    def has_fragments(self) -> bool:
         """Whether there is a code, or fragments of a former one may be needed."""
         return self.epoch.has_fragments or bool(self.with_misplaced)
 
@@ -281,13 +287,15 @@ class Snapshot:
         return found if len(found & self.non_voting) > 1 else found - self.non_voting
 
     @cached_property
-    def short(self) -> frozenset[str]:
-        """Members that may lack fragments: as `lacking`, and those that fetch, cannot get a chunk, or are being removed."""
+    def lacking_fragments(self) -> frozenset[str]:
+        """Members that may lack fragments: as `lacking_copies`, or fetching, missing a chunk, or being removed."""
         members = {member.id for member in self.epoch.members}
         fetching = {
             one for one in members if self.healing(one).get("fetching") or self.healing(one).get("missing")
         }
-        return self.lacking | fetching | {one.id for one in self.epoch.everybody if one.id not in members}
+        return (
+            self.lacking_copies | fetching | {one.id for one in self.epoch.everybody if one.id not in members}
+        )
 
     # --- by machine
 
@@ -304,7 +312,7 @@ class Snapshot:
         return Disks(self.epoch.members, self.infos, {member.id for member in self.answering})
 
     @cached_property
-    def services(self) -> frozenset[str]:
+    def setup_machines(self) -> frozenset[str]:
         """The machines that `atoll setup` has made, by their members' last reports."""
         machines = ((one.zone, self.info(one.id).get("machine")) for one in self.epoch.members)
         return frozenset(zone for zone, machine in machines if machine and machine.get("service"))
@@ -316,7 +324,7 @@ class Snapshot:
         return bool(self.disks.of_member) or 1 < len(self.machines) < len(self.epoch.members)
 
     @cached_property
-    def mirrored(self) -> bool:
+    def is_mirror(self) -> bool:
         """Whether the ring is two disks of one machine, of which each would go on if the other failed."""
         able = [
             one
@@ -325,15 +333,15 @@ class Snapshot:
         ]
         return len(able) == len(self.epoch.members) == 2 and self.epoch.kind == "final"
 
-    def named(self, ids: Collection[str]) -> str:
-        """`subjects` as a phrase."""
-        return names(self.subjects(ids))
+    def describe(self, ids: Collection[str]) -> str:
+        """`display_names` as a phrase."""
+        return names(self.display_names(ids))
 
-    def place(self, name: str) -> str:
-        """`named` for the member of this name. Any other name stays."""
-        return self.named([member.id for member in self.epoch.members if member.name == name]) or name
+    def display_name(self, name: str) -> str:
+        """`describe` for the member of this name. Any other name stays."""
+        return self.describe([member.id for member in self.epoch.members if member.name == name]) or name
 
-    def subjects(self, ids: Collection[str]) -> list[str]:
+    def display_names(self, ids: Collection[str]) -> list[str]:
         """The names of these members, with a machine in place of all its members, and a path for a member on a disk."""
         words = []
         for machine, members in self.machines.items():
@@ -355,7 +363,7 @@ class Snapshot:
         return any(machine and machine.get("drill") for machine in machines)
 
     @cached_property
-    def paused(self) -> set[str]:
+    def paused_workers(self) -> set[str]:
         """The workers that an operator has paused on a member that answers. A drill pauses its webhooks by itself."""
         workers = (one for member in self.answering for one in self.healing(member.id).get("workers", ()))
         names = {one["name"] for one in workers if one["state"] == "paused"}
@@ -365,7 +373,7 @@ class Snapshot:
     def upgrade_to(self) -> int | None:
         """The format level to which `atoll ring upgrade` can raise the ring, because all members read it. None if there is
         no higher one, or while the ring is being changed."""
-        level = min(READS, *(self.reads(member.id) for member in self.epoch.members))
+        level = min(READS, *(self.readable_level(member.id) for member in self.epoch.members))
         return level if level > self.epoch.format_level and self.epoch.kind == "final" else None
 
     @cached_property

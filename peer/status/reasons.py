@@ -74,7 +74,7 @@ def warnings_of(reports: Iterable[Reported]) -> list[Reason]:
         elif why := _gossip("slow", flags):
             found.append(_sentence("disk_slow", name, f"{name}: disk slow ({why})"))
         if damage_log.recurs(info.get("damage_found_s", ()), info.get("wall_us", 0) // 1_000_000):
-            how_often = f"at least {damage_log.TIMES} times in {damage_log.WINDOW_DAYS} days"
+            how_often = f"at least {damage_log.RECURRING_COUNT} times in {damage_log.WINDOW_DAYS} days"
             found.append(_sentence("disk_unreliable", name, f"{name}: damage was found {how_often}"))
         if blocked := condition.get("blocked"):
             what = "stopped" if blocked["stopped"] else "event loop blocked"

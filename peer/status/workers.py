@@ -41,11 +41,11 @@ class WorkersView:
         self._rate_limit = rate_limit
         replica.serve(messages.Workers, self._on_command, votes=False)
 
-    async def listed(self) -> records.Workers:
+    async def list_workers(self) -> records.Workers:
         """The workers of the members that answer. Only living members are asked, and their answers may be a second old."""
-        return self.listed_of(await self._peers.infos())
+        return self.list_from_reports(await self._peers.poll_reports())
 
-    def listed_of(self, infos: Mapping[str, Report]) -> records.Workers:
+    def list_from_reports(self, infos: Mapping[str, Report]) -> records.Workers:
         """The workers of the members in `infos`, which has their reports by id. No peer is asked."""
         workers: list[records.Worker] = []
         for member in self._members():

@@ -15,7 +15,7 @@ import pytest
 
 from peer.base.remedies import REMEDIES
 from peer.replication import messages
-from peer.status.standing import DISK_CODES
+from peer.status.node_status import DISK_CODES
 from tests import ROOT
 from tests.support.documents import anchors, every_option, fences, health_codes, parse, prose
 from tests.support.sources import assert_none, sources

@@ -14,7 +14,7 @@ BASE = ("peer.errors", "peer.base", "peer.reports")
 """Every room may import these, and they import no room."""
 
 JUDGES = (
-    "peer.status.standing",
+    "peer.status.node_status",
     "peer.status.verdict.answers",
     "peer.status.verdict.causes",
     "peer.status.verdict.opinions",

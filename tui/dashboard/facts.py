@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from rich.text import Text
 from textual.widgets import Static
 
-from peer.status.standing import free_bytes, space_of
+from peer.status.node_status import free_bytes, space_severity
 from tui.background.workers import in_short
 from tui.clean import clean
 from tui.model import DASH, Cluster, colour_of, partition_words, size_words
@@ -100,7 +100,7 @@ def _stored(cluster: Cluster, width: int, *, unicode: bool) -> Text:
     room = min(BAR_MOST, width - LABEL - len(words) - len(missing))
     text = Text()
     if room >= 4:
-        text.append(bar(part, room, unicode=unicode), style=colour_of(space_of(part)))
+        text.append(bar(part, room, unicode=unicode), style=colour_of(space_severity(part)))
     else:
         words = words[1:]
     text.append(words)

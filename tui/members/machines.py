@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, cast
 
-from peer.status.standing import free_bytes
+from peer.status.node_status import free_bytes
 from tui.model import Cluster, Peer, natural
 
 if TYPE_CHECKING:

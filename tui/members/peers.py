@@ -11,7 +11,7 @@ from typing import Any, ClassVar
 from textual.app import ComposeResult, SystemCommand
 from textual.binding import Binding, BindingType
 
-from peer.status.standing import free_bytes
+from peer.status.node_status import free_bytes
 from tui.commands.acting import ActsOnPeers
 from tui.members.machines import grouped
 from tui.members.peerview import PeerView

@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from peer.status.standing import fragments_to_show
+from peer.status.node_status import fragments_to_show
 from tui.clean import clean_name
 from tui.model import DASH, LOOKS, Peer, colour_of, size_words
 from tui.partitions.heatmap import CHUNK, KEY

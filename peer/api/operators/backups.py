@@ -19,7 +19,7 @@ from peer.errors import Unavailable
 from peer.reports import records
 from peer.reports.backups import BackupReport
 from peer.reports.report import Report
-from peer.status.backups import Standing, standings
+from peer.status.backups import BackupHealth, evaluate_backups
 
 Named: TypeAlias = Annotated[str, about("A backup's name.", pattern=f"^{NAME.pattern}$")]
 AtTarget: TypeAlias = Annotated[
@@ -96,9 +96,12 @@ async def check_backup(call: Call, name: Named, body: CheckToBegin) -> records.B
 async def _described(call: Call, backups: list[Backup], at_target: bool = False) -> list[records.Backup]:
     """The states are polled anew, so `as_of` is later than the request."""
     for _ in range(2):
-        infos = list((await call.context.cluster.infos(anew=True)).values()) if backups else []
+        infos = list((await call.context.cluster.poll_reports(force=True)).values()) if backups else []
         snapshot = call.context.cluster.snapshot()
-        known = {one.name: one for one in standings(infos, snapshot.machines, snapshot.named(snapshot.stuck))}
+        known = {
+            one.name: one
+            for one in evaluate_backups(infos, snapshot.machines, snapshot.describe(snapshot.unwritable))
+        }
         if all(
             one.name in known and known[one.name].report["created_us"] == one.created_us for one in backups
         ):
@@ -109,31 +112,31 @@ async def _described(call: Call, backups: list[Backup], at_target: bool = False)
 
 
 def _whole(
-    backup: Backup, standing: Standing, infos: list[Report], at_target: bool, notes: list[records.Reason]
+    backup: Backup, health: BackupHealth, infos: list[Report], at_target: bool, notes: list[records.Reason]
 ) -> records.Backup:
-    report = standing.report
+    report = health.report
     every = [one for info in infos for one in info.get("backups", ()) if one["name"] == backup.name]
     keep_from_us = (backup.more or {}).get(KEEP_FROM, 0)
     comparing, up_to_us = report["comparing"], report["claimed_us"] if at_target else report["complete_us"]
     return {
-        **standing.summary(),
+        **health.summary(),
         "copied_up_to": iso_time(up_to_us) if up_to_us else None,
         "to": backup.address,
         "machine": backup.machine or None,
         "recipient": backup.recipient or None,
         "buckets": list(backup.buckets),
         "keep_s": backup.keep_s,
-        "keep_from": iso_time(keep_from_us) if keep_from_us > standing.now_us else None,
+        "keep_from": iso_time(keep_from_us) if keep_from_us > health.now_us else None,
         "bytes_per_s": backup.bytes_per_s,
         "local": backup.local,
         "created": iso_time(backup.created_us),
-        "as_of": iso_time(standing.now_us),
+        "as_of": iso_time(health.now_us),
         "left_out": list(report["left_out"]),
-        "problem": standing.problem,
-        "remedy": standing.remedy,
+        "problem": health.problem,
+        "remedy": health.remedy,
         "pruning_refused": report["pruning_refused"],
         "target_versions": (backup.more or {}).get(TARGET_VERSIONS, False),
-        "same_disk": standing.same_disk,
+        "same_disk": health.same_disk,
         "waiting": report["waiting"],
         "oldest": report["oldest"] or None,
         "sent_bytes": sum(one["sent_bytes"] for one in every),

@@ -148,4 +148,4 @@ async def epochs(call: Call) -> records.Epochs:
 @route("GET /v1/cluster/workers", "view_cluster", Action.ViewCluster)
 async def workers(call: Call) -> records.Workers:
     """The background workers of every peer that answers."""
-    return await call.context.workers.listed()
+    return await call.context.workers.list_workers()

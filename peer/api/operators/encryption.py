@@ -90,7 +90,7 @@ async def rotate_master(call: Call, body: Nothing) -> Rotated:
 async def encryption(call: Call) -> Encryption:
     """Whether new buckets are encrypted, and which peers have the master key."""
     policy = await call.objects.keys.policy()
-    infos = await call.context.cluster.infos()
+    infos = await call.context.cluster.poll_reports()
     due = None if policy is None else await _due_mark(call)
     nodes = []
     for member in call.context.replica.epoch.members:
@@ -171,7 +171,7 @@ async def _shared_master(context: ApiContext, objects: Objects) -> bytes:
         await keys.check_master()
         raise missing_master(keys.lacking) if keys.knows_of_master else MissingMaster(FIRST_KEY_STEPS)
     newest = prints[0].hex()
-    infos = await context.cluster.infos(anew=True)
+    infos = await context.cluster.poll_reports(force=True)
     lacking = [
         member.name
         for member in context.replica.epoch.members

@@ -12,7 +12,7 @@ from msgspec import UNSET, Struct, UnsetType
 from peer.access.actions import Action
 from peer.accounts.records import FOUNDERS
 from peer.accounts.tables import Page
-from peer.alerts.service import TRIAL
+from peer.alerts.service import TEST_TARGET
 from peer.api.context import Call
 from peer.api.declare import route
 from peer.api.paging import PAGE_MOST, After, Limit, Next, next_of, start_of
@@ -121,8 +121,8 @@ async def delete_target(call: Call, name: Named) -> None:
 async def test_target(call: Call, name: Named) -> Delivery:
     """Send an `s3:TestEvent` to a target, from the answering peer. The name `@alert` sends a trial message to the
     receivers of that peer's `--alert` instead."""
-    if name == TRIAL:
-        problem = await call.context.alerts.trial()
+    if name == TEST_TARGET:
+        problem = await call.context.alerts.send_test()
         return Delivery(not problem, problem)
     targets = call.context.targets
     target = await targets.find(name)

@@ -83,7 +83,12 @@ def _caveat(found: Breakdown, snapshot: Snapshot) -> str:
         return f"Approximate: {with_verb(absent, 'does', 'do')} not answer. Only the other peers' disks are counted."
     # A chunk that is being recoded is there in both forms.
     recoding = any(one["copy_bytes"] or one["misplaced"] for one in map(snapshot.coding, answering) if one)
-    if snapshot.lacking or moves(snapshot) or recoding or not all(map(snapshot.has_looked, answering)):
+    if (
+        snapshot.lacking_copies
+        or moves(snapshot)
+        or recoding
+        or not all(map(snapshot.has_counted_misplaced, answering))
+    ):
         return "Approximate while data is repaired, moved or recoded."
     return "" if found.counted else "Approximate: some deleted data may not be counted as such yet."
 

@@ -30,7 +30,7 @@ def load_of(snapshot: Snapshot) -> Load:
         for one in snapshot.answering
         if (due := data.of(one.id, epoch))
     }
-    whole = (scales[one] for one in scales.keys() - snapshot.short - epoch.joining)
+    whole = (scales[one] for one in scales.keys() - snapshot.lacking_fragments - epoch.joining)
     settled = (scale for one, scale in scales.items() if not _sheds(snapshot, one))
     scale = max([min(whole, default=1.0), *settled]) * epoch.table.partitions
     small, large = (room.coarse(round(size * scale)) for size in (data.small, data.copies + data.coded))
@@ -46,7 +46,7 @@ def _sheds(snapshot: Snapshot, member: str) -> bool:
 def free_after_moves(snapshot: Snapshot) -> dict[str, int]:
     """`room.free_bytes`, less what members have yet to fetch."""
     epoch, free = snapshot.epoch, room.free_bytes(snapshot.epoch, snapshot.infos)
-    if fetching := free.keys() & (snapshot.short | epoch.joining):
+    if fetching := free.keys() & (snapshot.lacking_fragments | epoch.joining):
         due = load_of(snapshot).spread([one for one in epoch.members if one.state == ACTIVE])
         for one in fetching:
             owed = max(0, round(due.get(one, 0)) - snapshot.info(one).get("used_bytes", 0))
@@ -140,7 +140,7 @@ def _is_moving(snapshot: Snapshot) -> bool:
 def _unused(snapshot: Snapshot, member: Member, has: int) -> tuple[Step, int] | None:
     """How a member that `has` so much room gets far more of its own disk, and its room then."""
     info, disk = snapshot.info(member.id), snapshot.disks.of_member.get(member.id)
-    if not disk or "disk_bytes" not in info or not snapshot.lives(member.id):
+    if not disk or "disk_bytes" not in info or not snapshot.is_living(member.id):
         return None
     size, storage = info["disk_bytes"], info["storage"]
     sharers = sum(

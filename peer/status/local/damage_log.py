@@ -11,21 +11,21 @@ from peer.jobs.env import Env
 from peer.jobs.workers import Notes
 
 KEY: Final = b"damage/found"
-TIMES: Final = 3
+RECURRING_COUNT: Final = 3
 WINDOW_DAYS: Final = 90
 """Long enough for three scrubs."""
-APART_S: Final = 60
+MIN_GAP_S: Final = 60
 """Findings that are closer together count as one."""
 
 
 def with_finding(found_s: Sequence[int], now_s: int) -> list[int]:
-    """The last TIMES findings. Those in the future, left by a wrong clock, are dropped."""
+    """The last RECURRING_COUNT findings. Those in the future, left by a wrong clock, are dropped."""
     past = [at_s for at_s in found_s if at_s <= now_s]
-    return past if past and now_s - past[-1] < APART_S else [*past, now_s][-TIMES:]
+    return past if past and now_s - past[-1] < MIN_GAP_S else [*past, now_s][-RECURRING_COUNT:]
 
 
 def recurs(found_s: Sequence[int], now_s: int) -> bool:
-    return sum(0 <= now_s - at_s < WINDOW_DAYS * 86_400 for at_s in found_s) >= TIMES
+    return sum(0 <= now_s - at_s < WINDOW_DAYS * 86_400 for at_s in found_s) >= RECURRING_COUNT
 
 
 class DamageLog:

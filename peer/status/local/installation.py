@@ -15,11 +15,11 @@ import time
 from collections.abc import Sequence
 from typing import Final
 
-LOOK_S: Final = 5.0
+CHECK_INTERVAL_S: Final = 5.0
 RETRY_S: Final = 20.0
 """Shorter than the wait of an alert, as a trial may fail in the midst of an ordinary update."""
 TRIAL_S: Final = 60.0
-TRIAL: Final = "import ctypes, sqlite3, ssl, zlib, msgspec"
+PROBE_CODE: Final = "import ctypes, sqlite3, ssl, zlib, msgspec"
 """The modules that need libraries of the system, and a compiled package of the environment."""
 LIBRARIES: Final = "/etc/ld.so.cache"
 """Changes whenever a shared library is installed or removed."""
@@ -37,7 +37,7 @@ class Installation:
 
     def problem(self, now_s: float) -> str:
         """Why a start would fail, as of the last trial; "" if it would not. Does not wait for a trial."""
-        if now_s - self._looked_s >= LOOK_S and not (self._trial and self._trial.is_alive()):
+        if now_s - self._looked_s >= CHECK_INTERVAL_S and not (self._trial and self._trial.is_alive()):
             self._looked_s, versions = now_s, self._versions()
             if versions != self._tried or (self._problem and now_s - self._tried_s >= RETRY_S):
                 self._tried, self._tried_s = versions, now_s
@@ -59,7 +59,7 @@ class Installation:
             return "its files are gone"
         if not os.access(self._python, os.X_OK):
             return f"its Python is gone ({self._python})"
-        command = [self._python, "-P", "-B", "-c", TRIAL]
+        command = [self._python, "-P", "-B", "-c", PROBE_CODE]
         done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, timeout=TRIAL_S)
         if done.returncode < 0:
             raise subprocess.CalledProcessError(done.returncode, command)

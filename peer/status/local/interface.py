@@ -72,12 +72,12 @@ def interfaces() -> Iterator[Interface]:
     return (Interface(ip, _mac(name)) for ip, name, _ in _addresses())
 
 
-def lasting_addresses(*, six: bool) -> dict[str, str]:
+def stable_addresses(*, ipv6: bool) -> dict[str, str]:
     """The addresses of IPv6 or IPv4 that are worth telling others, with the names of their interfaces."""
     return {
         ip: name
         for ip, name, flags in _addresses()
-        if (":" in ip) == six and not (flags & FLEETING_V6 or ip.startswith(("127.", "169.254.")))
+        if (":" in ip) == ipv6 and not (flags & FLEETING_V6 or ip.startswith(("127.", "169.254.")))
     }
 
 

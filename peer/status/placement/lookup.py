@@ -23,7 +23,7 @@ from peer.replication.quorum import Poll
 from peer.replication.replica import Replica
 from peer.reports import records
 from peer.status.members import Snapshot
-from peer.status.standing import ACT, FINE, MIND
+from peer.status.node_status import ACT, FINE, MIND
 from ring.hashing import partition_of
 
 CHUNKS_MOST = 100

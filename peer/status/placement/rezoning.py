@@ -25,9 +25,9 @@ MAX_PAUSE_S = 60.0
 
 
 class View(Protocol):
-    def lives(self, member: str) -> bool: ...
+    def is_living(self, member: str) -> bool: ...
 
-    async def polled(self) -> Snapshot: ...
+    async def poll_snapshot(self) -> Snapshot: ...
 
 
 async def watch(replica: Replica, view: View, board: Board, zone: str) -> None:
@@ -36,14 +36,16 @@ async def watch(replica: Replica, view: View, board: Board, zone: str) -> None:
     before: object = None
     due_s = pause_s = 0.0
     while (zones := {one.id: one.zone for one in replica.epoch.everybody}).get(replica.me) == zone:
-        elsewhere = {one for one in zones if zones[one] == zone and view.lives(one)} - set(board.members())
+        elsewhere = {one for one in zones if zones[one] == zone and view.is_living(one)} - set(
+            board.members()
+        )
         is_stray = replica.me in replica.strays or board.notice().machine[0] != zone
         if is_stray or (zones, elsewhere) != before:
             before, due_s, pause_s = (zones, elsewhere), replica.env.now(), EVERY_S
         if (is_stray or elsewhere or replica.strays) and replica.env.now() >= due_s:
             due_s, pause_s = replica.env.now() + pause_s, min(2 * pause_s, MAX_PAUSE_S)
             with suppress(AtollError):
-                await rezone(replica, await view.polled())
+                await rezone(replica, await view.poll_snapshot())
         await replica.env.sleep(replica.env.until_tick_s(EVERY_S))
 
 

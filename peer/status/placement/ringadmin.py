@@ -70,7 +70,7 @@ class RingAdmin:
         """Give draining or leaving peers their share of the data again. Of a machine that lives, the dead ones get none:
         the change would wait for them."""
         nodes = await self._find_all(name)
-        nodes = tuple(node for node in nodes if self._view.lives(node.id)) or nodes
+        nodes = tuple(node for node in nodes if self._view.is_living(node.id)) or nodes
         ids = [node.id for node in nodes]
         return await self._run(
             f"undrain {self._named(name, nodes)}", lambda base: undrained(base, *ids), plan
@@ -148,7 +148,7 @@ class RingAdmin:
     # --- inside
 
     async def _find_all(self, name: str) -> tuple[Member, ...]:
-        await self._view.polled()  # a disk may have moved to another machine
+        await self._view.poll_snapshot()  # a disk may have moved to another machine
         return self._view.find_all(name)
 
     async def _run(
@@ -181,7 +181,7 @@ class RingAdmin:
             planned = self._with_outlook(planned, nodes, before, wanted, data, about_code)
         else:
             differs = (wanted.members, wanted.replicas) != (base.members, base.replicas)
-            afterwards = self._view.afterwards(wanted) if differs else ""
+            afterwards = self._view.describe_tolerance_after(wanted) if differs else ""
             planned = plans.judged(planned, nodes, wanted.replicas, leaving, afterwards=afterwards)
         outlook = planned["outlook"]
         outlook["afterwards"] = " ".join([outlook["afterwards"], *self._orphans(base, wanted)]).strip()
@@ -211,7 +211,7 @@ class RingAdmin:
 
     def _refuse_lost_majority(self, base: Epoch, nodes: Sequence[Member]) -> None:
         """Raise ChangeRefused if the removal of these dead peers could never end, as no majority is left to copy from."""
-        dead = {one.id for one in base.everybody if not self._view.lives(one.id)}
+        dead = {one.id for one in base.everybody if not self._view.is_living(one.id)}
         for node in nodes:
             if lost := lost_majorities(base, dead, node.id):
                 raise ChangeRefused(
@@ -251,13 +251,13 @@ class RingAdmin:
         until_s = env.now() + SUSPECT_S
         while "suspect" in map(self._view.state, ids) and env.now() < until_s:
             await env.sleep(LOOK_S)
-        return list(filter(self._view.lives, ids))
+        return list(filter(self._view.is_living, ids))
 
     def _with_replicas(self, base: Epoch, replicas: int) -> Epoch:
         """Return the ring with another number of replicas. Raises ChangeRefused if the ring does not allow it, or for
         an increase beyond the number of living active peers."""
         wanted = with_replicas(base, replicas)
-        dead = [one.name for one in base.members if one.state == ACTIVE and not self._view.lives(one.id)]
+        dead = [one.name for one in base.members if one.state == ACTIVE and not self._view.is_living(one.id)]
         living = sum(one.state == ACTIVE for one in base.members) - len(dead)
         if replicas > max(living, base.replicas):
             raise ChangeRefused(
@@ -297,7 +297,7 @@ class RingAdmin:
         served = self._view.snapshot().disks.served
         before, after = forecast.terms(base, data, served), forecast.terms(wanted, data, served)
         differs = (wanted.members, wanted.replicas, wanted.code) != (base.members, base.replicas, base.code)
-        words = [self._view.afterwards(wanted)] if differs else []
+        words = [self._view.describe_tolerance_after(wanted)] if differs else []
         if any(after[lost] < before[lost] for lost in _LOSSES):
             words.append(f"The data then survives fewer losses than now: {after['survives']}.")
         elif (left := recoverable(wanted).peers) < (had := recoverable(base).peers):
@@ -334,7 +334,7 @@ class RingAdmin:
 
     def _warnings(self, base: Epoch, wanted: Epoch) -> Iterator[str]:
         """What the dead members mean for the fragments."""
-        dead = {one.id: one for one in base.members if not self._view.lives(one.id)}
+        dead = {one.id: one for one in base.members if not self._view.is_living(one.id)}
         gone = [one.name for one in dead.values() if wanted.member(one.id) is None]
         risk = lost_fragments(base, dead)
         if not risk and base.unsettled and len(dead) > 1:

@@ -50,7 +50,7 @@ class RingView:
         for member in epoch.members:
             info = snapshot.info(member.id)
             said = info.get("pending")
-            answers = snapshot.lives(member.id) and member.id not in snapshot.silent
+            answers = snapshot.is_living(member.id) and member.id not in snapshot.silent
             current = info.get("replication", {}).get("epoch_tag") == tag_of(epoch)
             if epoch.kind == "joint" and not (answers and current):
                 said = None  # there is no answer, or none about this epoch

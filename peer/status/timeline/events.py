@@ -235,7 +235,7 @@ class Events:
         overview = self._cluster.overview_of(snapshot)
         self._state("cluster", overview, _worth_an_event(overview))
         await asyncio.sleep(0)  # with 300 peers a look takes some 50 ms: let requests pass in between
-        workers = self._workers.listed_of(infos)
+        workers = self._workers.list_from_reports(infos)
         self._state("repair", workers, [_worker_state(one) for one in workers["workers"]])
         await asyncio.sleep(0)
         ring = self._cluster.ring_of(snapshot)

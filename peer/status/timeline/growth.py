@@ -77,9 +77,9 @@ def days_left(room_bytes: float, growth_bytes: int) -> int | None:
 def measured(snapshot: Snapshot) -> forecast.Stored | None:
     """The data by the members that have all their copies; None while the reports cannot tell (GROW-1)."""
     epoch = snapshot.epoch
-    whole = [one.id for one in snapshot.answering if one.id not in snapshot.lacking]
+    whole = [one.id for one in snapshot.answering if one.id not in snapshot.lacking_copies]
     told = {one: snapshot.info(one) for one in whole if "used_bytes" in snapshot.info(one)}
-    if epoch.unsettled or moves(snapshot) or not all(map(snapshot.has_looked, told)):
+    if epoch.unsettled or moves(snapshot) or not all(map(snapshot.has_counted_misplaced, told)):
         return None
     if not any(map(epoch.table.partitions_of, told)):
         return None

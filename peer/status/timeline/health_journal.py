@@ -15,7 +15,7 @@ from peer.reports.records import Coding, Health, Level
 from peer.status.cluster import ClusterView
 from peer.status.disks import trouble
 from peer.status.members import Snapshot
-from peer.status.standing import DISK_CODES, is_skewed
+from peer.status.node_status import DISK_CODES, is_skewed
 from peer.status.timeline.journal import CLOCK, DISK, ERROR, INFO, REPAIR, RING, WARNING, Journal
 from peer.status.verdict.health import skew_of
 
@@ -44,7 +44,7 @@ class HealthJournal:
         await every(self._replica.env, self._pause_s, self.check, "a look at the verdict", at_once=False)
 
     def _pause_s(self) -> float:
-        return self._replica.env.until_tick_s(max(EVERY_S, self._cluster.rest_s))
+        return self._replica.env.until_tick_s(max(EVERY_S, self._cluster.min_pause_s))
 
     async def check(self) -> None:
         """If this peer is the living member with the lowest id, poll the peers and write what has changed since the

@@ -147,7 +147,7 @@ class History:
         if self._replica.me not in self._keepers():
             self._hour.pause()
             return
-        self._hour.add(slot, await self._cluster.counters())
+        self._hour.add(slot, await self._cluster.poll_counters())
 
     def _keepers(self) -> list[str]:
         """The members that take samples: the KEEPERS living ones with the lowest ids (HIST-2)."""
@@ -163,7 +163,7 @@ class History:
         """The answer of /v1/cluster/history: the samples of the last hour, oldest first. `failed` names the living
         peers that did not report their state, and those whose version is too old to report durations. A peer that fails
         only to send its samples is not named."""
-        infos = await self._cluster.infos()
+        infos = await self._cluster.poll_reports()
         living = in_order(self._cluster.snapshot().living)
         last = self._slot(SETTLED_S) - 1
         samples = await self._asked(

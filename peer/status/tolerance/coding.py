@@ -1,6 +1,7 @@
 """Judges a cluster with a code: what may still fail, by the seats, and what is being recoded. Pure.
 
-A holder counts only if it is known to lack nothing (`Snapshot.short`). While fragments may be misplaced, the seats do not
+A holder counts only if it is known to lack nothing (`Snapshot.lacking_fragments`).
+While fragments may be misplaced, the seats do not
 say where the bytes are, and no margin is named.
 """
 
@@ -17,8 +18,8 @@ from peer.reports.records import Coding, Reason
 from peer.reports.report import WorkerReport
 from peer.status.capacity import forecast
 from peer.status.members import Snapshot
+from peer.status.node_status import ACT, FINE, MIND
 from peer.status.reasons import span
-from peer.status.standing import ACT, FINE, MIND
 from peer.status.tolerance.seatmap import SeatMap
 from peer.status.tolerance.spread import Margin, Spread, fewer, for_good
 from ring.epoch import Epoch
@@ -47,7 +48,8 @@ class Coded:
     def tolerates(self, peers: int) -> int:
         """How many peers may fail, if the heads allow `peers` and the margin is `known`."""
         spares = (
-            self.seatmap.spread.spare(self._snapshot.short | one) for one in self._snapshot.reach.views()
+            self.seatmap.spread.spare(self._snapshot.lacking_fragments | one)
+            for one in self._snapshot.reach.views()
         )
         return max(0, min(peers, *spares)) if self._code else peers
 
@@ -56,7 +58,9 @@ class Coded:
         if not self.fragments_in_place:
             return Margin(min(0, heads.machines), frozenset(self._snapshot.machines))
         seats = (
-            self._snapshot.reach.margin(self.seatmap.spread, self._snapshot.short) if self._code else heads
+            self._snapshot.reach.margin(self.seatmap.spread, self._snapshot.lacking_fragments)
+            if self._code
+            else heads
         )
         return Margin(min(heads.machines, seats.machines), heads.needed | seats.needed)
 
@@ -67,7 +71,7 @@ class Coded:
         if spread.owners.isdisjoint(gone) and not any(map(snapshot.may_have_misplaced, gone)):
             return not self.seatmap.unreadable(snapshot.non_voting)
         known = self.fragments_in_place or (recoding and not snapshot.non_voting)
-        return known and spread.spare(snapshot.short.union(gone)) >= 0
+        return known and spread.spare(snapshot.lacking_fragments.union(gone)) >= 0
 
     def _survives(self) -> tuple[int | None, int | None]:
         """How many peers, and how many machines, may be lost for good (LOSS-1)."""
@@ -75,10 +79,10 @@ class Coded:
             return None, None
         snapshot, seatmap = self._snapshot, self.seatmap
         needs = [
-            (seatmap.heads, snapshot.lacking),
+            (seatmap.heads, snapshot.lacking_copies),
             (seatmap.voters, snapshot.non_voting),
-            (seatmap.copies, snapshot.short),
-            *([(seatmap.spread, snapshot.short)] if self._code else []),
+            (seatmap.copies, snapshot.lacking_fragments),
+            *([(seatmap.spread, snapshot.lacking_fragments)] if self._code else []),
         ]
         return (
             max(0, min(one.spare(unusable) for one, unusable in needs)),
@@ -121,14 +125,16 @@ class Coded:
         """Why the seats do not say where all fragments are; "" if they do."""
         snapshot = self._snapshot
         if not snapshot.with_misplaced:
-            waits = snapshot.epoch.unsettled and not snapshot.short
+            waits = snapshot.epoch.unsettled and not snapshot.lacking_fragments
             return "the peers have yet to confirm that all fragments are in their places" if waits else ""
         if misplaced := self._sum("misplaced"):
             what = "moved or recoded" if self._code else "turned into copies"
             return f"{counted(misplaced, 'fragment is', 'fragments are')} still to be {what}"
         if absent := snapshot.with_misplaced & snapshot.non_voting:
-            return f"fragments that were still to be moved may be only on {snapshot.named(absent)}"
-        return f"misplaced fragments are still being looked for on {snapshot.named(snapshot.with_misplaced)}"
+            return f"fragments that were still to be moved may be only on {snapshot.describe(absent)}"
+        return (
+            f"misplaced fragments are still being looked for on {snapshot.describe(snapshot.with_misplaced)}"
+        )
 
     def warnings(self) -> list[Reason]:
         plain = [
@@ -154,7 +160,7 @@ class Coded:
         elif (
             self.fragments_in_place
             and tolerates
-            and self._snapshot.reach.margin(spread, self._snapshot.short).machines <= 0
+            and self._snapshot.reach.margin(spread, self._snapshot.lacking_fragments).machines <= 0
         ):
             message = "no machine may fail now, because fragments on others are missing or out of reach"
             todo = step("wait", purpose="all fragments are there again before you stop a machine")
@@ -171,7 +177,7 @@ class Coded:
         stored, copies, moving = self._stored(), self._sum("copy_bytes"), self._sum("moving_bytes")
         waiting = copies / epoch.table.width + moving * (ratio if self._code else USUAL_RATIO)
         done = max(0, stored - copies - moving) * ratio
-        looked = all(snapshot.has_looked(one.id) for one in snapshot.living)
+        looked = all(snapshot.has_counted_misplaced(one.id) for one in snapshot.living)
         survives_disks, survives_machines = self._survives()
         used = self._used(ratio)
         rooms = forecast.rooms({one.id: snapshot.info(one.id) for one in epoch.members})
@@ -196,7 +202,12 @@ class Coded:
         sentences = [self._margin(told, peers, machines), self._new_data(told), self._progress(told)]
         told["message"] = " ".join(filter(None, sentences))
         told["look"] = ACT if told["unreadable"] else FINE if peers and not told["as_copies"] else MIND
-        if epoch.kind == "final" and self.fragments_in_place and not snapshot.short and seatmap.offer:
+        if (
+            epoch.kind == "final"
+            and self.fragments_in_place
+            and not snapshot.lacking_fragments
+            and seatmap.offer
+        ):
             told["offer"] = seatmap.offer
         return told
 
@@ -222,16 +233,16 @@ class Coded:
         snapshot = self._snapshot
         targets = self.seatmap.spread.owners if self._code else self.seatmap.copies.owners
         if down := targets & (snapshot.non_voting | snapshot.read_only):
-            return f"waits for {snapshot.named(down)}"
+            return f"waits for {snapshot.describe(down)}"
         if self._vacant():
             return "waits for more disks"
         coders = {one.id: coder for one in snapshot.answering if (coder := self._coder(one.id))}
         if paused := [member for member, coder in coders.items() if coder["state"] == "paused"]:
-            return f"is paused on {snapshot.named(paused)}"
+            return f"is paused on {snapshot.describe(paused)}"
         if not any(coder["rate"] for coder in coders.values() if coder["queue"]):
             for member, coder in coders.items():
                 if why := coder["last_error"]:
-                    return why if CODER_WAITS.match(why) else f"fails on {snapshot.named([member])}: {why}"
+                    return why if CODER_WAITS.match(why) else f"fails on {snapshot.describe([member])}: {why}"
         return ""
 
     def _vacant(self) -> int:
@@ -279,7 +290,7 @@ class Coded:
         if told["part"] is None:
             return (
                 ""
-                if told["done"] or self._snapshot.epoch.unsettled or self._snapshot.short
+                if told["done"] or self._snapshot.epoch.unsettled or self._snapshot.lacking_fragments
                 else "Atoll looks for data to recode."
             )
         if not told["moving_bytes"]:

@@ -26,7 +26,7 @@ def cut_links(snapshot: Snapshot) -> list[Reason]:
         if back and target < source:
             continue
         unreached = {member for _, member in (*links, *back)}
-        message = f"{source} cannot reach {snapshot.named(unreached)}"
+        message = f"{source} cannot reach {snapshot.describe(unreached)}"
         if back and source != target:
             message = f"{source} and {target} cannot reach each other"
         members = (one for one in snapshot.epoch.members if one.id in unreached)
@@ -65,7 +65,7 @@ def stranded(snapshot: Snapshot, members: Collection[str]) -> list[Reason]:
     """The reason for members that lack a majority, or k holders, only because links are cut."""
     if not members:
         return []
-    message = f"requests that are sent to {snapshot.named(members)} fail: too few peers are in reach there"
+    message = f"requests that are sent to {snapshot.describe(members)} fail: too few peers are in reach there"
     reason: Reason = {"code": "cut_off", "message": message}
     if snapshot.by_machine:
         zones = sorted({one.zone for one in snapshot.epoch.everybody if one.id in members})

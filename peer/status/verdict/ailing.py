@@ -20,13 +20,13 @@ def explain(snapshot: Snapshot, reasons: list[Reason]) -> None:
     for reason in reasons:
         code, member = reason["code"], served.get(reason.get("node", ""))
         if code in OF_CHANGES and (awaited := _awaited(snapshot)):
-            reason["message"] += f"; this waits for {snapshot.named(awaited)}"
+            reason["message"] += f"; this waits for {snapshot.describe(awaited)}"
         elif member and (code == "disk_read_only" or (code == "disk_slow" and member.id in snapshot.hanging)):
             _advise(snapshot, member, reason)
 
 
 def _awaited(snapshot: Snapshot) -> set[str]:
-    epoch, stuck = snapshot.epoch, set(snapshot.stuck)
+    epoch, stuck = snapshot.epoch, set(snapshot.unwritable)
     for member in snapshot.full:
         if snapshot.healing(member).get("merging") or snapshot.healing(member).get("fetching"):
             stuck.add(member)

@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Final, Literal, cast
 from peer.base.bandwidths import bandwidth_text
 from peer.base.remedies import COMPARING, REMEDIES, remedy
 from peer.base.words import counted, names, with_verb
-from peer.status import standing
-from peer.status.standing import ACT, FINE, MIND
+from peer.status import node_status
+from peer.status.node_status import ACT, FINE, MIND
 from peer.status.verdict.causes import Cause, causes, disks, hosts, places
 
 if TYPE_CHECKING:
@@ -48,7 +48,7 @@ RESTORES: Final[dict[str, tuple[str, Look]]] = {
 }
 """The titles for an unfinished restore, by health code."""
 TOO_FEW: Final = frozenset({"too_few_peers", "seats_vacant"})
-OF_DISKS: Final = tuple(standing.DISK_CODES.values())
+OF_DISKS: Final = tuple(node_status.DISK_CODES.values())
 OF_MARGINS: Final = TOO_FEW | {"no_machine_may_fail", "no_failures_tolerated"}
 NEED_A_MAJORITY: Final = OF_MARGINS | {
     "objects_damaged",
@@ -86,7 +86,7 @@ def judged(
     cluster: ClusterFacts = {
         **facts,
         "warnings": warnings,
-        "nodes": list(map(standing.judged, facts["nodes"])),
+        "nodes": list(map(node_status.with_standing, facts["nodes"])),
     }
     sent = cast("Summary", facts.get("summary", {}))
     hangs = [one for one in warnings if one["code"] == "disk_slow" and one.get("node") in hanging]
@@ -282,7 +282,9 @@ def _remedy(cluster: ClusterFacts, code: str, peers: list[str]) -> str:
 def _may_be_starting(cluster: ClusterFacts) -> bool:
     """Whether members are missing, and gossip has heard of none of them. That is so just after a peer has joined."""
     missing = [node for node in cluster["nodes"] if _is_down(node)]
-    return bool(missing) and all(node["state"] == "unknown" and not standing.ailing(node) for node in missing)
+    return bool(missing) and all(
+        node["state"] == "unknown" and not node_status.has_unusable_disk(node) for node in missing
+    )
 
 
 def _down_word(cluster: ClusterFacts) -> str:
@@ -315,7 +317,7 @@ def removable(reasons: list[Reason]) -> bool:
 
 
 def _is_down(node: Node) -> bool:
-    return standing.judged(node)["standing"]["down"]
+    return node_status.with_standing(node)["standing"]["down"]
 
 
 def _dead_machines(cluster: ClusterFacts) -> list[str]:

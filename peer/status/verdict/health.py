@@ -2,7 +2,7 @@
 
 A **reason** is a fault because of which copies may be missing, or requests fail. A **warning** is a fault that only costs
 time. The verdict never claims more health than is known: a partition counts as full only if no owner may lack copies
-(`Snapshot.lacking`).
+(`Snapshot.lacking_copies`).
 """
 
 from __future__ import annotations
@@ -21,9 +21,9 @@ from peer.reports.report import HealingReport
 from peer.status import restores
 from peer.status.capacity import shortage
 from peer.status.members import Snapshot
+from peer.status.node_status import DOWN_WORDS, LIVING, is_skewed
 from peer.status.placement import rezoning
 from peer.status.reasons import reasons_of, warnings_of
-from peer.status.standing import DOWN, LIVING, is_skewed
 from peer.status.tolerance import links, shared_rows
 from peer.status.tolerance.coding import Coded
 from peer.status.tolerance.seatmap import SeatMap
@@ -84,7 +84,7 @@ class Partitions:
 
     def coded(self, snapshot: Snapshot) -> Coded | None:
         """The judge of fragments; None for a cluster without any."""
-        if not snapshot.coded:
+        if not snapshot.has_fragments:
             return None
         self.grouped(snapshot.epoch)
         if self._seatmap is None:
@@ -98,7 +98,7 @@ class Partitions:
         nothing. Members in `gone` count as dead. With `coded`, the holders count for the partitions, too, but not for
         the peers that may fail."""
         non_voting = snapshot.non_voting.union(gone)
-        lacking = snapshot.lacking.union(gone)
+        lacking = snapshot.lacking_copies.union(gone)
         full = degraded = unavailable = 0
         tolerates = len(snapshot.epoch.members)
         for owners, so_many in self.grouped(snapshot.epoch):
@@ -110,7 +110,9 @@ class Partitions:
             whole = whole and not owners.joint
             tolerates = min(tolerates, spare)
             short, unreadable = (
-                coded.seatmap.hit(owners, snapshot.short.union(gone), non_voting) if coded else (0, 0)
+                coded.seatmap.hit(owners, snapshot.lacking_fragments.union(gone), non_voting)
+                if coded
+                else (0, 0)
             )
             out = unreadable if votes >= 0 else so_many
             intact = so_many - short if whole and (coded is None or coded.fragments_in_place) else 0
@@ -127,7 +129,7 @@ def verdict(snapshot: Snapshot, partitions: Partitions, not_ready: Iterable[str]
     in the ring."""
     spread = partitions.spread(snapshot.epoch) if snapshot.by_machine else None
     counts, tolerates = partitions.count(snapshot)
-    tolerates = max(tolerates, int(snapshot.mirrored))
+    tolerates = max(tolerates, int(snapshot.is_mirror))
     lost = counts["unavailable"]
     if coded := partitions.coded(snapshot):
         counts, _ = partitions.count(snapshot, coded=coded)
@@ -186,7 +188,7 @@ def verdict(snapshot: Snapshot, partitions: Partitions, not_ready: Iterable[str]
     }
     if coded is not None:
         told["tolerates"] = tolerates if coded.fragments_in_place else 0
-        heads = None if spread is None else snapshot.reach.margin(spread, snapshot.unspread)
+        heads = None if spread is None else snapshot.reach.margin(spread, snapshot.lacking_or_spreading)
         zones = None if heads is None else max(0, coded.margin(heads).machines)
         told["coding"] = coded.to_map(told["tolerates"], zones)
         if shared and (survives := told["coding"]["survives_disks"]):
@@ -196,7 +198,7 @@ def verdict(snapshot: Snapshot, partitions: Partitions, not_ready: Iterable[str]
 
 def _word_for_services(snapshot: Snapshot, reasons: list[Reason]) -> None:
     for reason in reasons:
-        steps = for_services(reason.get("steps", ()), snapshot.services)
+        steps = for_services(reason.get("steps", ()), snapshot.setup_machines)
         if any("service" in one for one in steps):
             reason.update(advice(*steps))
 
@@ -207,7 +209,7 @@ def _with_renewals(snapshot: Snapshot, warnings: list[Reason]) -> tuple[list[Rea
     due = [one for one in warnings if one["code"] == "tls_certificate" and one["node"] in zones]
     for warning in due:
         machine = zones[warning["node"]]
-        how = SERVICE_RENEWAL if machine in snapshot.services else RENEWAL
+        how = SERVICE_RENEWAL if machine in snapshot.setup_machines else RENEWAL
         warning.update(advice(step("renew", machine=machine, purpose=how)))
     if sum("refused" in one for one in due) == len(snapshot.answering):
         return due, [one for one in warnings if one not in due]
@@ -237,7 +239,7 @@ def _wait_for_joining(snapshot: Snapshot, reasons: list[Reason], warnings: list[
     """Replace the remedies that peers which are joining make needless."""
     absent, epoch = machines.absent(snapshot), snapshot.epoch
     unheard = absent and epoch.kind == "joint" and all(snapshot.state(one) == "unknown" for one in absent)
-    joining = list(map(snapshot.place, machines.joining(snapshot)))
+    joining = list(map(snapshot.display_name, machines.joining(snapshot)))
     if not ((joining or unheard) and absent <= epoch.joining) or any(map(snapshot.disks.ails, absent)):
         return
     for one in (*reasons, *warnings):
@@ -245,7 +247,7 @@ def _wait_for_joining(snapshot: Snapshot, reasons: list[Reason], warnings: list[
             joined = f"{with_verb(joining, 'has', 'have')} joined"
             one.update(advice(step("wait", purpose=f"{joined}. Stop nothing meanwhile")))
         elif unheard and one["code"] in ("peer_down", "no_quorum"):
-            joined = f"{with_verb(snapshot.subjects(absent), 'has', 'have')} joined"
+            joined = f"{with_verb(snapshot.display_names(absent), 'has', 'have')} joined"
             one.update(advice(step("wait", purpose=f"{joined}. If this lasts, start it again")))
 
 
@@ -264,7 +266,7 @@ def _reasons(snapshot: Snapshot, coded: Coded | None, lost: int, majority: bool)
         reasons.append({"code": "too_few_peers", "message": message, "remedy": machines.grow(snapshot)})
         if snapshot.disks.of_member:
             reasons[-1].update(machines.growth(snapshot, missing))
-    for name in map(snapshot.place, machines.leaving(snapshot)):
+    for name in map(snapshot.display_name, machines.leaving(snapshot)):
         message = f"{name} is leaving: it hands over its data, and then stops by itself"
         wait = step("wait", purpose=f"status no longer says that {name} is leaving, and keep it running")
         reasons.append({"code": "leaving", "message": message, **advice(wait)})
@@ -296,7 +298,7 @@ def _disks(snapshot: Snapshot, majority: bool) -> list[Reason]:
 
 
 def _rolled_back(snapshot: Snapshot) -> list[Reason]:
-    if not (subjects := snapshot.subjects(snapshot.rolled_back)):
+    if not (subjects := snapshot.display_names(snapshot.rolled_back)):
         return []
     message = f"{with_verb(subjects, 'was', 'were')} rolled back: started from a snapshot or an old copy of the data"
     return [{"code": "rolled_back", "message": message, "remedy": remedy("rolled_back", subjects)}]
@@ -310,13 +312,13 @@ def _down(snapshot: Snapshot, majority: bool) -> list[Reason]:
     found: list[Reason] = []
     for member in snapshot.epoch.members:
         state, own = snapshot.state(member.id), snapshot.machines[member.zone]
-        whole = snapshot.by_machine and not any(snapshot.lives(one.id) for one in own)
+        whole = snapshot.by_machine and not any(snapshot.is_living(one.id) for one in own)
         if state in LIVING or snapshot.disks.ails(member.id) or (whole and member is not own[0]):
             continue
         if member.id in snapshot.rolled_back:
             continue
         unheard = state == "unknown"
-        words = f"has not been seen since {me} started" if unheard else f"is {DOWN.get(state, state)}"
+        words = f"has not been seen since {me} started" if unheard else f"is {DOWN_WORDS.get(state, state)}"
         if unheard and snapshot.epoch.joining.issuperset(one.id for one in (own if whole else [member])):
             words = "is joining, but has not been seen yet"
         subject = member.zone if whole else member.name
@@ -331,9 +333,9 @@ def _down(snapshot: Snapshot, majority: bool) -> list[Reason]:
             else ""
         ):
             message += f"; it exited with: {problem}"
-        if member in snapshot.forgetful:
+        if member in snapshot.without_database:
             message += "; it has lost its database, and has asked to join again"
-        if place := snapshot.called_at(member.id):
+        if place := snapshot.dial_address(member.id):
             message += f"{CALLED_AT} {address_text(*place)}"
         reason: Reason = {"code": "peer_down", "node": member.name, "message": message}
         if whole:
@@ -365,9 +367,9 @@ def _no_quorum(snapshot: Snapshot, partitions: int) -> Reason:
     which = counted(partitions, "partition has lost its", "partitions have lost their")
     todo = machines.regain(snapshot)
     message = f"{which} majority" + ("" if todo and snapshot.by_machine else f"; {START}")
-    if forgetful := [member.name for member in snapshot.forgetful]:
+    if forgetful := [member.name for member in snapshot.without_database]:
         databases = "have lost their databases" if forgetful[1:] else "has lost its database"
-        if any(member.id in snapshot.rolled_back for member in snapshot.forgetful):
+        if any(member.id in snapshot.rolled_back for member in snapshot.without_database):
             databases = "cannot join again without one"
         message += f". {' and '.join(forgetful)} {databases}. {LOST}"
     reason: Reason = {"code": "no_quorum", "message": message}
@@ -388,7 +390,7 @@ def moves(snapshot: Snapshot) -> list[Reason]:
     fetching = sum(info.get("fetching", 0) for info in healing)
     if fetching:
         message = f"new owners still have to fetch the chunks of {counted(fetching, 'partition replica')}"
-        if snapshot.coded:
+        if snapshot.has_fragments:
             most = min(snapshot.epoch.table.partitions, max(info.get("fetching", 0) for info in healing))
             message = f"new owners and holders still have to fetch chunks, each of up to {counted(most, 'partition')}"
         found.append({"code": "chunks_moving", "message": message})
@@ -396,7 +398,7 @@ def moves(snapshot: Snapshot) -> list[Reason]:
 
 
 def _clocks(snapshot: Snapshot) -> list[Reason]:
-    """Warnings about clocks that differ from the median by more than SKEW_S, have leapt (CLOCK-3) or gone back (CLOCK-6)."""
+    """Warnings about clocks that are over MAX_SKEW_S from the median, have leapt (CLOCK-3) or gone back (CLOCK-6)."""
     found = _skews(snapshot)
     skewed = bool(found)
     alone = len({one.zone for one in snapshot.answering}) == 1
@@ -441,7 +443,7 @@ def _skews(snapshot: Snapshot) -> list[Reason]:
             reason["message"] += "; synchronise it by NTP"
         else:
             reason["message"] += ", or theirs are wrong"
-            everybody = snapshot.named({one.id for one in read})
+            everybody = snapshot.describe({one.id for one in read})
             reason["remedy"] = f"Check the clocks of {everybody}, and synchronise them by NTP."
         found.append(reason)
     return found
@@ -462,7 +464,7 @@ def unhealed(snapshot: Snapshot) -> list[Reason]:
     for member in snapshot.living:
         if count := snapshot.healing(member.id).get("damaged"):
             message = f"{member.name} has lost {counted(count, 'chunk')}{fetched}"
-            if snapshot.coded:
+            if snapshot.has_fragments:
                 message = f"{member.name} has lost its part of {counted(count, 'chunk')}"
                 message += "" if hopeless else "; the other peers restore it"
             found.append({"code": "chunks_damaged", "message": message})
@@ -489,7 +491,10 @@ def _missed(snapshot: Snapshot, healing: list[HealingReport]) -> list[Reason]:
     and for chunks that no owner could supply. `healing`: `Snapshot.healing` of each living member."""
     found: list[Reason] = []
     waiting = sum(
-        count for info in healing for owner, count in info.get("hints", {}).items() if snapshot.lives(owner)
+        count
+        for info in healing
+        for owner, count in info.get("hints", {}).items()
+        if snapshot.is_living(owner)
     )
     if waiting:
         what = counted(waiting, "change has", "changes have")

@@ -39,7 +39,7 @@ class Keyless:
         snapshot, conditions = self._snapshot, dict[str, Reason]()
         effect, restore = NO_ENCRYPTED_FILE, []
         if self._holders:
-            holders = snapshot.subjects({peer.id for peer in self._holders})
+            holders = snapshot.display_names({peer.id for peer in self._holders})
             effect += f" there; {with_verb(holders, 'has', 'have')} the key"
         elif any(keys.get("affects") == "all" for keys in self._reports.values()):
             effect = NO_FILE

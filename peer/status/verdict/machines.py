@@ -18,7 +18,7 @@ from peer.reports.records import Machine, Node, Reason
 from peer.status.capacity.forecast import is_mirror
 from peer.status.capacity.shortage import steps_for_room
 from peer.status.members import Snapshot
-from peer.status.standing import ACT, FINE, MIND
+from peer.status.node_status import ACT, FINE, MIND
 from peer.status.tolerance.coding import Coded, add_disks_step, sentence
 from peer.status.tolerance.spread import Spread, for_good
 from peer.status.verdict.keyless import Keyless
@@ -46,7 +46,7 @@ OF_A_MACHINE: Final = frozenset(
 def listed(
     snapshot: Snapshot, spread: Spread, nodes: Sequence[Node], coded: Coded | None = None
 ) -> list[Machine]:
-    margin = snapshot.reach.margin(spread, snapshot.unspread | snapshot.full)
+    margin = snapshot.reach.margin(spread, snapshot.lacking_or_spreading | snapshot.full)
     needed = (coded.margin(margin) if coded else margin).needed
     keyless = Keyless(snapshot)
     found: list[Machine] = []
@@ -157,7 +157,7 @@ def revive(snapshot: Snapshot, member: Member) -> str:
     removal = _removal(snapshot, [member], member.name)
     # The peers of a supervisor share their port. Their host may differ, as a machine's successor has another address.
     ports = {snapshot.views.get(one.id, one).api_port for one in answering if one.id in disks.served}
-    if machine in snapshot.services or snapshot.views.get(member.id, member).api_port in ports:
+    if machine in snapshot.setup_machines or snapshot.views.get(member.id, member).api_port in ports:
         other = removal or _if_lost(snapshot, member)
         return f"Give the disk of {member.name} to Atoll on {machine} again.{other}"
     replace = _joining(snapshot, "peer --data DIR", f" --replace {quote(member.name)}")
@@ -199,7 +199,7 @@ def removable(snapshot: Snapshot, gone: Collection[str]) -> bool:
 
 def _joining(snapshot: Snapshot, start: str, end: str = "") -> str:
     """The command `atoll START` with the options that join this cluster."""
-    seed = min(snapshot.epoch.members, key=lambda one: (not snapshot.lives(one.id), one.zone, one.name))
+    seed = min(snapshot.epoch.members, key=lambda one: (not snapshot.is_living(one.id), one.zone, one.name))
     at = snapshot.addresses(seed)
     command = f"atoll {start} --join {at['peer_address']} --cluster-key-file FILE{end}"
     if at["api_url"].startswith("https:"):
@@ -252,11 +252,13 @@ def regain(snapshot: Snapshot) -> str:
         return ""
     if gone & snapshot.rolled_back:
         others = (
-            f"Bring back {snapshot.named(rest)}, or" if (rest := gone - snapshot.rolled_back) else "To go on,"
+            f"Bring back {snapshot.describe(rest)}, or"
+            if (rest := gone - snapshot.rolled_back)
+            else "To go on,"
         )
         return f'A peer that was rolled back does not vote. {others} see "A lost majority" in docs/troubleshoot.md.'
     verb = "Bring back" if snapshot.by_machine else "Start"
-    back = f"{verb} {snapshot.named({one.id for one in missing})}."
+    back = f"{verb} {snapshot.describe({one.id for one in missing})}."
     if _one_is_enough(snapshot, missing):
         back += " One of them is enough."
     return f'{back} If that cannot be done, see "A lost majority" in docs/troubleshoot.md.'
@@ -279,7 +281,7 @@ def _one_is_enough(snapshot: Snapshot, missing: Sequence[Member]) -> bool:
         own = {one.id for one in members}
         units += [own] if snapshot.by_machine and own <= gone else [{one} for one in own & gone]
     still = (snapshot.non_voting - unit for unit in units)
-    simple = len(units) > 1 and epoch.kind == "final" and not (epoch.unsettled or snapshot.forgetful)
+    simple = len(units) > 1 and epoch.kind == "final" and not (epoch.unsettled or snapshot.without_database)
     return simple and not any(
         (2 * len(dead) >= epoch.table.width and lost_majorities(epoch, dead)) or lost_fragments(epoch, dead)
         for dead in still
@@ -307,7 +309,7 @@ def exposed(snapshot: Snapshot, spread: Spread, tolerates: int) -> list[Reason]:
         if idle := sorted(drained - spread.machines):
             command = f"atoll node undrain {quote(typed(snapshot, idle[0]))}"
             todo = step("run", purpose=f"give {idle[0]} its share again", command=command)
-    elif tolerates and snapshot.reach.margin(spread, snapshot.unspread).machines <= 0:
+    elif tolerates and snapshot.reach.margin(spread, snapshot.lacking_or_spreading).machines <= 0:
         message = "no machine may fail now, because copies on others are missing or out of reach"
         todo = step("wait", purpose="all copies are there again before you stop a machine")
     else:
@@ -339,7 +341,7 @@ def _few_copies(snapshot: Snapshot, disks: int) -> Reason:
     if copies == 1:
         which = "this" if disks == 1 else "a"
         message = f"nothing has a second copy: if {which} disk fails, its data is lost"
-    elif snapshot.coded:
+    elif snapshot.has_fragments:
         message = "metadata has two copies, and both are needed to answer"
     elif disks == 2:
         message = "either of the two disks holds everything, but both are needed to answer"

@@ -16,7 +16,7 @@ from peer.reports.records import Reason
 from peer.status.disks import FORMER
 from peer.status.distances import are_far
 from peer.status.members import Snapshot
-from peer.status.standing import DISK_CODES
+from peer.status.node_status import DISK_CODES
 from peer.status.tolerance.zones import RealZonesEpoch
 from peer.status.verdict.machines import absent, removable, typed
 from ring.changes import aborted
@@ -109,14 +109,14 @@ def _is_starting(snapshot: Snapshot, unit: Unit) -> bool:
 
 def _await_start(snapshot: Snapshot, member: Member) -> list[Step]:
     return [
-        step("wait", purpose=f"{snapshot.named([member.id])} is in use again"),
+        step("wait", purpose=f"{snapshot.describe([member.id])} is in use again"),
         step("restart", machine=member.zone, purpose="read its log first", otherwise="that takes minutes"),
     ]
 
 
 def _regain(snapshot: Snapshot, units: list[Unit], codes: set[str]) -> list[Step]:
     """Each unit that returns is progress, so data is given up only if none can, and none runs (ADVICE-2)."""
-    emptied = {member.id for member in snapshot.forgetful} - snapshot.rolled_back
+    emptied = {member.id for member in snapshot.without_database} - snapshot.rolled_back
     intact = [unit for unit in units if not emptied.issuperset(member.id for member in unit)]
     steps: list[Step] = []
     here, *others = {member.zone for member in snapshot.answering} or {""}
@@ -128,7 +128,7 @@ def _regain(snapshot: Snapshot, units: list[Unit], codes: set[str]) -> list[Step
         return steps
     if "no_quorum" in codes and (waiting := _cancel_join(snapshot)):
         return waiting
-    lost = snapshot.subjects({member.id for unit in intact for member in unit})
+    lost = snapshot.display_names({member.id for unit in intact for member in unit})
     case = "those are lost for good" if "rolled_back" in codes else f"{with_verb(lost)} lost for good"
     if are_far(snapshot):  # an override here would split a cluster that works on elsewhere
         case += " (ask the people there first: their machines may be working on without this one)"
@@ -141,7 +141,7 @@ def _cancel_join(snapshot: Snapshot) -> list[Step]:
     joiners = gone & epoch.joining
     if not joiners or lost_majorities(epoch, gone) or lost_fragments(aborted(epoch), gone):
         return []
-    goes_on = f"Atoll goes on without {snapshot.named(joiners)}, which had not finished joining"
+    goes_on = f"Atoll goes on without {snapshot.describe(joiners)}, which had not finished joining"
     return [
         step("wait", purpose=f"{goes_on}. That takes about a minute, and loses nothing"),
         step("run", purpose="cancel the join", command="atoll ring abort", otherwise="it takes much longer"),

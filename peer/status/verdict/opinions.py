@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 
 from peer.base.words import names
-from peer.status.standing import DOWN, LIVING
+from peer.status.node_status import DOWN_WORDS, LIVING
 
 if TYPE_CHECKING:
     from peer.reports.records import Member, Opinion, State, View, Views
@@ -156,7 +156,7 @@ def _dispute(member: Member, own: View | None, found: Sides, links: set[frozense
 
 
 def _word(state: State) -> str:
-    return DOWN.get(state, state)
+    return DOWN_WORDS.get(state, state)
 
 
 def _names(members: Collection[Member]) -> str:

@@ -289,7 +289,7 @@ class Redundancy:
 
     def _subjects(self, ids: Collection[str]) -> list[str]:
         if self._snapshot.by_machine:
-            return self._snapshot.subjects(ids)
+            return self._snapshot.display_names(ids)
         return sorted(member.name for member in self._epoch.everybody if member.id in ids)
 
     def _with_verb(self, ids: Collection[str], one: str, many: str) -> str:

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 
 from peer.base.words import names
-from peer.status.standing import ACT, FINE, MIND
+from peer.status.node_status import ACT, FINE, MIND
 
 if TYPE_CHECKING:
     from peer.reports.records import Failure, Look, Work, Worker, WorkerFigures, Workers, WorkStanding

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import sys
+from collections.abc import Callable
 from pathlib import Path
 from types import ModuleType, SimpleNamespace
 
 import pytest
 
 from peer.alerts.service import Alerts
-from peer.status import cluster
+from peer.status import cluster, node_status
+from peer.status.backups import BackupHealth
+from peer.status.members import Snapshot
 from tests.support.alerts.site import DUE_S, SLOW, TIMES, Peer, Site, play
 from tests.support.released.earlier import BEFORE_SNAPSHOTS, earlier_code
 
@@ -18,15 +21,39 @@ BEFORE_REMINDERS = "a7e9178f426995ea252fbe34a450ec4696919853"
 """Version 0.27.0."""
 
 
-def alerts_of(commit: str, home: Path, monkeypatch) -> type[Alerts]:
-    """The alerts of an earlier version, on top of today's status."""
+class OlderView:
+    """Today's `ClusterView`, with the names by which the earlier alerts call it."""
+
+    def __init__(self, view: cluster.ClusterView) -> None:
+        self._view = view
+
+    def __getattr__(self, name: str):
+        return getattr(self._view, "min_pause_s" if name == "rest_s" else name)
+
+    def infos(self, anew: bool):
+        return self._view.poll_reports(force=anew)
+
+    def refresh(self, anew: bool):
+        return self._view.refresh(force=anew)
+
+
+def alerts_of(commit: str, home: Path, monkeypatch) -> Callable[..., Alerts]:
+    """The unchanged alerts of an earlier version, on top of today's status, which also gets its former names."""
+    monkeypatch.setitem(sys.modules, "peer.status.standing", node_status)
+    monkeypatch.setattr(Snapshot, "lives", Snapshot.is_living, raising=False)
+    monkeypatch.setattr(BackupHealth, "troubles", BackupHealth.alert_warnings, raising=False)
     code = earlier_code(home, commit) / "peer" / "alerts"
     with monkeypatch.context() as patch:
         for name in ("teller", "faults", "service"):
             module = ModuleType(f"peer.alerts.{name}")
             patch.setitem(sys.modules, module.__name__, module)
             exec((code / f"{name}.py").read_text(), module.__dict__)
-    return module.Alerts
+
+    def older_alerts(env, notes, view, journal, receivers, board, times) -> Alerts:
+        older_times = module.Times(*times[: len(module.Times._fields)])  # the fields are in the same order
+        return module.Alerts(env, notes, OlderView(view), journal, receivers, board, older_times)
+
+    return older_alerts
 
 
 @pytest.mark.slow
@@ -45,11 +72,11 @@ def test_beside_older_peers_each_fault_is_told_once(tmp_path, monkeypatch, commi
         await asyncio.sleep(3 * DUE_S)
         assert site.told == [("a", True)]
         site.full.add("m3-1")
-        await asyncio.sleep(3 * DUE_S + TIMES.remind_s)
+        await asyncio.sleep(3 * DUE_S + TIMES.remind_after_s)
         assert site.told == [("a", True), ("a", True), ("a", False)] and "Reminder" in site.titles[-1]
         site.more.clear()
         site.full.clear()
-        await asyncio.sleep(3 * DUE_S + TIMES.remind_s)
+        await asyncio.sleep(3 * DUE_S + TIMES.remind_after_s)
         assert site.told[3:] == [("a", False)] * 2 and site.titles[3:] == ["All is well"] * 2
 
     play(scenario, "aaa")

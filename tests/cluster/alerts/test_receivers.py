@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.alerts.faults import Message
+from peer.alerts.message import Message
 from peer.alerts.receivers import Receiver, addresses_in, body_of
 from peer.errors import StartupError
 from peer.outgoing import guard

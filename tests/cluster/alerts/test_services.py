@@ -16,7 +16,7 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
-from peer.alerts.faults import Message
+from peer.alerts.message import Message
 from peer.alerts.receivers import Receiver
 from peer.outgoing.webhook import Webhooks
 from tests import ROOT

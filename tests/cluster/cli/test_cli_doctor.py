@@ -15,7 +15,7 @@ from peer.reports.records import Node
 from peer.runtime import examine
 from peer.runtime.examine import OK, PROBLEM, WARNING, Finding
 from peer.runtime.settings import PeerConfig
-from peer.status import standing
+from peer.status import node_status
 from peer.storage.syscalls import FileSystem
 from tests.support.api.fake_api import ACCESS_KEY, SECRET_KEY, fake_cluster
 from tests.support.cli.runner import Atoll, Ran
@@ -155,7 +155,9 @@ def test_mixed_versions_full_disks_and_clock_skew_are_reported() -> None:
     """Goal: peers of different versions, almost full disks and wrong clocks are reported."""
 
     def node(name: str, **told: Any) -> Node:
-        return standing.judged({"name": name, "version": "1", "capacity_bytes": 100, "used_bytes": 10} | told)
+        return node_status.with_standing(
+            {"name": name, "version": "1", "capacity_bytes": 100, "used_bytes": 10} | told
+        )
 
     assert checkup.versions([node("a"), node("b")]).state == OK
     assert "2 on b" in checkup.versions([node("a"), node("b", version="2")]).message

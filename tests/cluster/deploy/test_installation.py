@@ -12,7 +12,7 @@ import pytest
 from aiosmtpd.controller import Controller
 from aiosmtpd.handlers import Message
 
-from peer.status.local.installation import LOOK_S, RETRY_S, TRIAL, Installation
+from peer.status.local.installation import CHECK_INTERVAL_S, PROBE_CODE, RETRY_S, Installation
 from tests import ROOT
 from tests.support.api.webhook_world import Hook
 from tests.support.cluster.machine_world import MachineWorld
@@ -60,7 +60,7 @@ def test_each_cause_is_noticed_and_so_is_its_end(tmp_path: Path) -> None:
 def test_a_trial_needs_a_change_and_one_that_is_killed_is_repeated(tmp_path: Path) -> None:
     runs = tmp_path / "runs"
     python = program(tmp_path / "python", f"echo >> {runs}")
-    installation, times = Installation(str(python), __file__, []), itertools.count(step=LOOK_S)
+    installation, times = Installation(str(python), __file__, []), itertools.count(step=CHECK_INTERVAL_S)
     assert not any(installation.problem(next(times)) for _ in range(100)) and not runs.exists()
     program(python, f"echo >> {runs}; kill -9 $$")
 
@@ -74,7 +74,7 @@ def test_a_trial_needs_a_change_and_one_that_is_killed_is_repeated(tmp_path: Pat
 @pytest.mark.parametrize("fault", ["", "python", "stdlib", "packages"])
 def test_the_command_runs_atoll_or_names_the_two_commands(tmp_path: Path, fault: str) -> None:
     text = (ROOT / "deploy/launcher.sh").read_text()
-    assert TRIAL in text
+    assert PROBE_CODE in text
     launcher = program(tmp_path / "bin/atoll", text.replace("@HOME@", str(tmp_path)))
     program(tmp_path / "libexec/atoll", 'printf "%s|" "$@"; exit 7')
     if fault != "python":

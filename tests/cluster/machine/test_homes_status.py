@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.alerts.teller import TIMES
+from peer.alerts.notifier import TIMES
 from peer.client import Client
 from tests.support.api.webhook_world import Hook
 from tests.support.cluster.histories import Recorder
@@ -26,7 +26,7 @@ from tools.lab.sim.judges import linear
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1200)]
 
 MBIT = 5
-ALERTED_S = TIMES.hold_s + 4 * TIMES.look_s
+ALERTED_S = TIMES.alert_after_s + 4 * TIMES.poll_interval_s
 """A fault that lasts so long has been told."""
 
 
@@ -124,10 +124,10 @@ def test_a_reconnect_is_shown_but_causes_no_alert(tmp_path: Path) -> None:
     with with_alerts(tmp_path) as homes, homes.world.client(0, pin=True) as client:
         client.create_bucket("box")
         epoch = homes.epoch()
-        homes.watch(TIMES.hold_s - 20)  # a peer that has just started sends no alert anyway
+        homes.watch(TIMES.alert_after_s - 20)  # a peer that has just started sends no alert anyway
         with offline(homes.net), Recorder(client, "box", 0):
             assert homes.watch(30)["peer_down"]
-        print(homes.watch(TIMES.hold_s))
+        print(homes.watch(TIMES.alert_after_s))
         homes.world.wait_healthy()
         assert not homes.alerts and homes.epoch() == epoch
 
@@ -147,7 +147,7 @@ def test_catching_up_alerts_only_when_it_stalls(tmp_path: Path) -> None:
             machine.start()
         for machine in homes.world.machines:
             machine.wait_ready()
-        seen = homes.watch(TIMES.hold_s + ALERTED_S)
+        seen = homes.watch(TIMES.alert_after_s + ALERTED_S)
         print(seen)
         assert one.json_of("/v1/cluster")["verdict"] == "degraded"
         assert not homes.alerts

@@ -518,7 +518,7 @@ def a_certificate_expires(you: Operator) -> None:
 IMPATIENT = """
 from peer.status import backups
 from peer.status import reasons
-reasons.REFUSES_LONG_S = backups.FAILS_LONG_S = 2
+reasons.REFUSES_LONG_S = backups.FAILURE_GRACE_S = 2
 """
 
 

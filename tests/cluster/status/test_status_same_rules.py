@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from peer.status import standing
+from peer.status import node_status
 from peer.status.placement.partitions import CLASSES, Ranking, class_of, counts_of
 from peer.status.verdict import opinions
 from tests import ROOT
@@ -57,7 +57,7 @@ def some_ring(seed: int) -> tuple[Any, Any]:
         told["pending"] = b64encode(draw.randbytes(2)).decode()
     if draw.random() < 0.4:
         told |= {"code": "2+2", "holders": [draw.sample([*range(7), None], 4) for _ in range(16)]}
-    return told, [standing.judged(one) for one in nodes]  # type: ignore[arg-type]
+    return told, [node_status.with_standing(one) for one in nodes]  # type: ignore[arg-type]
 
 
 def classes(told: Any, nodes: Any) -> list[str]:
@@ -95,10 +95,10 @@ def test_the_page_judges_as_the_other_clients_do() -> None:
     assert page["rings"] == [classes(*one) for one in rings]
     assert set().union(*page["rings"]) == set(CLASSES) - {"unknown"}
     assert page["nodes"] == [
-        [standing.standing_of(one)["down"], standing.free_bytes(one), standing.used_part(one)]
+        [node_status.standing_of(one)["down"], node_status.free_bytes(one), node_status.used_part(one)]
         for one in nodes
     ]
-    assert page["chunks"] == list(map(standing.fragments_to_show, chunks))
+    assert page["chunks"] == list(map(node_status.fragments_to_show, chunks))
     assert page["views"] == [[opinions.belief(one, member) for member in "abc"] for one in views]
     assert page["SEVERAL"] == SEVERAL
 

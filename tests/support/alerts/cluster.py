@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import Any
 
-from peer.alerts.faults import Message, faults_in, message_of
+from peer.alerts.faults import current_faults
+from peer.alerts.message import Message, compose_message
 from tests.support.status.machines import Machines
 
 NOW_US = 1_800_000_000_000_000
@@ -27,11 +28,11 @@ class Cluster(Machines):
         return super()._report(member) | {"wall_us": NOW_US} | self.more
 
     def faults(self, told: Collection[str] = ()) -> set[str]:
-        return faults_in(self.told(), self.view.snapshot(), told)
+        return current_faults(self.told(), self.view.snapshot(), told)
 
     def message(self, told: Collection[str] = ()) -> Message:
         faults = self.faults(told)
-        return message_of(
+        return compose_message(
             self.told(), self.view.snapshot(), sorted(faults - {*told}), sorted({*told} - faults)
         )
 

@@ -9,17 +9,17 @@ from types import SimpleNamespace
 
 import msgpack
 
+from peer.alerts.notifier import AlertTimes
 from peer.alerts.service import Alerts
-from peer.alerts.teller import Times
 from peer.errors import Unavailable
 from peer.replication.messages import decode
 from peer.status.cluster import ClusterView
 from tests.support.status.machines import Machines
 from tools.lab.sim.machine.loop import VirtualLoop
 
-TIMES = Times(max_lookers=3, spare_s=120.0, remind_s=600.0)
-DUE_S = TIMES.hold_s + 2 * TIMES.look_s
-"""A fault is seen at the next look, and told at the first after `hold_s`."""
+TIMES = AlertTimes(max_pollers=3, spare_poll_interval_s=120.0, remind_after_s=600.0)
+DUE_S = TIMES.alert_after_s + 2 * TIMES.poll_interval_s
+"""A fault is seen at the next look, and told at the first after `alert_after_s`."""
 SLOW = {"condition": {"slow": {"operation": "fsync", "took_s": 3}}}
 
 
@@ -87,9 +87,9 @@ class Site:
 
     async def lookers(self) -> set[str]:
         """Those that poll once all is quiet."""
-        await asyncio.sleep(TIMES.hold_s + 6 * TIMES.look_s)
+        await asyncio.sleep(TIMES.alert_after_s + 6 * TIMES.poll_interval_s)
         self.polls.clear()
-        await asyncio.sleep(TIMES.asleep_s + TIMES.look_s)
+        await asyncio.sleep(TIMES.max_poll_gap_s + TIMES.poll_interval_s)
         return set(self.polls)
 
 

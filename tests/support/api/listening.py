@@ -130,7 +130,7 @@ class FakeCluster:
             "views": [{"id": ID, "answers": True, "believes": self.believes, "heard_s": {"b": self.looks}}]
         }
 
-    def listed_of(self, infos: Any) -> dict[str, Any]:
+    def list_from_reports(self, infos: Any) -> dict[str, Any]:
         return {"workers": [], "failed": []}
 
 

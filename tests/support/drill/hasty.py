@@ -10,7 +10,7 @@ import socket
 from functools import partial
 from importlib import import_module
 
-from peer.alerts.teller import Times
+from peer.alerts.notifier import AlertTimes
 from peer.machine import supervisor
 from peer.runtime import assembly
 
@@ -28,7 +28,7 @@ TIMERS_S = {
     "peer.runtime.network.UNMET_S": 15,
     "peer.runtime.resignation.HANGS_S": 18,
     "peer.runtime.resignation.READ_ONLY_S": 3,
-    "peer.status.backups.FAILS_LONG_S": 10,
+    "peer.status.backups.FAILURE_GRACE_S": 10,
 }
 libc = ctypes.CDLL(None, use_errno=True)
 
@@ -40,7 +40,7 @@ if __name__ == "__main__":
         module, _, name = timer.rpartition(".")
         assert getattr(import_module(module), name) > seconds
         setattr(import_module(module), name, seconds)
-    alerts = Times(hold_s=6.0, calm_s=(6.0,))
+    alerts = AlertTimes(alert_after_s=6.0, resolve_after_s=(6.0,))
     assembly.Alerts = partial(assembly.Alerts, times=alerts)
     supervisor.Outage = partial(supervisor.Outage, times=alerts)
     runpy.run_module("tools.cli", run_name="__main__", alter_sys=True)

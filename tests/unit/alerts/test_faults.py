@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from peer.alerts.faults import faults_in
+from peer.alerts.faults import current_faults
 from tests.support.alerts.cluster import BACKUP, NOW_US, Cluster
 from tests.support.status.machines import Machines
 from tools.cli.cluster import text
@@ -175,11 +175,11 @@ def test_a_machine_that_could_not_restart_is_told_once_and_stays_so_while_it_is_
     for name in ("m2-1", "m2-2"):
         cluster.more[name] = {"start_problem": "its Python is gone", "machine": machine}
     status = cluster.told()
-    assert (told := faults_in(status, cluster.view.snapshot(), ())) == {"cannot_restart m2"}
+    assert (told := current_faults(status, cluster.view.snapshot(), ())) == {"cannot_restart m2"}
     assert status["summary"]["title"] == "Working, but Atoll could not start again on m2"
     (advice,) = status["summary"]["advice"]
     assert "m2" in advice and "`sudo make install`, then `sudo atoll setup`" in advice
     cluster.dead |= {"m2-1", "m2-2"}
-    assert told < faults_in(cluster.told(), cluster.view.snapshot(), told)
+    assert told < current_faults(cluster.told(), cluster.view.snapshot(), told)
     cluster.dead, cluster.more = set(), {}
-    assert not faults_in(cluster.told(), cluster.view.snapshot(), told)
+    assert not current_faults(cluster.told(), cluster.view.snapshot(), told)

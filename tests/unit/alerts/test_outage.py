@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from peer.alerts.teller import TIMES
+from peer.alerts.notifier import TIMES
 from peer.machine import outage
 
 
@@ -19,7 +19,7 @@ def test_an_outage_that_lasts_is_recalled_weekly(monkeypatch: pytest.MonkeyPatch
         return SimpleNamespace(code=0, value=True)
 
     monkeypatch.setattr(outage, "time", SimpleNamespace(monotonic=lambda: now_s))
-    watch = outage.Outage(SimpleNamespace(job=job), TIMES._replace(asleep_s=7200))
+    watch = outage.Outage(SimpleNamespace(job=job), TIMES._replace(max_poll_gap_s=7200))
     while (now_s := now_s + 3600) < 15 * 86_400:
         watch.follow(None, ["no disk is mounted"], serving=False)
     assert sent == [(0, False), (7, True), (14, True)]

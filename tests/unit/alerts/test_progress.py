@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from peer.alerts.faults import faults_in
+from peer.alerts.faults import current_faults
+from peer.alerts.notifier import Notifier, SentRecord
 from peer.alerts.progress import Progress
-from peer.alerts.teller import Teller, Told
 from tests.support.status.machines import Machines
 
 
@@ -17,7 +17,7 @@ def faults_after(cluster: Machines, *working: str, told: Collection[str] = ()) -
         cluster.healing |= {name: {"repaired": now_s} for name in working}
         overview, snapshot = cluster.told(), cluster.view.snapshot()
         advances = progress.advances(snapshot, now_s)
-    return faults_in(overview, snapshot, told, advances=advances)
+    return current_faults(overview, snapshot, told, advances=advances)
 
 
 def catching_up(*names: str) -> Machines:
@@ -46,11 +46,15 @@ def test_progress_hides_no_other_fault() -> None:
 
 
 def test_reconnects_do_not_add_up_although_the_home_catches_up_between_them() -> None:
-    cluster, progress, teller = catching_up("m3-1", "m3-2"), Progress(60.0), Teller("m1", Told(), 0.0)
+    cluster, progress, notifier = (
+        catching_up("m3-1", "m3-2"),
+        Progress(60.0),
+        Notifier("m1", SentRecord(), 0.0),
+    )
     for now_s in range(0, 240, 5):
         is_away = now_s % 60 < 40
         cluster.dead = {"m3-1", "m3-2"} if is_away else set()
         overview, snapshot = cluster.told(), cluster.view.snapshot()
-        faults = faults_in(overview, snapshot, (), advances=progress.advances(snapshot, now_s))
-        assert overview["verdict"] == "degraded" and not teller.look(faults, {}, now_s, 0)
+        faults = current_faults(overview, snapshot, (), advances=progress.advances(snapshot, now_s))
+        assert overview["verdict"] == "degraded" and not notifier.evaluate(faults, {}, now_s, 0)
         cluster.healing = {name: {"repaired": now_s} for name in cluster.behind}

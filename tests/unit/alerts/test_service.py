@@ -10,24 +10,24 @@ import pytest
 
 from peer.alerts import service
 from peer.alerts.channel import Channel
-from peer.alerts.faults import Message
-from peer.alerts.teller import Times, Told
+from peer.alerts.message import Message
+from peer.alerts.notifier import AlertTimes, SentRecord
 from tests.support.status.machines import Machines
 
 
 def test_a_message_that_cannot_be_worded_passes_the_turn_on(monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal (ALERT-4): no peer sends while another says that it does."""
-    cluster, spawned, times = Machines(1, 1, 1), [], Times(hold_s=0)
+    cluster, spawned, times = Machines(1, 1, 1), [], AlertTimes(alert_after_s=0)
     cluster.kill("m3")
     env: Any = SimpleNamespace(now=lambda: 0.0, wall_us=lambda: 1, spawn=lambda work, _: spawned.append(work))
     receiver: Any = SimpleNamespace(id="hook", send=None)
     alerts = service.Alerts(env, None, cluster.view, None, [receiver], None, times)  # type: ignore[arg-type]
-    alerts._channels = {"hook": Channel(cluster.me, [Told(), Told()], 0.0, times)}
-    monkeypatch.setattr(service, "message_of", lambda *_: 1 / 0)
+    alerts._channels = {"hook": Channel(cluster.me, [SentRecord(), SentRecord()], 0.0, times)}
+    monkeypatch.setattr(service, "compose_message", lambda *_: 1 / 0)
 
     async def look_until_it_sends() -> None:
-        await alerts._look()
-        await alerts._look()
+        await alerts._poll()
+        await alerts._poll()
         await asyncio.gather(*spawned)
 
     with pytest.raises(ZeroDivisionError):
@@ -49,5 +49,5 @@ def test_a_trial_message_says_nothing_about_health() -> None:
         cluster: Any = Machines(1, 1, 1)
         cluster.dead = dead
         alerts = service.Alerts(cluster, None, cluster.view, None, [receiver], None)  # type: ignore[arg-type]
-        assert asyncio.run(alerts.trial()) == ""
+        assert asyncio.run(alerts.send_test()) == ""
     assert sent[0] == sent[1] and "m1-1" in sent[0].title

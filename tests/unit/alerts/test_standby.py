@@ -37,7 +37,7 @@ def test_a_verdict_that_takes_long_puts_the_next_look_off_but_not_the_alert(monk
 
     async def scenario(site: Site) -> None:
         site.full.add(site.last.member(site.last.me).name)
-        await asyncio.sleep(TIMES.hold_s + 3 * cluster.MAX_REST_S)
+        await asyncio.sleep(TIMES.alert_after_s + 3 * cluster.MAX_REST_S)
         assert site.told == [("a", True)]
         assert site.polls[site.first.me] / (len(site.peers) - 1) < 10
 
@@ -48,8 +48,8 @@ def test_a_harmless_change_costs_one_look() -> None:
     async def scenario(site: Site) -> None:
         await site.lookers()
         site.polls.clear()
-        site.last.alerts.changed()
-        await asyncio.sleep(TIMES.hold_s)
+        site.last.alerts.request_poll()
+        await asyncio.sleep(TIMES.alert_after_s)
         assert site.polls[site.last.me] == len(site.peers) - 1
 
     play(scenario, "aaa")
@@ -61,7 +61,7 @@ def test_the_death_of_the_peer_that_looks_is_told_in_time() -> None:
         site.first.task.cancel()
         site.dead.add(site.first.member(site.first.me).name)
         for peer in site.peers.values():
-            peer.alerts.changed()
+            peer.alerts.request_poll()
         await asyncio.sleep(DUE_S)
         assert site.told == [("a", True)]
 
@@ -73,7 +73,7 @@ def test_the_turn_passes_on_if_the_peer_that_looks_cannot_send() -> None:
         await site.lookers()
         site.refused.add(site.first)
         site.full.add(site.last.member(site.last.me).name)
-        await asyncio.sleep(DUE_S + TIMES.retry.first_s + 2 * TIMES.look_s)
+        await asyncio.sleep(DUE_S + TIMES.retry.first_s + 2 * TIMES.poll_interval_s)
         assert site.told == [("a", True)]
 
     play(scenario)
@@ -94,7 +94,7 @@ def test_the_peers_rest_again_after_a_fault_that_could_not_be_told() -> None:
 def test_of_many_peers_only_the_first_look_unless_they_fail(fate: str) -> None:
     async def scenario(site: Site) -> None:
         assert await site.lookers() == {site.first.me}
-        first = list(site.peers.values())[: TIMES.max_lookers]
+        first = list(site.peers.values())[: TIMES.max_pollers]
         site.full.add(site.last.member(site.last.me).name)
         if fate == "dies":
             for peer in first:
@@ -107,17 +107,17 @@ def test_of_many_peers_only_the_first_look_unless_they_fail(fate: str) -> None:
                 site.peers[peer.me] = Peer(site, peer.me, "b")
         site.refused.update(first if fate == "is refused" else ())
         site.polls.clear()
-        await asyncio.sleep(TIMES.spare_s + 3 * DUE_S if fate == "is refused" else DUE_S)
+        await asyncio.sleep(TIMES.spare_poll_interval_s + 3 * DUE_S if fate == "is refused" else DUE_S)
         assert site.told.count(("a", True)) == 1
         assert fate != "sends" or site.polls.keys() == {peer.me for peer in first}
 
-    play(scenario, "a" * (TIMES.max_lookers + 1))
+    play(scenario, "a" * (TIMES.max_pollers + 1))
 
 
 def test_the_peer_that_looks_reminds_and_the_others_learn_of_it_and_rest_again() -> None:
     async def scenario(site: Site) -> None:
         site.more["m2-1"] = SLOW
-        await asyncio.sleep(TIMES.remind_s + 3 * DUE_S)
+        await asyncio.sleep(TIMES.remind_after_s + 3 * DUE_S)
         assert [title.startswith("Reminder: ") for title in site.titles] == [False, True]
         assert await site.lookers() == {site.first.me}
         assert len({peer.alerts.report()["a"]["later"]["told"] for peer in site.peers.values()}) == 1

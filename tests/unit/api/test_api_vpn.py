@@ -23,7 +23,7 @@ from peer.status.local import vpn
 def test_the_interface_that_a_client_has_reached_decides(
     monkeypatch, advertised, reached, is_outside
 ) -> None:
-    monkeypatch.setattr(vpn, "lasting_addresses", lambda six: {"10.8.0.1": "wg0", "192.168.1.5": "eth0"})
+    monkeypatch.setattr(vpn, "stable_addresses", lambda ipv6: {"10.8.0.1": "wg0", "192.168.1.5": "eth0"})
     call = Fake(
         request=Fake(get_extra_info={"sockname": (reached, 7401)}.get),
         context=Fake(endpoints=Fake(all=[Fake(url=f"https://{advertised}:7401")])),

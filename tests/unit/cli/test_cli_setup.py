@@ -362,7 +362,7 @@ def test_a_machine_that_has_served_only_joins(machine):
 
 def test_after_a_reinstallation_links_have_the_new_address(machine, monkeypatch):
     monkeypatch.setattr("tools.cli.setup.host.is_own", lambda _: False)
-    monkeypatch.setattr("tools.cli.setup.host.lan_addresses", lambda six: ["192.0.2.8"])
+    monkeypatch.setattr("tools.cli.setup.host.lan_addresses", lambda ipv6: ["192.0.2.8"])
     for own, shown in (("192.0.2.7", "192.0.2.8"), ("", "192.0.2.7")):  # the second is that of a NAT
         machine.hold(old(), host="0.0.0.0", advertise="192.0.2.7", own_address=own)
         host = observe_host([machine.disk])

@@ -74,7 +74,7 @@ def warnings(monkeypatch):
             return outputs[command]
 
         monkeypatch.setattr(system, "run", run)
-        monkeypatch.setattr(firewall, "lasting_addresses", lambda six: {"192.0.2.7": "eth0"})
+        monkeypatch.setattr(firewall, "stable_addresses", lambda ipv6: {"192.0.2.7": "eth0"})
         peer = PeerConfig(data=Path("/d"), **{"host": "0.0.0.0", "advertise": "192.0.2.7"} | options)
         host = Host("nas", dict.fromkeys(map(Path, "ab"), Seen()))
         found = firewall.warnings(host, peer, has_other_machines=has_other_machines)

@@ -123,7 +123,7 @@ def test_an_address_is_listed_once_and_alike_by_all_its_peers() -> None:
                 members=[SimpleNamespace(id=k, name=k.upper(), zone=v) for k, v in peers.items()]
             ),
             addresses=lambda one: {"api_url": f"http://{one.zone}:7401", "s3_url": ""},
-            lives=lambda member: member in "bcf",
+            is_living=lambda member: member in "bcf",
         )
         env: Any = SimpleNamespace(now=lambda: 0.0)
         view: Any = SimpleNamespace(snapshot=lambda: snapshot)

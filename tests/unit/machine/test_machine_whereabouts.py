@@ -40,7 +40,7 @@ def at(monkeypatch: pytest.MonkeyPatch) -> Find:
         monkeypatch.setattr(whereabouts, "resolve_blocking", resolve)
         monkeypatch.setattr(whereabouts, "source_towards", lambda address: own)
         monkeypatch.setattr(whereabouts, "_interfaces", lambda: ["127.0.0.1", *filter(None, [own])])
-        monkeypatch.setattr(whereabouts, "lasting_addresses", lambda six: {own: "eth0"})
+        monkeypatch.setattr(whereabouts, "stable_addresses", lambda ipv6: {own: "eth0"})
         monkeypatch.setattr(socket, "gethostname", lambda: host_name)
         monkeypatch.setattr(socket, "getfqdn", lambda name: whole or name)
         entries = [one.partition("/") for one in listed.split()]

@@ -17,7 +17,7 @@ from peer.replication.quorum import Owners
 from peer.replication.selection import Preference
 from peer.status.cluster import ClusterView
 from peer.status.endpoints import Endpoints
-from peer.status.infos import offset_s
+from peer.status.poller import offset_s
 from peer.status.verdict.answers import PAUSED
 from peer.status.workers import WorkersView
 
@@ -364,8 +364,8 @@ def test_a_member_that_appears_during_a_poll_does_not_count_as_answering(reporte
         peers._send(*arguments)
 
     peers.replica.send = send
-    assert list(asyncio.run(peers.view.infos())) == ["one", "two"]
-    assert list(asyncio.run(peers.view.infos())) == list(NAMES)
+    assert list(asyncio.run(peers.view.poll_reports())) == ["one", "two"]
+    assert list(asyncio.run(peers.view.poll_reports())) == list(NAMES)
 
 
 def test_a_member_that_appears_just_after_a_poll_is_asked_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -375,9 +375,9 @@ def test_a_member_that_appears_just_after_a_poll_is_asked_at_once(monkeypatch: p
     peers.states["three"], peers.silent = "dead", {"two"}
     peers.told()
     peers.silent = set()
-    assert list(asyncio.run(peers.view.infos())) == ["one"]
+    assert list(asyncio.run(peers.view.poll_reports())) == ["one"]
     peers.states["three"] = "alive"
-    assert asyncio.run(peers.view.infos()) == peers.infos
+    assert asyncio.run(peers.view.poll_reports()) == peers.infos
 
 
 @pytest.mark.parametrize(
@@ -437,7 +437,7 @@ def test_reports_and_clock_offsets_of_former_members_are_dropped() -> None:
     epoch.members = epoch.everybody = epoch.members[:2]
     peers.view.polls.offsets["three"] = 1.0
     peers.told()
-    assert not peers.view.polls.of("three") and peers.view.polls.of("two")
+    assert not peers.view.polls.last_report("three") and peers.view.polls.last_report("two")
     assert "three" not in peers.view.polls.offsets
 
 
@@ -532,7 +532,7 @@ def test_only_operators_are_told_the_buckets_whose_deny_binds_more() -> None:
         return asyncio.run(overview(call))
 
     assert "notes" not in told(True)
-    peers.view.widened = lambda: ["photos", "taxes"]
+    peers.view.widened_deny_buckets = lambda: ["photos", "taxes"]
     (note,) = told(True)["notes"]
     assert note["code"] == "deny_widened" and ": photos, taxes." in note["message"]
     assert told(True)["verdict"] == "healthy" and "photos" not in str(told(False))

@@ -7,13 +7,12 @@ from typing import Any, get_args
 
 import pytest
 
-from peer.alerts.faults import faults_in
-from peer.alerts.teller import Stance
+from peer.alerts.faults import current_faults
 from peer.backup.instance import cause_of
 from peer.backup.target.store import Cause
 from peer.base.remedies import REMEDIES
 from peer.objects.encryption.masters import missing_master
-from peer.status.backups import CAUSES, Standing, standings
+from peer.status.backups import CAUSES, BackupHealth, evaluate_backups
 from tests.support.status.backups import NOW, S, report
 from tests.support.status.machines import Machines
 from tools.cli.cluster import checkup, text
@@ -45,8 +44,8 @@ FAILS = {"problem": "cannot write photos/secret.jpg", "cause": "full"}
 )
 def test_states_and_warnings(changed: dict[str, Any], state: str, warned: list[str]) -> None:
     """Goal: only a whole, recent backup is called complete; each warning has a remedy; viewers learn no names."""
-    standing = Standing(report(**changed), NOW)
-    summary, warnings = standing.summary(), standing.warnings()
+    health = BackupHealth(report(**changed), NOW)
+    summary, warnings = health.summary(), health.warnings()
     assert (summary["state"], [one["code"] for one in warnings]) == (
         state,
         [f"backup_{one}" for one in warned],
@@ -58,7 +57,7 @@ def test_states_and_warnings(changed: dict[str, Any], state: str, warned: list[s
 
 def test_a_withdrawn_claim_is_told_but_not_made() -> None:
     gone = FAILS | {"cause": "marker", "complete_us": 0, "was_complete_us": NOW - 60 * S}
-    summary = Standing(report(**gone), NOW).summary()
+    summary = BackupHealth(report(**gone), NOW).summary()
     assert summary["message"].endswith("marker file; before that it had copied up to 2027-01-15T07:59:00Z")
     assert (summary["state"], summary["copied_up_to"]) == ("failing", None) and summary["was_copied_up_to"]
 
@@ -66,13 +65,13 @@ def test_a_withdrawn_claim_is_told_but_not_made() -> None:
 @pytest.mark.parametrize(("cause", "said"), [("marker", "not mounted"), ("forbidden", "read-only")])
 def test_a_folder_fails_in_the_words_of_disks(cause: str, said: str) -> None:
     for machine in ("nas-1", ""):
-        told = Standing(report(**FAILS | {"cause": cause, "machine": machine}), NOW).summary()["told"]
+        told = BackupHealth(report(**FAILS | {"cause": cause, "machine": machine}), NOW).summary()["told"]
         assert (said in told) == bool(machine)
 
 
 @pytest.mark.parametrize(("machines", "todo"), [(["nas"], "Start nas"), (["other"], "Add a backup")])
 def test_a_folder_without_a_writer_names_its_machine(machines: list[str], todo: str) -> None:
-    (warning,) = Standing(
+    (warning,) = BackupHealth(
         report(machine="nas", leads=False, complete_us=NOW - 90 * S), NOW, machines
     ).warnings()
     assert "the machine nas" in warning["message"] and todo in warning["remedy"]
@@ -84,7 +83,7 @@ def test_every_cause_of_a_target_has_its_words() -> None:
 
 def test_the_leader_counts_and_of_two_the_one_that_claims_less() -> None:
     def claim(*reports: Any) -> int:
-        (one,) = standings([{"backups": [one], "wall_us": NOW} for one in reports] + [{}])
+        (one,) = evaluate_backups([{"backups": [one], "wall_us": NOW} for one in reports] + [{}])
         return one.report["complete_us"]
 
     stored, withdrawn = report(leads=False, complete_us=NOW - S), report(complete_us=0)
@@ -98,11 +97,11 @@ def test_the_leader_counts_and_of_two_the_one_that_claims_less() -> None:
 )
 def test_steps_mend_the_disk_of_a_folder_before_they_give_it_up(cause: str, do: str) -> None:
     failing = FAILS | {"cause": cause, "failing_since_us": NOW - 60 * S}
-    (warning,) = Standing(report(machine="nas", **failing), NOW).warnings()
+    (warning,) = BackupHealth(report(machine="nas", **failing), NOW).warnings()
     assert warning["steps"][0].items() >= {"do": do, "backup": "offsite", "machine": "nas"}.items()
     assert [step["do"] for step in warning["steps"][1:]] == ["add_backup"]
     assert ("delete nothing in the backup's folder" in warning["remedy"]) == (cause == "full")
-    assert "steps" not in Standing(report(**failing), NOW).warnings()[0], "a store has no disk"
+    assert "steps" not in BackupHealth(report(**failing), NOW).warnings()[0], "a store has no disk"
 
 
 def folder(name: str, buckets: tuple[str, ...] = (), **changed: Any) -> Any:
@@ -146,9 +145,9 @@ def unmounted(days: float = 1, **changed: Any) -> Any:
 )
 def test_a_disk_that_is_rotated_out_is_no_warning(absent: Any, other: Any, warned: list[str]) -> None:
     """Goal: for 14 days, and only while another folder is up to date with the same buckets. Its state stays."""
-    standing, _ = standings([{"backups": [absent, other], "wall_us": NOW}])
-    assert [one["code"] for one in standing.troubles()] == [f"backup_{one}" for one in warned]
-    assert (standing.summary()["state"], standing.summary()["away"]) == ("failing", not warned)
+    health, _ = evaluate_backups([{"backups": [absent, other], "wall_us": NOW}])
+    assert [one["code"] for one in health.alert_warnings()] == [f"backup_{one}" for one in warned]
+    assert (health.summary()["state"], health.summary()["away"]) == ("failing", not warned)
 
 
 def test_rotation_keeps_the_headline_calm_and_raises_no_alert() -> None:
@@ -158,14 +157,14 @@ def test_rotation_keeps_the_headline_calm_and_raises_no_alert() -> None:
         backups = [unmounted(days, machine="m1"), folder("b", machine="m1")]
         cluster.more["m1-1"] = {"backups": backups, "wall_us": NOW}
         told = cluster.told()
-        assert faults_in(told, cluster.view.snapshot(), ()) == faults
+        assert current_faults(told, cluster.view.snapshot(), ()) == faults
         assert (told["summary"]["title"] == calm["summary"]["title"]) == (not faults)
 
 
 @pytest.mark.parametrize("by_setup", [False, True])
 def test_an_empty_replacement_gets_commands_with_its_path_and_settings(by_setup: bool) -> None:
     info = {"backups": [unmounted(buckets=("secret",))], "wall_us": NOW, "machine": {"service": by_setup}}
-    ((warning,),) = (one.warnings() for one in standings([info]))
+    ((warning,),) = (one.warnings() for one in evaluate_backups([info]))
     assert re.findall("`([^`]+)`", warning["remedy"]) == [
         *["sudo atoll setup --from KIT --backup '/mnt/my a'"] * by_setup,
         "atoll backup remove a",
@@ -175,8 +174,8 @@ def test_an_empty_replacement_gets_commands_with_its_path_and_settings(by_setup:
 
 
 def test_no_object_is_blamed_for_a_missing_master_key() -> None:
-    standing = Standing(report(**FAILS | {"cause": cause_of(missing_master())}), NOW)
-    assert "master key" in standing.summary()["told"] and "delete" not in standing.remedy
+    health = BackupHealth(report(**FAILS | {"cause": cause_of(missing_master())}), NOW)
+    assert "master key" in health.summary()["told"] and "delete" not in health.remedy
 
 
 def test_a_missing_backup_or_alert_is_a_note_and_no_fault() -> None:
@@ -184,7 +183,11 @@ def test_a_missing_backup_or_alert_is_a_note_and_no_fault() -> None:
     status = cluster.told()
     assert [note["code"] for note in status["notes"]] == ["no_backup", "no_alert"] and not status["warnings"]
     assert [finding.state for finding in checkup.health(status)] == ["ok"] * 3
-    cluster.more["m1-1"] = {"alerts": {"id": Stance()._asdict()}, "backups": [report()], "wall_us": NOW}
+    cluster.more["m1-1"] = {
+        "alerts": {"id": {"told": (0, (), 0), "failures": 0}},
+        "backups": [report()],
+        "wall_us": NOW,
+    }
     (note,) = (line for line in text.summary(cluster.told()) if line.startswith("Note:"))
     assert "m2 and m3 send no alerts" in note
     cluster.more["m2-1"] = cluster.more["m3-1"] = cluster.more["m1-1"]
@@ -193,5 +196,5 @@ def test_a_missing_backup_or_alert_is_a_note_and_no_fault() -> None:
 
 
 def test_a_held_backup_without_its_machine_is_replaced_and_not_confirmed() -> None:
-    failing, held = Standing(report(machine="gone", held=True), NOW, ["nas"]).warnings()
+    failing, held = BackupHealth(report(machine="gone", held=True), NOW, ["nas"]).warnings()
     assert failing["steps"] == held["steps"] and "restore from them" in held["remedy"]

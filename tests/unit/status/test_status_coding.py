@@ -373,10 +373,10 @@ def test_a_plain_codec_is_one_warning_for_a_machine() -> None:
 
 def test_a_plan_says_what_may_fail_by_the_seats() -> None:
     world = Machines(2, 2, 2)
-    assert world.view.afterwards(Machines(2, 2, 2, code="4+2").epoch) == (
+    assert world.view.describe_tolerance_after(Machines(2, 2, 2, code="4+2").epoch) == (
         "Afterwards large objects are stored as 4+2 on 3 machines. Reads and writes continue if any disk or machine fails."
     )
-    assert world.view.afterwards(Machines(2, 2, 2, code="5+1").epoch).endswith(
+    assert world.view.describe_tolerance_after(Machines(2, 2, 2, code="5+1").epoch).endswith(
         "up to 2 fragments on one machine. Reads and writes continue if any disk fails, but not if a machine does."
     )
 

@@ -152,7 +152,7 @@ class Disk:
     def start(self) -> None:
         clocks = SimpleNamespace(cautious_us=lambda: self.time_s * 10**6)
         env: Any = SimpleNamespace(now=lambda: self.uptime_s, clocks=clocks)
-        self.sampler = growth.Sampler(env, self, lambda: self.sequence, self.cluster.view.polled)
+        self.sampler = growth.Sampler(env, self, lambda: self.sequence, self.cluster.view.poll_snapshot)
 
     def load(self, key: bytes, default: Any) -> Any:
         return msgpack.unpackb(self.stored)

@@ -81,14 +81,14 @@ class World:
     def snapshot(self) -> Any:
         return SimpleNamespace(living=tuple(one for one in self.members if one.id not in self.dead))
 
-    async def infos(self) -> dict[str, Any]:
+    async def poll_reports(self) -> dict[str, Any]:
         """What the living peers answer. Those of an earlier version have no durations."""
         told = {one: self.peers[one].told() for one in self.ids if one not in self.dead | self.silent}
         for one in self.old & told.keys():
             del told[one]["durations"]
         return told
 
-    counters = infos
+    poll_counters = poll_reports
 
     def living(self) -> list[str]:
         return [one for one in self.ids if one not in self.dead]
@@ -169,7 +169,7 @@ def test_a_follower_gets_each_sample_once_after_it_has_settled() -> None:
     view = world.views[world.ids[-1]]
 
     def news() -> Any:
-        return asyncio.run(view.news(asyncio.run(world.infos())))
+        return asyncio.run(view.news(asyncio.run(world.poll_reports())))
 
     world.pass_slot()
     assert news() is None

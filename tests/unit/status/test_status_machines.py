@@ -232,7 +232,7 @@ def test_a_cluster_without_a_fault_is_healthy_and_says_plainly_what_may_not_fail
 def test_after_one_of_three_machines_was_removed_not_all_is_well(served: bool) -> None:
     world = Machines(4, 4, 4, served=served)
     wanted = removed(world.epoch, *ids_of(world, "m3"))
-    assert world.view.afterwards(wanted) == (
+    assert world.view.describe_tolerance_after(wanted) == (
         "Afterwards 2 machines keep 3 copies of everything, 2 of them on one machine. A disk may fail, but no machine."
     )
     world.epoch = wanted
@@ -271,11 +271,11 @@ def test_a_plan_says_whether_a_machine_may_fail_afterwards() -> None:
     world = Machines(2, 2, 2, 2)
     wanted = removed(world.epoch, *ids_of(world, "m4"))
     assert (
-        world.view.afterwards(wanted)
+        world.view.describe_tolerance_after(wanted)
         == "Afterwards 3 machines keep 3 copies of everything. One machine may fail."
     )
     world.fail("m2-1")
-    assert world.view.afterwards(wanted).endswith("No machine may fail while m2-1 is down.")
+    assert world.view.describe_tolerance_after(wanted).endswith("No machine may fail while m2-1 is down.")
 
 
 @pytest.mark.parametrize("counts", [(3,), (1, 1, 1)])
@@ -285,7 +285,11 @@ def test_peers_that_share_one_zone_or_have_one_each_are_shown_as_peers(counts: t
     answer = told["summary"]["answers"][2]
     assert (answer["question"], answer["answer"]) == ("May another peer fail?", "Yes, one")
     assert ("one machine" in answer["because"]) == (len(counts) == 1)
-    assert "machines" not in told and told["warnings"] == [] and world.view.afterwards(world.epoch) == ""
+    assert (
+        "machines" not in told
+        and told["warnings"] == []
+        and world.view.describe_tolerance_after(world.epoch) == ""
+    )
 
 
 def test_a_dead_machine_is_one_message_with_the_reason_why_it_stays() -> None:

@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from peer.alerts.faults import message_of
+from peer.alerts.message import compose_message
 from peer.reports.advice import advice
 from peer.status.verdict.answers import answers_of
 from peer.status.verdict.machines import add_machine
@@ -22,7 +22,7 @@ def test_nobody_is_told_to_delete_without_a_majority() -> None:
     world = Machines(2)
     world.fail("m1-2")
     world.more["m1-1"] = {"storage": {"room_bytes": world.used_bytes}}
-    text = str(message_of(world.told(), world.view.snapshot(), [], []))
+    text = str(compose_message(world.told(), world.view.snapshot(), [], []))
     assert "100 % full" in text and "Free space" not in text
 
 

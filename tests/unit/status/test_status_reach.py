@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from peer.alerts.faults import faults_in
+from peer.alerts.faults import current_faults
 from peer.reports.records import Cluster
 from ring.changes import drained, joint_of
 from tests.support.effort import examples
@@ -95,8 +95,8 @@ def test_every_machine_names_the_cut_link_and_the_machine_that_is_needed(asked: 
     )
     assert [one["message"] for one in told["reasons"]] == ["m1 and m3 cannot reach each other"]
     assert [one["may_fail"] for one in told["machines"]["each"]] == [True, False, True]
-    assert "link_down" in faults_in(told, world.view.snapshot(), ())
-    assert world.view.afterwards(world.epoch).startswith("Repair the network first")
+    assert "link_down" in current_faults(told, world.view.snapshot(), ())
+    assert world.view.describe_tolerance_after(world.epoch).startswith("Repair the network first")
     assert world.view.ready()[0]
 
 

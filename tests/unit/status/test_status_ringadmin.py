@@ -35,7 +35,7 @@ class Gossip:
     def state(self, who: str) -> str:
         return self.states.get(who, "alive")
 
-    def lives(self, who: str) -> bool:
+    def is_living(self, who: str) -> bool:
         return self.state(who) in ("alive", "suspect")
 
     def find(self, name: str) -> Member:
@@ -49,7 +49,7 @@ class Gossip:
     def _own_info(self) -> dict[str, object]:
         return {}
 
-    def afterwards(self, wanted: object) -> str:
+    def describe_tolerance_after(self, wanted: object) -> str:
         return ""
 
     def snapshot(self) -> Mock:
@@ -59,7 +59,7 @@ class Gossip:
     async def refresh(self) -> None:
         return
 
-    async def polled(self) -> Mock:
+    async def poll_snapshot(self) -> Mock:
         return self.snapshot()
 
     async def nodes(self) -> list[object]:

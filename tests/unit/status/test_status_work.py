@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from peer.status import standing
+from peer.status import node_status
 from peer.status.capacity import plans
 from peer.status.verdict import work
 
@@ -71,7 +71,9 @@ def test_a_plan_names_the_peer_that_it_would_overfill(gain: int, overfull: str) 
         for name, used in (("a", 10), ("b", 50), ("c", None), ("d", 99))
     ]
     change: Any = {"nodes": [{"id": name, "bytes": gain} for name in "abc"]}
-    assert plans.judged(change, [standing.judged(one) for one in facts], 3, leaving="d")["outlook"] == {
+    assert plans.judged(change, [node_status.with_standing(one) for one in facts], 3, leaving="d")[
+        "outlook"
+    ] == {
         "fills": {"a": (10 + gain) / 100, "b": (50 + gain) / 100},
         "overfull": overfull,
         "afterwards": "Afterwards 3 peers keep 3 copies of everything, of which 1 may fail.",

@@ -55,7 +55,7 @@ class Served(Machines):
 
     def rezones(self, name: str) -> bool:
         before, self.me = self.epoch, self.member(name).id
-        asyncio.run(rezone(self, asyncio.run(self.view.polled())))  # type: ignore[arg-type]
+        asyncio.run(rezone(self, asyncio.run(self.view.poll_snapshot())))  # type: ignore[arg-type]
         return self.epoch != before
 
     def machines(self) -> dict[str, bool]:
@@ -81,8 +81,8 @@ def test_the_disk_of_a_dead_machine_counts_where_it_runs() -> None:
         assert world.machines() == {"m1": False, "m2": True}
         assert not world.view.safe_without("m1") and not world.view.safe_without("self")
         assert world.named("m1") == ["m1-1", "m3-1"]
-        assert world.view.snapshot().named({world.member("m3-1").id}) == "/mnt/moved on m1"
-        assert world.view.afterwards(world.epoch).startswith("Afterwards 2 machines")
+        assert world.view.snapshot().describe({world.member("m3-1").id}) == "/mnt/moved on m1"
+        assert world.view.describe_tolerance_after(world.epoch).startswith("Afterwards 2 machines")
         assert world.rezones("m3-1") == changes
     assert world.member("m3-1").zone == "m1"
 
@@ -211,7 +211,7 @@ def test_only_a_stray_keeps_polling_quickly(machine: str, disks: list[str], poll
         polled.append(sum(slept))
         return snapshot
 
-    world.env, world.view.polled = (
+    world.env, world.view.poll_snapshot = (
         SimpleNamespace(now=lambda: sum(slept), sleep=sleep, until_tick_s=float),
         poll,
     )

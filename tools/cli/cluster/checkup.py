@@ -15,7 +15,7 @@ from peer.client.sync import Client
 from peer.client.trust import FOR_OTHER_NAMES
 from peer.errors import AtollError, Denied, Unavailable
 from peer.runtime.examine import OK, PROBLEM, WARNING, Finding, certificate_names
-from peer.status.standing import ACT, FINE, SKEW_S, free_bytes, used_part
+from peer.status.node_status import ACT, FINE, MAX_SKEW_S, free_bytes, used_part
 from peer.status.verdict import opinions
 from peer.status.verdict.answers import BY_ITSELF
 from tools.cli.cluster import text
@@ -157,11 +157,11 @@ def _each(nodes: Sequence[NodeInfo], ask: Callable[[NodeInfo], Any]) -> list[tup
 
 
 def clocks(cluster: Cluster, now: datetime) -> Finding:
-    """Warn if `now`, this machine's time, differs by more than SKEW_S from that of the peer that answered. Otherwise
+    """Warn if `now`, this machine's time, differs by more than MAX_SKEW_S from that of the peer that answered. Otherwise
     the finding is OK and gives the largest skew between peers; `health` has the warnings about that skew."""
     ahead_s = (now - parse_time(cluster.get("time"))).total_seconds()
     skews = [abs(node.get("clock_skew_s") or 0.0) for node in cluster["nodes"]]
-    if abs(ahead_s) > SKEW_S:
+    if abs(ahead_s) > MAX_SKEW_S:
         way = "ahead of" if ahead_s > 0 else "behind"
         message = f"this machine's clock is {abs(ahead_s):,.0f} s {way} the cluster's: signed requests may be refused"
         return Finding("clocks", WARNING, message, "set the clock by NTP")

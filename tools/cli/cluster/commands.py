@@ -9,7 +9,7 @@ import click
 
 from peer.base.words import seconds_text, share_text
 from peer.errors import Unavailable
-from peer.status.standing import free_bytes
+from peer.status.node_status import free_bytes
 from tools.cli.cluster import ringchange
 from tools.cli.cluster.rotate_key import rotate_key
 from tools.cli.cluster.text import CHUNK_TITLES, chunk_cells, upgrade

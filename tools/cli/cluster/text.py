@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, cast
 
 from peer.base.words import counted, rate_text, seconds_text, share_text
 from peer.client.model import parse_time
-from peer.status.standing import DOWN, fragments_to_show, free_bytes
+from peer.status.node_status import DOWN_WORDS, fragments_to_show, free_bytes
 from peer.status.verdict import answers
 from tools.clikit.output import size_text, time_text
 
@@ -246,7 +246,7 @@ def _figures(nodes: Sequence[Node]) -> list[str]:
 def state(word: object) -> str:
     """A peer's state or another field of it, as text for people: gossip's `left` becomes "stopped", the rest is
     unchanged."""
-    return DOWN.get(str(word), str(word))
+    return DOWN_WORDS.get(str(word), str(word))
 
 
 def node(entry: Node) -> str:

@@ -13,7 +13,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from peer.accounts.names import check_name
-from peer.alerts.faults import Message
+from peer.alerts.message import Message
 from peer.backup import target_checks
 from peer.backup.guarded_stores import guarded_store, require_allowed_address
 from peer.backup.target import marks

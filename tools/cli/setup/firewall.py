@@ -9,7 +9,7 @@ from typing import NamedTuple
 from peer.base.addresses import is_loopback
 from peer.errors import AtollError
 from peer.runtime.settings import PeerConfig
-from peer.status.local.interface import lasting_addresses
+from peer.status.local.interface import stable_addresses
 from tools.cli.setup import system
 from tools.cli.setup.host import Host
 
@@ -49,7 +49,7 @@ def warnings(host: Host, peer: PeerConfig, *, has_other_machines: bool) -> Itera
 
 def _opening(wanted: Sequence[Ports], used: int, address: str, *, for_peers: bool = False) -> str:
     """The command that opens the ports at this address; "" if they are open."""
-    interface = lasting_addresses(six=":" in address).get(address, "")
+    interface = stable_addresses(ipv6=":" in address).get(address, "")
     commands = []
     if (status := _output("ufw", "status", "verbose")).startswith("Status: active"):
         closed = blocked_ports(wanted, used, allowed_by_ufw(status, interface, for_peers=for_peers))

@@ -87,7 +87,7 @@ class Host:
         is_elsewhere = vpn_of(advertised) or (
             settings.is_wildcard(peer.host) and self.has_lost_address(advertised)
         )
-        return next(iter(lan_addresses(six=":" in advertised) if is_elsewhere else []), advertised)
+        return next(iter(lan_addresses(ipv6=":" in advertised) if is_elsewhere else []), advertised)
 
     def url_for_users(self, url: str) -> str:
         peer = self.peer

@@ -57,7 +57,7 @@ class Wholeness:
         coded = partitions.coded(snapshot)
         if snapshot.epoch.seats is not None and Redundancy(snapshot, coded).to_map()["whole"]:
             self._judge_whole(snapshot.epoch, up)
-        heads = snapshot.reach.margin(partitions.spread(snapshot.epoch), snapshot.unspread)
+        heads = snapshot.reach.margin(partitions.spread(snapshot.epoch), snapshot.lacking_or_spreading)
         if (machines := (coded.margin(heads) if coded else heads).machines) > 0:
             self._judge_machines(machines)
 

@@ -1,5 +1,5 @@
 /** Reads the judgements in the peers' answers. If the page has gone on at a peer of an older version, which sends none, it
- * shows the bare facts and calls nothing fine. The few rules that no answer has are those of `peer/status/standing.py`. Pure. */
+ * shows the bare facts and calls nothing fine. The few rules that no answer has are those of `peer/status/node_status.py`. Pure. */
 
 /** @typedef {Record<string, any>} Told */
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from peer.status.standing import judged, standing_of
+from peer.status.node_status import standing_of, with_standing
 
 WELL: Any = {
     "state": "alive", "ring": "active", "whole": True, "flags": [], "used_bytes": 0, "capacity_bytes": 100,
@@ -51,5 +51,5 @@ def test_a_clock_is_judged_in_both_directions(skew_s: float | None, look: str | 
 
 def test_the_standing_that_a_peer_sent_is_kept() -> None:
     sent = WELL | {"standing": {"word": "of a later version"}, "further": 1}
-    assert judged(sent) == sent
-    assert judged(WELL) == WELL | {"standing": standing_of(WELL)} and "standing" not in WELL
+    assert with_standing(sent) == sent
+    assert with_standing(WELL) == WELL | {"standing": standing_of(WELL)} and "standing" not in WELL

@@ -22,7 +22,7 @@ ROUND_TRIP_S = 1.0
 """The clock in an answer that took longer is ignored: its time may be off by half of the round trip."""
 
 
-class Infos:
+class ReportPoller:
     """Keeps the last answer of each member.
 
     `own()` returns what this peer reports about itself. `lives(member)` returns whether gossip believes a member alive
@@ -55,7 +55,7 @@ class Infos:
     def _ask(self) -> Send:
         return self._replica.preference.patient(self._replica.send)
 
-    def of(self, member: str) -> Report:
+    def last_report(self, member: str) -> Report:
         """The last answer of a member; {} if it never answered. For this peer itself, a new report; that raises
         Unavailable before it has a ring."""
         return self._own() if member == self._replica.me else self._told.get(member, {})
@@ -91,23 +91,23 @@ class Infos:
         self._told[member] = reply.report
         return self._told[member]
 
-    async def refresh(self, anew: bool = False) -> None:
+    async def refresh(self, force: bool = False) -> None:
         """Poll the other living members, suspects included, and keep their answers. Each has DEADLINE_S to answer. One
         that does not is put into `silent`, so that its old answer is not taken for its present state. Raises
         Unavailable before this peer has a ring.
 
-        A poll under way is awaited first. Unless `anew`, that poll is enough, and so is one that asked all these
+        A poll under way is awaited first. Unless `force`, that poll is enough, and so is one that asked all these
         members within the last EVERY_S seconds. If no other member is living, nothing changes.
         """
         replica = self._replica
         while self._asking is not None:
             await asyncio.shield(self._asking)
-            if not anew:
+            if not force:
                 return None
         now = replica.env.now()
         others = [m.id for m in replica.epoch.members if m.id != replica.me and self._lives(m.id)]
         recent = now - self._asked_s < EVERY_S and (self.answered | self.silent).issuperset(others)
-        if not others or (recent and not anew):
+        if not others or (recent and not force):
             return None
         asking = self._asking = replica.env.future()
         try:
@@ -184,7 +184,7 @@ class Infos:
             done(reply)
 
         watcher = self._replica.me if self.is_watcher else ""
-        call(self._ask, member, Info(0, known=deltas.name_of(base), watcher=watcher), deadline_s, got)
+        call(self._ask, member, Info(0, known=deltas.digest_of(base), watcher=watcher), deadline_s, got)
 
 
 def offset_s(theirs_us: int, sent_us: int, round_trip_s: float) -> float | None:

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.alerts.faults import message_of
+from peer.alerts.message import compose_message
 from peer.status.local import damage_log
 from peer.status.local.damage_log import DamageLog
 from tests.support.alerts.cluster import BACKUP, NOW_US, Cluster
@@ -162,7 +162,7 @@ def test_keys_that_have_expired_at_a_store_are_told_with_the_command_for_new_one
 def test_a_reminder_says_what_is_still_wrong_and_begins_nothing() -> None:
     cluster = Cluster(1, 1, 1)
     cluster.kill("m3")
-    message = message_of(cluster.told(), cluster.view.snapshot(), [], [], sorted(cluster.faults()))
+    message = compose_message(cluster.told(), cluster.view.snapshot(), [], [], sorted(cluster.faults()))
     assert message.title == f"Reminder: {cluster.message().title}" and not message.begun
     assert message.lines[0] == "Still: m3 is down; the cluster is degraded."
     assert message.lines[1:] == cluster.message().lines[1:]

@@ -1,4 +1,4 @@
-"""Goal (ALERT-1 to ALERT-4, ALERT-10): what a receiver gets from several tellers, in virtual time."""
+"""Goal (ALERT-1 to ALERT-4, ALERT-10): what a receiver gets from several notifiers, in virtual time."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from peer.alerts.channel import Channel
-from peer.alerts.teller import TIMES, News, Teller, Told
+from peer.alerts.notifier import TIMES, Notification, Notifier, SentRecord
 from tests.support.effort import examples
 
 HOUR_S, DAY_S = 3600, 86_400
-LOOK_S, HOLD_S = int(TIMES.look_s), int(TIMES.hold_s)
+LOOK_S, HOLD_S = int(TIMES.poll_interval_s), int(TIMES.alert_after_s)
 SOON_S = HOLD_S + 4 * LOOK_S
 DOWN = ("degraded", "down a")
 
@@ -27,10 +27,10 @@ class Peer:
     side: int = 0
     """Peers reach only those of their side."""
     reaches: bool = True
-    teller: Teller | None = None
-    disk: Told = field(default_factory=Told)
+    notifier: Notifier | None = None
+    disk: SentRecord = field(default_factory=SentRecord)
     frozen: bool = False
-    sending: tuple[int, News | None] | None = None
+    sending: tuple[int, Notification | None] | None = None
 
 
 class World:
@@ -42,20 +42,20 @@ class World:
         self.now_s, self.up, self.answers = 0, True, True
         self.faults: Collection[str] = ()
         self.seen: Callable[[Peer], Collection[str]] = lambda peer: self.faults
-        self.got: list[tuple[int, News]] = []
+        self.got: list[tuple[int, Notification]] = []
         self.tries = 0
         for peer in self.peers:
             self.start(peer)
 
     def start(self, peer: Peer) -> None:
-        peer.teller, peer.sending = Teller(peer.name, peer.disk, self.now_s), None
+        peer.notifier, peer.sending = Notifier(peer.name, peer.disk, self.now_s), None
 
     def run(self, seconds: float, faults: Collection[str] | None = None) -> None:
         self.faults = self.faults if faults is None else faults
         for _ in range(int(seconds) // self.step_s):
             self.now_s += self.step_s
-            due = [one for one in self.peers if one.teller and not one.frozen]
-            stances = {one.name: (one.side, one.teller.stance) for one in due if one.teller}
+            due = [one for one in self.peers if one.notifier and not one.frozen]
+            stances = {one.name: (one.side, one.notifier.state) for one in due if one.notifier}
             for peer in due:  # those that look at the same moment see each other as they were before
                 if self.now_s % LOOK_S == peer.phase_s:
                     near = {name: one for name, (side, one) in stances.items() if side == peer.side}
@@ -63,26 +63,26 @@ class World:
                 self._answer(peer)
 
     def _look(self, peer: Peer, others: dict) -> None:
-        assert peer.teller is not None
+        assert peer.notifier is not None
         for stance in others.values():
-            peer.teller.learn(stance.told, self.now_s)
+            peer.notifier.adopt(stance.last_sent, self.now_s)
         wall_us = (1000 * DAY_S + self.now_s + peer.skew_s) * 10**6
-        if news := peer.teller.look(self.seen(peer), others, self.now_s, wall_us):
+        if news := peer.notifier.evaluate(self.seen(peer), others, self.now_s, wall_us):
             self.tries += 1
             arrives = self.up and peer.reaches
             self.got += [(self.now_s, news)] * arrives
             peer.sending = self.now_s + self.answer_s, news if arrives and self.answers else None
 
     def _answer(self, peer: Peer) -> None:
-        assert peer.teller is not None
+        assert peer.notifier is not None
         if peer.sending is not None and self.now_s >= peer.sending[0]:
             (_, news), peer.sending = peer.sending, None
-            peer.teller.sent(news, self.now_s) if news else peer.teller.failed()
-        peer.disk = peer.teller.stance.told
+            peer.notifier.on_sent(news, self.now_s) if news else peer.notifier.on_failed()
+        peer.disk = peer.notifier.state.last_sent
 
     @property
     def said(self) -> list[tuple[str, ...]]:
-        return [news.told.faults for _, news in self.got]
+        return [news.record.faults for _, news in self.got]
 
 
 peers = st.lists(
@@ -106,13 +106,13 @@ def play(world: World, script: list) -> dict[int, Collection[str]]:
     history: dict[int, Collection[str]] = {}
     for act, index, seconds in script:
         peer = world.peers[index % len(world.peers)]
-        rest = [one for one in world.peers if one is not peer and one.teller and not one.frozen]
+        rest = [one for one in world.peers if one is not peer and one.notifier and not one.frozen]
         known = not peer.sending and any(one.disk >= peer.disk for one in rest)
         if isinstance(act, set):
             world.faults = act
         elif act == "kill" and known:
-            peer.teller = None
-        elif act == "start" and not peer.sending and (peer.teller is None or not rest):
+            peer.notifier = None
+        elif act == "start" and not peer.sending and (peer.notifier is None or not rest):
             world.start(peer)
         elif (act == "freeze" and known) or act == "thaw":
             peer.frozen = act == "freeze"
@@ -131,12 +131,12 @@ def test_each_message_is_news_that_has_lasted_and_the_last_one_is_true(
     world = World(*some, answer_s=answer_s)
     history, known = play(world, script), set()
     for at_s, news in world.got:
-        assert set(news.told.faults) == known.union(news.begun).difference(news.over)
-        assert known.isdisjoint(news.begun) and known.issuperset(news.over), "ALERT-3: it was told before"
+        assert set(news.record.faults) == known.union(news.begun).difference(news.resolved)
+        assert known.isdisjoint(news.begun) and known.issuperset(news.resolved), "ALERT-3: it was told before"
         looks = [history[at_s - ago_s] for ago_s in (0, HOLD_S) if at_s - ago_s in history]
         began = any(all(fault in one for one in looks) for fault in news.begun)
-        assert began or any(all(fault not in one for one in looks) for fault in news.over), "ALERT-1"
-        known = set(news.told.faults)
+        assert began or any(all(fault not in one for one in looks) for fault in news.resolved), "ALERT-1"
+        known = set(news.record.faults)
     world.up = True
     world.run(30)
     world.step_s, world.now_s = LOOK_S, world.now_s - world.now_s % LOOK_S + LOOK_S
@@ -177,22 +177,22 @@ def test_a_fault_of_less_than_a_minute_is_not_told_and_a_longer_one_once_with_it
 
 def test_after_a_quiet_time_an_end_is_told_after_a_minute_again() -> None:
     world = World(Peer("a"), step_s=LOOK_S)
-    for calm_s in (*TIMES.calm_s, TIMES.calm_s[-1], None):
-        world.run(0 if calm_s else TIMES.quiet_s)
+    for resolve_after_s in (*TIMES.resolve_after_s, TIMES.resolve_after_s[-1], None):
+        world.run(0 if resolve_after_s else TIMES.flap_reset_s)
         world.run(SOON_S, DOWN)
         ended_s = world.now_s
-        world.run((calm_s or HOLD_S) + 2 * LOOK_S, ())
-        assert world.said[-1] == () and world.got[-1][0] - ended_s >= (calm_s or HOLD_S)
+        world.run((resolve_after_s or HOLD_S) + 2 * LOOK_S, ())
+        assert world.said[-1] == () and world.got[-1][0] - ended_s >= (resolve_after_s or HOLD_S)
 
 
 def test_the_next_peer_tells_if_the_first_dies_before_and_repeats_once_if_it_dies_while_sending() -> None:
     world = World(answer_s=10)
     world.run(HOLD_S - LOOK_S, DOWN)
-    world.peers[0].teller = None
+    world.peers[0].notifier = None
     while not world.got:
         world.run(1)
     assert world.now_s <= SOON_S
-    world.peers[1].teller = None
+    world.peers[1].notifier = None
     world.run(HOUR_S)
     assert world.said == [DOWN, DOWN]
 
@@ -262,14 +262,16 @@ def test_each_side_of_a_partition_tells_once_and_the_end_is_told_once(reaches: b
 
 
 class Weeks:
-    """Peers with both tellers, which look every half hour. Each day one of them restarts."""
+    """Peers with both notifiers, which look every half hour. Each day one of them restarts."""
 
-    STEP_S, TIMES = 1800, TIMES._replace(asleep_s=HOUR_S)
+    STEP_S, TIMES = 1800, TIMES._replace(max_poll_gap_s=HOUR_S)
 
     def __init__(self, count: int, skew_s: int = 0) -> None:
         self.now_s, self.skew_s, self.up = 0, skew_s, True
-        self.channels = {name: Channel(name, [Told(), Told()], 0, self.TIMES) for name in "abc"[:count]}
-        self.got: list[tuple[float, News]] = []
+        self.channels = {
+            name: Channel(name, [SentRecord(), SentRecord()], 0, self.TIMES) for name in "abc"[:count]
+        }
+        self.got: list[tuple[float, Notification]] = []
 
     def run(self, days: float, faults: Collection[str]) -> None:
         for _ in range(int(days * DAY_S) // self.STEP_S):
@@ -278,23 +280,23 @@ class Weeks:
                 self._look(name, faults)
             if self.now_s % DAY_S == 12 * HOUR_S:
                 name = sorted(self.channels)[self.now_s // DAY_S % len(self.channels)]
-                records = [teller.stance.told for teller in self.channels[name].tellers]
+                records = [notifier.state.last_sent for notifier in self.channels[name].notifiers]
                 self.channels[name] = Channel(name, records, self.now_s, self.TIMES)
 
     def _look(self, name: str, faults: Collection[str]) -> None:
         others = [
-            {other: one.tellers[index].stance for other, one in self.channels.items() if other != name}
+            {other: one.notifiers[index].state for other, one in self.channels.items() if other != name}
             for index in (0, 1)
         ]
-        self.channels[name].learn(others, self.now_s)
+        self.channels[name].adopt(others, self.now_s)
         wall_us = (1000 * DAY_S + self.now_s + self.skew_s * (name == "b")) * 10**6
-        for teller, news in self.channels[name].look(faults, others, self.now_s, wall_us):
+        for notifier, news in self.channels[name].evaluate(faults, others, self.now_s, wall_us):
             self.got += [(self.now_s / DAY_S, news)] * self.up
-            teller.sent(news, self.now_s) if self.up else teller.failed()
+            notifier.on_sent(news, self.now_s) if self.up else notifier.on_failed()
 
     @property
     def reminded(self) -> list[int]:
-        return [int(day) for day, news in self.got if not (news.begun or news.over)]
+        return [int(day) for day, news in self.got if not (news.begun or news.resolved)]
 
 
 @pytest.mark.parametrize(("count", "fault"), [(1, "degraded"), (2, "room_short")])

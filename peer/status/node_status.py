@@ -16,16 +16,16 @@ MIND: Final = "mind"
 ACT: Final = "act"
 
 LIVING: Final = ("alive", "suspect")
-DOWN: Final[Mapping[str, str]] = {"dead": "dead", "left": "stopped"}
+DOWN_WORDS: Final[Mapping[str, str]] = {"dead": "dead", "left": "stopped"}
 CATCHING_UP: Final = "catching up"
-FLAGS: Final = {
+FLAG_WORDS: Final = {
     "full": "disk full",
     "read-only": "disk read-only",
     "slow": "slow disk",
     "blocked": "hangs at times",
 }
 """The worst first."""
-DISKS: Final = {
+DISK_WORDS: Final = {
     "member": "starting",
     "new": "joining",
     "failed": "disk failed",
@@ -36,13 +36,13 @@ DISKS: Final = {
 """Words for the states of a disk on which no member answers."""
 DISK_CODES: Final = {"failed": "disk_failed", "not_mounted": "disk_not_mounted", "waiting": "disk_waiting"}
 """The health code of each state of a disk that needs an operator."""
-SKEW_S: Final = 5.0
+MAX_SKEW_S: Final = 5.0
 """A clock that differs from the others by more than this is reported."""
 FILLING, NEARLY_FULL = 0.85, 0.95
 """From these parts of its room on, a peer's space is to be kept in mind, and somebody should act."""
 
 
-def judged(node: NodeFacts) -> Node:
+def with_standing(node: NodeFacts) -> Node:
     """The node with its `standing`. One that it has already is kept."""
     return {"standing": standing_of(node), **node}
 
@@ -53,8 +53,8 @@ def standing_of(node: NodeFacts) -> Standing:
     return {
         "word": word,
         "look": look,
-        "down": node.get("state") not in LIVING or ailing(node),
-        "space": None if part is None else space_of(part),
+        "down": node.get("state") not in LIVING or has_unusable_disk(node),
+        "space": None if part is None else space_severity(part),
         "clock": None if skew_s is None else MIND if is_skewed(skew_s) else FINE,
     }
 
@@ -72,28 +72,28 @@ def used_part(node: NodeFacts) -> float | None:
     return None if free is None else used / (used + free) if free else 1.0
 
 
-def ailing(node: NodeFacts) -> bool:
+def has_unusable_disk(node: NodeFacts) -> bool:
     """Whether its supervisor says that it cannot run on its disk. Gossip takes some seconds longer to notice."""
     return "disk" in node and node["disk"]["state"] in DISK_CODES
 
 
 def is_skewed(skew_s: float) -> bool:
-    return abs(skew_s) > SKEW_S
+    return abs(skew_s) > MAX_SKEW_S
 
 
-def space_of(used_part: float) -> Look:
+def space_severity(used_part: float) -> Look:
     return ACT if used_part >= NEARLY_FULL else MIND if used_part >= FILLING else FINE
 
 
 def _worst(node: NodeFacts) -> tuple[str, Look]:
     state, ring = node.get("state", "unknown"), node.get("ring", "active")
-    if ailing(node):
+    if has_unusable_disk(node):
         return node["disk"]["word"], ACT
     if state not in LIVING:
-        return DOWN.get(state, "not seen yet"), ACT
+        return DOWN_WORDS.get(state, "not seen yet"), ACT
     if state == "suspect":
         return "suspected", MIND
-    for flag, word in FLAGS.items():
+    for flag, word in FLAG_WORDS.items():
         if flag in node.get("flags", ()):
             return word, MIND
     if ring != "active":
