@@ -114,13 +114,15 @@ class HealthJournal:
         """Write one entry when a warning about a backup begins, and one when the backup has none left."""
         before, self._troubled = self._troubled, {}
         for backup in snapshot.backups:
-            warnings, known = backup.troubles(), before.get(backup.name, [])
+            warnings, known = backup.alert_warnings(), before.get(backup.name, [])
             self._troubled[backup.name] = [one["code"] for one in warnings]
             for one in warnings:
                 if one["code"] not in known:
                     self._journal.note(WARNING, REPAIR, one["code"], one["message"])
             if known and not warnings:
-                news = f"is away, and {backup.stand_in} is up to date" if backup.stand_in else "works again"
+                news = (
+                    f"is away, and {backup.covered_by} is up to date" if backup.covered_by else "works again"
+                )
                 self._journal.note(INFO, REPAIR, "backup_works", f"the backup {backup.name} {news}")
 
     def _clocks(self, snapshot: Snapshot) -> None:
