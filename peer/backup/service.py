@@ -22,14 +22,14 @@ from peer.backup.catalog.common import rows_in
 from peer.backup.instance import BackupInstance, scope_of, settings_digest_of
 from peer.backup.journal import Cursor, Journal
 from peer.backup.leader.backlog import Failure
-from peer.backup.leader.comparison import label_of
+from peer.backup.leader.comparison import display_name
 from peer.backup.leader.driver import Leader
-from peer.backup.leader.rounds import Host
-from peer.backup.leader.troubles import failure_of
+from peer.backup.leader.failures import failure_from_error
+from peer.backup.leader.rounds import LeaderHost
 from peer.backup.omissions import Omission, copies, omission_of
 from peer.backup.options import DEFAULT, Options
 from peer.backup.records import Backup, BackupTable, Progress, is_backup_row, is_heartbeat_row, unseal
-from peer.backup.restore.watch import RestoreWatch
+from peer.backup.restore.monitor import RestoreMonitor
 from peer.backup.target import listings
 from peer.backup.target.folder_store import FolderStore
 from peer.backup.target.store import Address, Credentials, Store, certificate_expiry_s
@@ -113,7 +113,7 @@ class Backups:
         self.table = BackupTable(replica)
         self.known: dict[str, Backup] = {}
         self.worker = BackupWorker(replica, options, self._waiting)
-        self.restores = RestoreWatch(replica, rows, objects.buckets)
+        self.restores = RestoreMonitor(replica, rows, objects.buckets)
         self._journal = Journal(replica.env, options.journal_bytes)
         self._local: dict[str, _LocalState] = {}
         self._older: set[str] = set()
@@ -206,10 +206,10 @@ class Backups:
         was_complete_us = stored.was_complete_us if stored.scope == scope else 0
         before = Failure(*stored.failing) if stored.failing else None
         failure = (
-            (leader.troubles.first() if leader else None) or part.failure or (None if leader else before)
+            (leader.failures.current() if leader else None) or part.failure or (None if leader else before)
         )
-        oldest = leader.backlog.oldest() if leader else None
-        running = sorted(leader.comparisons, key=lambda one: not one.plan.fills) if leader else []
+        oldest = leader.backlog.oldest_order() if leader else None
+        running = sorted(leader.comparisons, key=lambda one: not one.plan.fills_gap) if leader else []
         checks = [one.check for one in running if one.plan.why == "check" or one.check["found"]]
         settings = SettingsReport(
             folder=backup.address if backup.machine else "", buckets=list(backup.buckets), recipient=backup.recipient,
@@ -225,7 +225,7 @@ class Backups:
             problem=failure.message if failure else "", cause=failure.cause if failure else "",
             failing_since_us=failure.since_us if failure else 0,
             held=self._replica.epoch.generation != backup.generation or bool(failure and failure.cause == "newer"),
-            waiting=len(leader.backlog) if leader else 0, oldest=label_of(oldest) if oldest else "",
+            waiting=len(leader.backlog) if leader else 0, oldest=display_name(oldest) if oldest else "",
             sent_bytes=target.sent_bytes if target else 0,
             comparing=running[0].report.copy() if running else None, compared_us=stored.compared_us,
             pruning_refused=leader.pruning_refused if leader else "", asked_us=stored.asked_us,
@@ -244,7 +244,7 @@ class Backups:
         if table == SYSTEM and is_backup_row(row):
             self._outdated.set()
         elif table == SYSTEM and is_heartbeat_row(row):
-            self.restores.pulsed()
+            self.restores.on_heartbeat()
         elif self._journal.id and (table in (OBJECT, HISTORY) or catalog.key_of_row(row) is not None):
             self._journal.note(row, ballot)
 
@@ -316,7 +316,7 @@ class Backups:
                 stored = {name: await self.table.progress(name) for name in found}
                 self._follow(found, stored)
                 for name, leader in leaders.items():
-                    leader.register.follow(stored.get(name, Progress()))
+                    leader.register.observe(stored.get(name, Progress()))
                 for name, backup in found.items():
                     await self._check_same_disk(backup, self._local[name])
                     await self._measure_disk_usage(backup, self._local[name])
@@ -434,15 +434,15 @@ class Backups:
 
     async def _lead(self, name: str, part: _LocalState) -> None:
         change = partial(self.table.change_progress, name)
-        host = Host(self._replica, self._options, change, self._is_paused, self._older, self._answered)
+        host = LeaderHost(self._replica, self._options, change, self._is_paused, self._older, self._answered)
         while True:
             try:
-                part.leader = await Leader.take(host, self._target(self.known[name]), part.complete_us)
+                part.leader = await Leader.take_lead(host, self._target(self.known[name]), part.complete_us)
                 part.failure = None
                 self._outdated.set()  # a check may have been asked for meanwhile
                 await part.leader.run()
                 part.progress = await self.table.progress(name)
             except Exception as error:  # noqa: BLE001 - WORK-2
-                part.failure = failure_of(self._env, "leader", error, part.failure)
+                part.failure = failure_from_error(self._env, "leader", error, part.failure)
             part.leader = None
             await self._env.sleep(self._options.round_s * (1 + self._env.rng.random()))

@@ -133,7 +133,9 @@ def problems_of(seed: int) -> list[str]:
         for place in PLACES:
             await ask(world, partial(purge, place))
 
-    with patch.multiple("peer.backup.leader.pace", CLAIM_S=0.5, QUIET_CLAIM_S=0.5):
+    with patch.multiple(
+        "peer.backup.leader.claim_schedule", CLAIM_INTERVAL_S=0.5, QUIET_CLAIM_INTERVAL_S=0.5
+    ):
         run(schedule, round_s=0.5, lanes=((1 << 20, 1), (1 << 62, 1)))
     return problems
 
@@ -151,7 +153,7 @@ def test_many_schedules(seed: int) -> None:
 
 @pytest.mark.slow
 def test_a_claim_alone_would_leave_holes() -> None:
-    with patch.object(Coverage, "copied"):
+    with patch.object(Coverage, "record_copy"):
         assert any(problem.startswith("a hole") for seed in range(12) for problem in problems_of(seed))
 
 

@@ -7,7 +7,7 @@ from unittest.mock import patch
 
 import pytest
 
-from peer.backup.leader.rounds import Rounds
+from peer.backup.leader.rounds import JournalReader
 from peer.backup.target.folders import read_folder
 from peer.backup.target.interruptions import Interruption, interruption_at, prune_interruptions
 from peer.backup.target.store import TargetError
@@ -62,7 +62,7 @@ def test_a_removal_without_a_tombstone_is_dated_before_the_claim_that_covers_it(
     async def schedule(world: BackupWorld) -> None:
         await put(world, 0)
         assert await world.until_complete()
-        with patch.object(Rounds, "read", return_value=None):
+        with patch.object(JournalReader, "read_round", return_value=None):
             await ask(world, lambda store: store.objects.delete("extra-a", b"0"))
             await ask(world, lambda store: store.objects.buckets.delete("extra-a"))
             deleted_us = world._true_us()

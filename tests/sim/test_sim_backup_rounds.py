@@ -11,9 +11,9 @@ from unittest.mock import patch
 
 from peer.backup import journal
 from peer.backup.leader import events
-from peer.backup.leader.claims import State
+from peer.backup.leader.claims import ClaimPhase
 from peer.backup.leader.coverage import Coverage
-from peer.backup.leader.rounds import Rounds
+from peer.backup.leader.rounds import JournalReader
 from peer.backup.records import Progress
 from peer.backup.target.marks import Cover
 from tests.support.backup.schedules import put, run
@@ -28,10 +28,10 @@ def test_a_round_reads_every_page_of_a_journal() -> None:
     async def schedule(world: BackupWorld) -> None:
         lead = leader(world)
         with patch.object(journal, "PAGE", 1):
-            with patch.object(Rounds, "read", return_value=None):
+            with patch.object(JournalReader, "read_round", return_value=None):
                 for number in range(4):
                     await put(world, number)
-            await world.leader().request(lead._rounds.read)
+            await world.leader().request(lead._reader.read_round)
         read = dict(lead.claims.journals.cursors)
         await asyncio.sleep(10)
         assert lead.claims.journals.cursors[world.leader().id] == read[world.leader().id]
@@ -41,7 +41,7 @@ def test_a_round_reads_every_page_of_a_journal() -> None:
 
 def test_a_round_in_which_the_ring_changes_does_not_count() -> None:
     async def schedule(world: BackupWorld) -> None:
-        rounds = leader(world)._rounds
+        rounds = leader(world)._reader
         replica = SimpleNamespace(epoch=rounds._replica.epoch, may_be_alive=bool, tag=0)
 
         async def pull(member: str, tag: int) -> bool:
@@ -49,7 +49,7 @@ def test_a_round_in_which_the_ring_changes_does_not_count() -> None:
             return True
 
         with patch.object(rounds, "_replica", replica), patch.object(rounds, "_pull", pull):
-            assert await world.leader().request(rounds.read) is None
+            assert await world.leader().request(rounds.read_round) is None
 
     run(schedule)
 
@@ -60,17 +60,19 @@ def test_a_claim_that_is_withdrawn_while_it_waits_for_the_register_is_not_stored
         host = lead.register._host
 
         async def change(how: Callable[[Progress], Progress]) -> Progress:
-            stored.append(await host.change(how))
+            stored.append(await host.change_progress(how))
             return stored[-1]
 
         async def withdraw_in_between() -> None:
             async with lead.register.lock:
-                round = events.Round(lead.number, lead.claims.complete_us, lead.claims.journals.stored())
-                lead.claims.state = State.STORING
+                round = events.Round(
+                    lead.round_number, lead.claims.complete_us, lead.claims.journals.progress_fields()
+                )
+                lead.claims.phase = ClaimPhase.STORING
                 lead.claims.on(events.FileLost())
             await lead._store_claim(round)
 
-        with patch.object(lead.register, "_host", host._replace(change=change)):
+        with patch.object(lead.register, "_host", host._replace(change_progress=change)):
             await world.leader().request(withdraw_in_between)
         assert not any(progress.complete_us for progress in stored)
 
@@ -83,7 +85,7 @@ def test_after_a_withdrawal_only_what_the_target_says_is_covered() -> None:
         assert (await world.leader().request(lead.cover)).covered_us
         for name in [name for name in world.target.files if name.startswith(CLAIMS)]:
             del world.target.files[name]
-        await world.leader().request(lambda: lead._tell(events.TargetWentBack()))
+        await world.leader().request(lambda: lead._dispatch(events.TargetRolledBack()))
         assert await world.leader().request(lead.cover) == Cover()
 
     run(schedule, damages=True)
@@ -93,7 +95,9 @@ def test_the_time_of_each_change_in_a_journal_is_checked_against_earlier_rounds(
     """Goal (COVER-2): a slow clock may have dated it before one of them."""
 
     async def schedule(world: BackupWorld) -> None:
-        with patch.object(Coverage, "noted", autospec=True, side_effect=Coverage.noted) as noted:
+        with patch.object(
+            Coverage, "record_change", autospec=True, side_effect=Coverage.record_change
+        ) as noted:
             await put(world, 0)
             assert await world.until_complete()
         assert noted.called

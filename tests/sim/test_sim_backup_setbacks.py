@@ -73,7 +73,7 @@ def test_a_target_that_went_back_gets_no_claim_until_it_has_everything(claimed: 
     async def schedule(world: BackupWorld) -> None:
         await waited_for(world)
         snapshot, before = dict(world.target.files), claims(world)
-        with patch("peer.backup.leader.pace.QUIET_CLAIM_S", 60.0):
+        with patch("peer.backup.leader.claim_schedule.QUIET_CLAIM_INTERVAL_S", 60.0):
             await put(world, 0)
             await (waited_for(world) if claimed else world.until_complete())
             assert contents(world, 0) and (claims(world) != before) == claimed
@@ -149,7 +149,9 @@ def test_no_claim_is_written_while_the_witnesses_cannot_be_read() -> None:
     async def schedule(world: BackupWorld) -> None:
         await waited_for(world)
         before = claims(world)
-        with patch("peer.backup.leader.watch.is_there", side_effect=TargetError("no answer", "slow")):
+        with patch(
+            "peer.backup.leader.target_monitor.file_exists", side_effect=TargetError("no answer", "slow")
+        ):
             await put(world, 0)
             leader(world).want_claim()
             await asyncio.sleep(15)
@@ -192,7 +194,7 @@ def test_a_witness_is_not_pruned() -> None:
         await asyncio.sleep(12)
         assert world.counts["pruned"] and world.counts["comparisons: gap"] == gaps
 
-    with patch("peer.backup.leader.pace.QUIET_CLAIM_S", 60.0):
+    with patch("peer.backup.leader.claim_schedule.QUIET_CLAIM_INTERVAL_S", 60.0):
         run(schedule, keep_s=12, check_s=8.0, sample=0)
 
 
@@ -219,8 +221,8 @@ def test_a_backup_that_cannot_write_is_failing_until_it_has_written() -> None:
             await put(world, 0)
             await asyncio.sleep(20)
             said = "forbidden", report(world)["failing_since_us"]
-            leader(world).backlog.add(Order(BUCKETS[1], b"none"), None, leader(world).number)
-            leader(world).backlog.hurry()
+            leader(world).backlog.add(Order(BUCKETS[1], b"none"), None, leader(world).round_number)
+            leader(world).backlog.retry_now()
             await stays_failing(5)
             (first := world.leader()).crash()
             await stays_failing(15)
@@ -330,7 +332,7 @@ def test_a_key_that_its_buckets_listing_lacks_is_not_copied(own_listing_shows: b
             await asyncio.sleep(260)
             assert (
                 not report(world)["complete_us"]
-                and f"{BUCKETS[1]}/1 but" in leader(world).troubles.first().message
+                and f"{BUCKETS[1]}/1 but" in leader(world).failures.current().message
             )
             asked.clear()
             await asyncio.sleep(200)
@@ -363,7 +365,7 @@ def test_an_upload_is_dead_unless_its_key_is_being_copied() -> None:
 def test_keys_are_still_copied_after_an_exception_in_their_handing_out() -> None:
     async def schedule(world: BackupWorld) -> None:
         await waited_for(world)
-        outcomes, reported = Backlog._outcomes, []
+        outcomes, reported = Backlog._handle_outcomes, []
 
         def stumble(*arguments: Any) -> None:
             if not reported:
@@ -371,7 +373,7 @@ def test_keys_are_still_copied_after_an_exception_in_their_handing_out() -> None
             outcomes(*arguments)
 
         with (
-            patch.object(Backlog, "_outcomes", stumble),
+            patch.object(Backlog, "_handle_outcomes", stumble),
             patch.object(SimEnv, "failed", lambda _, what, error: reported.append(error)),
         ):
             await put(world, 0)
@@ -388,17 +390,17 @@ def test_a_withdrawal_is_stored_after_a_claim_whose_store_got_no_answer() -> Non
         host, lost = leader(world).register._host, []
 
         async def unanswered(change: Callable[[Progress], Progress]) -> Progress:
-            stands = await host.change(change)
+            stands = await host.change_progress(change)
             if stands.complete_us:
                 lost.append(stands)
                 raise UnknownOutcome("the answer was lost")
             return stands
 
-        with patch.object(leader(world).register, "_host", host._replace(change=unanswered)):
+        with patch.object(leader(world).register, "_host", host._replace(change_progress=unanswered)):
             await world.leader().request(leader(world).withdraw)
             await world.nemesis.until(lambda: bool(lost), 30.0)
             await world.leader().request(leader(world).withdraw)
-            stored = await world.leader().request(lambda: host.change(lambda now: now))
+            stored = await world.leader().request(lambda: host.change_progress(lambda now: now))
         assert lost and not stored.complete_us and not stored.cursors
 
     run(schedule)

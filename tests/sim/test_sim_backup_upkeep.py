@@ -9,7 +9,7 @@ from unittest.mock import AsyncMock, patch
 
 import pytest
 
-from peer.backup.leader.events import Missed
+from peer.backup.leader.events import ChangesMissed
 from peer.backup.service import Backups
 from peer.backup.target.marks import RESERVE
 from peer.backup.target.store import TargetError
@@ -59,7 +59,7 @@ def test_a_target_that_fills_before_its_first_pruning_prunes_and_resumes(kind: s
             await put(world, 1)
             if "bucket" in kind:
                 leader = world.backups[world.leader().name]._local[NAME].leader
-                await leader._tell(Missed(frozenset({BUCKETS[1]})))
+                await leader._dispatch(ChangesMissed(frozenset({BUCKETS[1]})))
             assert await world.until_complete(3 * KEEP_S) and len(contents(world, 0)) == 1
         names = [change.name for change in world.target.log[changes:]]
         assert next(name for name in names if "@/" in name or "pruned" in name).startswith(".atoll/pruned/")

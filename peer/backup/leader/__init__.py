@@ -6,8 +6,8 @@ claims        when the backup is complete: the state machine
 events        its events and actions
 continuity    whether the journals have missed a change
 coverage      which removals a claim covers, and which times are exact
-pace          how often a claim is written and stored
-witnesses     the files by which a target shows that it has not gone back
+claim_schedule          how often a claim is written and stored
+rollback_witnesses     the files by which a target shows that it has not gone back
 
 These act:
 
@@ -15,11 +15,11 @@ driver        runs the state machine
 rounds        reads the journals
 changes       turns their entries into keys
 backlog       the keys that wait, and who gets them
-watch         writes claims to the target, and looks for the witnesses
+target_monitor         writes claims to the target, and looks for the witnesses
 interruptions  marks at the target when the backup was interrupted or behind
 register      stores the claim for the next leader
-troubles      why the claim does not advance
+failures      why the claim does not advance
 comparison    compares both sides; prunes; checks
-stocktaking   writes the target's inventory
-unlisted      whether the target lists what was copied
+inventory_writer   writes the target's inventory
+listing_check      whether the target lists what was copied
 """

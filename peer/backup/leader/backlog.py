@@ -40,7 +40,7 @@ from peer.replication.replica import Replica
 POLL_S: Final = 5.0
 SILENT_MOST: Final = 3
 """After so many polls without an answer a peer's jobs go to others."""
-NOTED_MOST: Final = 1000
+MAX_NOTED_ROWS: Final = 1000
 """The most rows that go with one order. A key with more is synced several times."""
 DISTRUSTED_MOST: Final = 32
 """How many names a job remembers from earlier failures."""
@@ -67,7 +67,7 @@ class Job:
     sent: Sequence[tuple[bytes, bytes]] = ()
     sent_watchers: int = 0
     """How much of `noted` and `watchers` the present run answers for."""
-    first_us: int = 0
+    first_change_us: int = 0
     """The time of the first change that needs it; 0 if that is not known."""
 
     def distrust(self, names: Sequence[str]) -> None:
@@ -103,7 +103,7 @@ class Backlog:
         self, replica: Replica, options: Options, name: str, setting: bytes,
         peers_for: Callable[[int | None], Sequence[str]], terms: Callable[[], tuple[int, int]],
         ended: Callable[[bool, Sequence[str]], None], batched: Callable[[int], int] = lambda _: 0,
-        copied: Callable[[Job, OrderDone], None] = lambda *_: None,
+        on_copied: Callable[[Job, OrderDone], None] = lambda *_: None,
     ) -> None:  # fmt: skip
         """`peers_for(partition)`: who can sync its keys, the best first. `terms()`: the bytes a second that each busy
         peer may send, and the claim. `ended(wrote, witnesses)` is called for each job that is done, and `copied` before
@@ -116,7 +116,7 @@ class Backlog:
         self._terms = terms
         self._ended = ended
         self._batched = batched
-        self._copied = copied
+        self._copied = on_copied
         self._jobs: dict[tuple[str, bytes, bool], Job] = {}
         self._resting: set[tuple[str, bytes, bool]] = set()
         self._peers: dict[str, _Peer] = {}
@@ -137,14 +137,14 @@ class Backlog:
         """The members that have work."""
         return {member for member, peer in self._peers.items() if peer.task is not None}
 
-    def first_round(self) -> int | None:
+    def first_open_round(self) -> int | None:
         """The earliest round that is not done."""
         return min(self._needs, default=None)
 
-    def oldest(self) -> Order | None:
+    def oldest_order(self) -> Order | None:
         return next((job.order for job in self._jobs.values()), None)
 
-    def failure(self) -> tuple[Order, Failure] | None:
+    def oldest_failure(self) -> tuple[Order, Failure] | None:
         """The job that has been failing for the longest time. A failure of the target is over once any key is written."""
         failing = (
             (job.order, one) for job, one in self._failures.items() if one.own or one.done == self._count
@@ -167,17 +167,19 @@ class Backlog:
         """Have a key synced by a reading that begins from now on. Keys with `noted` rows go first. Return False if there
         is no room."""
         job, self._latest = self._jobs.get(order[:3]), max(self._latest, round)
-        first_us = counter_of(min(noted.values())) if noted else 0
-        first_us = first_us if first_us <= self._env.wall_us() else 0
+        first_change_us = counter_of(min(noted.values())) if noted else 0
+        first_change_us = first_change_us if first_change_us <= self._env.wall_us() else 0
         if job is None:
             if len(self._jobs) >= self._options.backlog and watcher is None:
                 return False
-            job = self._jobs[order[:3]] = Job(order, partition, round, urgent=bool(noted), first_us=first_us)
+            job = self._jobs[order[:3]] = Job(
+                order, partition, round, urgent=bool(noted), first_change_us=first_change_us
+            )
             self.hold(round)
             self._queue(job)
         else:
             self._once_more(job, round)
-            job.first_us = min(job.first_us, first_us)
+            job.first_change_us = min(job.first_change_us, first_change_us)
             job.distrust(order.distrusted)
         for row, ballot in (noted or {}).items():
             job.noted[row] = max(ballot, job.noted.get(row, b""))
@@ -193,7 +195,7 @@ class Backlog:
         if job.out:
             job.again = round if job.again is None else min(job.again, round)
 
-    def hurry(self) -> None:
+    def retry_now(self) -> None:
         """End the pauses that follow failures of the target."""
         for peer in self._peers.values():
             peer.resume_s = 0.0
@@ -245,7 +247,7 @@ class Backlog:
                     await self._env.sleep(self._options.retry_s / 2)
                     continue
                 silent = 0
-                self._outcomes(peer, tickets, reply.items)
+                self._handle_outcomes(peer, tickets, reply.items)
         except Exception as error:  # noqa: BLE001 - its jobs must go on, as after silence
             self._env.failed("the handing out of a backup's keys", error)
             await self._env.sleep(self._options.retry_s)
@@ -266,26 +268,26 @@ class Backlog:
         for lane, (urgent, others) in enumerate(peer.queues):
             most = self._options.lanes[lane][1] * (2 if lane == 0 else 1) + self._batched(lane)
             most = 1 if peer.pause_s else most
-            while out[lane] < most and rows < NOTED_MOST and (urgent or others):
+            while out[lane] < most and rows < MAX_NOTED_ROWS and (urgent or others):
                 # Each eighth job is one of a comparison, so that changes cannot starve it.
                 job = (urgent if urgent and (self._ticket % 8 or not others) else others).popleft()
                 self._ticket += 1
                 out[lane] += 1
                 peer.out[self._ticket] = job
                 job.out, job.sent_watchers = True, len(job.watchers)
-                noted = self._noted_of(job)
+                noted = self._ballots_to_send(job)
                 rows += len(noted)
                 new.append((self._ticket, *job.order, noted))
         return new
 
-    def _noted_of(self, job: Job) -> Sequence[tuple[bytes, bytes]]:
+    def _ballots_to_send(self, job: Job) -> Sequence[tuple[bytes, bytes]]:
         """The ballots that the reading must reach: a journal may note a value before it is chosen."""
-        job.sent = list(job.noted.items())[:NOTED_MOST]
+        job.sent = list(job.noted.items())[:MAX_NOTED_ROWS]
         if len(job.sent) < len(job.noted):
             job.again = job.round
         return job.sent
 
-    def _outcomes(self, peer: _Peer, tickets: Sequence[int], outcomes: Sequence[Array]) -> None:
+    def _handle_outcomes(self, peer: _Peer, tickets: Sequence[int], outcomes: Sequence[Array]) -> None:
         worked = failed = False
         for ticket, outcome in zip(tickets, outcomes, strict=True):
             status = outcome[0]
@@ -350,7 +352,7 @@ class Backlog:
                     del job.noted[row]
             order = job.order._replace(lane=0, distrusted=job.order.distrusted if job.watchers else ())
             again = Job(order, job.partition, job.again, job.noted, True, watchers=job.watchers)
-            again.first_us = job.first_us
+            again.first_change_us = job.first_change_us
             self._jobs[order[:3]] = again
             self.hold(again.round)
             self._queue(again)

@@ -25,7 +25,7 @@ class Change(NamedTuple):
     ballot: bytes
 
 
-class Changes:
+class ChangeResolver:
     """Rows name a bucket by its id, and the target by its name. Call `list_buckets` first."""
 
     def __init__(self, catalog: areas.Catalog) -> None:
@@ -35,7 +35,7 @@ class Changes:
         self._former: dict[bytes, Bucket | None] = {}
         self._listing = asyncio.Lock()
 
-    async def of(self, entries: Sequence[bytes]) -> tuple[list[Change], Areas | None]:
+    async def resolve(self, entries: Sequence[bytes]) -> tuple[list[Change], Areas | None]:
         """The changed keys, and the areas in which further ones cannot be named."""
         touched: list[tuple[str | bytes, bytes, bytes, bytes]] = []
         for row, ballot in map(split_entry, entries):

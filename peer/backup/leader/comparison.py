@@ -18,8 +18,8 @@ from zlib import crc32
 from peer.backup.copier import MAY_BE_LOST, Damage, lacks_an_earlier_state
 from peer.backup.instance import BackupInstance
 from peer.backup.leader.backlog import Backlog, Failure
-from peer.backup.leader.stocktaking import Stocktaking
-from peer.backup.leader.unlisted import Copied, Unlisted
+from peer.backup.leader.inventory_writer import InventoryWriter
+from peer.backup.leader.listing_check import ListingCheck, UnlistedKeys
 from peer.backup.options import Options
 from peer.backup.records import Backup, Progress
 from peer.backup.target.folders import Folder
@@ -67,7 +67,7 @@ MAX_RAN: Final = 16
 """These times are an eighth of the keep apart, so they span it twice."""
 
 
-class Plan(NamedTuple):
+class ComparisonPlan(NamedTuple):
     why: str
     areas: frozenset[str] = frozenset()
     """Empty: all."""
@@ -75,36 +75,36 @@ class Plan(NamedTuple):
     reads_all: bool = False
 
     @property
-    def fills(self) -> bool:
+    def fills_gap(self) -> bool:
         """Whether it is to fill a gap. Then a difference is expected, and no loss."""
         return self.why in ("first", "gap")
 
 
-def plan_due(options: Options, backup: Backup, stored: Progress, now_us: int) -> Plan | None:
+def plan_due(options: Options, backup: Backup, stored: Progress, now_us: int) -> ComparisonPlan | None:
     """The check or the daily comparison that should begin now."""
     checked = cast(CheckReport | None, stored.checked)
     answered_us = checked["asked_us"] if checked else 0
     if stored.asked_us > answered_us:
-        return Plan("check", asked_us=stored.asked_us, reads_all=stored.asked_all)
+        return ComparisonPlan("check", asked_us=stored.asked_us, reads_all=stored.asked_all)
     checked_us = checked["ended_us"] if checked else backup.created_us
     if abs(now_us - checked_us) >= options.check_s * SECOND_US:
-        return Plan("check", asked_us=answered_us)
+        return ComparisonPlan("check", asked_us=answered_us)
     if abs(now_us - stored.compared_us) >= options.compare_s * SECOND_US:
-        return Plan("daily", asked_us=answered_us)
+        return ComparisonPlan("daily", asked_us=answered_us)
     return None
 
 
-class Lead(Protocol):
+class LeaderView(Protocol):
     """What a comparison needs of the leader."""
 
     backlog: Backlog
 
     @property
-    def number(self) -> int:
+    def round_number(self) -> int:
         """That of the present round."""
 
     @property
-    def mending(self) -> bool:
+    def is_repairing(self) -> bool:
         """As in `Progress`."""
 
     async def next_round(self) -> None:
@@ -132,7 +132,7 @@ class _Key(NamedTuple):
     versions: int
 
 
-def label_of(order: Order) -> str:
+def display_name(order: Order) -> str:
     """A key for people."""
     key = key_of(order.key.decode().partition("\n")[0])[1] if order.by_folder else order.key
     return f"{order.area}/{key.decode(errors='backslashreplace')}"
@@ -143,7 +143,7 @@ class Comparison:
     its first finding on."""
 
     def __init__(
-        self, replica: Replica, options: Options, target: BackupInstance, lead: Lead, plan: Plan,
+        self, replica: Replica, options: Options, target: BackupInstance, lead: LeaderView, plan: ComparisonPlan,
         remembered: Mapping[str, Any] | None = None,
     ) -> None:  # fmt: skip
         """`remembered`: `Progress.more`."""
@@ -161,10 +161,10 @@ class Comparison:
             found=0, mended=0, uncopied=0, unread=0, known=0, findings=[],
         )  # fmt: skip
         self.pruning_refused = ""
-        self._missed: set[str] | None = None if plan.fills else set()
+        self._missed: set[str] | None = None if plan.fills_gap else set()
         """The areas that the journals have missed changes of since it began; None for all."""
         self._held: int | None = None
-        self._touched = bytearray(0 if plan.fills else TOUCHED)
+        self._touched = bytearray(0 if plan.fills_gap else TOUCHED)
         self._open = 0
         self._ended = asyncio.Event()
         self._sliced_s = self._began_s = self._env.now()
@@ -173,15 +173,15 @@ class Comparison:
         self._folders = 0
         self._unrecorded: list[str] = []
         """Folders with a content that has no record (COPIER-5). The sums do not show them."""
-        self._stock = Stocktaking(self._env, options, target, self._give_way, self._note_loss)
+        self._stock = InventoryWriter(self._env, options, target, self._give_way, self._note_loss)
         self._lost: set[str] = set()
         self._reported: set[int] = set((remembered or {}).get(REPORTED, ()))
         self._unmendable: set[int] = set()
         """The damaged files of earlier states that this comparison has met, as in REPORTED."""
         self._ran_us: list[int] = list((remembered or {}).get(PRUNE_TIMES, ()))
         self._compared = False
-        self._copied = Copied(target, now_us)
-        if plan.fills:
+        self._copied = ListingCheck(target, now_us)
+        if plan.fills_gap:
             self._hold()
         else:
             for order in lead.backlog.orders():
@@ -204,7 +204,7 @@ class Comparison:
 
     def _hold(self) -> None:
         if self._held is None:
-            self._held = self._lead.number
+            self._held = self._lead.round_number
             self._lead.backlog.hold(self._held)
 
     def stored(self) -> dict[str, Any]:
@@ -227,7 +227,7 @@ class Comparison:
             await self._compare()
             self._compared = True
         if not self.plan.areas:
-            await self._stock.take()
+            await self._stock.write()
 
     async def abort_uploads(self, alone: Callable[[], bool]) -> None:
         """Those of killed peers. A store that cannot list them, or a key that may not, is no failure. `alone()`: no other
@@ -255,7 +255,7 @@ class Comparison:
         report.update({"keys": 0, "bytes": 0, "listed": False, "done_keys": 0, "done_bytes": 0})
         self.check.update({"read_keys": 0, "read_bytes": 0, "uncopied": 0, "unread": 0, "known": 0})
         self._sample, self._folders, self._unrecorded = [], 0, []
-        self._copied = Copied(target, self._env.wall_us())
+        self._copied = ListingCheck(target, self._env.wall_us())
         marks = await target.read_marks()
         pruning = await self._begin_pruning(marks)
         sums = array("Q", bytes(8 * self._options.groups))
@@ -273,9 +273,9 @@ class Comparison:
             if pruning.refused:
                 self.pruning_refused = f"the target refused to delete {pruning.refused:,} old files"
         await self._settle(0)
-        if unlisted := await self._copied.unlisted(self._at_target):
+        if unlisted := await self._copied.find_unlisted(self._at_target):
             await self._withdraw()
-            raise Unlisted(label_of(unlisted[0]), len(unlisted) - 1)
+            raise UnlistedKeys(display_name(unlisted[0]), len(unlisted) - 1)
 
     async def _begin_pruning(self, marks: Marks) -> Pruning | None:
         target, cautious_us = self._target, self._env.clocks.cautious_us()
@@ -295,7 +295,7 @@ class Comparison:
             self._stock.drop_previous,
         )
         await self._spare_uncovered(pruning)
-        await self._stock.before_pruning(pruning.horizon)
+        await self._stock.renew_before_pruning(pruning.horizon)
         return pruning
 
     async def _keep_reserve(self, pruning: Pruning | None) -> None:
@@ -306,7 +306,7 @@ class Comparison:
             await ensure_reserve(self._target.store)
 
     def _lack_of_room(self) -> Failure | None:
-        failing = self._lead.backlog.failure()
+        failing = self._lead.backlog.oldest_failure()
         return failing[1] if failing and failing[1].cause == "full" else None
 
     async def _spare_uncovered(self, pruning: Pruning) -> None:
@@ -314,9 +314,9 @@ class Comparison:
         covered_us = (await self._lead.cover()).covered_us
         if covered_us < pruning.horizon.named_us:
             pruning.horizon = pruning.horizon._replace(named_us=covered_us)
-            if order := self._lead.backlog.oldest():
+            if order := self._lead.backlog.oldest_order():
                 self.pruning_refused = (
-                    f"deleted files may only have been renamed, and {label_of(order)} is not copied yet"
+                    f"deleted files may only have been renamed, and {display_name(order)} is not copied yet"
                 )
 
     async def _areas(self) -> list[str]:
@@ -470,7 +470,7 @@ class Comparison:
         for order, size in batch:
             lost = self._is_unchanged(order)
             if lost and sure:
-                self._note(f"{label_of(order)}: the target has lost a file of it")
+                self._note(f"{display_name(order)}: the target has lost a file of it")
                 await self._withdraw()
             await self._add(order, size, found=lost and sure, doubted=lost and not sure)
         batch.clear()
@@ -488,9 +488,9 @@ class Comparison:
             partition = partition_in(space.row_key(order.key))
         self._open += 1
         watcher = partial(self._job_ended, order, size, found, doubted)
-        if doubted or self._lead.mending:
+        if doubted or self._lead.is_repairing:
             order = order._replace(distrusted=(*order.distrusted, MAY_BE_LOST))
-        self._lead.backlog.add(order, partition, self._held or self._lead.number, None, watcher)
+        self._lead.backlog.add(order, partition, self._held or self._lead.round_number, None, watcher)
 
     def _job_ended(
         self, order: Order, size: int | None, found: bool, doubted: bool, wrote: bool | None
@@ -498,7 +498,7 @@ class Comparison:
         self._open -= 1
         self._ended.set()
         if doubted and wrote and self._is_unchanged(order):
-            self._note(f"{label_of(order)}: the target has lost a file of it")
+            self._note(f"{display_name(order)}: the target has lost a file of it")
             found = True
         if wrote is None:
             self.check["uncopied"] += 1
@@ -506,7 +506,7 @@ class Comparison:
             self.check["mended"] += found
             self._count(size is not None, size or 0)
             if size is not None:
-                self._copied.note(order)
+                self._copied.add(order)
 
     async def _settle(self, most: int) -> None:
         while self._open > most:
@@ -523,7 +523,9 @@ class Comparison:
         if self._env.now() - self._began_s < min(self._options.compare_s, self._target.backup.keep_s):
             return
         if failure := self._lack_of_room():
-            self.plan = Plan("gap") if self.plan.fills else self.plan  # of all areas, so that it prunes
+            self.plan = (
+                ComparisonPlan("gap") if self.plan.fills_gap else self.plan
+            )  # of all areas, so that it prunes
             raise TargetError(failure.message, "full")
 
     def _note(self, finding: str) -> None:
@@ -537,7 +539,7 @@ class Comparison:
         if folder not in self._lost:
             if len(self._lost) < REMEMBERED_MOST:
                 self._lost.add(folder)
-            self._note(f"{label_of(_order_of(key_of(folder)[0], [folder]))}: {what}" if folder else what)
+            self._note(f"{display_name(_order_of(key_of(folder)[0], [folder]))}: {what}" if folder else what)
 
     async def _withdraw(self, folder: str = "", damaged: Sequence[str] = ()) -> None:
         self._hold()
@@ -588,7 +590,7 @@ class Comparison:
         damage = next((one for one in damaged if one.current), damaged[0])
         lost = "" if len(current) == len(damaged) else "; an earlier state of it cannot be restored"
         self.touch(order)  # so it is not reported once more
-        self._note(f"{label_of(order)}: {damage.why}{lost}")
+        self._note(f"{display_name(order)}: {damage.why}{lost}")
         if current:
             await self._withdraw(folder.name, current)
             await self._add(order, None, found=not lost)

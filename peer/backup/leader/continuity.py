@@ -19,10 +19,10 @@ from peer.replication.agreement.epochs import tag_of
 from peer.replication.registers.coordinator import ROUND_S
 from ring.epoch import Epoch
 
-YOUNG_S: Final = ROUND_S + 0.5
+TRUST_AFTER_S: Final = ROUND_S + 0.5
 
 
-def unmet(epoch: Epoch, members: Collection[str]) -> list[int]:
+def unobserved_partitions(epoch: Epoch, members: Collection[str]) -> list[int]:
     """The partitions in which a write can succeed without any of these members. In a joint epoch it needs a majority of
     both sets of owners, so it is enough to meet one of them."""
     absent = {one.id for one in epoch.everybody}.difference(members)
@@ -55,7 +55,7 @@ class Continuity:
         self._tag, self._replicas, self._members = stored.tag, stored.replicas, stored.members
         self._epoch: Epoch | None = None
 
-    def broke(self, member: str, cursor: Cursor, now_s: float) -> None:
+    def record_break(self, member: str, cursor: Cursor, now_s: float) -> None:
         self.cursors[member] = cursor
         self._young_s[member] = now_s
 
@@ -64,17 +64,21 @@ class Continuity:
 
     def grown(self, began_s: float) -> set[str]:
         """The members whose journals are trusted, or may be from a round that began at this time."""
-        return {one for one in self.cursors if self._young_s.get(one, began_s - YOUNG_S) + YOUNG_S <= began_s}
+        return {
+            one
+            for one in self.cursors
+            if self._young_s.get(one, began_s - TRUST_AFTER_S) + TRUST_AFTER_S <= began_s
+        }
 
-    def covers(self, epoch: Epoch, members: Collection[str]) -> bool:
+    def has_all_changes(self, epoch: Epoch, members: Collection[str]) -> bool:
         """Whether the journals of these members hold all that was acknowledged since the last `advance` (JOURNAL-1)."""
         steps = tag_of(epoch) - self._tag
-        if not self._members or unmet(epoch, members):
+        if not self._members or unobserved_partitions(epoch, members):
             return False
         if steps == 0:
             return True
         if steps == 1 and self._epoch is not None:
-            return not unmet(self._epoch, members)
+            return not unobserved_partitions(self._epoch, members)
         # The tables in between are not known. Up to two epochs have no members but those before and after.
         absent = {*self._members, *(one.id for one in epoch.everybody)}.difference(members)
         return 0 < steps <= 2 and 2 * len(absent) <= min(self._replicas, _replicas(epoch))
@@ -89,7 +93,7 @@ class Continuity:
             del self.cursors[member]
             self._young_s.pop(member, None)
 
-    def stored(self) -> dict[str, Any]:
+    def progress_fields(self) -> dict[str, Any]:
         """The fields of `Progress` from which another leader goes on."""
         cursors = tuple([member, *self.cursors[member]] for member in sorted(self.trusted()))
         return {"tag": self._tag, "replicas": self._replicas, "members": self._members, "cursors": cursors}

@@ -46,18 +46,18 @@ class Coverage:
         self._waits_us: deque[int] = deque(maxlen=options.cover_waits)
         self._awaits_until_s = math.inf
 
-    def begin(self, number: int, time_us: int, counted: Sequence[Round]) -> None:
+    def begin_round(self, number: int, time_us: int, counted: Sequence[Round]) -> None:
         """Note a new round, and forget all earlier ones but `counted`."""
         self._rounds = {round.number: self._rounds[round.number] for round in counted}
         self._rounds[number] = _Open(time_us)
 
-    def noted(self, number: int, changed_us: int) -> None:
+    def record_change(self, number: int, changed_us: int) -> None:
         """The round with this number has read a change in a journal."""
         for earlier, round in self._rounds.items():
             if earlier < number and 0 <= round.time_us - changed_us < MAX_SKEW_US:
                 round.backdated_us = min(changed_us, round.backdated_us or changed_us)
 
-    def copied(self, bucket: str, number: int, first_us: int, last_us: int) -> None:
+    def record_copy(self, bucket: str, number: int, first_us: int, last_us: int) -> None:
         """A key was uncopied from this round on, by a change at `first_us`. Its state since `last_us` was copied."""
         for later, round in self._rounds.items():
             if later >= number and first_us <= round.time_us < last_us:
@@ -65,7 +65,7 @@ class Coverage:
                 if len(round.inexact) > MAX_BUSY_BUCKETS:
                     round.inexact = {ALL_BUCKETS}
 
-    def awaits_next(self, last: Round, now_s: float) -> bool:
+    def should_wait_for_later_round(self, last: Round, now_s: float) -> bool:
         """Whether a claim that somebody waits for should rather be of a later round, which may cover all its removals."""
         round = self._rounds[last.number]
         if (round.inexact or round.backdated_us) and now_s < self._awaits_until_s:

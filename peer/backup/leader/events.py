@@ -1,4 +1,4 @@
-"""What `Claims` is told, and what it asks its driver to do."""
+"""What `ClaimTracker` is told, and what it asks its driver to do."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ class RoundEnded(Struct):
     time_us: int
 
 
-class Missed(Struct):
+class ChangesMissed(Struct):
     """Changes could not be ordered, as when the backlog is full."""
 
     areas: Areas = EVERYTHING
@@ -73,12 +73,12 @@ class KeysCopied(Struct):
     failing: bool = False
 
 
-class Written(Struct):
+class ClaimWritten(Struct):
     round: Round
     now_s: float
 
 
-class Stored(Struct):
+class ClaimStored(Struct):
     round: Round
 
 
@@ -86,7 +86,7 @@ class TargetGone(Struct):
     """The target is unplugged, emptied or another cluster's. It may come back unharmed."""
 
 
-class TargetWentBack(Struct):
+class TargetRolledBack(Struct):
     """The target lacks a witness (WITNESS-1)."""
 
 
@@ -98,8 +98,8 @@ class FileLost(Struct):
 
 
 Event: TypeAlias = (
-    RoundBegan | JournalRead | JournalBroke | RoundEnded | Missed | GapFilled
-    | KeysCopied | Written | Stored | TargetGone | TargetWentBack | FileLost
+    RoundBegan | JournalRead | JournalBroke | RoundEnded | ChangesMissed | GapFilled
+    | KeysCopied | ClaimWritten | ClaimStored | TargetGone | TargetRolledBack | FileLost
 )  # fmt: skip
 
 # --- actions
@@ -128,13 +128,13 @@ class ExpectDifferences(Struct):
 
 
 class WriteClaim(Struct):
-    """Write the claim to the target, and tell Written."""
+    """Write the claim to the target, and tell ClaimWritten."""
 
     round: Round
 
 
 class StoreClaim(Struct):
-    """Store the claim in the register, unless the state is no longer STORING by then, and tell Stored."""
+    """Store the claim in the register, unless the state is no longer STORING by then, and tell ClaimStored."""
 
     round: Round
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Final
 
 from peer.backup.instance import BackupInstance
-from peer.backup.leader.claims import Claims
+from peer.backup.leader.claims import ClaimTracker
 from peer.backup.target.interruptions import Interruption
 from peer.backup.target.marks import read_claimed_us
 from peer.base.times import SECOND_US
@@ -18,7 +18,7 @@ BEHIND_US: Final = 120 * SECOND_US
 
 
 class Interruptions:
-    def __init__(self, target: BackupInstance, claims: Claims, guard_s: float) -> None:
+    def __init__(self, target: BackupInstance, claims: ClaimTracker, guard_s: float) -> None:
         self.has_stopped = False
         """Set by the driver while the backup fails, is held or is paused."""
         self._target = target
@@ -35,7 +35,7 @@ class Interruptions:
         before_us = claims.claimable(None)[-1].time_us
         # A target that went back has lost claims and marks, too.
         after_us = 0 if claims.mending else max(claims.announced_us, self._marked_us - 1)
-        is_behind = before_us - after_us > BEHIND_US and claims.pace.copied_in >= self._claimed_in
+        is_behind = before_us - after_us > BEHIND_US and claims.schedule.copied_round >= self._claimed_in
         if self.has_stopped or is_behind or not claims.complete_us:
             await self._target.require_writable(self._guard_s)
             after_us = max(after_us, await read_claimed_us(store, before_us))

@@ -7,17 +7,17 @@ from collections.abc import Callable
 from typing import Any
 
 from peer.backup.instance import BackupInstance
-from peer.backup.leader.claims import Claims
-from peer.backup.leader.rounds import Host
+from peer.backup.leader.claims import ClaimTracker
+from peer.backup.leader.rounds import LeaderHost
 from peer.backup.records import Progress
 from peer.errors import Unavailable
 
 
-class Deposed(Unavailable):
+class LeadershipLost(Unavailable):
     """Another peer has taken the lead."""
 
 
-async def take_lead(host: Host, target: BackupInstance) -> Progress:
+async def begin_term(host: LeaderHost, target: BackupInstance) -> Progress:
     """Store a new term. What was stored for an earlier backup of this name, or for other buckets, is dropped."""
     scope, term = target.scope, host.replica.env.rng.getrandbits(62)
 
@@ -29,11 +29,11 @@ async def take_lead(host: Host, target: BackupInstance) -> Progress:
             now = now._replace(scope=scope, complete_us=0, cursors=(), more=now.more_with(0))
         return now._replace(term=term)
 
-    return await host.change(take)
+    return await host.change_progress(take)
 
 
-class Register:
-    def __init__(self, host: Host, progress: Progress, on_asked: Callable[[], None]) -> None:
+class ProgressRegister:
+    def __init__(self, host: LeaderHost, progress: Progress, on_asked: Callable[[], None]) -> None:
         """`on_asked` is called when somebody has asked for a check."""
         self._host = host
         self._on_asked = on_asked
@@ -44,8 +44,8 @@ class Register:
         self._unanswered = False
         """Whether the last store has failed. It may have taken effect."""
 
-    def follow(self, stored: Progress) -> None:
-        """Learn of a request for a check, or of another leader, from a reading that began after `take_lead`."""
+    def observe(self, stored: Progress) -> None:
+        """Learn of a request for a check, or of another leader, from a reading that began after `begin_term`."""
         if stored.term != self.progress.term:
             self.deposed.set()
         if stored.asked_us > self.progress.asked_us:
@@ -54,14 +54,16 @@ class Register:
 
     async def store(self, **fields: Any) -> None:
         term, self._unanswered = self.progress.term, True
-        stands = await self._host.change(lambda now: now._replace(**fields) if now.term == term else now)
+        stands = await self._host.change_progress(
+            lambda now: now._replace(**fields) if now.term == term else now
+        )
         if stands.term != term:
             self.deposed.set()
-            raise Deposed("another peer leads the backup")
+            raise LeadershipLost("another peer leads the backup")
         asked, self.progress, self._unanswered = self.progress, stands, False
-        self.follow(asked)
+        self.observe(asked)
 
-    def lacks_withdrawal(self, claims: Claims) -> bool:
+    def lacks_withdrawal(self, claims: ClaimTracker) -> bool:
         stored = self.progress
         differs = (stored.damaged, stored.was_complete_us) != (claims.damaged, claims.was_complete_us)
         return not claims.complete_us and bool(

@@ -1,4 +1,4 @@
-"""Reads the journals of all peers, and puts the changed keys into the backlog. `Claims` judges each round."""
+"""Reads the journals of all peers, and puts the changed keys into the backlog. `ClaimTracker` judges each round."""
 
 from __future__ import annotations
 
@@ -7,9 +7,9 @@ from typing import Final, NamedTuple
 
 from peer.backup.journal import Cursor
 from peer.backup.leader import events
-from peer.backup.leader.changes import Change, Changes
-from peer.backup.leader.claims import Claims
-from peer.backup.leader.continuity import may_be_far_apart, unmet
+from peer.backup.leader.changes import Change, ChangeResolver
+from peer.backup.leader.claims import ClaimTracker
+from peer.backup.leader.continuity import may_be_far_apart, unobserved_partitions
 from peer.backup.options import Options
 from peer.backup.records import Progress
 from peer.base.roundtrips import MAX_GRACE_S
@@ -25,12 +25,12 @@ PAGES_MOST: Final = 200
 """Of one journal in one round."""
 
 
-class Host(NamedTuple):
+class LeaderHost(NamedTuple):
     """What a leader needs of its peer."""
 
     replica: Replica
     options: Options
-    change: Callable[[Callable[[Progress], Progress]], Awaitable[Progress]]
+    change_progress: Callable[[Callable[[Progress], Progress]], Awaitable[Progress]]
     paused: Callable[[], bool]
     older: Collection[str]
     """Members whose version has no journal."""
@@ -38,9 +38,9 @@ class Host(NamedTuple):
     """Is told each answer to a pull."""
 
 
-class Rounds:
+class JournalReader:
     def __init__(
-        self, host: Host, scope: str, claims: Claims, changes: Changes,
+        self, host: LeaderHost, scope: str, claims: ClaimTracker, changes: ChangeResolver,
         tell: Callable[[events.Event], Awaitable[None]], order: Callable[[Change], bool],
     ) -> None:  # fmt: skip
         """`order(change)` returns False if the backlog has no room."""
@@ -54,7 +54,7 @@ class Rounds:
         self.able = [host.replica.me]
         """The members that answered last, and so can sync keys."""
 
-    async def read(self) -> events.RoundEnded | None:
+    async def read_round(self) -> events.RoundEnded | None:
         """None if the ring has changed meanwhile."""
         replica, env = self._replica, self._env
         await self._tell(events.RoundBegan())
@@ -101,20 +101,20 @@ class Rounds:
         return False
 
     async def _order_all(self, entries: Sequence[bytes]) -> None:
-        changes, missed = await self._changes.of(entries)
+        changes, missed = await self._changes.resolve(entries)
         if entries:
-            self._claims.pace.changed_in = self._claims.round
+            self._claims.schedule.changed_round = self._claims.round
         if missed is not None:
-            await self._tell(events.Missed(missed))
+            await self._tell(events.ChangesMissed(missed))
         for change in changes:
             if not self._order(change):
-                await self._tell(events.Missed())
+                await self._tell(events.ChangesMissed())
 
 
 def lacking(ended: events.RoundEnded) -> str:
     """Which peers keep a round from counting, as a sentence; "" if enough have answered."""
     epoch = ended.epoch
-    if not (partitions := unmet(epoch, ended.answered)):
+    if not (partitions := unobserved_partitions(epoch, ended.answered)):
         return ""
     absent = {member for partition in partitions for member in epoch.table.owners(partition)} - ended.answered
     names = sorted(one.name for one in epoch.everybody if one.id in absent)

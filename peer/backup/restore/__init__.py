@@ -4,7 +4,7 @@ steps       what a restore sends, and what it is answered; start here
 catalog     the steps that concern no object
 accounts    those for accounts
 buckets     those for buckets
-watch       what status knows of closed buckets, and of their restore
+monitor       what status knows of closed buckets, and of their restore
 readers     who can read the destination, and could not read the source
 shares      the links and shares that ended with a removed bucket
 """

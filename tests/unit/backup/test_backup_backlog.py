@@ -46,7 +46,7 @@ class World:
         """For each finished run, the time of its first change by the leader and by the worker."""
         self.backlog = Backlog(
             self, DEFAULT, "offsite", b"", lambda _: [self.me], lambda: (0, CLAIM_US), lambda *_: None,
-            copied=lambda job, done: self.copied.append((job.first_us, done.changed_us)),
+            on_copied=lambda job, done: self.copied.append((job.first_change_us, done.changed_us)),
         )  # fmt: skip
         self.worker = BackupWorker(self, DEFAULT, int)
         self.env.spawn(self._work(), "worker")
@@ -114,7 +114,7 @@ async def test_an_order_and_its_outcome_arrive_complete(world: World) -> None:
     run = await world.finish(changed_us=15)
     assert run.noted == {b"row": ceiling(20), b"other row": ceiling(30)}
     assert (run.distrusted, run.after_us, run.page.next) == (("damaged",), CLAIM_US, b"next")
-    assert world.copied == [(10, 15)] and world.backlog.first_round() is None
+    assert world.copied == [(10, 15)] and world.backlog.first_open_round() is None
 
 
 @simulated
@@ -131,16 +131,16 @@ async def test_changes_during_a_run_hold_their_earliest_round_until_the_next(wor
     world.backlog.add(KEY, None, 2, {b"row": ceiling(20)})
     world.backlog.add(KEY, None, 3, {b"row": ceiling(30)})
     await world.finish(first)
-    assert world.backlog.first_round() == 2
+    assert world.backlog.first_open_round() == 2
     assert (await world.finish()).noted == {b"row": ceiling(30)}
-    assert world.copied == [(10, None)] * 2 and world.backlog.first_round() is None
+    assert world.copied == [(10, None)] * 2 and world.backlog.first_open_round() is None
 
 
 @simulated
 async def test_a_comparison_of_an_earlier_round_waits_for_a_job_of_a_later_one(world: World) -> None:
     world.backlog.add(KEY, None, 5)
     world.backlog.add(KEY, None, 2)
-    assert world.backlog.first_round() == 2
+    assert world.backlog.first_open_round() == 2
 
 
 @simulated
@@ -155,10 +155,10 @@ async def test_a_repair_is_not_answered_by_a_run_that_trusted_the_damaged_file(w
 
 @simulated
 async def test_a_round_waits_for_all_rows_of_a_key(world: World) -> None:
-    noted = {b"%d" % number: ceiling(1) for number in range(backlog.NOTED_MOST + 1)}
+    noted = {b"%d" % number: ceiling(1) for number in range(backlog.MAX_NOTED_ROWS + 1)}
     world.backlog.add(KEY, None, 1, noted)
     first = await world.finish()
-    assert world.backlog.first_round() == 1
+    assert world.backlog.first_open_round() == 1
     assert first.noted | (await world.finish()).noted == noted
 
 
@@ -166,7 +166,7 @@ async def test_a_round_waits_for_all_rows_of_a_key(world: World) -> None:
 async def test_a_key_that_kept_changing_is_synced_again_for_the_next_round(world: World) -> None:
     world.backlog.add(KEY, None, 1)
     await world.finish(settled=False)
-    assert world.backlog.first_round() == 2
+    assert world.backlog.first_open_round() == 2
 
 
 @simulated
@@ -201,7 +201,7 @@ async def test_a_comparison_is_told_of_a_key_that_keeps_failing(world: World) ->
     for _ in range(3):
         (await world.begun()).end.set_exception(TargetError("refused"))
     await world.begun()
-    assert answers == [None] and world.backlog.first_round() == 1
+    assert answers == [None] and world.backlog.first_open_round() == 1
 
 
 @simulated
@@ -209,7 +209,7 @@ async def test_a_paused_worker_finishes_no_round(world: World) -> None:
     world.worker.paused = True
     world.backlog.add(KEY, None, 1)
     await asyncio.sleep(5)
-    assert world.backlog.first_round() == 1 and world.backlog.failure()[1].cause == "paused"
+    assert world.backlog.first_open_round() == 1 and world.backlog.oldest_failure()[1].cause == "paused"
 
 
 @simulated
@@ -221,7 +221,7 @@ async def test_a_job_outlasts_a_silent_worker(world: World) -> None:
     assert not first.end.cancelled(), "it may have to correct an outdated state (COPIER-3)"
     world.is_silent = False
     await world.finish()
-    assert world.backlog.first_round() is None
+    assert world.backlog.first_open_round() is None
 
 
 @simulated
@@ -230,7 +230,7 @@ async def test_a_dropped_target_is_written_no_more_and_its_job_stays(world: Worl
     first = await world.begun()
     world.worker.drop(world)
     await asyncio.sleep(1)
-    assert first.end.cancelled() and world.backlog.first_round() == 1
+    assert first.end.cancelled() and world.backlog.first_open_round() == 1
 
 
 @simulated

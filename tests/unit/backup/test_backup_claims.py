@@ -1,4 +1,4 @@
-"""When a backup is complete (CLAIM-1 to CLAIM-5): `Claims` beside a model of journals, target and register."""
+"""When a backup is complete (CLAIM-1 to CLAIM-5): `ClaimTracker` beside a model of journals, target and register."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from peer.backup.journal import Cursor
 from peer.backup.leader import events
-from peer.backup.leader.claims import ROUNDS_KEPT, Claims, State
+from peer.backup.leader.claims import MAX_COUNTED_ROUNDS, ClaimPhase, ClaimTracker
 from peer.backup.options import DEFAULT
 from peer.backup.records import Progress
 from tests.support.effort import few
@@ -33,7 +33,7 @@ class World:
         self.lead(0)
 
     def lead(self, told: int) -> None:
-        self.claims = Claims(DEFAULT, self.register, told)
+        self.claims = ClaimTracker(DEFAULT, self.register, told)
         self.jobs: list[tuple[int, set[int], bool]] = []
         """The round that a job holds open, what it copies, and whether it fills a gap."""
         self.step: events.Action | None = None
@@ -77,11 +77,11 @@ class World:
                 self.tell(events.JournalBroke(peer, Cursor(journal, len(entries)), self.now))
                 continue
             if new := set(entries[cursor.number :]):
-                self.claims.pace.changed_in = self.claims.round
+                self.claims.schedule.changed_round = self.claims.round
                 if room:
                     self.jobs.append((self.claims.round, new, False))
                 else:
-                    self.tell(events.Missed())
+                    self.tell(events.ChangesMissed())
             self.tell(events.JournalRead(peer, Cursor(journal, len(entries))))
         self.tell(events.RoundEnded(EPOCH, set(answered), self.now, self.now))
 
@@ -89,7 +89,7 @@ class World:
         if self.jobs:
             _, changes, fills = self.jobs.pop(which % len(self.jobs))
             self.target |= changes
-            self.claims.pace.copied_in = self.claims.pace.changed_in = self.claims.round
+            self.claims.schedule.copied_round = self.claims.schedule.changed_round = self.claims.round
             if fills:
                 self.tell(events.GapFilled())
 
@@ -102,11 +102,11 @@ class World:
         step, self.step = self.step, None
         if isinstance(step, events.WriteClaim):
             self.written = step.round.time_us
-            self.tell(events.Written(step.round, self.now))
+            self.tell(events.ClaimWritten(step.round, self.now))
         elif isinstance(step, events.StoreClaim):
-            if self.claims.state is State.STORING:
+            if self.claims.phase is ClaimPhase.STORING:
                 self.register = self.register._replace(complete_us=step.round.time_us, **step.round.journals)
-            self.tell(events.Stored(step.round))
+            self.tell(events.ClaimStored(step.round))
 
     def claim(self) -> None:
         self.offer()
@@ -135,7 +135,7 @@ def steps(name: str, *arguments: list) -> st.SearchStrategy[tuple]:
     return st.tuples(st.just(name), *map(st.sampled_from, arguments))
 
 
-LOSSES = [events.TargetGone(), events.TargetWentBack(), events.FileLost()]
+LOSSES = [events.TargetGone(), events.TargetRolledBack(), events.FileLost()]
 STEPS = st.one_of(
     steps("put", GROUPS[:4]), steps("restart", PEERS), steps("round", GROUPS, [True, True, False]), steps("round"),
     steps("copy", [0, 1, -1]), steps("lose", LOSSES), *map(steps, ("wait", "offer", "finish_step", "claim", "depose")),
@@ -155,7 +155,7 @@ def test_every_claim_is_true_and_a_new_one_follows_when_faults_end(
         world.act(*step)
     ended = world.now
     world.calm()
-    assert world.claims.complete_us > ended and world.claims.state is State.IDLE
+    assert world.claims.complete_us > ended and world.claims.phase is ClaimPhase.IDLE
 
 
 @given(st.sampled_from(LOSSES), st.integers(0, 2))
@@ -164,7 +164,7 @@ def test_a_loss_at_any_step_of_a_claim_ends_it(loss: events.Event, finished: int
     world.calm()
     for step in (("put", PEERS), ("wait",), ("round",), ("copy",), ("copy",), ("copy",), ("offer",)):
         world.act(*step)
-    assert world.claims.state is State.WRITING
+    assert world.claims.phase is ClaimPhase.WRITING
     for step in [("finish_step",)] * finished + [
         ("lose", loss),
         ("finish_step",),
@@ -201,10 +201,10 @@ def test_a_key_that_never_arrives_holds_the_claim_in_bounded_memory() -> None:
     world.calm()
     before = world.claims.complete_us
     world.act("put", PEERS)
-    for _ in range(2 * ROUNDS_KEPT):
+    for _ in range(2 * MAX_COUNTED_ROUNDS):
         world.act("round")
         world.act("claim")
-    assert world.claims.complete_us == before and len(world.claims._counted) == ROUNDS_KEPT
+    assert world.claims.complete_us == before and len(world.claims._counted) == MAX_COUNTED_ROUNDS
 
 
 def test_a_claim_from_before_the_clock_went_back_ends_no_wait() -> None:
@@ -215,7 +215,7 @@ def test_a_claim_from_before_the_clock_went_back_ends_no_wait() -> None:
     claimed = claims.at_target_us(world.now)
     assert claimed == world.written > 0
     assert claims.at_target_us(claimed - 1) == claims.at_target_us(world.now) == 0
-    claims.pace.want(claims.round + 1)
+    claims.schedule.request(claims.round + 1)
     world.calm()
     assert claims.at_target_us(world.now) == world.written > claimed
 

@@ -26,9 +26,9 @@ MINUTE_US = 60_000_000
 
 def claim(coverage: Coverage, minute: int, *busy: str, late_by: int = 0) -> Cover:
     time_us = minute * MINUTE_US
-    coverage.begin(minute, time_us, [])
+    coverage.begin_round(minute, time_us, [])
     for bucket in busy:
-        coverage.copied(bucket, minute, time_us - 1, time_us + 1)
+        coverage.record_copy(bucket, minute, time_us - 1, time_us + 1)
     coverage.advance([Round(minute, time_us, {})], time_us + late_by * MINUTE_US)
     return coverage.cover
 
@@ -53,9 +53,9 @@ def test_a_slow_target_makes_each_wait_longer() -> None:
 
 def test_a_removal_that_a_slow_clock_has_dated_before_the_round_is_not_covered() -> None:
     coverage, first = Coverage(DEFAULT), Round(1, MINUTE_US, {})
-    coverage.begin(1, MINUTE_US, [])
-    coverage.begin(2, MINUTE_US + 2_000_000, [first])
-    coverage.noted(2, removed_us := MINUTE_US - 3_000_000)
+    coverage.begin_round(1, MINUTE_US, [])
+    coverage.begin_round(2, MINUTE_US + 2_000_000, [first])
+    coverage.record_change(2, removed_us := MINUTE_US - 3_000_000)
     coverage.advance([first], 2 * MINUTE_US)
     assert coverage.cover.covered_us == removed_us - 1
 
@@ -110,13 +110,15 @@ def test_all_contents_since_return_and_the_trash_stays_hidden(
 def test_whoever_waits_gets_an_exact_claim_if_one_comes_soon() -> None:
     coverage = Coverage(DEFAULT)
     claim(coverage, 1, "docs")
-    assert [coverage.awaits_next(Round(1, MINUTE_US, {}), now_s) for now_s in (0, 14, 15)] == [
+    assert [
+        coverage.should_wait_for_later_round(Round(1, MINUTE_US, {}), now_s) for now_s in (0, 14, 15)
+    ] == [
         True,
         True,
         False,
     ]
     claim(coverage, 2)
-    assert not coverage.awaits_next(Round(2, 2 * MINUTE_US, {}), 16)
+    assert not coverage.should_wait_for_later_round(Round(2, 2 * MINUTE_US, {}), 16)
 
 
 def test_the_largest_cover_fits_its_room() -> None:

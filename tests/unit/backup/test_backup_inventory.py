@@ -15,7 +15,7 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from peer.backup.leader.stocktaking import Stocktaking
+from peer.backup.leader.inventory_writer import InventoryWriter
 from peer.backup.options import DEFAULT
 from peer.backup.target import inventory_check
 from peer.backup.target.folders import folders_in
@@ -43,7 +43,7 @@ class World(CopierWorld):
             store=self.store, held=False, require_writable=AsyncMock(), area=lambda _: self, backup=SimpleNamespace(name="offsite"),
             copier=self.copier,
         )  # fmt: skip
-        self.stock = Stocktaking(
+        self.inventory_writer = InventoryWriter(
             cast(Any, self), DEFAULT, cast(Any, self.target), self._pause, lambda *what: self.findings.append(" ".join(what))
         )  # fmt: skip
 
@@ -59,11 +59,13 @@ class World(CopierWorld):
 
     async def take(self) -> None:
         self.now_us += 1000
-        await self.stock.take()
+        await self.inventory_writer.write()
 
     async def begin_to_prune(self) -> None:
         marks = await Marks.read(self.store)
-        await self.stock.before_pruning((await marks.begin_pruning(self.store, self.wall_us(), 0)).horizon)
+        await self.inventory_writer.renew_before_pruning(
+            (await marks.begin_pruning(self.store, self.wall_us(), 0)).horizon
+        )
         await self.prune()
 
     async def losses(self) -> list[Loss]:

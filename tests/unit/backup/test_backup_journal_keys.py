@@ -8,9 +8,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from peer.backup.leader.changes import Changes
+from peer.backup.leader.changes import ChangeResolver
 from peer.backup.leader.events import EVERYTHING, Areas
-from peer.backup.leader.unlisted import Copied
+from peer.backup.leader.listing_check import ListingCheck
 from peer.backup.target.listings import Lister
 from peer.backup.target.names import ACCOUNTS, BUCKETS
 from peer.backup.worker import Order
@@ -29,7 +29,7 @@ class Catalog:
 
     def __init__(self, *buckets: Bucket) -> None:
         self.present = list(buckets)
-        self.changes = Changes(self)
+        self.changes = ChangeResolver(self)
         asyncio.run(self.changes.list_buckets())
 
     async def buckets(self) -> AsyncIterator[Bucket]:
@@ -46,7 +46,7 @@ class Catalog:
         return not bucket.key_number
 
     def follow(self, row: bytes) -> tuple[list[Order], Areas | None]:
-        changes, missed = asyncio.run(self.changes.of([ceiling(1) + row]))
+        changes, missed = asyncio.run(self.changes.resolve([ceiling(1) + row]))
         return [change.order for change in changes], missed
 
 
@@ -75,11 +75,13 @@ def test_a_bucket_that_becomes_encrypted_is_named_and_left_out() -> None:
 def test_a_key_whose_content_is_not_listed_is_named_unless_it_has_changed_since(has_changed: bool) -> None:
     world, order = CopierWorld(), Order("photos", b"a")
     world.put(b"a", b"data")
-    copied = Copied(SimpleNamespace(area=lambda _: world), world.now_us + 1)
+    copied = ListingCheck(SimpleNamespace(area=lambda _: world), world.now_us + 1)
     asyncio.run(world.sync(b"a"))
-    copied.note(order)
+    copied.add(order)
     del world.memory.files[asyncio.run(world.folder(b"a")).contents[0].name]
     if has_changed:
         world.put(b"a", b"new")
-    unlisted = copied.unlisted(lambda area: Lister(world.store).listings_in(world.store.list(f"{area}/")))
+    unlisted = copied.find_unlisted(
+        lambda area: Lister(world.store).listings_in(world.store.list(f"{area}/"))
+    )
     assert asyncio.run(unlisted) == ([] if has_changed else [order])

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from peer.accounts.records import decode, encode
 from peer.backup.journal import ENTRY_BYTES, PAGE, Cursor, Journal, split_entry
-from peer.backup.leader.continuity import YOUNG_S, Continuity, may_be_far_apart, unmet
+from peer.backup.leader.continuity import TRUST_AFTER_S, Continuity, may_be_far_apart, unobserved_partitions
 from peer.backup.records import Backup, Progress, Restored
 from ring.epoch import Epoch
 from tests.support.ring_samples import ids, members, ring_of
@@ -71,33 +71,33 @@ def test_a_partition_is_unmet_exactly_if_a_quorum_avoids_the_members(
         majorities = [combinations(table.owners(partition), table.width // 2 + 1) for table in tables]
         return any(present.isdisjoint(sum(quorum, ())) for quorum in product(*majorities))
 
-    assert unmet(epoch, present) == list(filter(is_avoided, range(epoch.table.partitions)))
+    assert unobserved_partitions(epoch, present) == list(filter(is_avoided, range(epoch.table.partitions)))
 
 
 def followed(epoch: Epoch) -> Continuity:
     continuity = Continuity(Progress())
     for member in epoch.members:
-        continuity.broke(member.id, Cursor(1, 0), 0.0)
-    continuity.advance(epoch, YOUNG_S)
+        continuity.record_break(member.id, Cursor(1, 0), 0.0)
+    continuity.advance(epoch, TRUST_AFTER_S)
     return continuity
 
 
 def test_a_new_journal_counts_only_after_the_accepts_before_it_have_ended() -> None:
     epoch, (first, second, _) = ring_of(EVERYBODY[:3]), ids(EVERYBODY[:3])
     continuity = followed(epoch)
-    continuity.broke(first, Cursor(2, 0), 10.0)
-    continuity.advance(epoch, 10.0 + YOUNG_S / 2)
-    assert continuity.covers(epoch, continuity.trusted())
-    assert not continuity.covers(epoch, continuity.trusted() - {second})
-    continuity.advance(epoch, 10.0 + YOUNG_S)
-    assert continuity.covers(epoch, continuity.trusted() - {second})
+    continuity.record_break(first, Cursor(2, 0), 10.0)
+    continuity.advance(epoch, 10.0 + TRUST_AFTER_S / 2)
+    assert continuity.has_all_changes(epoch, continuity.trusted())
+    assert not continuity.has_all_changes(epoch, continuity.trusted() - {second})
+    continuity.advance(epoch, 10.0 + TRUST_AFTER_S)
+    assert continuity.has_all_changes(epoch, continuity.trusted() - {second})
 
 
 def test_the_next_leader_does_not_take_a_new_journal_for_a_trusted_one() -> None:
     first, *others = ids(EVERYBODY[:3])
     continuity = followed(ring_of(EVERYBODY[:3]))
-    continuity.broke(first, Cursor(2, 0), 10.0)
-    assert Continuity(Progress(**continuity.stored())).trusted() == set(others)
+    continuity.record_break(first, Cursor(2, 0), 10.0)
+    assert Continuity(Progress(**continuity.progress_fields())).trusted() == set(others)
 
 
 def test_the_epochs_since_the_last_round_must_be_met_too() -> None:
@@ -105,12 +105,12 @@ def test_the_epochs_since_the_last_round_must_be_met_too() -> None:
     after = ring_of(EVERYBODY[:3], 3, number=before.number + 1)
     everybody = set(ids(EVERYBODY[:3]))
     two = set(ids(EVERYBODY[:2]))
-    same, later = followed(before), Continuity(Progress(**followed(before).stored()))
+    same, later = followed(before), Continuity(Progress(**followed(before).progress_fields()))
     for continuity in (same, later):
-        assert not unmet(after, two) and not continuity.covers(after, two)
-        assert continuity.covers(after, everybody)
-        assert not continuity.covers(replace(after, number=before.number + 3), everybody)
-        assert not continuity.covers(replace(after, generation=after.generation + 1), everybody)
+        assert not unobserved_partitions(after, two) and not continuity.has_all_changes(after, two)
+        assert continuity.has_all_changes(after, everybody)
+        assert not continuity.has_all_changes(replace(after, number=before.number + 3), everybody)
+        assert not continuity.has_all_changes(replace(after, generation=after.generation + 1), everybody)
 
 
 ROWS: dict[str, Any] = {

@@ -9,7 +9,7 @@ from unittest.mock import AsyncMock, patch
 
 import pytest
 
-from peer.backup.leader.comparison import Comparison, Plan
+from peer.backup.leader.comparison import Comparison, ComparisonPlan
 from peer.backup.options import DEFAULT
 from peer.backup.target import inventory, marks
 from peer.backup.target.folders import Horizon
@@ -58,10 +58,12 @@ class World(CopierWorld):
             backup=SimpleNamespace(name="offsite", keep_s=0, machine="nas" * is_folder),
         )
         lead = AsyncMock(
-            backlog=SimpleNamespace(orders=list, oldest=tuple, failure=tuple), witnesses=list, mending=False
+            backlog=SimpleNamespace(orders=list, oldest_order=tuple, oldest_failure=tuple),
+            witnesses=list,
+            is_repairing=False,
         )
         lead.cover.return_value = Cover(LAST_US)
-        await Comparison(replica, DEFAULT, target, lead, Plan("daily")).run()
+        await Comparison(replica, DEFAULT, target, lead, ComparisonPlan("daily")).run()
 
 
 async def replaced_once() -> World:

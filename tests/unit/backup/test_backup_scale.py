@@ -15,7 +15,7 @@ import pytest
 
 from peer.backup.copier import Copier
 from peer.backup.items import Item
-from peer.backup.leader.comparison import Comparison, Plan
+from peer.backup.leader.comparison import Comparison, ComparisonPlan
 from peer.backup.options import DEFAULT
 from peer.backup.target.ciphers import PLAIN
 from peer.backup.target.names import Content, Record, SizeAndHash, folder_of
@@ -80,7 +80,7 @@ def compare(sides: Sides) -> None:
     copier = Copier(env, stub(), PLAIN, SALT)
     target = stub(store=sides, area=lambda _: sides, copier=copier, read_marks=AsyncMock(), held=False)
     replica, lead = stub(env=env, throttle=AsyncMock()), stub(backlog=stub(orders=list))
-    comparison = Comparison(replica, DEFAULT, target, lead, Plan("daily", frozenset({"one"})))
+    comparison = Comparison(replica, DEFAULT, target, lead, ComparisonPlan("daily", frozenset({"one"})))
     asyncio.run(comparison.run())
 
 

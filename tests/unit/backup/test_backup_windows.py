@@ -16,8 +16,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from peer.backup.items import NOTHING_NOTED, Item, Page
-from peer.backup.leader.comparison import Comparison, Plan
-from peer.backup.leader.stocktaking import Stocktaking
+from peer.backup.leader.comparison import Comparison, ComparisonPlan
+from peer.backup.leader.inventory_writer import InventoryWriter
 from peer.backup.options import DEFAULT
 from peer.backup.target import inventory, listings
 from peer.backup.target.folders import Folder, Horizon
@@ -98,10 +98,10 @@ class World(CopierWorld):
         listing = await self.copier.lister.read(self.place)
         facts = listing.files, await listing.size(), await listing.newest(), await listing.has_unused()
         verified = await self.copier.verify(listing)
-        stock = Stocktaking(
+        inventory_writer = InventoryWriter(
             cast(Any, self), DEFAULT, self.target, _nothing, lambda *what: self.findings.add(what)
         )
-        await stock.take()
+        await inventory_writer.write()
         pages = inventory.read(self.store, (await inventory.list_inventories(self.store))[0], ("",))
         lines = sorted([line async for _, page in pages for line in page])
         await self.copier.prune(
@@ -169,7 +169,9 @@ def test_memory_does_not_grow_with_the_versions_of_a_key(tmp_path: Path) -> None
         assert [(await world.sync(world.key)).files for _ in range(2)] == [2 * versions, 0]
         replica: Any = SimpleNamespace(env=world, throttle=AsyncMock())
         lead: Any = SimpleNamespace(backlog=SimpleNamespace(orders=list))
-        await Comparison(replica, DEFAULT, world.target, lead, Plan("check", frozenset({world.name}))).run()
+        await Comparison(
+            replica, DEFAULT, world.target, lead, ComparisonPlan("check", frozenset({world.name}))
+        ).run()
         world.keys.clear()
         await world.copy()
         world.now_us += 2 * DAY_US

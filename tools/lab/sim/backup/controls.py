@@ -13,7 +13,7 @@ from peer.backup import takeover
 from peer.backup.copier import Copier
 from peer.backup.leader.backlog import Backlog, Job
 from peer.backup.leader.continuity import Continuity
-from peer.backup.leader.stocktaking import Stocktaking
+from peer.backup.leader.inventory_writer import InventoryWriter
 from peer.backup.objects import BucketArea
 from peer.backup.target.folders import Folder, Horizon
 from peer.backup.target.inventory import INVENTORIES, Line
@@ -212,7 +212,7 @@ async def older_version_prunes(world: BackupWorld) -> None:
     await _put(world)
     await world.until_complete()
     await _inventories(world, 2)
-    with patch.object(Stocktaking, "take", AsyncMock()):
+    with patch.object(InventoryWriter, "write", AsyncMock()):
         await world.operate("c1", world.cluster.peers[0], linear.DELETE, "k0")
         await asyncio.sleep(2 * KEEP_S)
 
@@ -232,7 +232,7 @@ async def replaced_record_lost(world: BackupWorld) -> None:
     world.judge.of_inventory_check((await world.check_inventory())[1], [folder])
 
 
-async def _forgotten(self: Stocktaking, loss: Loss) -> Line:
+async def _forgotten(self: InventoryWriter, loss: Loss) -> Line:
     return loss.line._replace(until_us=loss.line.time_us)
 
 
@@ -246,15 +246,15 @@ async def drill_then(step: str, world: BackupWorld) -> None:
 BACKUP_CONTROLS = by_name(
     _control(
         "any_journals", "a time is claimed although too few journals were continuous", power_loss_after_a_put,
-        Replaced(Continuity, "covers", lambda *_: True),
+        Replaced(Continuity, "has_all_changes", lambda *_: True),
     ),
     _control(
         "claim_unfinished", "a time is claimed while its keys are being copied", slow_target,
-        Replaced(Backlog, "first_round", lambda _: None),
+        Replaced(Backlog, "first_open_round", lambda _: None),
     ),
     _control(
         "noted_ignored", "a key is done although a noted value can still be chosen", noted_before_it_is_chosen,
-        Replaced(Backlog, "_noted_of", lambda *_: ()),
+        Replaced(Backlog, "_ballots_to_send", lambda *_: ()),
     ),
     _control(
         "read_before_listing", "a slow peer records a new version as removed", two_copiers,
@@ -282,7 +282,7 @@ BACKUP_CONTROLS = by_name(
     ),
     _control(
         "loss_forgotten", "the next inventory hides that an earlier state is lost", replaced_record_lost,
-        Replaced(Stocktaking, "_carried", _forgotten),
+        Replaced(InventoryWriter, "_line_for_loss", _forgotten),
     ),
     _control(
         "stale_takeover", "a drill's cluster takes over a backup with newer files", partial(drill_then, "write"),

@@ -16,7 +16,7 @@ REMEMBERED_MOST: Final = 50_000
 """An unlisted key beyond these differs again at the next comparison, which has fewer to copy."""
 
 
-class Unlisted(TargetError):
+class UnlistedKeys(TargetError):
     def __init__(self, label: str, more: int) -> None:
         keys = f"{label} and of {more:,} more" if more else label
         super().__init__(
@@ -26,7 +26,7 @@ class Unlisted(TargetError):
         )
 
 
-class Copied:
+class ListingCheck:
     """The keys that one comparison has had copied."""
 
     def __init__(self, target: BackupInstance, began_us: int) -> None:
@@ -34,11 +34,11 @@ class Copied:
         self._began_us = began_us
         self._orders: dict[str, Order] = {}
 
-    def note(self, order: Order) -> None:
+    def add(self, order: Order) -> None:
         if len(self._orders) < REMEMBERED_MOST:
             self._orders[order.folders()[0]] = order
 
-    async def unlisted(self, listing: Callable[[str], AsyncIterator[Listing]]) -> list[Order]:
+    async def find_unlisted(self, listing: Callable[[str], AsyncIterator[Listing]]) -> list[Order]:
         """Those that the listing of their area lacks. One that has changed meanwhile may just be under way."""
         for area in sorted({order.area for order in self._orders.values()}):
             async for folder in listing(area):

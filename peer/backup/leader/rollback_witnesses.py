@@ -18,7 +18,7 @@ NEWEST: Final = 8
 """So many stand for all before them. One would do if peers told of their files in the order of writing."""
 
 
-class Witnesses:
+class WitnessSet:
     def __init__(self, names: Iterable[str]) -> None:
         self._noted_s = dict.fromkeys(names, 0.0)
 
@@ -39,7 +39,7 @@ class Witnesses:
             self._noted_s.pop(name, None)
 
 
-async def is_there(store: Store, name: str) -> bool:
+async def file_exists(store: Store, name: str) -> bool:
     """Reads at most one block."""
     blocks = store.get(name)
     try:

@@ -22,10 +22,10 @@ from peer.backup.target.store import TargetError
 from peer.base.times import SECOND_US, iso_time
 from peer.replication.env import Env
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("peer.backup.leader.stocktaking")
 
 
-class Stocktaking:
+class InventoryWriter:
     def __init__(
         self, env: Env, options: Options, target: BackupInstance, pause: Callable[[], Awaitable[None]],
         found: Callable[[str, str], None],
@@ -39,13 +39,13 @@ class Stocktaking:
         self._clock_us = 0
         """The inventory's clock, less `Env.now`."""
 
-    async def before_pruning(self, horizon: Horizon) -> None:
+    async def renew_before_pruning(self, horizon: Horizon) -> None:
         """INVENTORY-4. An inventory from the future would not be known to be stale."""
         for newest in (await inventory.list_inventories(self._target.store))[:1]:
             if not max(horizon) < newest.time_us <= await self._target.store.now_us():
-                await self.take()
+                await self.write()
 
-    async def take(self) -> None:
+    async def write(self) -> None:
         """A full target keeps its last inventory, so that pruning can still make room."""
         store = self._target.store
         if self._target.held:
@@ -77,10 +77,12 @@ class Stocktaking:
 
     async def _lines(self, check: InventoryCheck) -> AsyncIterator[Line]:
         async for found in check.run():
-            for line in found.lines if isinstance(found, ListedFolder) else [await self._carried(found)]:
+            for line in (
+                found.lines if isinstance(found, ListedFolder) else [await self._line_for_loss(found)]
+            ):
                 yield line
 
-    async def _carried(self, loss: Loss) -> Line:
+    async def _line_for_loss(self, loss: Loss) -> Line:
         """INVENTORY-3."""
         line, until_us = loss.line, loss.until_us
         if not until_us and loss.vacant and not await self._is_in_cluster(line):

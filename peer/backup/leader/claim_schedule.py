@@ -10,21 +10,21 @@ from peer.backup.leader.events import Round
 from peer.backup.options import Options
 from peer.backup.records import Progress
 
-CLAIM_S: Final = 60.0
-QUIET_CLAIM_S: Final = 5.0
+CLAIM_INTERVAL_S: Final = 60.0
+QUIET_CLAIM_INTERVAL_S: Final = 5.0
 """A claim is written to the target at most this often: while keys keep changing, and when they have come to rest."""
 QUIET_CLAIMS: Final = 5
-"""So many claims in a row may come sooner than CLAIM_S. Each costs about ten requests."""
+"""So many claims in a row may come sooner than CLAIM_INTERVAL_S. Each costs about ten requests."""
 
 
-class Pace:
+class ClaimSchedule:
     """Attributes that end in `_in` are numbers of rounds. `rounds` and `driver` set the public ones, and call
     `want` and `owe`, without an event."""
 
     def __init__(self, options: Options, stored: Progress) -> None:
-        self.changed_in = 0
+        self.changed_round = 0
         """The last round in which a journal had an entry, or a file was written."""
-        self.copied_in = 0
+        self.copied_round = 0
         """The last in which a file was written. The leader before this one may have owed the target a claim."""
         self.written_us = 0
         """This leader's last claim at the target."""
@@ -37,13 +37,13 @@ class Pace:
         self.written_in = self._wanted_in = self._owed_in = -1
         self._written_s = -math.inf
         self._early_s = 0.0
-        """By how much the latest claims together came sooner than one in CLAIM_S."""
+        """By how much the latest claims together came sooner than one in CLAIM_INTERVAL_S."""
 
     @property
     def is_wanted(self) -> bool:
         return self.written_in < self._wanted_in
 
-    def want(self, round: int) -> None:
+    def request(self, round: int) -> None:
         """Have this round written even if nothing changes, unless an earlier one is still wanted."""
         if not self.is_wanted:
             self._wanted_in = round
@@ -61,20 +61,20 @@ class Pace:
         ):
             return True
         age_s = now_s - self._written_s
-        is_quiet = round.number > self.changed_in and self._early_s < (QUIET_CLAIMS - 1) * CLAIM_S
-        is_owed = self.written_in < max(self.copied_in, self._owed_in) and age_s >= (
-            QUIET_CLAIM_S if is_quiet else CLAIM_S
+        is_quiet = round.number > self.changed_round and self._early_s < (QUIET_CLAIMS - 1) * CLAIM_INTERVAL_S
+        is_owed = self.written_in < max(self.copied_round, self._owed_in) and age_s >= (
+            QUIET_CLAIM_INTERVAL_S if is_quiet else CLAIM_INTERVAL_S
         )
         return is_owed or age_s >= self._idle_s
 
     def written(self, round: Round, now_s: float) -> None:
-        early_s = self._early_s + CLAIM_S - (now_s - self._written_s)
-        self._early_s = min(QUIET_CLAIMS * CLAIM_S, max(0.0, early_s))
+        early_s = self._early_s + CLAIM_INTERVAL_S - (now_s - self._written_s)
+        self._early_s = min(QUIET_CLAIMS * CLAIM_INTERVAL_S, max(0.0, early_s))
         self.written_in, self._written_s, self.written_us = round.number, now_s, round.time_us
         self._written_covered_us = self.covered_us
 
     def wants_stored(self, round: Round) -> bool:
-        return self._stored_in < self.changed_in or self._stored != _trust(round.journals)
+        return self._stored_in < self.changed_round or self._stored != _trust(round.journals)
 
     def stored(self, round: Round) -> None:
         self._stored_in, self._stored = round.number, _trust(round.journals)

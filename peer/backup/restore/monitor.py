@@ -1,6 +1,7 @@
 """Tells status which buckets are closed, and whether their restore runs.
 
-The command stores its `RestoreHeartbeat` every few seconds. The owners of that row report. Each goes by when it has last committed the
+The command stores its `RestoreHeartbeat` every few seconds. The owners of that row report.
+Each goes by when it has last committed the
 row, so no wall clock is involved. A cluster that was never restored into reads nothing.
 """
 
@@ -21,7 +22,7 @@ from peer.replication.keys import prefix_end
 from peer.replication.replica import Replica
 from peer.reports.backups import RestoreReport
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("peer.backup.restore.watch")
 
 SILENT_S: Final = 60.0
 """A restore without a pulse for this long has stopped."""
@@ -29,7 +30,7 @@ LOOK_S: Final = 5.0
 MAX_NAMES: Final = 20
 
 
-class RestoreWatch:
+class RestoreMonitor:
     def __init__(self, replica: Replica, rows: RowStore, buckets: Buckets) -> None:
         self._replica, self._env = replica, replica.env
         self._rows = rows
@@ -39,7 +40,7 @@ class RestoreWatch:
         self._pulsed_s = -math.inf
         self.report: RestoreReport | None = None
 
-    def pulsed(self) -> None:
+    def on_heartbeat(self) -> None:
         self._pulsed_s = self._env.now()
         self._due.set()
 

@@ -10,21 +10,21 @@ from typing import Final
 
 from peer.backup.instance import BackupInstance, cause_of
 from peer.backup.leader import events
-from peer.backup.leader.pace import CLAIM_S
-from peer.backup.leader.witnesses import NEWEST, Witnesses, is_there
+from peer.backup.leader.claim_schedule import CLAIM_INTERVAL_S
+from peer.backup.leader.rollback_witnesses import NEWEST, WitnessSet, file_exists
 from peer.backup.options import Options
 from peer.backup.target import marks
 from peer.errors import AtollError
 from peer.replication.replica import Replica
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("peer.backup.leader.watch")
 
 IDLE_LOOKS: Final = 3
 """An idle leader looks for its witnesses once in so many `marker_poll_s`."""
 _GONE: Final = ("marker", "writer", "newer", "no-bucket")
 
 
-class Watch:
+class TargetMonitor:
     def __init__(
         self, replica: Replica, options: Options, target: BackupInstance, witnesses: Sequence[str],
         tell: Callable[[events.Event], Awaitable[None]],
@@ -33,7 +33,7 @@ class Watch:
         self._options = options
         self._target = target
         self._tell = tell
-        self.witnesses = Witnesses(witnesses)
+        self.witnesses = WitnessSet(witnesses)
         self._witnessed_s, self._new_witness_s = -math.inf, math.inf
         """When the witnesses were last looked for, and when the first one since was noted."""
 
@@ -68,7 +68,8 @@ class Watch:
         await self._guard(options.guard_s if failing_by in _GONE else options.marker_poll_s)
         # New witnesses are left to the next claim, unless that is overdue.
         due_s = min(
-            self._new_witness_s + 1.25 * CLAIM_S, self._witnessed_s + IDLE_LOOKS * options.marker_poll_s
+            self._new_witness_s + 1.25 * CLAIM_INTERVAL_S,
+            self._witnessed_s + IDLE_LOOKS * options.marker_poll_s,
         )
         if self._env.now() >= due_s:
             has_copied = self._new_witness_s < math.inf
@@ -90,7 +91,7 @@ class Watch:
         new_s, self._new_witness_s = self._new_witness_s, math.inf
 
         async def look_for(name: str) -> None:
-            if not await is_there(self._target.store, name):
+            if not await file_exists(self._target.store, name):
                 lost.append(name)
 
         try:
@@ -107,5 +108,5 @@ class Watch:
                 "backup %s: its target has lost %r, and may have gone back to an earlier state",
                 self._target.backup.name, min(lost),
             )  # fmt: skip
-            await self._tell(events.TargetWentBack())
+            await self._tell(events.TargetRolledBack())
         return not lost
