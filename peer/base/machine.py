@@ -58,7 +58,7 @@ class Standing(IntEnum):
 
 class DiskNotice(NamedTuple):
     """One disk as the supervisor sees it. `member`: the id of the member that is or was there, or "". `problem` and
-    `remedy` are "" if all is well. `hardware` and `shares` are those of `peer.machine.disks.Disk`."""
+    `remedy` are "" if all is well. `hardware` and `shares` are those of `peer.machine.disks.DiskPlan`."""
 
     path: str
     state: str

@@ -12,22 +12,22 @@ import logging
 from collections.abc import Collection
 
 from peer.base.addresses import is_address, is_loopback
-from peer.machine.looking import Seen
-from peer.machine.whereabouts import source_towards
+from peer.machine.disk_scan import DiskScan
+from peer.machine.network_identity import source_towards
 from peer.runtime.advertise import is_own
 from peer.runtime.settings import PeerConfig, is_wildcard
 from peer.status.local.interface import is_virtual, stable_addresses
 
 log = logging.getLogger("atoll.serve")
 
-LOOK_EVERY_S = 3.0
+POLL_INTERVAL_S = 3.0
 """A change counts when two looks in a row agree."""
 
 
-class Address:
+class AdvertisedAddress:
     """`present` is advertised in place of `meant`, which the options have. `guessed`: the operator did not choose that."""
 
-    def __init__(self, options: PeerConfig, disks: Collection[Seen], *, guessed: bool) -> None:
+    def __init__(self, options: PeerConfig, disks: Collection[DiskScan], *, guessed: bool) -> None:
         self.meant = self.present = options.advertised_host
         self._may_move = is_wildcard(options.host) and (guessed or not is_loopback(self.meant))
         self._was_own = any(disk.own_address == self.meant for disk in disks)
@@ -41,11 +41,11 @@ class Address:
         self._last = self._choose()
         self._move(self._last)
 
-    def look(self, now_s: float, listening: str) -> None:
+    def poll(self, now_s: float, listening: str) -> None:
         """Update `present` if a look is due. `listening`: the address to which the ports are bound, if they are."""
         if now_s < self._next_s:
             return
-        self._next_s = now_s + LOOK_EVERY_S
+        self._next_s = now_s + POLL_INTERVAL_S
         before, self._last = self._last, self._choose()
         if before == self._last:
             self._move(before)

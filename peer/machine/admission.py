@@ -8,8 +8,8 @@ from dataclasses import replace
 
 from gossip.record import NAME_BYTES
 from peer.base.backoff import Backoff
-from peer.machine.founding import Entry, Founding
-from peer.machine.rollcall import LEAST_SIZE
+from peer.machine.bootstrap import Bootstrap, HostPort
+from peer.machine.roster_check import LEAST_SIZE
 from peer.replication.env import Env
 from peer.runtime import join
 from ring.changes import Arrival
@@ -20,10 +20,17 @@ AGAIN = Backoff(0.3, 5.0, factor=1.1)
 _ID_DIGITS = 4
 
 
-async def admitted(
-    env: Env, founding: Founding, peers: join.Caller, disks: Sequence[Arrival], *, alone: bool, own_zone: bool,
-    doubt: str = "", insist: str = "",
-) -> Epoch:  # fmt: skip
+async def wait_for_admission(
+    env: Env,
+    founding: Bootstrap,
+    peers: join.Caller,
+    disks: Sequence[Arrival],
+    *,
+    has_no_members: bool,
+    has_unique_zone: bool,
+    doubt: str = "",
+    must_replace: str = "",
+) -> Epoch:
     """Wait, without a limit, for an epoch that has some of these disks. Raises StartupError if a seed refuses them.
 
     `Arrival.instead` is the name or id of the member that a disk is to replace, if that is still in the ring. `alone`:
@@ -31,19 +38,25 @@ async def admitted(
     directories may be the mount points of absent disks, and what to do; then it waits while the ring has members there.
     A member that still answers has moved to another machine, and is not replaced; that is an error only for `insist`.
     """
-    guess, pauses = alone, AGAIN.pauses()
+    guess_replacements, pauses = has_no_members, AGAIN.pauses()
     while True:
-        ring, seeds = await founding.cluster()
+        ring, seeds = await founding.find_cluster()
         if ring is not None and any(ring.member(disk.member.id) for disk in disks):
             return ring
-        former = [one for one in (ring.members if ring else ()) if _was_here(one, disks, own_zone)]
-        if doubt and guess and former:
+        former = [one for one in (ring.members if ring else ()) if _was_here(one, disks, has_unique_zone)]
+        if doubt and guess_replacements and former:
             names = ", ".join(sorted(one.name for one in former))
             founding.wait_for({seeds[0]: f"its cluster has {names} on this machine, but {doubt}"})
             await env.sleep(AGAIN.most_s)
             continue
-        asked = disks[:1] if ring is None else arrivals(disks, ring, guess=guess, own_zone=own_zone)
-        problems: dict[Entry, str] = {}
+        asked = (
+            disks[:1]
+            if ring is None
+            else plan_arrivals(
+                disks, ring, guess_replacements=guess_replacements, has_unique_zone=has_unique_zone
+            )
+        )
+        problems: dict[HostPort, str] = {}
         try:
             for seed in seeds:
                 answer = await join.ask(peers, *seed, join.request(asked), join.JOIN_CALL_S)
@@ -53,10 +66,10 @@ async def admitted(
                 if answer.code == join.UNDER_WAY:
                     break
         except join.NotAdmitted as error:
-            if error.why == "StillAlive" and guess:
-                guess = False
-            elif error.why == "StillAlive" and any(one.instead not in ("", insist) for one in disks):
-                disks = [one if one.instead == insist else Arrival(one.member) for one in disks]
+            if error.why == "StillAlive" and guess_replacements:
+                guess_replacements = False
+            elif error.why == "StillAlive" and any(one.instead not in ("", must_replace) for one in disks):
+                disks = [one if one.instead == must_replace else Arrival(one.member) for one in disks]
             elif error.why == "NoSuchNode" and ring is None:
                 disks = [Arrival(disks[0].member), *disks[1:]]
             elif error.why != "NoSuchNode":  # else it was removed just now, as the next ring will show
@@ -65,7 +78,9 @@ async def admitted(
         await env.sleep(next(pauses))
 
 
-def arrivals(disks: Sequence[Arrival], ring: Epoch, *, guess: bool, own_zone: bool) -> list[Arrival]:
+def plan_arrivals(
+    disks: Sequence[Arrival], ring: Epoch, *, guess_replacements: bool, has_unique_zone: bool
+) -> list[Arrival]:
     """What to ask of `ring`. A disk whose name is taken gets another one.
 
     With `guess`, a disk also replaces the member that had its address, or in `own_zone` its name, if it has nine tenths
@@ -75,8 +90,8 @@ def arrivals(disks: Sequence[Arrival], ring: Epoch, *, guess: bool, own_zone: bo
     found = []
     for new, named, _ in sorted(disks, key=lambda disk: not disk.instead):
         old = next((one for one in free if named in (one.id, one.name)), None) if named else None
-        if guess and not named:
-            old = next((one for one in free if _succeeds(new, one, own_zone)), None)
+        if guess_replacements and not named:
+            old = next((one for one in free if _succeeds(new, one, has_unique_zone)), None)
         free = [one for one in free if one is not old]
         found.append(Arrival(new, old.id if old else ""))
     gone = {one.instead for one in found}
@@ -84,7 +99,7 @@ def arrivals(disks: Sequence[Arrival], ring: Epoch, *, guess: bool, own_zone: bo
     return [one._replace(member=_named_apart(one.member, taken)) for one in found]
 
 
-def named_apart(members: Sequence[Member]) -> list[Member]:
+def with_unique_names(members: Sequence[Member]) -> list[Member]:
     """The members, all with different names. Machines with one zone or host name give their disks the same ones."""
     return [_named_apart(one, {other.name for other in members[:at]}) for at, one in enumerate(members)]
 
@@ -96,16 +111,18 @@ def _named_apart(member: Member, taken: Collection[str]) -> Member:
     return replace(member, name=f"{stem}-{member.id[:_ID_DIGITS]}")
 
 
-def _was_here(old: Member, disks: Sequence[Arrival], own_zone: bool) -> bool:
-    return any(_has_place(disk.member, old, own_zone) for disk in disks)
+def _was_here(old: Member, disks: Sequence[Arrival], has_unique_zone: bool) -> bool:
+    return any(_has_place(disk.member, old, has_unique_zone) for disk in disks)
 
 
-def _succeeds(new: Member, old: Member, own_zone: bool) -> bool:
-    return _has_place(new, old, own_zone) and new.weight >= LEAST_SIZE * old.weight
+def _succeeds(new: Member, old: Member, has_unique_zone: bool) -> bool:
+    return _has_place(new, old, has_unique_zone) and new.weight >= LEAST_SIZE * old.weight
 
 
-def _has_place(new: Member, old: Member, own_zone: bool) -> bool:
+def _has_place(new: Member, old: Member, has_unique_zone: bool) -> bool:
     there = (new.host, new.peer_port) == (old.host, old.peer_port)
     # With `--name`, a machine's only disk has no number.
-    named = own_zone and new.zone == old.zone and new.name in (old.name, old.name.rpartition("-disk")[0])
+    named = (
+        has_unique_zone and new.zone == old.zone and new.name in (old.name, old.name.rpartition("-disk")[0])
+    )
     return there or named

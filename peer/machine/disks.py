@@ -26,28 +26,28 @@ from peer.base.system import exists
 from peer.base.words import with_hardware
 from peer.errors import invalid_argument
 from peer.machine import roster
-from peer.machine.looking import Seen, look
-from peer.machine.mounts import Stamp, place_of
+from peer.machine.disk_scan import DiskScan, scan_disk
+from peer.machine.mounts import MountStamp, location_of
+from peer.machine.network_identity import NetworkIdentity
 from peer.machine.peer_options import Naming
-from peer.machine.rollcall import RollCall
-from peer.machine.roster import Claim, Record, Roster
+from peer.machine.roster import PendingJoin, Record, Roster
+from peer.machine.roster_check import RosterCheck
 from peer.machine.settings import MachineConfig
-from peer.machine.triage import Idle, IdleState, Triage, about
-from peer.machine.whereabouts import Whereabouts
+from peer.machine.triage import ExcludedState, Exclusion, Triage, about
 from peer.runtime.settings import PeerConfig
 from peer.storage.datadir import FAILED_FILE, MACHINE_FILE, PEER_FILE, USE_FILE, unusable
 from peer.storage.durable import sync_directory
 
-__all__ = ["Disk", "Plan", "Seen", "look", "plan", "prepare"]
+__all__ = ["DiskPlan", "DiskScan", "MachinePlan", "make_plan", "prepare", "scan_disk"]
 
 log = logging.getLogger("atoll.machine")
 
 
-class Disk(NamedTuple):
+class DiskPlan(NamedTuple):
     """What becomes of one path. "waiting" needs the operator; "left" was removed on request, or replaced."""
 
     path: Path
-    state: Literal["member", "new"] | IdleState
+    state: Literal["member", "new"] | ExcludedState
     peer: PeerConfig | None = None
     """Only for "member" and "new"."""
     member: str = ""
@@ -58,7 +58,7 @@ class Disk(NamedTuple):
     """What DIR/machine.json is to hold."""
     absent: bool = False
     """Whether `member` is at none of the paths, and no process uses this one."""
-    stamp: Stamp | None = None
+    stamp: MountStamp | None = None
     """Of the mount at which it was seen without a peer."""
     hardware: str = ""
     """Model and serial number of the disk of `member`."""
@@ -79,14 +79,14 @@ class Disk(NamedTuple):
         return f"{problem}; {remedy}" if self.shares else ""
 
 
-class Plan(NamedTuple):
+class MachinePlan(NamedTuple):
     """What becomes of all paths, in their order."""
 
-    disks: tuple[Disk, ...]
-    may_found: bool
+    disks: tuple[DiskPlan, ...]
+    may_bootstrap: bool
     peer: PeerConfig
     """The options that all peers share."""
-    outdated: tuple[Disk, ...]
+    outdated: tuple[DiskPlan, ...]
     """The disks that need `prepare` although no peer is started there now."""
     warnings: tuple[str, ...]
     machine: MachineConfig
@@ -95,10 +95,10 @@ class Plan(NamedTuple):
     """As `Triage.doubt`."""
 
 
-def plan(
-    machine: MachineConfig, where: Whereabouts, seen: Mapping[Path, Seen | None], failed: Mapping[Path, Seen],
-    running: Collection[Path] = (), earlier: Plan | None = None,
-) -> Plan:  # fmt: skip
+def make_plan(
+    machine: MachineConfig, where: NetworkIdentity, seen: Mapping[Path, DiskScan | None], failed: Mapping[Path, DiskScan],
+    running: Collection[Path] = (), earlier: MachinePlan | None = None,
+) -> MachinePlan:  # fmt: skip
     """Decide from the looks and the machine's note; no disk is read. None in `seen`: the look did not end.
 
     `failed` has what was seen before a peer met an I/O error. The looks at `running` paths may be older than the
@@ -108,9 +108,9 @@ def plan(
     for path, count in Counter(machine.paths).items():
         if count > 1:
             raise invalid_argument(f"{path} is given twice; give each directory once")
-    looks = {path: seen.get(path) or Seen(damage=f"{path} does not answer") for path in machine.paths}
+    looks = {path: seen.get(path) or DiskScan(damage=f"{path} does not answer") for path in machine.paths}
     note = roster.read_note(machine.state)
-    roll = RollCall(looks, running, [one for one in (earlier and earlier.roster, note) if one])
+    roll = RosterCheck(looks, running, [one for one in (earlier and earlier.roster, note) if one])
     triage = Triage(
         machine, roll, where.listed, machine.state / roster.NOTE_FILE if machine.state and note else None
     )
@@ -121,49 +121,51 @@ def plan(
         roll.present[path] = msgspec.structs.replace(roll.present[path], peer_port=peers[path].peer_port)
     now = roll.after(naming.zone, naming.ports, machine.rows)
 
-    def disk(path: Path) -> Disk:
+    def disk(path: Path) -> DiskPlan:
         if path in triage.idle:
             return _idle(path, triage.idle[path], roll)
         peer, dead = peers[path], triage.replaces.get(path)
         if path in roll.present:
             entry, shares = roll.present[path], str(triage.shares.get(path, ""))
             record = Record(now, key=entry.key)
-            return Disk(
+            return DiskPlan(
                 path, "member", peer, entry.member, record=record, hardware=entry.hardware, shares=shares
             )
-        claim = Claim(peer.name, peer.peer_port, dead.key if dead else "")
-        return Disk(path, "new", peer, dead.member if dead else "", record=Record(now, claim=claim))
+        claim = PendingJoin(peer.name, peer.peer_port, dead.key if dead else "")
+        return DiskPlan(path, "new", peer, dead.member if dead else "", record=Record(now, claim=claim))
 
-    def is_outdated(one: Disk) -> bool:
+    def is_outdated(one: DiskPlan) -> bool:
         found = looks[one.path]
         if one.state == "failed":
-            return bool(found.member) and not (found.marked or found.damage)
+            return bool(found.member) and not (found.marked_failed or found.damage)
         behind = earlier is None or earlier.roster != now or found.approved
         return one.path in running and one.state == "member" and behind
 
     disks = tuple(map(disk, machine.paths))
     outdated = tuple(filter(is_outdated, disks))
     warnings = (*naming.warnings(), *(one.warning for one in disks if one.shares))
-    return Plan(disks, triage.may_found, naming.common(), outdated, warnings, machine, now, triage.doubt)
+    return MachinePlan(
+        disks, triage.may_bootstrap, naming.common(), outdated, warnings, machine, now, triage.doubt
+    )
 
 
-def _idle(path: Path, idle: Idle, roll: RollCall) -> Disk:
+def _idle(path: Path, idle: Exclusion, roll: RosterCheck) -> DiskPlan:
     entry = roll.present.get(path) or roll.missing_at(path)
     remedy = f"{idle.remedy[:1].upper()}{idle.remedy[1:]}."
     absent = entry is not None and path not in roll.present and not roll.seen[path].in_use
     member, hardware = (entry.member, entry.hardware) if entry else ("", "")
-    stamp = place.stamp if (place := roll.seen[path].place) else None
-    return Disk(
+    stamp = place.stamp if (place := roll.seen[path].location) else None
+    return DiskPlan(
         path, idle.state, None, member, idle.problem, remedy, absent=absent, stamp=stamp, hardware=hardware
     )
 
 
-def prepare(disk: Disk, plan: Plan) -> None:
+def prepare(disk: DiskPlan, plan: MachinePlan) -> None:
     """Write what the plan says to a disk and to the note, as far as they differ. Raises StartupError."""
     path = disk.path
     try:
         if disk.state == "failed":
-            _mark(path, disk.stamp or place_of(path).stamp)
+            _mark(path, disk.stamp or location_of(path).stamp)
         if disk.record is None:
             return
         if disk.state == "new":
@@ -181,7 +183,7 @@ def prepare(disk: Disk, plan: Plan) -> None:
         _keep_note(plan.machine.state, disk.record.roster)
 
 
-def _mark(path: Path, stamp: Stamp) -> None:
+def _mark(path: Path, stamp: MountStamp) -> None:
     """Only a member's directory is marked: the operator may have changed the disk since the look."""
     folder = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
     try:
@@ -200,7 +202,7 @@ def _create(path: Path) -> None:
         sync_directory(one.parent)
 
 
-def _link_rows(disk: Disk, rows: Path | None) -> None:
+def _link_rows(disk: DiskPlan, rows: Path | None) -> None:
     """Make DIR/rows a link to a new directory in `rows`, unless there are rows. A replacement has the name of the dead
     disk, and must not get its database."""
     link = disk.path / "rows"
@@ -215,7 +217,7 @@ def _link_rows(disk: Disk, rows: Path | None) -> None:
     sync_directory(disk.path)
 
 
-def _keep_record(disk: Disk, record: Record) -> None:
+def _keep_record(disk: DiskPlan, record: Record) -> None:
     file = disk.path / MACHINE_FILE
     try:
         if roster.read_record(file) != record:

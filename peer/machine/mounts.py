@@ -33,7 +33,7 @@ class Mount(NamedTuple):
     source: str
 
 
-class Stamp(NamedTuple):
+class MountStamp(NamedTuple):
     """Tells one mounting of a file system from the next."""
 
     boot: str
@@ -41,7 +41,7 @@ class Stamp(NamedTuple):
     root_mount: int
     mount: int
 
-    def follows(self, earlier: Stamp) -> bool:
+    def is_remount_of(self, earlier: MountStamp) -> bool:
         """Whether the file system was mounted anew since `earlier`. A restarted container or service gets new numbers
         for all its mounts, also for `/`, although the kernel has kept the file system and its cache."""
         if (self.boot, self.device) != (earlier.boot, earlier.device):
@@ -49,7 +49,7 @@ class Stamp(NamedTuple):
         return self.root_mount == earlier.root_mount and self.mount != earlier.mount
 
 
-class Place(NamedTuple):
+class Location(NamedTuple):
     """Where a directory lies, or would lie if it were created."""
 
     real: Path
@@ -62,13 +62,13 @@ class Place(NamedTuple):
     disks: frozenset[str]
     """The whole disks below it. Directories that have one in common can fail together."""
     total_bytes: int
-    stamp: Stamp
+    stamp: MountStamp
     listed_mount: str = ""
     """The mount point below which it lies by /etc/fstab."""
     hardware: str = ""
     """Model and serial number of `disks`."""
 
-    def holds(self, other: Place) -> bool:
+    def contains(self, other: Location) -> bool:
         """Whether `other` is this directory, or lies in it."""
         same_system = self.device == other.device
         return other.real.is_relative_to(self.real) or (
@@ -76,21 +76,21 @@ class Place(NamedTuple):
         )
 
 
-def place_of(path: Path) -> Place:
+def location_of(path: Path) -> Location:
     """Raises OSError."""
     real = Path(os.path.realpath(path))
     there = next(one for one in (real, *real.parents) if exists(one))
     space = os.statvfs(there)  # before mountinfo is read: it triggers an automount
     mount = mount_at(real)
     disks = hardware.disks_below(devices_of(mount))
-    stamp = Stamp(
+    stamp = MountStamp(
         boot_id(),
         mount.device,
         mount_id(Path("/"), _MNT_ID | _UNIQUE),
         mount_id(there, _MNT_ID | _UNIQUE) or mount.number,
     )
     within = mount.root / real.relative_to(mount.point)
-    return Place(
+    return Location(
         real,
         mount.point,
         mount.device,
@@ -106,8 +106,8 @@ def place_of(path: Path) -> Place:
 
 def shares_disk(folder: Path, directories: Iterable[Path]) -> bool:
     """Whether the folder is known to lie on a disk of one of the directories. Raises OSError."""
-    disks = place_of(folder).disks
-    return any(disks & place_of(directory).disks for directory in directories)
+    disks = location_of(folder).disks
+    return any(disks & location_of(directory).disks for directory in directories)
 
 
 def mount_at(real: Path) -> Mount:
@@ -144,7 +144,7 @@ def mount_of(real: Path, mounts: list[Mount], number: int = 0) -> Mount | None:
     return max(above, key=lambda one: (one.number == number, len(one.point.parts)), default=None)
 
 
-def is_alone(place: Place) -> bool:
+def has_own_file_system(place: Location) -> bool:
     """Whether the file system holds nothing but this directory. Through a bind mount only a part of it can be listed,
     so its use is looked at, too."""
     try:

@@ -13,12 +13,12 @@ from pathlib import Path
 from typing import Any
 
 from gossip.record import NAME_BYTES
-from peer.machine.firstring import unheeded
-from peer.machine.looking import Seen
-from peer.machine.rollcall import LEAST_SIZE, RollCall
+from peer.machine.disk_scan import DiskScan
+from peer.machine.first_epoch import unheeded
+from peer.machine.network_identity import NetworkIdentity
 from peer.machine.roster import Entry
+from peer.machine.roster_check import LEAST_SIZE, RosterCheck
 from peer.machine.settings import MachineConfig
-from peer.machine.whereabouts import Whereabouts
 from peer.runtime.advertise import Readdressed
 from peer.runtime.settings import DEFAULT_PORT, PeerConfig, merged
 
@@ -33,7 +33,7 @@ _SUFFIX_BYTES = len("-disk999-0000")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Lodger(Readdressed):
+class OwnPortsConfig(Readdressed):
     """A peer that `atoll peer` made with other ports than the machine's. DIR/peer.json keeps them, for a way back."""
 
     own_ports: tuple[int, int]
@@ -46,13 +46,13 @@ class Naming:
     """What the peers of the paths in `served` are. New disks take after the first member."""
 
     def __init__(
-        self, machine: MachineConfig, where: Whereabouts, roll: RollCall, served: Mapping[Path, Seen],
+        self, machine: MachineConfig, where: NetworkIdentity, roll: RosterCheck, served: Mapping[Path, DiskScan],
         replaces: Mapping[Path, Entry],
     ) -> None:  # fmt: skip
         self._machine, self._roll, self._served, self._replaces = machine, roll, served, replaces
-        first = next((roll.seen[path] for path in roll.present), Seen())
+        first = next((roll.seen[path] for path in roll.present), DiskScan())
         self._inherited = {name: value for name, value in first.options.items() if name not in _OWN}
-        self._address = where.over(first.options, machine.given)
+        self._address = where.option_overrides(first.options, machine.given)
         self.zone: str = self._choose_zone(host_name(machine, where))
         kept = roll.before.ports or [
             first.options.get(name, DEFAULT_PORT + n) for n, name in enumerate(_PORTS)
@@ -90,11 +90,11 @@ class Naming:
         options["zone"] = seen.zone or self.zone
         if (sharing := self._sharing(seen)) > 1 and (not seen.member or "capacity_bytes" in given):
             options["capacity_bytes"] = max(
-                (given.get("capacity_bytes") or seen.at.total_bytes) // sharing, 1
+                (given.get("capacity_bytes") or seen.known_location.total_bytes) // sharing, 1
             )
         had = tuple(own.get(name, port) for name, port in zip(_PORTS[:2], self.ports, strict=False))
         lodges = had != self.ports[:2] and (len(self._roll.seen) > 1 or not given.keys() & set(_PORTS))
-        config = Lodger(**options, own_ports=(had[0], had[1])) if lodges else PeerConfig(**options)
+        config = OwnPortsConfig(**options, own_ports=(had[0], had[1])) if lodges else PeerConfig(**options)
         # When the machine's address changes, all its peers move at once.
         members = [one for one, other in self._served.items() if other.member and one != path]
         siblings = ((config.advertised_host, self._peer_ports[one]) for one in members)
@@ -113,8 +113,8 @@ class Naming:
         new = [one for one, seen in self._served.items() if not seen.member and one not in self._replaces]
         return str(self._machine.given.get("replace", "")) if new[:1] == [path] else ""
 
-    def _sharing(self, seen: Seen) -> int:
-        return sum(other.at.pool == seen.at.pool for other in self._served.values())
+    def _sharing(self, seen: DiskScan) -> int:
+        return sum(other.known_location.pool == seen.known_location.pool for other in self._served.values())
 
     def _earlier(self, path: Path) -> tuple[str, int] | None:
         """The name and the peer port that are decided for this path already."""
@@ -148,7 +148,7 @@ class Naming:
         return earlier[1] if earlier else 1 << 16, self._number(path) or [1000], path
 
     def _number(self, path: Path) -> list[int]:
-        return numbers_in(path.name, self._served[path].at.mount.name)
+        return trailing_number(path.name, self._served[path].known_location.mount.name)
 
     def _choose_names(self) -> dict[Path, str]:
         label = self._machine.given.get("name", "")
@@ -169,7 +169,7 @@ class Naming:
         for path, seen in self._served.items():
             command, share = (
                 f"atoll node set {shlex.quote(seen.name)}",
-                seen.at.total_bytes // self._sharing(seen),
+                seen.known_location.total_bytes // self._sharing(seen),
             )
             if seen.zone not in ("", zone := self._machine.given.get("zone") or self.zone):
                 how = "Atoll changes that when it is safe, or you do" if zone == self.zone else "change that"
@@ -184,7 +184,7 @@ class Naming:
                 )
 
 
-def host_name(machine: MachineConfig, where: Whereabouts) -> str:
+def host_name(machine: MachineConfig, where: NetworkIdentity) -> str:
     """The name that the machine would get if it were new."""
     return machine.given.get("zone") or where.name or socket.gethostname()
 
@@ -195,7 +195,7 @@ def new_name(machine: str, wanted: list[int], taken: Collection[str]) -> str:
     return next(name for name in names if name not in taken)
 
 
-def numbers_in(*names: str) -> list[int]:
+def trailing_number(*names: str) -> list[int]:
     """The first number with which one of the names ends; empty if there is none."""
     found = (re.search(r"(?<![0-9])[0-9]{1,3}$", part) for part in names)
     return [int(one[0]) for one in found if one][:1]

@@ -48,7 +48,7 @@ class Roster(msgspec.Struct, frozen=True):
     """For each path, the mount point below which it lay."""
 
 
-class Claim(msgspec.Struct, frozen=True):
+class PendingJoin(msgspec.Struct, frozen=True):
     """What a new disk joins as. The ring admits an interrupted join again only under the same name and port."""
 
     name: str
@@ -62,7 +62,7 @@ class Record(msgspec.Struct, frozen=True):
 
     roster: Roster
     key: str = ""
-    claim: Claim | None = None
+    claim: PendingJoin | None = None
 
 
 def united(copies: Iterable[Roster]) -> Roster:

@@ -31,15 +31,15 @@ from peer.base import logs
 from peer.base.addresses import address_text
 from peer.base.machine import SLOTS, Board, DiskNotice, Notice, Shared, Standing, inboxes, listen
 from peer.errors import AtollError, StartupError, invalid_argument
-from peer.machine import disks, entering, whereabouts
-from peer.machine.address import Address
+from peer.machine import disks, enrollment, network_identity
+from peer.machine.address import AdvertisedAddress
 from peer.machine.children import Child, Children, Task
-from peer.machine.disks import Disk, Plan, Seen
-from peer.machine.firstring import misfit
+from peer.machine.disks import DiskPlan, DiskScan, MachinePlan
+from peer.machine.first_epoch import code_problem
 from peer.machine.outage import Outage
 from peer.machine.peer_options import host_name
+from peer.machine.planner import Planner
 from peer.machine.settings import MachineConfig
-from peer.machine.survey import Survey
 from peer.rpc import resolver
 from peer.runtime import masterkeys, preflight, tls_options
 from peer.runtime.advertise import readdressed
@@ -53,7 +53,7 @@ from peer.storage.durable import EXIT_IO_ERROR
 log = logging.getLogger("atoll.serve")
 
 TICK_S = 1.0
-LOOK_S = 30.0
+SCAN_TIMEOUT_S = 30.0
 """The deadline of a look at a disk. One that sleeps needs ten seconds."""
 CALL_S = 120.0
 LATE_S = 60.0
@@ -103,14 +103,14 @@ class Start(NamedTuple):
     """What a peer was started with. `slot` is its place on the board."""
 
     options: PeerConfig
-    seen: Seen | None
+    seen: DiskScan | None
     slot: int
 
 
 class Machine:
     """The supervisor's state: the latest plan of the disks, and the children that carry it out."""
 
-    _survey: Survey
+    _survey: Planner
 
     def __init__(
         self,
@@ -127,7 +127,7 @@ class Machine:
         os.environ.pop("NOTIFY_SOCKET", None)
         self._terminal = sys.stderr.isatty()
         self._sockets: tuple[socket.socket, ...] = ()
-        self._address: Address | None = None
+        self._address: AdvertisedAddress | None = None
         self._peers: dict[Path, Task] = {}
         self._began: dict[Path, Start] = {}
         self._resigned: dict[Path, str] = {}
@@ -144,8 +144,10 @@ class Machine:
         self._waited_s = time.monotonic()
 
     def run(self) -> int:
-        where = self._call(partial(whereabouts.find, self._config), "finding this machine's address")
-        self._survey = Survey(self._config, where, self._children, self._await)
+        where = self._call(
+            partial(network_identity.find_identity, self._config), "finding this machine's address"
+        )
+        self._survey = Planner(self._config, where, self._children, self._await)
         self._call(partial(_check, self._plan), "checking the options")
         self._carry_out()
         while True:
@@ -163,7 +165,7 @@ class Machine:
                 self._look_again(replace(self._plan.machine, paths=paths))
 
     @property
-    def _plan(self) -> Plan:
+    def _plan(self) -> MachinePlan:
         return self._survey.plan
 
     # --- waiting
@@ -192,7 +194,7 @@ class Machine:
             raise failure
         return child.value
 
-    def _await(self, jobs: Sequence[Child], within_s: float = LOOK_S) -> None:
+    def _await(self, jobs: Sequence[Child], within_s: float = SCAN_TIMEOUT_S) -> None:
         until_s = time.monotonic() + within_s
         while any(job.code is None for job in jobs) and time.monotonic() < until_s:
             self._wait()
@@ -248,7 +250,7 @@ class Machine:
             guessed = where.advertise == plan.peer.advertise and not (
                 where.listed or "advertise" in self._config.given
             )
-            self._address = Address(plan.peer, seen, guessed=guessed)
+            self._address = AdvertisedAddress(plan.peer, seen, guessed=guessed)
         for disk in plan.disks:
             if disk.state == "member" and self._peers.setdefault(disk.path, Task()).may_begin:
                 self._start(disk)
@@ -257,7 +259,7 @@ class Machine:
             self._entering = [disk.path for disk in new]
             self._entry.begin(self._children.fork(partial(self._enter, new)))
 
-    def _start(self, disk: Disk) -> None:
+    def _start(self, disk: DiskPlan) -> None:
         assert disk.peer is not None
         options = self._at_present(disk.peer)
         slot = min({*range(SLOTS)} - {self._began[path].slot for path in self._running()})
@@ -271,7 +273,7 @@ class Machine:
         )
         self._peers[disk.path].begin(self._children.fork(partial(_run, disk, options, self._plan, shared)))
 
-    def _enter(self, new: Sequence[Disk], link: socket.socket) -> None:
+    def _enter(self, new: Sequence[DiskPlan], link: socket.socket) -> None:
         for one in self._sockets:
             one.close()
         for disk in new:
@@ -287,7 +289,9 @@ class Machine:
         held = list(map(self._at_present, _peers_of(self._plan, "member")))
         resolver.shortcut = partial(_shortcut, options[0], self._board)
         uvloop.run(
-            entering.enter(self._plan.machine, options, held, self._plan.may_found, say, self._plan.doubt)
+            enrollment.enroll(
+                self._plan.machine, options, held, self._plan.may_bootstrap, say, self._plan.doubt
+            )
         )
 
     # --- the address
@@ -300,7 +304,7 @@ class Machine:
     def _follow_address(self) -> None:
         """Stop the peers that advertise a former address. They start again with the present one, and its certificate."""
         assert self._address is not None
-        self._address.look(time.monotonic(), self._sockets[0].getsockname()[0] if self._sockets else "")
+        self._address.poll(time.monotonic(), self._sockets[0].getsockname()[0] if self._sockets else "")
         for path, peer in self._peers.items():
             child, options = peer.child, self._began[path].options
             # Before its first report, a peer would die of the signal.
@@ -449,7 +453,7 @@ class Machine:
             return []
         return [f"--apply: {self._applying.problem or 'not done yet'}"]
 
-    def _notice_of(self, disk: Disk) -> DiskNotice:
+    def _notice_of(self, disk: DiskPlan) -> DiskNotice:
         task = self._entry if disk.state == "new" else self._peers.get(disk.path, Task())
         if (
             disk.state == "member"
@@ -502,7 +506,7 @@ def _hangs(peer: Child) -> bool:
     return not serves and peer.blocked_s(time.monotonic()) > HANGS_S
 
 
-def _check(plan: Plan) -> None:
+def _check(plan: MachinePlan) -> None:
     """Raise what would keep every peer from starting, or a new one from taking its port (MACHINE-2)."""
     preflight.refuse_options(plan.peer)
     tls_options.check(plan.peer)
@@ -513,12 +517,16 @@ def _check(plan: Plan) -> None:
         masterkeys.check(peer)
         preflight.try_ports(peer, for_clients=False)
     if new and not _peers_of(plan, "member"):
-        entering.cluster_keys(plan.machine, new, ())
-        if plan.may_found and not plan.machine.join and (why := misfit(new[0], plan.machine.code, len(new))):
+        enrollment.cluster_keys(plan.machine, new, ())
+        if (
+            plan.may_bootstrap
+            and not plan.machine.join
+            and (why := code_problem(new[0], plan.machine.code, len(new)))
+        ):
             raise invalid_argument(why)
 
 
-def _peers_of(plan: Plan, state: str) -> list[PeerConfig]:
+def _peers_of(plan: MachinePlan, state: str) -> list[PeerConfig]:
     return [disk.peer for disk in plan.disks if disk.state == state and disk.peer is not None]
 
 
@@ -532,7 +540,7 @@ def _shortcut(options: PeerConfig, board: Board, host: str, port: int) -> str:
     return host
 
 
-def _run(disk: Disk, options: PeerConfig, plan: Plan, shared: Shared, link: socket.socket) -> None:
+def _run(disk: DiskPlan, options: PeerConfig, plan: MachinePlan, shared: Shared, link: socket.socket) -> None:
     resolver.shortcut = partial(_shortcut, options, shared.board)
     disks.prepare(disk, plan)
     logging.getLogger().handlers.clear()  # the peer writes its log in a thread

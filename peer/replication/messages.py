@@ -340,7 +340,7 @@ class Join(Request[EpochOk], code=JOIN):
 
 class FoundingOk(Record, code=OK):
     epoch: bytes | None
-    offer: Array | None = None  # from a machine without a cluster (`peer.machine.founding.Offer`)
+    offer: Array | None = None  # from a machine without a cluster (`peer.machine.bootstrap.Offer`)
 
 
 class Founding(Request[FoundingOk], code=FOUNDING, grows=True):

@@ -13,7 +13,7 @@ from peer.base.buffers import BufferPool, release_heap
 from peer.base.failures import FAILURES
 from peer.base.ticks import sleep_until_tick
 from peer.errors import AtollError
-from peer.machine.watch import Watch
+from peer.machine.mount_monitor import MountMonitor
 from peer.storage.chunkfiles import ChunkFiles
 from peer.storage.datadir import DataDir
 from peer.storage.durable import end_process
@@ -33,12 +33,12 @@ async def do_housekeeping(
 ) -> NoReturn:
     """Every EVERY_S until cancelled, tell `tell_full` whether a disk is full, and return the pools' unused buffers to
     the system. The check (`_is_full`) also restores the ballast and bounds the database's log."""
-    timeouts, watch = 0, Watch(directory.rows_path.parent, directory.segments_path)
+    timeouts, watch = 0, MountMonitor(directory.rows_path.parent, directory.segments_path)
 
     def look() -> bool:
         if not directory.is_there():
             end_process(f"the rows or segments in {directory.path} were removed, or their disk is gone")
-        if watch.changed():
+        if watch.has_changed():
             with suppress(AtollError):
                 rows.commit([], lambda _: None)
             files.try_out()

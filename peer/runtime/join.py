@@ -1,6 +1,6 @@
 """How a peer enters a ring: it founds a new one, or a member admits it.
 
-A founder makes the first epoch, with itself as the only member (for machines see `peer.machine.entering`). A
+A founder makes the first epoch, with itself as the only member (for machines see `peer.machine.enrollment`). A
 joining peer asks any seed. The seed proposes an epoch
 with the new member, and answers with the decided one. That is a joint epoch if partitions have to move: the new peer is
 a member already, and copies its share from the others.

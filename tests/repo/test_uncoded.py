@@ -10,7 +10,7 @@ import pytest
 
 from peer.base import uncoded
 from peer.machine.supervisor import _HANGS
-from peer.machine.triage import _approval
+from peer.machine.triage import _approval_command
 from tests import ROOT
 
 
@@ -50,4 +50,4 @@ def test_a_disk_that_hangs_is_recognised() -> None:
 
 
 def test_the_command_that_accepts_a_disk_is_recognised() -> None:
-    assert uncoded.DISK_CONSENT.fullmatch(_approval(Path("/mnt/disk 1"), create=True))
+    assert uncoded.DISK_CONSENT.fullmatch(_approval_command(Path("/mnt/disk 1"), create=True))

@@ -3,7 +3,7 @@ there, and then becomes `atoll ARGUMENT...` with these keys.
 
     python -m tools.container.keys DIR ARGUMENT...
 
-Keys alone found nothing: that takes the consent of all machines (peer/machine/entering.py).
+Keys alone found nothing: that takes the consent of all machines (peer/machine/enrollment.py).
 """
 
 from __future__ import annotations

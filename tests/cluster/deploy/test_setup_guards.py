@@ -203,13 +203,13 @@ def mount(machine, monkeypatch, tmp_path):
     toml, points = machine.etc / "atoll.toml", {machine.disk: Path("/mnt/disk1")}
     toml.write_text(toml.read_text().replace("trial = true\n", ""))
 
-    def place_of(path):
+    def location_of(path):
         point = next(point for folder, point in points.items() if path.is_relative_to(folder))
-        return mounts.place_of(path)._replace(mount=point, listed_mount=mounts._listed_mount(point))
+        return mounts.location_of(path)._replace(mount=point, listed_mount=mounts._listed_mount(point))
 
     for module in (checks, mounts):
         monkeypatch.setattr(module, "FSTAB", tmp_path / "fstab")
-    monkeypatch.setattr(checks, "place_of", place_of)
+    monkeypatch.setattr(checks, "location_of", location_of)
     monkeypatch.setattr(checks, "shares_disk", lambda *_: False)
     return lambda folder, point: points.update({folder: Path(point)})
 

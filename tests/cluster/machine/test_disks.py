@@ -14,8 +14,8 @@ from typing import Any
 import pytest
 
 from peer.errors import Full
-from peer.machine.mounts import is_alone, place_of, shares_disk
-from peer.machine.watch import Watch
+from peer.machine.mount_monitor import MountMonitor
+from peer.machine.mounts import has_own_file_system, location_of, shares_disk
 from tests.support.cluster.machine_world import Machine, MachineWorld
 from tests.support.cluster.world import ClusterWorld
 from tests.support.faults.loop_disks import DISK_BYTES, Shelf, btrfs_partitions, cut_off
@@ -237,21 +237,25 @@ def test_real_mounts_are_told_apart(tmp_path: Path, shelf: Shelf) -> None:
     disk.mkdir()
     bound.mkdir()
     shelf.new(disk, 128 << 20)
-    first = place_of(disk / "atoll")
-    assert first.mount == disk and first.disks != place_of(tmp_path).disks and is_alone(first)
+    first = location_of(disk / "atoll")
+    assert first.mount == disk and first.disks != location_of(tmp_path).disks and has_own_file_system(first)
     (disk / "atoll").mkdir()
     subprocess.run(["mount", "--bind", disk / "atoll", bound], check=True)
     try:
-        assert first.holds(place_of(bound)) and place_of(bound).holds(first) and is_alone(place_of(bound))
+        assert (
+            first.contains(location_of(bound))
+            and location_of(bound).contains(first)
+            and has_own_file_system(location_of(bound))
+        )
         (disk / "film").write_bytes(bytes(70 << 20))
-        assert not is_alone(place_of(bound))
+        assert not has_own_file_system(location_of(bound))
         (disk / "film").unlink()
         for number in range(100):
             (disk / str(number)).touch()
-        assert not is_alone(first) and not is_alone(place_of(bound))
+        assert not has_own_file_system(first) and not has_own_file_system(location_of(bound))
     finally:
         subprocess.run(["umount", "-l", bound], check=True)
-    assert not place_of(disk).stamp.follows(first.stamp)
+    assert not location_of(disk).stamp.is_remount_of(first.stamp)
 
 
 def test_two_btrfs_partitions_of_one_disk_share_it(tmp_path: Path, shelf: Shelf) -> None:
@@ -260,7 +264,7 @@ def test_two_btrfs_partitions_of_one_disk_share_it(tmp_path: Path, shelf: Shelf)
         point.mkdir()
     shelf.new(other, 128 << 20)
     with btrfs_partitions(tmp_path / "parted.img", first, second):
-        assert place_of(first).pool != place_of(second).pool
+        assert location_of(first).pool != location_of(second).pool
         assert shares_disk(first / "backup", [other, second]) and not shares_disk(first, [other])
 
 
@@ -269,16 +273,16 @@ def test_two_btrfs_partitions_of_one_disk_share_it(tmp_path: Path, shelf: Shelf)
 def test_an_idle_ext4_that_has_stopped_is_noticed(tmp_path: Path, shelf: Shelf, fault: str) -> None:
     (disk := tmp_path / "disk").mkdir()
     shelf.new(disk, 128 << 20)
-    counters = Path("/sys/dev/block", place_of(disk).device, "stat")
-    watch = Watch(disk)
-    assert not watch.changed()
+    counters = Path("/sys/dev/block", location_of(disk).device, "stat")
+    watch = MountMonitor(disk)
+    assert not watch.has_changed()
     reads = counters.read_text().split()[0]
-    assert not any(watch.changed() for _ in range(10)) and counters.read_text().split()[0] == reads
+    assert not any(watch.has_changed() for _ in range(10)) and counters.read_text().split()[0] == reads
     if fault == "abort":
         subprocess.run(["mount", "-o", "remount,abort", disk], check=True)
     else:
         cut_off(disk)
-    assert watch.changed()
+    assert watch.has_changed()
 
 
 @pytest.mark.slow

@@ -19,7 +19,7 @@ import pytest
 from peer.backup.takeover import RestoreState, TakeoverDecision, TargetChange, decide_takeover
 from peer.backup.target import ciphers
 from peer.errors import AtollError, Conflict, NotFound, Unavailable
-from peer.machine.looking import Seen
+from peer.machine.disk_scan import DiskScan
 from peer.objects.encryption.masters import fingerprint_of
 from tools.cli.setup import checks, command, facts, messages, run, state, steps, system, verify
 from tools.cli.setup import kit as kits
@@ -320,7 +320,7 @@ class Edges:
             secrets |= {name: cluster.keys[name] for name in (CLUSTER, ROOT)}
         lacks_master = cluster and MASTER in cluster.keys and MASTER not in secrets
         kept = machine.remembered
-        seen = Seen(member="m" * bool(cluster), options=kept, own_vpn="wg0" * ("advertise" in kept))
+        seen = DiskScan(member="m" * bool(cluster), options=kept, own_vpn="wg0" * ("advertise" in kept))
         is_renamed = options.get("zone") == self._read_state().zone
         return Host(
             options["zone"] if is_renamed else (options | kept).get("zone", machine.name),

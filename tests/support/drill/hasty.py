@@ -18,7 +18,7 @@ CLONE_NEWUTS, CLONE_NEWNET = 0x04000000, 0x40000000
 TIMERS_S = {
     "peer.backup.leader.claim_schedule.CLAIM_INTERVAL_S": 5,
     "peer.backup.leader.failures.PROBE_AFTER_S": 2,
-    "peer.machine.address.LOOK_EVERY_S": 1,
+    "peer.machine.address.POLL_INTERVAL_S": 1,
     "peer.machine.supervisor.HANGS_S": 18,
     "peer.machine.supervisor.LATE_S": 15,
     "peer.machine.supervisor.STOP_S": 5,

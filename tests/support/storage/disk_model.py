@@ -1,4 +1,4 @@
-"""A machine whose disks exist only in memory, for `disks.plan`. It does what the supervisor, `prepare` and `enter` would."""
+"""A machine whose disks exist only in memory, for `disks.make_plan`. It imitates the supervisor and its jobs."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from typing import Any
 import msgspec
 
 from peer.machine import disks
-from peer.machine.disks import Disk, Plan, Seen
-from peer.machine.mounts import Place, Stamp
+from peer.machine.disks import DiskPlan, DiskScan, MachinePlan
+from peer.machine.mounts import Location, MountStamp
+from peer.machine.network_identity import NetworkIdentity
 from peer.machine.roster import NOTE_FILE
 from peer.machine.settings import MachineConfig
-from peer.machine.whereabouts import Whereabouts
 from peer.runtime.cluster_file import Known
 from peer.runtime.settings import REMEMBERED
 
@@ -32,7 +32,7 @@ class Medium:
     """A file system. `seen` is what a look finds on it, but for the place."""
 
     size: int = 4 * TB
-    seen: Seen = field(default_factory=lambda: Seen(alone=True))
+    seen: DiskScan = field(default_factory=lambda: DiskScan(has_own_file_system=True))
     device: str = field(default_factory=lambda: f"8:{next(_numbers)}")
     mount_id: int = 1
     hangs: bool = False
@@ -58,24 +58,26 @@ class Box:
         self.paths = [at(number + 1) for number in range(count)]
         self.mounted = {path: Medium() for path in self.paths}
         self.machine, self.cluster = machine, cluster
-        self.where = Whereabouts("", "", name, bool(machine.get("join")))
-        self.failed: dict[Path, Seen] = {}
+        self.where = NetworkIdentity("", "", name, bool(machine.get("join")))
+        self.failed: dict[Path, DiskScan] = {}
         self.writes = 0
 
-    def look(self, path: Path) -> Seen | None:
+    def look(self, path: Path) -> DiskScan | None:
         point = next((one for one in (path, *path.parents) if one in self.mounted), Path("/"))
-        medium = self.mounted.get(point) or Medium(TB // 10, Seen(), "259:1")
-        device, stamp = medium.device, Stamp("boot", medium.device, 1, medium.mount_id)
+        medium = self.mounted.get(point) or Medium(TB // 10, DiskScan(), "259:1")
+        device, stamp = medium.device, MountStamp("boot", medium.device, 1, medium.mount_id)
         within, below = "/" / path.relative_to(point), frozenset(medium.disks or [device])
-        place = Place(path, point, device, within, device, below, medium.size, stamp, "", medium.hardware)
-        return None if medium.hangs else replace(medium.seen, place=place)
+        place = Location(path, point, device, within, device, below, medium.size, stamp, "", medium.hardware)
+        return None if medium.hangs else replace(medium.seen, location=place)
 
-    def plan(self, running: Collection[Path] = (), earlier: Plan | None = None, **given: Any) -> Plan:
+    def plan(
+        self, running: Collection[Path] = (), earlier: MachinePlan | None = None, **given: Any
+    ) -> MachinePlan:
         machine = MachineConfig(paths=tuple(self.paths), given=given, **self.machine)
         seen = {path: self.look(path) for path in self.paths}
-        return disks.plan(machine, self.where, seen, self.failed, running, earlier)
+        return disks.make_plan(machine, self.where, seen, self.failed, running, earlier)
 
-    def start(self, **given: Any) -> Plan:
+    def start(self, **given: Any) -> MachinePlan:
         """Carry out plans until no disk is new. Return the first."""
         first = plan = self.plan(**given)
         while True:
@@ -86,13 +88,13 @@ class Box:
                 return first
             plan = self.plan([disk.path for disk in plan.disks if disk.state == "member"], plan, **given)
 
-    def _run(self, disk: Disk, plan: Plan) -> None:
+    def _run(self, disk: DiskPlan, plan: MachinePlan) -> None:
         assert disk.peer is not None
         medium = self.mounted[disk.path]
         self.writes += medium.seen.record != disk.record
         written = disk.peer.to_json()
         options = {name: written[name] for name in REMEMBERED if written.get(name) is not None}
-        medium.set(record=disk.record, options=options, approved=False, marked=False)
+        medium.set(record=disk.record, options=options, approved=False, marked_failed=False)
         self.failed.pop(disk.path, None)
         if disk.state == "new":
             medium.set(member=f"{next(_numbers):016x}", known=Known(self.cluster, (), disk.peer.zone))
@@ -110,10 +112,10 @@ def started(count: int, **machine: Any) -> Box:
     return box
 
 
-def states(plan: Plan) -> list[str]:
+def states(plan: MachinePlan) -> list[str]:
     return [disk.state for disk in plan.disks]
 
 
-def peers(plan: Plan) -> list[tuple[str, int]]:
+def peers(plan: MachinePlan) -> list[tuple[str, int]]:
     """The name and the peer port of each disk that has a peer."""
     return [(disk.peer.name, disk.peer.peer_port) for disk in plan.disks if disk.peer]

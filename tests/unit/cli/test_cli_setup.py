@@ -17,7 +17,7 @@ from hypothesis import strategies as st
 from msgspec import structs
 
 from peer.errors import AtollError
-from peer.machine.mounts import place_of
+from peer.machine.mounts import location_of
 from tests import ROOT
 from tools.cli.setup import facts, options, rules, steps, system
 from tools.cli.setup.facts import ClusterFacts, PlaceStatus, observe
@@ -287,8 +287,8 @@ def test_a_kit_is_given_up_only_for_a_tried_one_that_opens_as_much():
     ],
 )
 def test_an_empty_mount_point_is_no_empty_disk(tmp_path, monkeypatch, mount, listed, found):
-    place = place_of(tmp_path)._replace(mount=Path(mount), listed_mount=listed)
-    monkeypatch.setattr(facts, "place_of", lambda _: place)
+    place = location_of(tmp_path)._replace(mount=Path(mount), listed_mount=listed)
+    monkeypatch.setattr(facts, "location_of", lambda _: place)
     monkeypatch.setattr(facts, "shares_disk", lambda *_: mount == "/")
     for folder in (tmp_path, tmp_path / "atoll"):
         assert facts.observe_place(KitTarget(f"nas:{folder}"), is_trial=False) is found

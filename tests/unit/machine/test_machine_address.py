@@ -15,10 +15,10 @@ import pytest
 
 from peer.api import context
 from peer.base.machine import Board, Notice
-from peer.machine import address, supervisor, whereabouts
-from peer.machine.address import LOOK_EVERY_S, Address
-from peer.machine.looking import Seen
-from peer.machine.peer_options import Lodger
+from peer.machine import address, network_identity, supervisor
+from peer.machine.address import POLL_INTERVAL_S, AdvertisedAddress
+from peer.machine.disk_scan import DiskScan
+from peer.machine.peer_options import OwnPortsConfig
 from peer.machine.settings import MachineConfig
 from peer.rpc import resolver
 from peer.runtime import advertise, tls_options
@@ -40,20 +40,20 @@ class Box:
     def __init__(self) -> None:
         self.interfaces = {"eth0": OLD}
         self.source = self.listening = ""
-        self._clock = itertools.count(0, LOOK_EVERY_S)
+        self._clock = itertools.count(0, POLL_INTERVAL_S)
 
     def addresses(self) -> list[tuple[str, str, int]]:
         named = {"lo": "127.0.0.1"} | self.interfaces
         return [(ip, name, int(ip == TEMPORARY)) for name, ips in named.items() for ip in ips.split()]
 
     def start(self, config: PeerConfig, had: str = "", guessed: bool = False, vpn: str = "") -> str:
-        self._address = Address(config, [Seen(own_address=had, own_vpn=vpn)], guessed=guessed)
+        self._address = AdvertisedAddress(config, [DiskScan(own_address=had, own_vpn=vpn)], guessed=guessed)
         return self._address.present
 
     def given(self, interfaces: dict[str, str], looks: int = 3) -> str:
         self.interfaces = interfaces
         for _ in range(looks):
-            self._address.look(next(self._clock), self.listening)
+            self._address.poll(next(self._clock), self.listening)
         return self._address.present
 
 
@@ -62,7 +62,7 @@ def box(monkeypatch: pytest.MonkeyPatch) -> Box:
     box = Box()
     monkeypatch.setattr(interface, "_addresses", box.addresses)
     monkeypatch.setattr(address, "is_own", lambda host: any(ip == host for ip, _, _ in box.addresses()))
-    for module in (address, whereabouts):
+    for module in (address, network_identity):
         monkeypatch.setattr(module, "source_towards", lambda _: box.source)
     return box
 
@@ -155,7 +155,10 @@ def test_a_client_outside_the_vpn_is_given_no_address_on_it(
 def test_a_temporary_address_is_never_advertised(box: Box, monkeypatch: pytest.MonkeyPatch) -> None:
     box.interfaces, box.source = {"eth0": f"{OLD} {TEMPORARY} fd00::2"}, TEMPORARY
     monkeypatch.setattr(socket, "gethostname", lambda: "::1")
-    assert whereabouts.find(MachineConfig(paths=(), join=(("fd00::1", 7402),))).advertise == "fd00::2"
+    assert (
+        network_identity.find_identity(MachineConfig(paths=(), join=(("fd00::1", 7402),))).advertise
+        == "fd00::2"
+    )
     box.start(options("fd00::2", "::"))
     assert box.given({"eth0": f"{OLD} {TEMPORARY} fd01::2"}) == "fd01::2"
 
@@ -170,7 +173,7 @@ def test_a_machine_that_started_before_its_network_follows_it(
 ) -> None:
     box.interfaces = VIRTUAL
     monkeypatch.setattr(socket, "gethostname", lambda: "127.0.1.1")
-    guess = whereabouts.find(MachineConfig(paths=(), given={"host": "0.0.0.0"})).advertise
+    guess = network_identity.find_identity(MachineConfig(paths=(), given={"host": "0.0.0.0"})).advertise
     assert box.start(options(guess), guessed=True) == "127.0.0.1"
     assert box.given(VIRTUAL | {"eth0": NEW}) == NEW
 
@@ -190,7 +193,9 @@ def test_the_log_says_what_to_do_about_a_lost_host(box: Box, caplog: pytest.LogC
 
 
 def test_a_moved_peer_seeks_its_siblings_at_the_new_address_and_stores_the_old_options() -> None:
-    before = Lodger(data=Path("a"), advertise=OLD, join=(("nas-1", 7402), (OLD, 7403)), own_ports=(1, 2))
+    before = OwnPortsConfig(
+        data=Path("a"), advertise=OLD, join=(("nas-1", 7402), (OLD, 7403)), own_ports=(1, 2)
+    )
     moved = readdressed(before, NEW)
     assert (moved.advertised_host, moved.join) == (NEW, (("nas-1", 7402), (NEW, 7403)))
     assert moved.to_json() == before.to_json()

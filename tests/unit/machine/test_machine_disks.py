@@ -1,4 +1,4 @@
-"""`look`, `plan` and `prepare` on real directories."""
+"""`scan_disk`, `make_plan` and `prepare` on real directories."""
 
 from __future__ import annotations
 
@@ -15,10 +15,10 @@ import pytest
 
 from peer.errors import AtollError, Invalid, StartupError
 from peer.machine import disks, mounts
-from peer.machine.disks import Plan, Seen
-from peer.machine.mounts import Stamp, mount_of, parse_mounts, place_of
+from peer.machine.disks import DiskScan, MachinePlan
+from peer.machine.mounts import MountStamp, location_of, mount_of, parse_mounts
+from peer.machine.network_identity import NetworkIdentity
 from peer.machine.settings import MachineConfig
-from peer.machine.whereabouts import Whereabouts
 from peer.runtime import cluster_file
 from peer.runtime.join import founding_epoch, member_of
 from peer.runtime.settings import PeerConfig
@@ -28,17 +28,17 @@ from tests import ROOT
 from tests.support.storage.disk_model import peers, states
 from tools.cli.machine.serve_command import serve
 
-NOWHERE = Whereabouts("", "", "nas", False)
+NOWHERE = NetworkIdentity("", "", "nas", False)
 JOIN = (("nas-2", 7402),)
 
 
-def planned(*paths: Path, failed: dict[Path, Seen] | None = None, **more: Any) -> Plan:
+def planned(*paths: Path, failed: dict[Path, DiskScan] | None = None, **more: Any) -> MachinePlan:
     machine = MachineConfig(paths=paths, trial=True, **more)
-    seen = {path: pickle.loads(pickle.dumps(disks.look(path, machine))) for path in paths}
-    return disks.plan(machine, NOWHERE, seen, failed or {})
+    seen = {path: pickle.loads(pickle.dumps(disks.scan_disk(path, machine))) for path in paths}
+    return disks.make_plan(machine, NOWHERE, seen, failed or {})
 
 
-def served(*paths: Path, **more: Any) -> Plan:
+def served(*paths: Path, **more: Any) -> MachinePlan:
     """Prepare the directories, make members of them, and prepare them again."""
     for _ in range(2):
         plan = planned(*paths, **more)
@@ -177,7 +177,7 @@ def test_the_note_is_written_with_the_first_member_and_nothing_at_a_restart(tmp_
     paths, state = (tmp_path / "a", tmp_path / "b"), tmp_path / "state"
     plan = planned(*paths, state=state)
     disks.prepare(plan.disks[0], plan)
-    assert planned(*paths, state=state).may_found
+    assert planned(*paths, state=state).may_bootstrap
     served(*paths, state=state)
     before = everything(tmp_path)
     served(*reversed(paths), state=state)
@@ -192,7 +192,7 @@ def test_the_note_is_written_with_the_first_member_and_nothing_at_a_restart(tmp_
 
 def test_a_failure_outlives_the_supervisor_until_the_operator_ends_it(tmp_path: Path) -> None:
     path = tmp_path / "a"
-    plan = planned(path, failed={path: disks.look(path, served(path).machine)})
+    plan = planned(path, failed={path: disks.scan_disk(path, served(path).machine)})
     disks.prepare(plan.outdated[0], plan)
     assert states(planned(path)) == ["failed"]
     mark = json.loads((path / "failed").read_bytes())
@@ -207,9 +207,11 @@ def test_a_failure_outlives_the_supervisor_until_the_operator_ends_it(tmp_path: 
 
 def test_a_disk_that_was_mounted_since_the_look_is_not_marked_as_failed(tmp_path: Path) -> None:
     path = tmp_path / "a"
-    seen = disks.look(path, machine := served(path).machine)
-    before = replace(seen, place=seen.at._replace(stamp=seen.at.stamp._replace(mount=-1)))
-    plan = disks.plan(machine, NOWHERE, {path: before}, {path: before})
+    seen = disks.scan_disk(path, machine := served(path).machine)
+    before = replace(
+        seen, location=seen.known_location._replace(stamp=seen.known_location.stamp._replace(mount=-1))
+    )
+    plan = disks.make_plan(machine, NOWHERE, {path: before}, {path: before})
     disks.prepare(plan.outdated[0], plan)
     assert states(planned(path)) == ["member"]
     shutil.rmtree(path)
@@ -219,10 +221,12 @@ def test_a_disk_that_was_mounted_since_the_look_is_not_marked_as_failed(tmp_path
 
 
 def test_only_a_mount_by_the_operator_counts_as_new() -> None:
-    before = Stamp("boot", "8:1", 30, 31)
-    assert before._replace(mount=32).follows(before) and before._replace(device="8:17").follows(before)
-    assert not before.follows(before)
-    assert not Stamp("boot", "8:1", 40, 41).follows(before), "a container that was started again"
+    before = MountStamp("boot", "8:1", 30, 31)
+    assert before._replace(mount=32).is_remount_of(before) and before._replace(device="8:17").is_remount_of(
+        before
+    )
+    assert not before.is_remount_of(before)
+    assert not MountStamp("boot", "8:1", 40, 41).is_remount_of(before), "a container that was started again"
 
 
 def test_rows_lie_on_the_fast_disk_and_are_waited_for(tmp_path: Path) -> None:
@@ -268,9 +272,11 @@ def test_a_directory_is_the_same_through_a_bind_mount(tmp_path: Path) -> None:
         known[index] for index in (0, 2, 1)
     ]
     assert mount_of(Path("/mnt/my disk"), known, 33) == known[3], "a later mount hides it"
-    here = place_of(tmp_path)
+    here = location_of(tmp_path)
     bound = here._replace(real=Path("/data"), within=here.within / "atoll")
-    assert here.holds(bound) and not bound.holds(here) and not here.holds(bound._replace(device="0:1"))
+    assert (
+        here.contains(bound) and not bound.contains(here) and not here.contains(bound._replace(device="0:1"))
+    )
 
 
 def test_the_directory_notes_that_its_peer_has_left_on_request(tmp_path: Path) -> None:

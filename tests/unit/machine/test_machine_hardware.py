@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.machine import hardware, watch
+from peer.machine import hardware, mount_monitor
 from peer.machine.mounts import Mount, devices_of
 
 DEVICES = {
@@ -103,25 +103,27 @@ def test_the_label_of_a_disk(block: Path, files: dict[str, str], label: str) -> 
 def test_a_lost_disk_is_noticed_through_all_layers(
     block: Path, monkeypatch: pytest.MonkeyPatch, mounted: Mount, fault: str
 ) -> None:
-    monkeypatch.setattr(watch, "mount_at", lambda _: mounted)
-    watching = watch.Watch(block)
-    assert not watching.changed()
+    monkeypatch.setattr(mount_monitor, "mount_at", lambda _: mounted)
+    watching = mount_monitor.MountMonitor(block)
+    assert not watching.has_changed()
     put(block / "sda/device/state", "quiesce\n")
     shutil.rmtree(block / "sdc")
-    assert not watching.changed(), "neither a suspended disk nor the loss of another is a reason to wake it"
+    assert not watching.has_changed(), (
+        "neither a suspended disk nor the loss of another is a reason to wake it"
+    )
     if fault == "unplugged":
         shutil.rmtree(block / "sda")
     else:
         put(block / "sda/device/state", "offline\n")
-    assert watching.changed() and not watching.changed()
+    assert watching.has_changed() and not watching.has_changed()
 
 
 def test_an_error_of_ext4_is_noticed_where_the_kernel_only_counts_it(
     block: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(watch, "mount_at", lambda _: mount("8:2"))
+    monkeypatch.setattr(mount_monitor, "mount_at", lambda _: mount("8:2"))
     put(count := block.parent / "fs/ext4/sda2/errors_count", "0\n")
-    watching = watch.Watch(block)
-    assert not watching.changed()
+    watching = mount_monitor.MountMonitor(block)
+    assert not watching.has_changed()
     put(count, "1\n")
-    assert watching.changed()
+    assert watching.has_changed()

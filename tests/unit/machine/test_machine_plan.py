@@ -14,10 +14,10 @@ from hypothesis import strategies as st
 
 from peer.errors import Invalid, StartupError
 from peer.machine import disks
-from peer.machine.disks import Plan
-from peer.machine.peer_options import new_name, numbers_in
+from peer.machine.disks import MachinePlan
+from peer.machine.network_identity import NetworkIdentity
+from peer.machine.peer_options import new_name, trailing_number
 from peer.machine.roster import NOTE_FILE
-from peer.machine.whereabouts import Whereabouts
 from peer.runtime.cluster_file import Known
 from peer.runtime.settings import PeerConfig
 from tests.support.effort import few
@@ -27,7 +27,7 @@ THREE = (("nas-1", 7402), ("nas-2", 7402), ("nas-3", 7402))
 AS_FOUNDED = [("nas-1-disk1", 7402), ("nas-1-disk2", 7403), ("nas-1-disk3", 7404)]
 
 
-def options(plan: Plan, index: int) -> PeerConfig:
+def options(plan: MachinePlan, index: int) -> PeerConfig:
     peer = plan.disks[index].peer
     assert peer is not None, plan.disks[index].message
     return peer
@@ -38,7 +38,7 @@ def options(plan: Plan, index: int) -> PeerConfig:
 
 def test_empty_disks_found_with_names_and_ports_that_count_up() -> None:
     plan = Box(3).plan()
-    assert (states(plan), peers(plan), plan.may_found) == (["new"] * 3, AS_FOUNDED, True)
+    assert (states(plan), peers(plan), plan.may_bootstrap) == (["new"] * 3, AS_FOUNDED, True)
     assert {(one.zone, one.s3_port, one.api_port) for one in (options(plan, 0), options(plan, 2))} == {
         ("nas-1", 7400, 7401)
     }
@@ -57,7 +57,7 @@ def test_empty_disks_found_with_names_and_ports_that_count_up() -> None:
     ],
 )
 def test_a_name_is_short_and_follows_the_number_of_the_path(machine: str, path: str, name: str) -> None:
-    assert new_name(machine, numbers_in(*Path(path).parts[::-1]), ["nas-disk1"]) == name
+    assert new_name(machine, trailing_number(*Path(path).parts[::-1]), ["nas-disk1"]) == name
 
 
 def test_a_given_name_is_that_of_a_single_peer_or_begins_those_of_several() -> None:
@@ -77,7 +77,7 @@ def test_a_new_disk_takes_after_its_siblings_also_under_another_host_name(
     plan = box.plan()
     new = options(plan, 1)
     assert (new.zone, new.name, new.ports) == ("3f2a9c", "3f2a9c-disk2", (9000, 9001, 9003))
-    assert (new.tls, new.evict_after_s, new.replace, plan.may_found) == ("auto", 60.0, "", False)
+    assert (new.tls, new.evict_after_s, new.replace, plan.may_bootstrap) == ("auto", 60.0, "", False)
 
 
 def test_another_first_port_moves_all_peers() -> None:
@@ -123,7 +123,7 @@ def test_an_interrupted_join_goes_on_under_the_same_name_and_port() -> None:
         box.mounted[disk.path].set(record=disk.record)
     box.swap(at(1), at(2))
     again = box.plan()
-    assert (peers(again), again.may_found) == (peers(first)[::-1], True)
+    assert (peers(again), again.may_bootstrap) == (peers(first)[::-1], True)
 
 
 # --- missing and dead disks
@@ -179,14 +179,14 @@ def test_a_dead_disk_is_expected_where_the_one_that_took_its_path_was() -> None:
 def test_a_doubtful_empty_directory_replaces_only_after_the_command(doubt: str) -> None:
     box = started(3, join=THREE)
     new = box.mounted[at(2)] = Medium(int(3.59 * TB) if "%" in doubt else 4 * TB).set(
-        alone="other" not in doubt
+        has_own_file_system="other" not in doubt
     )
     seen = {path: box.look(path) for path in box.paths}
     if "shares" in doubt:
         ours, theirs = seen[at(2)], seen[at(1)]
         assert ours and theirs
-        seen[at(2)] = replace(ours, place=ours.at._replace(pool=theirs.at.pool))
-    waiting = disks.plan(box.plan().machine, box.where, seen, {}).disks[1]
+        seen[at(2)] = replace(ours, location=ours.known_location._replace(pool=theirs.known_location.pool))
+    waiting = disks.make_plan(box.plan().machine, box.where, seen, {}).disks[1]
     assert waiting.state == "waiting" and doubt in waiting.problem
     assert "`touch /mnt/disk2/use-this-disk`" in waiting.remedy
     new.set(approved=True)
@@ -197,7 +197,7 @@ def test_a_doubtful_empty_directory_replaces_only_after_the_command(doubt: str) 
 def test_the_restore_is_named_only_if_no_disk_is_left(count: int) -> None:
     box = started(count)
     earlier = box.plan()
-    box.mounted[at(1)].set(marked=True)
+    box.mounted[at(1)].set(marked_failed=True)
     assert ("atoll backup restore" in box.plan().disks[0].message) == (count == 1)
     del box.mounted[at(1)]
     assert ("atoll backup restore" in box.plan([], earlier).disks[0].message) == (count == 1)
@@ -212,7 +212,7 @@ def test_a_failed_disk_waits_for_a_new_mount_or_the_operator() -> None:
     assert states(plan) == ["member", "failed"] and plan.outdated == plan.disks[1:]
     medium.mount_id += 1
     assert states(box.plan()) == ["member", "member"]
-    medium.set(marked=True)
+    medium.set(marked_failed=True)
     assert states(box.plan()) == ["member", "failed"] and not box.plan().outdated
     medium.set(approved=True)
     assert states(box.plan()) == ["member", "member"]
@@ -255,7 +255,7 @@ def test_nothing_is_founded_beside_a_disk_that_cannot_be_read() -> None:
     box = Box(2)
     box.mounted[at(1)].hangs = True
     plan = box.plan()
-    assert (states(plan), plan.may_found) == (["failed", "waiting"], False)
+    assert (states(plan), plan.may_bootstrap) == (["failed", "waiting"], False)
 
 
 @pytest.mark.parametrize("damaged", [False, True])
@@ -270,7 +270,7 @@ def test_empty_directories_beside_a_note_never_found(tmp_path: Path, damaged: bo
         box.plan()
     box.machine["join"] = THREE
     plan = box.plan()
-    assert (states(plan), plan.may_found) == (["new"] * 2, False)
+    assert (states(plan), plan.may_bootstrap) == (["new"] * 2, False)
     assert options(plan, 1).replace == ("" if damaged else "nas-1-disk2")
 
 
@@ -309,10 +309,10 @@ def test_rows_on_one_disk_follow_the_same_rule() -> None:
     fast = box.look(Path("/fast"))
     assert fast is not None
     for medium in box.mounted.values():
-        medium.set(rows=fast.place)
+        medium.set(rows=fast.location)
     with pytest.raises(Invalid, match="its rows would share a disk with /mnt/disk1"):
         box.plan()
-    box.machine["join"], box.where = THREE, Whereabouts("", "", "nas-1", True)
+    box.machine["join"], box.where = THREE, NetworkIdentity("", "", "nas-1", True)
     assert states(box.plan()) == ["new", "new"]
 
 
@@ -423,7 +423,7 @@ def test_whatever_happens_to_the_disks_the_plan_keeps_its_laws(steps: list[Any],
         box.paths = [path for path in box.paths if path in known or path in box.mounted]
         plan = box.plan()
         known |= {disk.path for disk in plan.disks if disk.peer}
-        assert not plan.may_found, "DISK-3"
+        assert not plan.may_bootstrap, "DISK-3"
         for column in zip(*peers(plan), strict=True):
             assert len(set(column)) == len(column), "names and ports are unique"
         held = {box.mounted[disk.path].seen.name for disk in plan.disks if disk.state == "member"}

@@ -21,10 +21,10 @@ from peer.backup.target.store import Address, Credentials
 from peer.base.addresses import covers
 from peer.base.memory import Budget, memory_bytes
 from peer.errors import Conflict, Invalid, StartupError, Unavailable
-from peer.machine import disks, whereabouts
-from peer.machine.admission import arrivals
-from peer.machine.firstring import first_epoch
-from peer.machine.mounts import FSTAB, place_of, shares_disk
+from peer.machine import disks, network_identity
+from peer.machine.admission import plan_arrivals
+from peer.machine.first_epoch import first_epoch
+from peer.machine.mounts import FSTAB, location_of, shares_disk
 from peer.machine.settings import MachineConfig, parse_code
 from peer.runtime import examine, preflight
 from peer.runtime.join import member_of
@@ -123,7 +123,7 @@ class Preflight:
             self._warn(_SECOND)
         return ring
 
-    def _survey(self) -> disks.Plan:
+    def _survey(self) -> disks.MachinePlan:
         plan, host = self._plan, self._plan.host
         stated = {
             name: value for name, value in (host.configured | plan.changes).items() if value is not None
@@ -133,7 +133,7 @@ class Preflight:
         machine = MachineConfig(
             paths=tuple(host.disks),
             given=given,
-            join=machines_in(join, given.get("peer_port", whereabouts.FIRST_PEER_PORT)),
+            join=machines_in(join, given.get("peer_port", network_identity.FIRST_PEER_PORT)),
             trial=bool(stated.get("trial")),
             code=parse_code(stated.get("code")),
             state=system.STATE,
@@ -141,7 +141,7 @@ class Preflight:
         )
         added = [path for path in host.disks if path not in host.configured_dirs or not host.is_installed]
         for path in added:
-            if host.disks[path].place:
+            if host.disks[path].location:
                 self._check_mount(
                     path, must=len(host.disks) > 1 and not (machine.trial or host.disks[path].member)
                 )
@@ -149,7 +149,7 @@ class Preflight:
             path: replace(seen, in_use="") if self.is_running else seen for path, seen in host.disks.items()
         }
         try:
-            survey = disks.plan(machine, whereabouts.find(machine), looks, {})
+            survey = disks.make_plan(machine, network_identity.find_identity(machine), looks, {})
         except (Invalid, StartupError) as error:
             raise Invalid(str(error).replace("--trial", f"`trial = true` in {host.config_file}")) from None
         for disk in survey.disks:
@@ -164,7 +164,7 @@ class Preflight:
     def _check_mount(self, path: Path, *, must: bool) -> None:
         """`must`: the system's disk will not do."""
         system.refuse_hidden(path, "mount the disk below /mnt")
-        place = place_of(path)
+        place = location_of(path)
         in_fstab = str(place.mount).replace(" ", r"\040")
         if place.mount == Path("/"):
             is_mount_point = place.listed_mount.strip("/") or re.match("/(mnt|media)/", str(path))
@@ -235,7 +235,8 @@ class Preflight:
     def _afterwards(self, code: str) -> Epoch | None:
         seen = self._plan.host.disks
         members = [
-            member_of(peer, secrets.token_hex(8), seen[peer.data].at.total_bytes) for peer in self.new_peers
+            member_of(peer, secrets.token_hex(8), seen[peer.data].known_location.total_bytes)
+            for peer in self.new_peers
         ]
         if self.ring is None:
             return (
@@ -248,7 +249,9 @@ class Preflight:
             own, zone = {one.member for one in seen.values()}, self._plan.host.name
             moved = (replace(one, zone=zone) if one.id in own else one for one in ring.members)
             ring = balanced_ring(replace(ring, members=tuple(moved)))
-        coming = arrivals([Arrival(member) for member in members], ring, guess=True, own_zone=True)
+        coming = plan_arrivals(
+            [Arrival(member) for member in members], ring, guess_replacements=True, has_unique_zone=True
+        )
         return balanced_ring(admitted(ring, coming)) if coming else ring
 
     def check_folder(self, folder: Path) -> None:
@@ -276,7 +279,7 @@ class Preflight:
         pinned: dict[Path, bool] = {}
         for path, is_used in in_use.items():
             with suppress(OSError):  # a disk that has failed
-                if system.is_pinned(mount := system.mount_point(place_of(path))):
+                if system.is_pinned(mount := system.mount_point(location_of(path))):
                     pinned[mount] = pinned.get(mount) or is_used
         for mount, is_used in pinned.items():
             if not (is_used or plan.task is Task.REINSTALL or plan.options.get("trial")):

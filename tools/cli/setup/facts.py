@@ -22,8 +22,8 @@ from peer.backup.target.marks import Marks
 from peer.backup.target.store import Address, Credentials
 from peer.base.rootkey import new_root_key
 from peer.errors import AtollError, Invalid
-from peer.machine.mounts import place_of, shares_disk
-from peer.machine.whereabouts import source_towards
+from peer.machine.mounts import location_of, shares_disk
+from peer.machine.network_identity import source_towards
 from peer.runtime.advertise import is_own
 from peer.runtime.settings import parse_address
 from tools.cli.setup import kit as kits
@@ -170,7 +170,7 @@ def _is_missing(folder: str) -> bool:
 
 def _is_mounted(folder: Path, is_trial: bool) -> bool:
     """An empty mount point looks like an empty disk, but lies on the file system above it."""
-    place = place_of(folder)
+    place = location_of(folder)
     if not folder.parent.is_dir() or len(Path(place.listed_mount).parts) > len(place.mount.parts):
         return False
     may_share = is_trial and not re.match("/(mnt|media)/", str(place.real))

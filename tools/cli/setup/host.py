@@ -17,10 +17,10 @@ from peer.base.addresses import address_text
 from peer.base.rootkey import ROOT_OFF
 from peer.client.sync import Client
 from peer.errors import AtollError
-from peer.machine.entering import ring_at
-from peer.machine.looking import Seen, look
+from peer.machine.disk_scan import DiskScan, scan_disk
+from peer.machine.enrollment import newest_ring_at
 from peer.machine.settings import MachineConfig
-from peer.machine.supervisor import LOOK_S
+from peer.machine.supervisor import SCAN_TIMEOUT_S
 from peer.objects.encryption.masters import masters_in
 from peer.runtime import settings
 from peer.runtime.advertise import is_own
@@ -42,7 +42,7 @@ PATIENCE_S = 60.0
 class Host:
     name: str
     """Its zone."""
-    disks: Mapping[Path, Seen]
+    disks: Mapping[Path, DiskScan]
     configured_dirs: Sequence[Path] = ()
     """The directories in atoll.toml."""
     member_dir: Path | None = None
@@ -123,7 +123,7 @@ def observe_host(directories: Sequence[Path] = ()) -> Host:
         return bool(seen[path].in_use), path in listed, not seen[path].damage, seen[path].known.order
 
     disk = max((path for path in seen if seen[path].member), key=rank, default=None)
-    member = seen[disk] if disk else Seen()
+    member = seen[disk] if disk else DiskScan()
     merged = options.overlay(options.from_disk(member.options), written)
     name, cluster = member.zone or merged.get("zone") or socket.gethostname(), member.known.cluster_id
     if (chosen := SetupState.read().zone) and chosen == written.get("zone"):  # the ring may not have it yet
@@ -191,23 +191,27 @@ def machine_addresses(client: Client) -> dict[str, str]:
 def fetch_ring(addresses: Iterable[str], keys: Iterable[str]) -> Epoch | None:
     """None unless a member answers to one of the keys."""
     secrets = list(map(bytes.fromhex, keys))
-    return asyncio.run(ring_at(list(map(settings.parse_address, addresses)), secrets)) if secrets else None
+    return (
+        asyncio.run(newest_ring_at(list(map(settings.parse_address, addresses)), secrets))
+        if secrets
+        else None
+    )
 
 
 def _expanded(paths: Iterable[Path]) -> list[Path]:
     return [path.absolute() for pattern in paths for path in braces.paths(pattern)]
 
 
-def _looks(paths: Sequence[Path]) -> dict[Path, Seen]:
-    seen = {path: Seen(damage=f"{path} does not answer") for path in paths}
+def _looks(paths: Sequence[Path]) -> dict[Path, DiskScan]:
+    seen = {path: DiskScan(damage=f"{path} does not answer") for path in paths}
 
     def look_at(path: Path) -> None:
-        seen[path] = look(path, MachineConfig(paths=tuple(paths)))
+        seen[path] = scan_disk(path, MachineConfig(paths=tuple(paths)))
 
     threads = [threading.Thread(target=look_at, args=(path,), daemon=True) for path in seen]
     for thread in threads:
         thread.start()
-    until_s = time.monotonic() + LOOK_S
+    until_s = time.monotonic() + SCAN_TIMEOUT_S
     for thread in threads:
         thread.join(max(0, until_s - time.monotonic()))
     return dict(seen)

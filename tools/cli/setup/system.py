@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any, TextIO
 
 from peer.errors import AtollError, Conflict, Invalid
-from peer.machine.mounts import Place, place_of
+from peer.machine.mounts import Location, location_of
 from peer.storage.durable import sync_directory
 
 USER = "atoll"
@@ -122,7 +122,7 @@ def refuse_hidden_program() -> None:
     refuse_hidden(Path(sys.executable).resolve(), "run `sudo make install PYTHON=/usr/bin/python3`")
 
 
-def mount_point(place: Place) -> Path:
+def mount_point(place: Location) -> Path:
     """Also of a disk that is not mounted now."""
     return max(place.mount, Path(place.listed_mount or "/"))
 
@@ -137,7 +137,7 @@ def unit_files(directories: Iterable[Path]) -> dict[Path, str]:
     writable, mounts = set(), set()
     for path in directories:
         with suppress(OSError):  # a disk that has failed
-            place = place_of(path)
+            place = location_of(path)
             mount = mount_point(place)
             mounts |= {mount_unit(mount)} - {"-.mount"}
             # Above the mount point, so that the disk can be replaced while the service runs.

@@ -6,8 +6,8 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
-from peer.machine import founding
-from peer.machine.founding import Founding, Offer
+from peer.machine import bootstrap
+from peer.machine.bootstrap import Bootstrap, Offer
 from tools.lab.sim.control import Control, Replaced, answering, by_name, wrapped
 from tools.lab.sim.founding.world import run_machine_seed
 
@@ -19,7 +19,7 @@ def _control(name: str, breaks: str, *replaced: Replaced) -> Control:
 def _candidate(**changed: Any) -> Replaced:
     """Every machine founds as a `Candidate` with these fields."""
     return wrapped(
-        Founding, "__init__", lambda real, self, env, peers, me, say: real(self, env, peers, replace(me, **changed), say)
+        Bootstrap, "__init__", lambda real, self, env, peers, me, say: real(self, env, peers, replace(me, **changed), say)
     )  # fmt: skip
 
 
@@ -28,11 +28,11 @@ def _offers_of_most(of_all: Callable[..., Any], answers: dict[Any, Any]) -> Any:
     return offers if 2 * len(offers) > len(answers) else of_all(answers)
 
 
-async def _propose_nothing(ask: Callable[..., Any], self: Founding, asked: dict[Any, Any]) -> Any:
+async def _propose_nothing(ask: Callable[..., Any], self: Bootstrap, asked: dict[Any, Any]) -> Any:
     return {} if any(epoch for *_, epoch in asked.values()) else await ask(self, asked)
 
 
-def _forget_accepted(real: Callable[..., Any], self: Founding, *arguments: Any) -> Any:
+def _forget_accepted(real: Callable[..., Any], self: Bootstrap, *arguments: Any) -> Any:
     self._accepted = None
     return real(self, *arguments)
 
@@ -40,34 +40,34 @@ def _forget_accepted(real: Callable[..., Any], self: Founding, *arguments: Any) 
 FOUNDING_CONTROLS = by_name(
     _control(
         "majority_founds", "most machines found a cluster while the one that knows the first is down (FOUND-3)",
-        wrapped(founding, "_offers_of_all", _offers_of_most),
+        wrapped(bootstrap, "_offers_of_all", _offers_of_most),
     ),
     _control(
         "no_acceptance", "the lowest machine founds, is lost before the others hear of it, and founds again (FOUND-3)",
-        wrapped(Founding, "_ask", _propose_nothing),
+        wrapped(Bootstrap, "_ask", _propose_nothing),
     ),
     _control(
         "any_list", "a machine founds without one that the others wait for (FOUND-4)",
-        Replaced(Founding, "_other_list", lambda *_: ""),
+        Replaced(Bootstrap, "_list_mismatch", lambda *_: ""),
     ),
     _control(
         "any_terms", "the options of one machine win over those of the others (FOUND-4)",
-        Replaced(Founding, "_other_terms", lambda *_: ""),
+        Replaced(Bootstrap, "_terms_mismatch", lambda *_: ""),
     ),
     _control(
         "accept_in_memory", "a crash makes a machine forget the founding to which it has agreed (FOUND-5)",
-        _candidate(keep=answering(None)),
+        _candidate(store_accepted=answering(None)),
     ),
     _control(
         "accept_another", "the lowest machine, back with empty disks, founds a second cluster (FOUND-6)",
-        wrapped(Founding, "_offer", _forget_accepted), wrapped(Founding, "_on_proposal", _forget_accepted),
+        wrapped(Bootstrap, "_offer", _forget_accepted), wrapped(Bootstrap, "_on_proposal", _forget_accepted),
     ),
     _control(
         "no_ticket", "a late proposal splits the machines between two epochs, and none is founded (FOUND-7)",
-        Replaced(Founding, "_is_last_ticket", lambda *_: True),
+        Replaced(Bootstrap, "_is_last_ticket", lambda *_: True),
     ),
     _control(
         "forget_member", "a machine whose disks are not mounted helps to found a second cluster (FOUND-8)",
-        _candidate(may_found=True),
+        _candidate(may_bootstrap=True),
     ),
 )  # fmt: skip

@@ -1,6 +1,6 @@
 """Machines found a cluster and enter it, in any order, while they crash and lose their volumes.
 
-They run `peer.machine.founding` and `admission`. A member is a model: it tells its ring, and admits by `join.admit`,
+They run `peer.machine.bootstrap` and `admission`. A member is a model: it tells its ring, and admits by `join.admit`,
 whose change is decided at once if a majority of the voters run. One machine, the keeper, never loses all that it held.
 
 Judged: no disk ever holds a second cluster; machines whose lists or options differ found none; and after the faults
@@ -20,8 +20,8 @@ from typing import Any, cast
 import msgpack
 
 from peer.errors import AtollError, Unavailable
-from peer.machine.admission import admitted
-from peer.machine.founding import Candidate, Entry, Founding
+from peer.machine.admission import wait_for_admission
+from peer.machine.bootstrap import Bootstrap, Candidate, HostPort
 from peer.replication import messages
 from peer.replication.agreement.proposals import RingRefused
 from peer.replication.replica import Replica
@@ -60,7 +60,7 @@ EXPECTED_SAFEGUARDS = {
 
 @dataclass
 class Disk:
-    """What `peer.machine.newcomer` stores."""
+    """What `peer.machine.new_disk` stores."""
 
     id: str = ""
     accepted: Epoch | None = None
@@ -73,13 +73,13 @@ class Founder(Machine):
     def __init__(self, run: Run, name: str, rng: random.Random) -> None:
         super().__init__(run, name, rng)
         self.disks = [Disk() for _ in range(rng.randint(1, DISKS_MOST))]
-        self.entries: tuple[Entry, ...] = ()
+        self.entries: tuple[HostPort, ...] = ()
         self.terms = {"--replicas": "3"}
         self.away: list[Disk] | None = None
         """Its former volumes, which may come back."""
         self.noted = False
         """It has a note of having been a member, and its disks are not mounted."""
-        self.founding: Founding | None = None
+        self.founding: Bootstrap | None = None
         self.said = ""
 
     def crash(self) -> None:
@@ -210,7 +210,7 @@ class MachineWorld(Run):
             env.spawn(self._serve(machine, env), "serve")
 
     async def _serve(self, machine: Founder, env: SimEnv) -> None:
-        """What the supervisor and `entering.enter` do."""
+        """What the supervisor and `enrollment.enroll` do."""
         while new := {PORT + at: disk for at, disk in enumerate(machine.disks) if disk.epoch is None}:
             held = [(machine.name, PORT + at) for at, disk in enumerate(machine.disks) if disk.epoch]
             for disk in new.values():
@@ -220,16 +220,18 @@ class MachineWorld(Run):
                 for port, disk in new.items()
             )
             me = Candidate(
-                members=members, entries=(*held, *machine.entries), ports_at=lambda _: DISKS_MOST, terms=machine.terms,
-                may_found=not (held or machine.noted), keep=partial(self._keep, machine, env, [*new.values()]),
+                members=members, entries=(*held, *machine.entries), port_count_at=lambda _: DISKS_MOST, terms=machine.terms,
+                may_bootstrap=not (held or machine.noted), store_accepted=partial(self._keep, machine, env, [*new.values()]),
                 accepted=next((disk.accepted for disk in new.values() if disk.accepted), None),
                 first_epoch=self._first_epoch,
             )  # fmt: skip
             caller = _Caller(self, machine, env)
-            founding = Founding(env, caller, me, partial(self._say, machine))
+            founding = Bootstrap(env, caller, me, partial(self._say, machine))
             machine.founding = None if held else founding
             arrivals = [Arrival(one) for one in members]
-            epoch = await admitted(env, founding, caller, arrivals, alone=not held, own_zone=True)
+            epoch = await wait_for_admission(
+                env, founding, caller, arrivals, has_no_members=not held, has_unique_zone=True
+            )
             machine.founding = None
             for disk in new.values():
                 if epoch.member(disk.id):
@@ -267,7 +269,7 @@ class MachineWorld(Run):
 
     # --- the network
 
-    def send(self, sender: Founder, to: Entry, message: tuple[Any, ...], done: Reply) -> None:
+    def send(self, sender: Founder, to: HostPort, message: tuple[Any, ...], done: Reply) -> None:
         """Deliver a message and its reply; either may be late or lost."""
         record = messages.decode(msgpack.unpackb(msgpack.packb(message)))
         proposal = isinstance(record, messages.Founding) and record.epoch is not None

@@ -16,8 +16,8 @@ import msgspec
 
 from peer.base.system import exists, is_dir
 from peer.errors import StartupError
-from peer.machine.mounts import Place, Stamp, is_alone, place_of
-from peer.machine.roster import Claim, Record, read_record
+from peer.machine.mounts import Location, MountStamp, has_own_file_system, location_of
+from peer.machine.roster import PendingJoin, Record, read_record
 from peer.machine.settings import MachineConfig
 from peer.runtime.advertise import OWN, OWN_VPN
 from peer.runtime.cluster_file import Known, known_cluster
@@ -31,10 +31,10 @@ _DISK_ERRNOS = (errno.EIO, errno.ENXIO, errno.ENODEV, errno.EUCLEAN, errno.EBADM
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Seen:
+class DiskScan:
     """What a look has found at a path."""
 
-    place: Place | None = None
+    location: Location | None = None
     """None if even that could not be read."""
     exists: bool = True
     refusal: str = ""
@@ -54,23 +54,23 @@ class Seen:
     """The interface of that address, if it is a VPN's."""
     known: Known = _UNKNOWN
     key_digests: frozenset[bytes] = frozenset()
-    marked: bool = False
+    marked_failed: bool = False
     """DIR/failed says that its peer has met an I/O error since the disk was mounted."""
     lost_rows: str = ""
     """The target of the link DIR/rows, if that is missing."""
 
-    alone: bool = False
+    has_own_file_system: bool = False
     """Its file system holds nothing else. Not looked at for a member."""
-    rows: Place | None = None
+    rows: Location | None = None
     """Where its rows lie, or would lie, if not in the directory."""
     mirrored_rows: bool = False
     """The operator has created `mirrored` in the directory of `--rows`. Not looked at for a member."""
 
     @property
-    def at(self) -> Place:
+    def known_location(self) -> Location:
         """The place of a directory that could be read."""
-        assert self.place is not None
-        return self.place
+        assert self.location is not None
+        return self.location
 
     @property
     def key(self) -> str:
@@ -78,7 +78,7 @@ class Seen:
         return (self.record.key if self.record and self.member else "") or self.member
 
     @property
-    def claim(self) -> Claim | None:
+    def claim(self) -> PendingJoin | None:
         return self.record.claim if self.record else None
 
     @property
@@ -92,11 +92,11 @@ class Seen:
         return self.known.zone or str(self.options.get("zone", ""))
 
 
-def look(path: Path, machine: MachineConfig) -> Seen:
+def scan_disk(path: Path, machine: MachineConfig) -> DiskScan:
     """Changes nothing and raises nothing: what goes wrong is in the result."""
-    seen = Seen()
+    seen = DiskScan()
     try:
-        seen = Seen(place=place_of(path), exists=exists(path))
+        seen = DiskScan(location=location_of(path), exists=exists(path))
         there = next(one for one in (path, *path.parents) if exists(one))
         if not is_dir(there):
             return replace(
@@ -152,7 +152,7 @@ def _user(path: Path) -> str:
     return ""
 
 
-def _with_member(seen: Seen, path: Path) -> Seen:
+def _with_member(seen: DiskScan, path: Path) -> DiskScan:
     (path / datadir.PEER_FILE).open("rb").close()
     options, stored = remembered(path), read_json(path / datadir.PEER_FILE) or {}
     member = stored.get("id")
@@ -166,9 +166,9 @@ def _with_member(seen: Seen, path: Path) -> Seen:
     return replace(
         seen, member=member, options=options, known=replace(known, book=None), own_address=stored.get(OWN, ""),
         own_vpn=stored.get(OWN_VPN, ""),
-        key_digests=_digests(path / datadir.KEY_FILE), marked=_is_marked(seen, path),
+        key_digests=_digests(path / datadir.KEY_FILE), marked_failed=_is_marked(seen, path),
         lost_rows=os.readlink(rows) if rows.is_symlink() and not exists(rows) else "",
-        rows=place_of(rows) if rows.is_symlink() else None,
+        rows=location_of(rows) if rows.is_symlink() else None,
     )  # fmt: skip
 
 
@@ -176,7 +176,7 @@ def _digests(key_file: Path) -> frozenset[bytes]:
     return frozenset(hashlib.sha256(key).digest() for key in read_cluster_keys(key_file))
 
 
-def _other_key(seen: Seen, path: Path, machine: MachineConfig) -> str:
+def _other_key(seen: DiskScan, path: Path, machine: MachineConfig) -> str:
     file = machine.given.get("cluster_key_file")
     try:
         given = _digests(file) if file else frozenset()
@@ -188,10 +188,10 @@ def _other_key(seen: Seen, path: Path, machine: MachineConfig) -> str:
     return ""
 
 
-def _is_marked(seen: Seen, path: Path) -> bool:
+def _is_marked(seen: DiskScan, path: Path) -> bool:
     try:
-        return not seen.at.stamp.follows(
-            msgspec.json.decode((path / datadir.FAILED_FILE).read_bytes(), type=Stamp)
+        return not seen.known_location.stamp.is_remount_of(
+            msgspec.json.decode((path / datadir.FAILED_FILE).read_bytes(), type=MountStamp)
         )
     except FileNotFoundError:
         return False
@@ -199,12 +199,17 @@ def _is_marked(seen: Seen, path: Path) -> bool:
         return True
 
 
-def _with_room(seen: Seen, path: Path, machine: MachineConfig) -> Seen:
+def _with_room(seen: DiskScan, path: Path, machine: MachineConfig) -> DiskScan:
     """`seen`, with what matters about a directory that holds no member."""
-    seen = replace(seen, alone=is_alone(seen.at), rows=place_of(machine.rows) if machine.rows else None)
+    seen = replace(
+        seen,
+        has_own_file_system=has_own_file_system(seen.known_location),
+        rows=location_of(machine.rows) if machine.rows else None,
+    )
     if not seen.exists and path.is_symlink():
         return replace(
-            seen, refusal=f"{path} is a link to {seen.at.real}, which does not exist; mount or create it"
+            seen,
+            refusal=f"{path} is a link to {seen.known_location.real}, which does not exist; mount or create it",
         )
     if seen.exists and exists(path / datadir.CLUSTER_FILE) and not seen.claim:
         remedy = _without_peer_file(path, seen.record)
@@ -225,7 +230,7 @@ def _without_peer_file(path: Path, record: Record | None) -> str:
     return f"see that Atoll has the options of its first start, and write the file anew: `{command}`"
 
 
-def _unfit(seen: Seen, path: Path) -> str:
+def _unfit(seen: DiskScan, path: Path) -> str:
     """Why a peer would refuse the directory. Raises StartupError if the disk is the cause."""
     if seen.refusal:
         return seen.refusal

@@ -13,23 +13,23 @@ from typing import Any
 import pytest
 
 from peer.errors import Invalid
-from peer.machine import whereabouts
+from peer.machine import network_identity
+from peer.machine.network_identity import NetworkIdentity, find_identity
 from peer.machine.settings import MachineConfig
-from peer.machine.whereabouts import Whereabouts, find
 from peer.status.local import interface
 
 NAS = {"nas-1": "10.0.0.1", "nas-2": "10.0.0.2", "nas-3": "10.0.0.3", "nas-2.lan": "10.0.0.2"}
-Find = Callable[..., Whereabouts]
+Find = Callable[..., NetworkIdentity]
 
 
 @pytest.fixture
 def at(monkeypatch: pytest.MonkeyPatch) -> Find:
-    """`find` on a machine with this host name and address, to which `names` resolve."""
+    """`find_identity` on a machine with this host name and address, to which `names` resolve."""
 
     def found(
         listed: str, names: dict[str, str] = NAS, host_name: str = "box", own: str = "10.0.0.2", whole: str = "",
         **given: Any,
-    ) -> Whereabouts:  # fmt: skip
+    ) -> NetworkIdentity:  # fmt: skip
         def resolve(host: str, *_: Any) -> list[Any]:
             try:
                 address = str(ipaddress.ip_address(names.get(host.lower().rstrip("."), host)))
@@ -37,15 +37,15 @@ def at(monkeypatch: pytest.MonkeyPatch) -> Find:
                 raise socket.gaierror("unknown") from None
             return [(0, 0, 0, "", (address, 0))]
 
-        monkeypatch.setattr(whereabouts, "resolve_blocking", resolve)
-        monkeypatch.setattr(whereabouts, "source_towards", lambda address: own)
-        monkeypatch.setattr(whereabouts, "_interfaces", lambda: ["127.0.0.1", *filter(None, [own])])
-        monkeypatch.setattr(whereabouts, "stable_addresses", lambda ipv6: {own: "eth0"})
+        monkeypatch.setattr(network_identity, "resolve_blocking", resolve)
+        monkeypatch.setattr(network_identity, "source_towards", lambda address: own)
+        monkeypatch.setattr(network_identity, "_interfaces", lambda: ["127.0.0.1", *filter(None, [own])])
+        monkeypatch.setattr(network_identity, "stable_addresses", lambda ipv6: {own: "eth0"})
         monkeypatch.setattr(socket, "gethostname", lambda: host_name)
         monkeypatch.setattr(socket, "getfqdn", lambda name: whole or name)
         entries = [one.partition("/") for one in listed.split()]
         join = tuple((host, int(port or 7402)) for host, _, port in entries)
-        return find(MachineConfig(paths=(Path("/a"),), given=given, join=join))
+        return find_identity(MachineConfig(paths=(Path("/a"),), given=given, join=join))
 
     return found
 
@@ -121,13 +121,15 @@ def test_a_wildcard_host_advertises_an_address_of_the_machine(
 def test_guessed_addresses_replace_only_what_cannot_be_meant() -> None:
     """Goal: the list and the options win over what a disk remembers. A guess wins only over loopback, and over an
     advertised IP address, which a new container does not have."""
-    guess = Whereabouts("0.0.0.0", "10.0.0.2", "", False)
+    guess = NetworkIdentity("0.0.0.0", "10.0.0.2", "", False)
     both = {"host": "0.0.0.0", "advertise": "10.0.0.2"}
-    assert guess.over({"host": "127.0.0.1"}, {}) == guess.over({}, {}) == both
-    assert guess.over({"host": "10.1.1.1"}, {}) == {}
-    assert guess.over({"host": "0.0.0.0", "advertise": "10.0.0.7"}, {"host": "0.0.0.0"}) == both
-    assert guess.over({"host": "0.0.0.0", "advertise": "peer1"}, {"host": "0.0.0.0"}) == {"host": "0.0.0.0"}
-    assert guess._replace(listed=True).over({"host": "10.1.1.1", "advertise": "old"}, {}) == both
+    assert guess.option_overrides({"host": "127.0.0.1"}, {}) == guess.option_overrides({}, {}) == both
+    assert guess.option_overrides({"host": "10.1.1.1"}, {}) == {}
+    assert guess.option_overrides({"host": "0.0.0.0", "advertise": "10.0.0.7"}, {"host": "0.0.0.0"}) == both
+    assert guess.option_overrides({"host": "0.0.0.0", "advertise": "peer1"}, {"host": "0.0.0.0"}) == {
+        "host": "0.0.0.0"
+    }
+    assert guess._replace(listed=True).option_overrides({"host": "10.1.1.1", "advertise": "old"}, {}) == both
 
 
 def test_the_oldest_interface_is_advertised_without_netlink(
@@ -148,5 +150,7 @@ def test_the_oldest_interface_is_advertised_without_netlink(
     monkeypatch.setattr(interface, "SYSTEM", tmp_path)
     monkeypatch.setattr(socket, "if_nameindex", forbidden)
     monkeypatch.setattr(fcntl, "ioctl", address_of)
-    monkeypatch.setattr(whereabouts, "resolve_blocking", lambda *_: [(0, 0, 0, "", ("127.0.1.1", 0))])
-    assert find(MachineConfig(paths=(Path("/a"),), given={"host": "0.0.0.0"})).advertise == "10.0.0.2"
+    monkeypatch.setattr(network_identity, "resolve_blocking", lambda *_: [(0, 0, 0, "", ("127.0.1.1", 0))])
+    assert (
+        find_identity(MachineConfig(paths=(Path("/a"),), given={"host": "0.0.0.0"})).advertise == "10.0.0.2"
+    )

@@ -14,9 +14,9 @@ from peer.base.memory import Budget, memory_bytes
 from peer.errors import AtollError, Invalid
 from peer.machine import disks
 from peer.machine.children import Child, Children
-from peer.machine.disks import Disk, Plan, Seen
+from peer.machine.disks import DiskPlan, DiskScan, MachinePlan
+from peer.machine.network_identity import NetworkIdentity
 from peer.machine.settings import MachineConfig
-from peer.machine.whereabouts import Whereabouts
 
 log = logging.getLogger("atoll.serve")
 
@@ -24,22 +24,22 @@ AGAIN_S = 3.0
 """How often the paths without a peer are looked at."""
 
 
-class Survey:
+class Planner:
     """The latest `plan` of the disks. `wait(jobs)` returns when these have ended, or are late."""
 
-    plan: Plan
+    plan: MachinePlan
 
     def __init__(
-        self, config: MachineConfig, where: Whereabouts, children: Children, wait: Callable[[Sequence[Child]], None]
+        self, config: MachineConfig, where: NetworkIdentity, children: Children, wait: Callable[[Sequence[Child]], None]
     ) -> None:  # fmt: skip
         self.where = where
-        self.seen: dict[Path, Seen | None] = {}
-        self.failed: dict[Path, Seen] = {}
+        self.seen: dict[Path, DiskScan | None] = {}
+        self.failed: dict[Path, DiskScan] = {}
         """What a peer was started from, if it ended with an I/O error."""
         self._children, self._wait = children, wait
         self._looks: dict[Path, Child] = {}
         self._writes: dict[Path, Child] = {}
-        self._earlier: Plan | None = None
+        self._earlier: MachinePlan | None = None
         self._late: set[Child] = set()
         self._looked_s = 0.0
         self._warned: set[str] = set()
@@ -62,7 +62,7 @@ class Survey:
             if found is not None or path not in running:
                 self.seen[path] = found
         busy = {*running, *opening}
-        self.plan = self._earlier = disks.plan(
+        self.plan = self._earlier = disks.make_plan(
             config, self.where, self.seen, self.failed, busy, self._earlier
         )
         for disk in self.plan.disks:
@@ -72,7 +72,7 @@ class Survey:
     def _look(self, config: MachineConfig, paths: Iterable[Path]) -> None:
         self._looked_s = time.monotonic()
         free = [path for path in paths if path not in self._looks or self._looks[path].code is not None]
-        self._looks |= {path: self._children.job(partial(disks.look, path, config)) for path in free}
+        self._looks |= {path: self._children.job(partial(disks.scan_disk, path, config)) for path in free}
 
     def has_changed(self) -> bool:
         """Whether a path without a peer looks different now, as after a mount. Never waits."""
@@ -96,7 +96,7 @@ class Survey:
                 self._writes[disk.path] = self._children.job(partial(_update, disk, plan))
 
 
-def _update(disk: Disk, plan: Plan) -> None:
+def _update(disk: DiskPlan, plan: MachinePlan) -> None:
     try:
         disks.prepare(disk, plan)
     except (AtollError, OSError) as error:

@@ -27,12 +27,12 @@ FIRST_PEER_PORT = DEFAULT_PORT + 2
 NAME_MOST = 48
 """Leaves room for a disk's number in the name of a peer."""
 
-Entry = tuple[str, int]
+HostPort = tuple[str, int]
 Addresses = Mapping[str, Sequence[str]]
 """Host -> its IP addresses; none if it does not resolve."""
 
 
-class Whereabouts(NamedTuple):
+class NetworkIdentity(NamedTuple):
     """Where a machine is. `host` and `advertise` are "" if neither the options nor the list say."""
 
     host: str
@@ -41,7 +41,7 @@ class Whereabouts(NamedTuple):
     """The machine's name after its entry in the list; "" if it has none."""
     listed: bool
 
-    def over(self, kept: Mapping[str, Any], given: Mapping[str, Any]) -> dict[str, str]:
+    def option_overrides(self, kept: Mapping[str, Any], given: Mapping[str, Any]) -> dict[str, str]:
         """The options `host` and `advertise` that replace those which a disk remembers (`kept`). If the list does not
         name this machine they are guesses, which replace only a loopback host and an advertised IP address."""
         found = {"host": self.host, "advertise": self.advertise}
@@ -59,7 +59,7 @@ def first_port(machine: MachineConfig) -> int:
     return int(machine.given.get("peer_port", FIRST_PEER_PORT))
 
 
-def find(machine: MachineConfig) -> Whereabouts:
+def find_identity(machine: MachineConfig) -> NetworkIdentity:
     """Where this machine is. Blocks for a few seconds if a name server is silent. Raises Invalid if several loopback
     addresses of the list could be this machine."""
     host, advertise = (str(machine.given.get(name, "")) for name in ("host", "advertise"))
@@ -77,12 +77,12 @@ def find(machine: MachineConfig) -> Whereabouts:
     if entry is not None:
         host = host or (entry[0] if local else _wildcard(addresses))
         advertise = advertise or ("" if host == stated else entry[0])
-        return Whereabouts(host, advertise or host, _name(entry, machine.join), True)
+        return NetworkIdentity(host, advertise or host, _name(entry, machine.join), True)
     if not local:
         host = host or _wildcard(addresses)
     if is_wildcard(host) and not advertise:
         advertise = _own_address(host, addresses)
-    return Whereabouts(host, advertise, "", False)
+    return NetworkIdentity(host, advertise, "", False)
 
 
 def plain(host: str) -> str:
@@ -93,7 +93,7 @@ def plain(host: str) -> str:
         return host.lower().removesuffix(".")
 
 
-def _own_entry(machine: MachineConfig, stated: str, addresses: Addresses) -> Entry | None:
+def _own_entry(machine: MachineConfig, stated: str, addresses: Addresses) -> HostPort | None:
     """`stated`: the address that the options give this machine, or ""."""
     hosts = sorted({host for host, port in machine.join if port == first_port(machine)})
     if stated:
@@ -119,7 +119,7 @@ def _by_name(hosts: Collection[str], addresses: Addresses) -> list[str]:
     return named or (alike if len(alike) == 1 and not addresses[alike[0]] else [])
 
 
-def _name(entry: Entry, entries: Sequence[Entry]) -> str:
+def _name(entry: HostPort, entries: Sequence[HostPort]) -> str:
     """The shortest name that no other entry would get."""
     host, port = plain(entry[0]), entry[1]
     others = {(plain(one), its) for one, its in entries} - {(host, port)}

@@ -13,9 +13,9 @@ import msgpack
 import pytest
 
 from peer.errors import AtollError, Refused, StartupError, Unavailable
-from peer.machine.admission import admitted, arrivals, named_apart
-from peer.machine.firstring import misfit
-from peer.machine.founding import Candidate, Cluster, Founding
+from peer.machine.admission import plan_arrivals, wait_for_admission, with_unique_names
+from peer.machine.bootstrap import Bootstrap, Candidate, Cluster
+from peer.machine.first_epoch import code_problem
 from peer.replication import messages
 from peer.replication.messages import FAILED, JOIN, OK
 from peer.rpc.sockets import NotListening
@@ -42,22 +42,22 @@ class Network:
     def __init__(self) -> None:
         self.loop = VirtualLoop()
         self.env = SimEnv(self.loop, "all", "0")
-        self.machines: dict[str, Founding] = {}
+        self.machines: dict[str, Bootstrap] = {}
         self.others: dict[tuple[str, int], Any] = {}
         self.said: dict[str, list[str]] = {}
         self.joins: list[list[Any]] = []
 
-    def add(self, host: str, listed: str, **changes: Any) -> Founding:
+    def add(self, host: str, listed: str, **changes: Any) -> Bootstrap:
         async def keep(epoch: Epoch) -> None:
             pass
 
         me = Candidate(
-            members=(disk(host),), entries=tuple((one, PORT) for one in listed), ports_at=lambda _: 3,
-            terms={"--replicas": "3"}, may_found=True, accepted=None, keep=keep,
+            members=(disk(host),), entries=tuple((one, PORT) for one in listed), port_count_at=lambda _: 3,
+            terms={"--replicas": "3"}, may_bootstrap=True, accepted=None, store_accepted=keep,
             first_epoch=lambda members: ring_of(*members),
         )  # fmt: skip
         said = self.said[host] = []
-        self.machines[host] = Founding(self.env, self, replace(me, **changes), said.append)
+        self.machines[host] = Bootstrap(self.env, self, replace(me, **changes), said.append)
         return self.machines[host]
 
     async def call_address(self, host: str, port: int, message: Any, deadline_s: float) -> list[Any]:
@@ -79,7 +79,7 @@ class Network:
         """What the machines have found after ten minutes."""
 
         async def main() -> dict[str, Cluster]:
-            tasks = {host: self.env.spawn(one.cluster()) for host, one in self.machines.items()}
+            tasks = {host: self.env.spawn(one.find_cluster()) for host, one in self.machines.items()}
             await asyncio.wait(tasks.values(), timeout=600)
             return {host: task.result() for host, task in tasks.items() if task.done()}
 
@@ -87,14 +87,18 @@ class Network:
 
     def admit(self, disks: Sequence[Arrival]) -> Epoch:
         """Have the disks of machine "a" admitted through "s"."""
-        return self.loop.run(admitted(self.env, self.add("a", "s"), self, disks, alone=True, own_zone=True))
+        return self.loop.run(
+            wait_for_admission(
+                self.env, self.add("a", "s"), self, disks, has_no_members=True, has_unique_zone=True
+            )
+        )
 
 
 def test_machines_with_too_few_disks_for_their_code_all_say_so_and_found_nothing() -> None:
     for code, founded in (("2+2", 0), ("2+1", 3)):
         net = Network()
         for host in "abc":  # each is listed twice, and counts once
-            net.add(host, "abcABC", misfit=partial(misfit, PeerConfig(data=Path("d")), code))
+            net.add(host, "abcABC", code_problem=partial(code_problem, PeerConfig(data=Path("d")), code))
         assert len(net.search()) == founded
         for said in net.said.values():
             assert (
@@ -139,7 +143,7 @@ def test_a_machine_says_once_why_it_waits_for_another(answer: Any, why: str) -> 
     [
         ("ab", {"terms": {"--replicas": "2"}}, "--replicas is 2 there and 3 here"),
         ("abc", {}, "--join is a:7402,b:7402,c:7402 there and a:7402,b:7402 here"),
-        ("ab", {"may_found": False}, "it is no member now, but may have been one"),
+        ("ab", {"may_bootstrap": False}, "it is no member now, but may have been one"),
         ("ab", {"members": (replace(disk("b"), host="a"),)}, "another machine advertises a:7402, too"),
     ],
 )
@@ -203,11 +207,13 @@ def test_an_old_seed_is_asked_for_one_disk_and_a_refusal_ends_the_wait() -> None
 def test_a_disk_that_has_moved_to_another_machine_is_not_replaced() -> None:
     net, disks = Network(), [Arrival(member(7), "p2")]
     net.others["s", PORT] = [(OK, RING.encode()), *[(FAILED, "StillAlive", "alive")] * 2, (OK, RING.encode())]
-    admit = partial(admitted, net.env, net.add("a", "s"), net, disks, alone=False, own_zone=True)
+    admit = partial(
+        wait_for_admission, net.env, net.add("a", "s"), net, disks, has_no_members=False, has_unique_zone=True
+    )
 
     async def main() -> None:
         with pytest.raises(StartupError, match="alive"):
-            await admit(insist="p2")
+            await admit(must_replace="p2")
         await admit()
 
     net.loop.run(main())
@@ -222,7 +228,7 @@ def test_a_living_namesake_is_not_replaced() -> None:
 
 
 @pytest.mark.parametrize(
-    ("changes", "guess", "own_zone", "replaces"),
+    ("changes", "guess_replacements", "has_unique_zone", "replaces"),
     [
         ({"name": "new", "zone": "new"}, True, False, True),
         ({"host": "moved"}, True, True, True),
@@ -232,23 +238,27 @@ def test_a_living_namesake_is_not_replaced() -> None:
     ],
 )
 def test_a_machine_without_disks_takes_the_places_that_were_its_own(
-    changes: Any, guess: bool, own_zone: bool, replaces: bool
+    changes: Any, guess_replacements: bool, has_unique_zone: bool, replaces: bool
 ) -> None:
     new = replace(member(2), id="abcd" * 4, **changes)
-    (asked,) = arrivals([Arrival(new)], RING, guess=guess, own_zone=own_zone)
+    (asked,) = plan_arrivals(
+        [Arrival(new)], RING, guess_replacements=guess_replacements, has_unique_zone=has_unique_zone
+    )
     assert asked == ((new, member(2).id, False) if replaces else (replace(new, name="p2-abcd"), "", False))
 
 
 def test_the_only_disk_of_a_named_machine_succeeds_a_numbered_one() -> None:
     ring = replace(RING, members=tuple(replace(one, name=f"{one.name}-disk1") for one in RING.members))
     new = replace(member(2), id="abcd" * 4, host="moved")
-    assert arrivals([Arrival(new)], ring, guess=True, own_zone=True) == [Arrival(new, member(2).id)]
+    assert plan_arrivals([Arrival(new)], ring, guess_replacements=True, has_unique_zone=True) == [
+        Arrival(new, member(2).id)
+    ]
 
 
 def test_founders_with_one_name_get_different_ones() -> None:
     long = "é" * 32
     same = [replace(member(1), id=digit * 16, name=long) for digit in "123"]
-    assert [one.name for one in named_apart(same)] == [long, f"{long[:29]}-2222", f"{long[:29]}-3333"]
+    assert [one.name for one in with_unique_names(same)] == [long, f"{long[:29]}-2222", f"{long[:29]}-3333"]
 
 
 def test_offers_and_requests_are_sent_as_they_were_released() -> None:

@@ -14,9 +14,9 @@ import pytest
 
 from peer.base import logs
 from peer.errors import Invalid, StartupError, Unavailable
-from peer.machine import newcomer
-from peer.machine.entering import enter
-from peer.machine.newcomer import Newcomer
+from peer.machine import new_disk
+from peer.machine.enrollment import enroll
+from peer.machine.new_disk import NewDisk
 from peer.machine.settings import MachineConfig
 from peer.recovery.disks import Disk
 from peer.replication.messages import Join
@@ -43,7 +43,7 @@ def configs_in(place: Path, disks: int, **options: Any) -> list[PeerConfig]:
 
 def found(new: list[PeerConfig], may_found: bool = True, **machine: Any) -> None:
     paths = tuple(one.data for one in new)
-    asyncio.run(enter(MachineConfig(paths=paths, **machine), new, [], may_found, print))
+    asyncio.run(enroll(MachineConfig(paths=paths, **machine), new, [], may_found, print))
 
 
 def ring_in(config: PeerConfig) -> Epoch | None:
@@ -101,7 +101,7 @@ def test_an_interrupted_founding_is_completed_and_not_repeated(
     after them leaves a member, through which the others find their epoch."""
     writers: list[tuple[Any, str]] = [
         (DataDir, "write_cluster_keys"),
-        (newcomer, "store"),
+        (new_disk, "store"),
         (DataDir, "write_json"),
     ]
     for step in itertools.count():
@@ -134,7 +134,7 @@ def test_a_machine_founds_nothing_alone_if_a_cluster_may_exist(tmp_path: Path) -
         found([config], may_found=False)
 
     async def accept() -> None:
-        with closing(Newcomer(LoopEnv(asyncio.get_running_loop()), config)) as disk:
+        with closing(NewDisk(LoopEnv(asyncio.get_running_loop()), config)) as disk:
             await disk.accept(ring_of(disk.member, member(2)))
 
     asyncio.run(accept())

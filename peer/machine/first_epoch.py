@@ -32,7 +32,7 @@ def first_epoch(config: PeerConfig, code: str, members: Sequence[Member]) -> Epo
 
 
 @lru_cache(maxsize=4)
-def misfit(config: PeerConfig, code: str, disks: int) -> str:
+def code_problem(config: PeerConfig, code: str, disks: int) -> str:
     """Why `first_epoch` would refuse so many disks; "" if it would not."""
     if code not in ("", OFF, AUTO):
         members = [join.member_of(config, f"{number:016x}", 1) for number in range(disks)]

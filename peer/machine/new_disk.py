@@ -23,7 +23,7 @@ from ring.epoch import Epoch
 ACCEPTED_KEY = b"accepted"
 
 
-class Newcomer:
+class NewDisk:
     """An open, locked directory without peer.json. After a crash at any point it has the same member id again."""
 
     def __init__(self, env: Env, config: PeerConfig) -> None:

@@ -12,7 +12,7 @@ from peer.machine import hardware
 from peer.machine.mounts import MOUNTINFO, Mount, devices_of, mount_at
 
 
-class Watch:
+class MountMonitor:
     """Watches the file systems of some directories, and the disks below them."""
 
     def __init__(self, *directories: Path) -> None:
@@ -20,7 +20,7 @@ class Watch:
         self._mounts: set[Mount] = set()
         self._signs: object = None
 
-    def changed(self) -> bool:
+    def has_changed(self) -> bool:
         """Whether anything is not as at the last call. Then a write shows what is the matter."""
         before = self._signs
         try:

@@ -41,7 +41,7 @@ ASK_S = 5.0
 AGAIN = Backoff(0.2, 2.0, factor=1.2, jitter=(0.5, 1.5))
 SHOWN_MOST = 8
 
-Entry = tuple[str, int]
+HostPort = tuple[str, int]
 _QUESTION = messages.Founding(0, 0, None)
 
 
@@ -69,7 +69,7 @@ class Cluster(NamedTuple):
     """A cluster that exists, and the addresses that have said so. `epoch` is None if they run version 0.8.0 or older."""
 
     epoch: Epoch | None
-    seeds: tuple[Entry, ...]
+    seeds: tuple[HostPort, ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -77,21 +77,21 @@ class Candidate:
     """A machine whose disks are to enter a cluster."""
 
     members: tuple[Member, ...]
-    entries: tuple[Entry, ...]
-    ports_at: Callable[[Entry], int]
+    entries: tuple[HostPort, ...]
+    port_count_at: Callable[[HostPort], int]
     """How many ports, from that of an entry on, may be those of its machine's peers."""
     terms: Mapping[str, str]
     """The options in which all founders must agree, by the names under which people know them."""
-    may_found: bool
+    may_bootstrap: bool
     accepted: Epoch | None
-    keep: Callable[[Epoch], Awaitable[None]]
+    store_accepted: Callable[[Epoch], Awaitable[None]]
     """Stores an accepted epoch durably, for `accepted` after a restart."""
     first_epoch: Callable[[Sequence[Member]], Epoch]
-    misfit: Callable[[int], str] = lambda disks: ""
+    code_problem: Callable[[int], str] = lambda disks: ""
     """Why no first epoch can be made for so many disks; "" if it can."""
 
 
-class Founding:
+class Bootstrap:
     """One machine's part in the search. `say` gets what it waits for, when that has changed."""
 
     def __init__(self, env: Env, peers: Caller, me: Candidate, say: Callable[[str], None]) -> None:
@@ -113,7 +113,7 @@ class Founding:
         """Answer a question, a request for a ticket, or a proposal."""
         if self._known is not None and self._known.epoch is not None:
             return reply(FoundingOk(self._known.epoch.encode()))
-        if self._known is not None or not self._me.may_found:
+        if self._known is not None or not self._me.may_bootstrap:
             return reply(
                 Failed("WasMember", "it is no member now, but may have been one, so no cluster is founded")
             )
@@ -139,12 +139,12 @@ class Founding:
         return ticket != 0 and ticket == self._ticket
 
     async def _keep(self, epoch: Epoch, reply: Reply[FoundingOk]) -> None:
-        await self._me.keep(epoch)
+        await self._me.store_accepted(epoch)
         reply(FoundingOk(None, self._offer()))
 
     # --- the search
 
-    async def cluster(self) -> Cluster:
+    async def find_cluster(self) -> Cluster:
         """Wait, without a limit, until an entry knows the cluster, or this machine has founded it. A later call asks
         anew, and founds nothing."""
         pause_s = 0.0
@@ -156,7 +156,7 @@ class Founding:
             pause_s = AGAIN.first_s if self._tell(found) else AGAIN.after(pause_s)
             await self._env.sleep(AGAIN.spread(pause_s, self._env.rng.random))
 
-    def wait_for(self, problems: Mapping[Entry, str]) -> None:
+    def wait_for(self, problems: Mapping[HostPort, str]) -> None:
         """Say why these addresses are waited for, unless that was said last."""
         self._tell(_waiting(problems) if problems else "")
 
@@ -172,7 +172,7 @@ class Founding:
         if not isinstance(offers, dict):
             return offers
         self._heard = tuple(sorted({offer.address for offer in offers.values()}))
-        if self._known is not None or not self._me.may_found:
+        if self._known is not None or not self._me.may_bootstrap:
             return _waiting(dict.fromkeys(offers, "it is no member of a cluster"))
         own = next((offer for offer in offers.values() if offer.members == self._me.members), None)
         if own is None:
@@ -184,7 +184,7 @@ class Founding:
             return f"waiting for {self._heard[0]} to found the cluster: all machines agree"
         return await self._propose({offer.address: entry for entry, offer in offers.items()})
 
-    async def _propose(self, machines: Mapping[str, Entry]) -> Cluster | str:
+    async def _propose(self, machines: Mapping[str, HostPort]) -> Cluster | str:
         offers = await self._ask(dict.fromkeys(machines.values(), messages.Founding(0, 1, None)))
         if not isinstance(offers, dict):
             return offers
@@ -202,7 +202,9 @@ class Founding:
             return end
         return Cluster(epoch, ())
 
-    async def _ask(self, asked: Mapping[Entry, messages.Founding]) -> dict[Entry, Offer] | Cluster | str:
+    async def _ask(
+        self, asked: Mapping[HostPort, messages.Founding]
+    ) -> dict[HostPort, Offer] | Cluster | str:
         """Send each entry its message. Return the cluster if any knows it; else the offers if all made one (FOUND-3);
         else what to wait for."""
         calls = [self._env.spawn(self._ask_one(*one), "founding") for one in asked.items()]
@@ -213,21 +215,21 @@ class Founding:
             return Cluster(clusters[0].epoch, tuple(seed for one in clusters for seed in one.seeds))
         return _offers_of_all(answers)
 
-    async def _ask_one(self, entry: Entry, message: messages.Founding) -> Offer | Cluster | str:
+    async def _ask_one(self, entry: HostPort, message: messages.Founding) -> Offer | Cluster | str:
         """If the entry is silent, its first disk may be dead: then a member at one of the next ports counts, too."""
         try:
             return _answer_in(await self._peers.call_address(*entry, message, ASK_S), entry)
         except Unavailable as error:
             host, first = entry
-            ports = range(first + 1, min(first + self._me.ports_at(entry), 1 << 16))
+            ports = range(first + 1, min(first + self._me.port_count_at(entry), 1 << 16))
             calls = [self._env.spawn(cluster_at(self._peers, (host, port)), "founding") for port in ports]
             return next(filter(None, await asyncio.gather(*calls)), None) or _why(error, entry)
         except AtollError as error:
             return _why(error, entry)
 
-    def _disagreements(self, offers: Mapping[Entry, Offer]) -> str:
+    def _disagreements(self, offers: Mapping[HostPort, Offer]) -> str:
         """What keeps these machines from founding together (FOUND-4, FOUND-6); "" if nothing does."""
-        problems: dict[Entry, str] = {}
+        problems: dict[HostPort, str] = {}
         machines: dict[str, Offer] = {}
         accepted = next((offer.accepted for offer in offers.values() if offer.accepted), None)
         for entry, offer in offers.items():
@@ -239,14 +241,16 @@ class Founding:
                 problems[entry] = (
                     "it has agreed to found another cluster; if none exists, empty its directories"
                 )
-            elif problem := self._other_terms(offer) or self._other_list(offer):
+            elif problem := self._terms_mismatch(offer) or self._list_mismatch(offer):
                 problems[entry] = problem
         if problems:
             return _waiting(problems)
-        misfit = "" if accepted else self._me.misfit(sum(len(offer.members) for offer in machines.values()))
-        return misfit and f"waiting: {misfit}"
+        code_problem = (
+            "" if accepted else self._me.code_problem(sum(len(offer.members) for offer in machines.values()))
+        )
+        return code_problem and f"waiting: {code_problem}"
 
-    def _other_terms(self, offer: Offer) -> str:
+    def _terms_mismatch(self, offer: Offer) -> str:
         theirs = dict(offer.terms)
         differing = [
             f"{name} is {theirs[name]} there and {value} here"
@@ -255,7 +259,7 @@ class Founding:
         ]
         return f"{', '.join(differing)}; start all machines with the same options" if differing else ""
 
-    def _other_list(self, offer: Offer) -> str:
+    def _list_mismatch(self, offer: Offer) -> str:
         if offer.heard == self._heard or offer.members == self._me.members:
             return ""
         own = self._listed
@@ -266,7 +270,7 @@ class Founding:
         return f"--join is {_some(offer.listed)} there and {_some(own)} here; these must be the same machines"
 
 
-async def cluster_at(peers: Caller, entry: Entry) -> Cluster | None:
+async def cluster_at(peers: Caller, entry: HostPort) -> Cluster | None:
     """The cluster of the member at this address, if one answers."""
     try:
         answer = _answer_in(await peers.call_address(*entry, _QUESTION, ASK_S), entry)
@@ -275,14 +279,14 @@ async def cluster_at(peers: Caller, entry: Entry) -> Cluster | None:
     return answer if isinstance(answer, Cluster) else None
 
 
-def _offers_of_all(answers: Mapping[Entry, Offer | Cluster | str]) -> dict[Entry, Offer] | str:
+def _offers_of_all(answers: Mapping[HostPort, Offer | Cluster | str]) -> dict[HostPort, Offer] | str:
     """The offers if every entry has made one (FOUND-3); else what to wait for."""
     if problems := {entry: one for entry, one in answers.items() if isinstance(one, str)}:
         return _waiting(problems)
     return {entry: one for entry, one in answers.items() if isinstance(one, Offer)}
 
 
-def _answer_in(reply: Sequence[Any], entry: Entry) -> Offer | Cluster | str:
+def _answer_in(reply: Sequence[Any], entry: HostPort) -> Offer | Cluster | str:
     """What a reply to FOUNDING says; text if it is a refusal. Raises ProtocolError."""
     match messages.Founding.reply_in(reply) if len(reply) > 1 else None:
         case FoundingOk(epoch=bytes() as epoch):
@@ -300,7 +304,7 @@ def _answer_in(reply: Sequence[Any], entry: Entry) -> Offer | Cluster | str:
     raise ProtocolError("its answer is malformed")
 
 
-def _why(error: AtollError, entry: Entry) -> str:
+def _why(error: AtollError, entry: HostPort) -> str:
     if isinstance(error, Refused) and error.code == "WrongKey":
         return "it has another cluster key; give all machines the same --cluster-key-file"
     if isinstance(error, NotListening):
@@ -309,7 +313,7 @@ def _why(error: AtollError, entry: Entry) -> str:
     return str(error).replace(unresolved, "its name does not resolve yet")
 
 
-def _waiting(problems: Mapping[Entry, str]) -> str:
+def _waiting(problems: Mapping[HostPort, str]) -> str:
     shown = [f"{address_text(*entry)}: {why}" for entry, why in sorted(problems.items())]
     return f"waiting for {_some(shown, '; and for ')}"
 

@@ -9,8 +9,8 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from peer.machine import roster
-from peer.machine.looking import Seen
-from peer.machine.mounts import Place
+from peer.machine.disk_scan import DiskScan
+from peer.machine.mounts import Location
 from peer.machine.roster import Entry, Roster
 from peer.runtime.settings import DEFAULT_PORT
 
@@ -18,10 +18,12 @@ LEAST_SIZE = 0.9
 """The part of a disk's size that counts as that size."""
 
 
-class RollCall:
+class RosterCheck:
     """`present` and `absent` are filled by `call`, once it is clear which members are this machine's."""
 
-    def __init__(self, seen: Mapping[Path, Seen], running: Collection[Path], own: Collection[Roster]) -> None:
+    def __init__(
+        self, seen: Mapping[Path, DiskScan], running: Collection[Path], own: Collection[Roster]
+    ) -> None:
         """`own` are copies of the roster that lie on no disk: the note, and that of an earlier plan."""
         self.running = running
         ours, self.is_certain = _machine_of(seen, own)
@@ -32,13 +34,13 @@ class RollCall:
         self.present: dict[Path, Entry] = {}
         self.absent: dict[str, Entry] = {}
 
-    def entry(self, seen: Seen) -> Entry | None:
+    def entry(self, seen: DiskScan) -> Entry | None:
         """What the roster said of this member."""
         return next(
             (one for one in self.before.disks if one.key == seen.key or one.member == seen.member), None
         )
 
-    def _rank(self, path: Path, seen: Seen) -> tuple[object, ...]:
+    def _rank(self, path: Path, seen: DiskScan) -> tuple[object, ...]:
         entry = self.entry(seen)
         serial = seen.record.roster.serial if seen.record and entry else 0
         stranger, moved = entry is None or entry.retired, entry is None or entry.path != str(path)
@@ -66,7 +68,7 @@ class RollCall:
                 retired = entry.retired or entry.key in replaced
                 self.absent[entry.key] = replace(entry, path="" if at in came_from else at, retired=retired)
 
-    def _is_retired(self, seen: Seen, entry: Entry | None) -> bool:
+    def _is_retired(self, seen: DiskScan, entry: Entry | None) -> bool:
         """A disk that has left may come back, by `atoll peer` or at the operator's word, unless another has its name."""
         noted = entry is not None and entry.retired
         if noted and any(one.name == seen.name and not one.retired for one in self.before.disks):
@@ -86,7 +88,7 @@ class RollCall:
     def was_used(self, path: Path) -> bool:
         return any(one.path == str(path) for one in self.before.disks)
 
-    def unmounted(self, path: Path, place: Place | None) -> str:
+    def unmounted(self, path: Path, place: Location | None) -> str:
         """The mount point below which the path lay, or lies by /etc/fstab, if nothing is mounted there; else ""."""
         if place is None:
             return ""
@@ -107,7 +109,7 @@ class RollCall:
         mounts = dict(before.mounts)
         for path in self.present:
             seen = self.seen[path]
-            mounts[str(path)] = str(seen.at.mount)
+            mounts[str(path)] = str(seen.known_location.mount)
             if rows and seen.rows and not seen.lost_rows:
                 mounts[str(rows)] = str(seen.rows.mount)
         wanted = {*(entry.path for entry in disks), *map(str, (*self.seen, rows))}
@@ -120,7 +122,7 @@ class RollCall:
         return after if after == before else replace(after, serial=before.serial + 1)
 
 
-def _machine_of(seen: Mapping[Path, Seen], own: Collection[Roster]) -> tuple[str, bool]:
+def _machine_of(seen: Mapping[Path, DiskScan], own: Collection[Roster]) -> tuple[str, bool]:
     """The id of this machine's roster, and whether that is certain. A disk of another machine brings that one's."""
     if ours := next((one.machine for one in own if one.machine), ""):
         return ours, True
@@ -133,11 +135,13 @@ def _machine_of(seen: Mapping[Path, Seen], own: Collection[Roster]) -> tuple[str
     return ours, 2 * votes[ours] > sum(bool(one.member) for one in seen.values())
 
 
-def _entry_of(path: Path, seen: Seen, before: Entry | None, runs: bool) -> Entry:
-    port, size = int(seen.options.get("peer_port", DEFAULT_PORT + 2)), seen.at.total_bytes
+def _entry_of(path: Path, seen: DiskScan, before: Entry | None, runs: bool) -> Entry:
+    port, size = int(seen.options.get("peer_port", DEFAULT_PORT + 2)), seen.known_location.total_bytes
     if before is not None:
         port = before.peer_port if runs else port  # the look is older than the start
         if LEAST_SIZE * before.total_bytes <= size <= before.total_bytes / LEAST_SIZE:
             size = before.total_bytes  # that of a ZFS dataset changes all the time
     key, hardware = (before.key, before.hardware) if before else (seen.key, "")
-    return Entry(key, seen.member, seen.name, port, size, str(path), hardware=seen.at.hardware or hardware)
+    return Entry(
+        key, seen.member, seen.name, port, size, str(path), hardware=seen.known_location.hardware or hardware
+    )

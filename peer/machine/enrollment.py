@@ -15,13 +15,13 @@ from typing import Any
 from peer.base.remedies import TWO_MACHINES
 from peer.base.system import exists
 from peer.errors import ProtocolError, StartupError
-from peer.machine.admission import admitted, named_apart
-from peer.machine.firstring import first_epoch, misfit
-from peer.machine.founding import Candidate, Entry, Founding, cluster_at
-from peer.machine.newcomer import Newcomer
+from peer.machine.admission import wait_for_admission, with_unique_names
+from peer.machine.bootstrap import Bootstrap, Candidate, HostPort, cluster_at
+from peer.machine.first_epoch import code_problem, first_epoch
+from peer.machine.network_identity import FIRST_PEER_PORT, first_port
+from peer.machine.new_disk import NewDisk
 from peer.machine.roster import NOTE_FILE
 from peer.machine.settings import MachineConfig
-from peer.machine.whereabouts import FIRST_PEER_PORT, first_port
 from peer.replication import messages
 from peer.replication.env import Reply
 from peer.replication.messages import Failed
@@ -44,8 +44,8 @@ PORTS_ASKED = 16
 WATCH_S = 1.0
 
 
-async def enter(
-    machine: MachineConfig, new: Sequence[PeerConfig], held: Sequence[PeerConfig], may_found: bool,
+async def enroll(
+    machine: MachineConfig, new: Sequence[PeerConfig], held: Sequence[PeerConfig], may_bootstrap: bool,
     say: Callable[[str], None], doubt: str = "",
 ) -> None:  # fmt: skip
     """Found a cluster with the disks `new`, or have them admitted to one. Waits without a limit, and tells `say` for
@@ -61,7 +61,7 @@ async def enter(
     env = LoopEnv(asyncio.get_running_loop())
     before = _identities(new)
     async with contextlib.AsyncExitStack() as stack:
-        disks = [stack.enter_context(contextlib.closing(Newcomer(env, config))) for config in new]
+        disks = [stack.enter_context(contextlib.closing(NewDisk(env, config))) for config in new]
         stack.push_async_callback(env.close)
         for disk in disks:
             disk.refuse_other(keys)
@@ -72,11 +72,11 @@ async def enter(
         if epoch is None and (machine.join or held):
             me = Candidate(
                 members=tuple(disk.member for disk in disks), terms=_terms(new[0], machine.code, keys[-1], masters),
-                accepted=accepted, misfit=partial(misfit, new[0], machine.code),
+                accepted=accepted, code_problem=partial(code_problem, new[0], machine.code),
                 entries=tuple(dict.fromkeys((*((one.advertised_host, one.peer_port) for one in held), *machine.join))),
-                may_found=may_found and not held, keep=partial(_accept, disks),
-                first_epoch=lambda members: first_epoch(new[0], machine.code, named_apart(members)),
-                ports_at=partial(_ports_at, machine),
+                may_bootstrap=may_bootstrap and not held, store_accepted=partial(_accept, disks),
+                first_epoch=lambda members: first_epoch(new[0], machine.code, with_unique_names(members)),
+                port_count_at=partial(_ports_at, machine),
             )  # fmt: skip
             search = asyncio.ensure_future(_search(env, machine, me, keys, disks, held, say, doubt))
             while not search.done() and _identities(new) == before:
@@ -88,7 +88,7 @@ async def enter(
             if len(others) == 1 and not held:
                 log.warning("%s; add a third machine", TWO_MACHINES)
         elif epoch is None:
-            epoch = _alone(disks, machine.code, may_found)
+            epoch = _alone(disks, machine.code, may_bootstrap)
         await _install(disks, keys, epoch, encrypts=bool(masters))
 
 
@@ -145,7 +145,7 @@ def _terms(config: PeerConfig, code: str, key: bytes, masters: Sequence[bytes]) 
     }
 
 
-def _alone(disks: Sequence[Newcomer], code: str, may_found: bool) -> Epoch:
+def _alone(disks: Sequence[NewDisk], code: str, may_bootstrap: bool) -> Epoch:
     """The first epoch of a machine without a list."""
     for disk in disks:
         if disk.accepted is not None:
@@ -153,7 +153,7 @@ def _alone(disks: Sequence[Newcomer], code: str, may_found: bool) -> Epoch:
                 f"{disk.config.data} has agreed to found cluster {disk.accepted.cluster_id} with other machines; give"
                 " the same --join as then, or empty the directory"
             )
-    if not may_found:
+    if not may_bootstrap:
         raise StartupError(
             "this machine has been a member of a cluster, so it founds no other; mount its disks, or name the other"
             " machines with --join"
@@ -161,12 +161,12 @@ def _alone(disks: Sequence[Newcomer], code: str, may_found: bool) -> Epoch:
     return first_epoch(disks[0].config, code, [disk.member for disk in disks])
 
 
-async def _accept(disks: Sequence[Newcomer], epoch: Epoch) -> None:
+async def _accept(disks: Sequence[NewDisk], epoch: Epoch) -> None:
     await asyncio.gather(*(disk.accept(epoch) for disk in disks))
 
 
 async def _search(
-    env: LoopEnv, machine: MachineConfig, me: Candidate, keys: Sequence[bytes], disks: Sequence[Newcomer],
+    env: LoopEnv, machine: MachineConfig, me: Candidate, keys: Sequence[bytes], disks: Sequence[NewDisk],
     held: Sequence[PeerConfig], say: Callable[[str], None], doubt: str,
 ) -> Epoch:  # fmt: skip
     """An epoch that has some of the disks as members."""
@@ -183,12 +183,16 @@ async def _search(
 
     peers = Peers(lambda: hello, lambda: keys, answer, lambda _: None)
     listener = Listener(lambda: hello, lambda: keys, {"calls": peers})
-    if not (held or me.may_found) and machine.state is not None and exists(note := machine.state / NOTE_FILE):
+    if (
+        not (held or me.may_bootstrap)
+        and machine.state is not None
+        and exists(note := machine.state / NOTE_FILE)
+    ):
         log.warning(
             "the directories are empty, but %s says that this machine has served a cluster, so it only joins; if its"
             " disks are not mounted, stop it and mount them. To found a new cluster, remove that file", note,
         )  # fmt: skip
-    founding = Founding(env, peers, me, say)
+    founding = Bootstrap(env, peers, me, say)
     arrivals = [Arrival(disk.member, disk.config.replace) for disk in disks]
     # `say` names each problem once; the listener would log it with every attempt of every machine.
     listener_log = logging.getLogger(Listener.__module__)
@@ -197,15 +201,15 @@ async def _search(
     try:
         if not held:
             await listener.start(disks[0].config.host, first_port(machine))
-        return await admitted(
+        return await wait_for_admission(
             env,
             founding,
             peers,
             arrivals,
-            alone=not held,
-            own_zone="zone" not in machine.given or "name" in machine.given,
+            has_no_members=not held,
+            has_unique_zone="zone" not in machine.given or "name" in machine.given,
             doubt=doubt,
-            insist=machine.given.get("replace", ""),
+            must_replace=machine.given.get("replace", ""),
         )
     finally:
         listener_log.setLevel(level)
@@ -213,7 +217,7 @@ async def _search(
         await peers.close()
 
 
-async def ring_at(entries: Sequence[Entry], keys: Sequence[bytes]) -> Epoch | None:
+async def newest_ring_at(entries: Sequence[HostPort], keys: Sequence[bytes]) -> Epoch | None:
     """The newest ring of the members that answer at these addresses, and have one of the keys."""
     peers = Peers(lambda: Hello("", "", 0, WIRE_LEVEL, 0), lambda: keys, lambda *_: None, lambda _: None)
     try:
@@ -224,13 +228,13 @@ async def ring_at(entries: Sequence[Entry], keys: Sequence[bytes]) -> Epoch | No
     return max(rings, key=lambda ring: ring.order, default=None)
 
 
-def _ports_at(machine: MachineConfig, entry: Entry) -> int:
+def _ports_at(machine: MachineConfig, entry: HostPort) -> int:
     """Only after the default port are the following ones surely Atoll's. Otherwise the machine is taken to be like this
     one."""
     return max(len(machine.paths), PORTS_ASKED if entry[1] == FIRST_PEER_PORT else 0)
 
 
-async def _install(disks: Sequence[Newcomer], keys: Sequence[bytes], epoch: Epoch, *, encrypts: bool) -> None:
+async def _install(disks: Sequence[NewDisk], keys: Sequence[bytes], epoch: Epoch, *, encrypts: bool) -> None:
     """Install the epoch on the disks that are its members."""
     members = [disk for disk in disks if epoch.member(disk.member.id) or disk.epoch is not None]
     founded = epoch.order == (0, 1)
