@@ -36,7 +36,7 @@ class Survey:
         latest, self._future_us = source.latest_claim()
         if self._claims and latest:
             claim = latest if at_us is None else self._claims.selected
-            self._claims = self._claims._replace(last_us=latest.time_us, at=claim)
+            self._claims = self._claims._replace(last_us=latest.time_us, selected=claim)
         tell(self._about())
         if at_us is not None and self._claims and at_us < self._claims.first_us:
             tell(f"warning: {doubt_text(doubt)}" for doubt in source.doubts)
