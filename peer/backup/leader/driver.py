@@ -60,9 +60,16 @@ class Leader:
         self.claims = ClaimTracker(host.options, stored, told_us)
         self.register = ProgressRegister(host, stored, self._hurry)
         self.backlog = Backlog(
-            host.replica, host.options, target.backup.name, target.settings_digest, self._peers_for, self._terms, self._synced,
-            target.batched, self._copied,
-        )  # fmt: skip
+            host.replica,
+            host.options,
+            target.backup.name,
+            target.settings_digest,
+            self._peers_for,
+            self._terms,
+            self._synced,
+            target.batched,
+            self._copied,
+        )
         self._coverage = Coverage(host.options)
         self._has_cover = False
         self._round_us = 0

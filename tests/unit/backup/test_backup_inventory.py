@@ -40,12 +40,20 @@ class World(CopierWorld):
         super().__init__(store=store)
         self.findings: list[str] = []
         self.target = SimpleNamespace(
-            store=self.store, held=False, require_writable=AsyncMock(), area=lambda _: self, backup=SimpleNamespace(name="offsite"),
+            store=self.store,
+            held=False,
+            require_writable=AsyncMock(),
+            area=lambda _: self,
+            backup=SimpleNamespace(name="offsite"),
             copier=self.copier,
-        )  # fmt: skip
+        )
         self.inventory_writer = InventoryWriter(
-            cast(Any, self), DEFAULT, cast(Any, self.target), self._pause, lambda *what: self.findings.append(" ".join(what))
-        )  # fmt: skip
+            cast(Any, self),
+            DEFAULT,
+            cast(Any, self.target),
+            self._pause,
+            lambda *what: self.findings.append(" ".join(what)),
+        )
 
     async def _pause(self) -> None:
         pass
