@@ -55,6 +55,14 @@ def test_incompatible_changes_are_noticed() -> None:
     assert released.broken_by(function(lambda bucket, name: None))
 
 
+def test_what_the_laboratory_gains_is_not_recorded() -> None:
+    present = Surface()
+    for name in ("atoll sim new", "atoll simple"):
+        surface.add_command(present, name, click.Command("new", params=[click.Option(["--seeds"])]))
+    public = present.without(surface.LABORATORY)
+    assert public.has and all("simple" in sentence for sentence in (*public.has, *public.most))
+
+
 def test_released_headers_leave_their_kind_to_the_caller() -> None:
     get = holder.GetFragment(7, 2, 0, bytes(32), True)
     assert holder.decode_get([holder.GET_FRAGMENT, *get]) == get == (7, 2, 0, bytes(32), True)

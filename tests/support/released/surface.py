@@ -39,6 +39,8 @@ WHOSE = {"peer", "name", "zone", "cluster", "version", "code"}
 """Labels whose values depend on the cluster, and on what has happened."""
 HAPPENED = ("atoll_cluster_conditions", "atoll_http_requests")
 """Metrics whose samples appear only when the events that they count have happened."""
+LABORATORY = re.compile(r"(command atoll |settings file \[)(bench|sim|chaos)\b")
+"""What these commands gain is not public, so it is not recorded."""
 WITHDRAWN = {
     f"route HEAD /v1/buckets/{{bucket}}/objects/{{key}}{what}": "RFC 9110, 14.2: ranges are for GET, others ignore them"
     for what in (" answers 206", " answers 416", ": header Range", ": header If-Range")
@@ -68,6 +70,10 @@ class Surface:
     def with_new(self, other: Surface) -> Surface:
         """This record with the additions of a compatible version."""
         return Surface(self.has | other.has, self.most | other.most)
+
+    def without(self, subjects: re.Pattern[str]) -> Surface:
+        has = {sentence for sentence in self.has if not subjects.match(sentence)}
+        return Surface(has, {about: most for about, most in self.most.items() if not subjects.match(about)})
 
     def save(self, path: Path) -> None:
         told = {
@@ -329,6 +335,7 @@ def main() -> None:
     problems = released.broken_by(present)
     if problems:
         sys.exit("\n".join(["nothing recorded: this version breaks what was released", *problems]))
+    present = present.without(LABORATORY)
     released.with_new(present).save(RECORD)
     print(f"{RECORD.relative_to(ROOT)}: {len(present.has - released.has)} sentences added")
 
