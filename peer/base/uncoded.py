@@ -47,5 +47,7 @@ DISK_HANGS: Final = re.compile("it hangs")
 """Begins its problem with a disk whose peer has resigned, and cannot end."""
 DISK_READS: Final = re.compile("it (is|became) read-only")
 """Begins its problem with a disk that can still be copied."""
+REWIND_MAKE_ROOM: Final = re.compile("delete something, old versions and unfinished uploads too, or ")
+"""Advice of peers before 0.21 for a rewind. It is cut out, because old versions may be the only copies."""
 CODER_WAITS: Final = re.compile("waits ")
 """Begins the `last_error` of a coder that is held back, and does not fail."""

@@ -8,17 +8,15 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+from contextvars import ContextVar
 from types import TracebackType
 from typing import Protocol
 
-from peer.errors import Denied
 from peer.objects.heads import Bucket
 from peer.objects.upload import Body
 
-MAKE_ROOM = "delete something, old versions and unfinished uploads too, or ask an operator for more"
-_KEEP_VERSIONS = (
-    "ask an operator for more, or go back in time (`atoll rewind`), which may use twice the quota"
-)
+COPIES_VERSION: ContextVar[bool] = ContextVar("copies_version", default=False)
+"""Whether this request copies an old version. That may be the only copy, so a quota error must not advise deleting it."""
 
 
 class Allowance(Protocol):
@@ -87,13 +85,12 @@ class Metered:
 
 @contextmanager
 def copying_version(version: str | None) -> Iterator[None]:
-    """Whoever copies an old version must not be advised to delete old versions: it may be the only copy."""
+    """Set COPIES_VERSION within the block if the source of a copy names a `version`."""
+    token = COPIES_VERSION.set(version is not None)
     try:
         yield
-    except Denied as error:
-        if version is None or MAKE_ROOM not in str(error):
-            raise
-        raise Denied(str(error).replace(MAKE_ROOM, _KEEP_VERSIONS), code=error.code) from None
+    finally:
+        COPIES_VERSION.reset(token)
 
 
 def metered(body: Body, size: int | None, allowance: Allowance) -> Body:

@@ -34,7 +34,7 @@ from peer.accounts.tenants import Tenants
 from peer.accounts.users import Users
 from peer.base.caches import remember
 from peer.errors import AtollError, Denied, NotFound, Unavailable, UnknownOutcome
-from peer.objects.allowance import MAKE_ROOM
+from peer.objects.allowance import COPIES_VERSION
 from peer.objects.buckets import Buckets
 from peer.objects.callers import CALLER, PAYER, SYSTEM, as_system, payer
 from peer.objects.heads import Bucket
@@ -445,11 +445,13 @@ def exceeded(one: LimitedAccount, held: Amount, wanted: Amount) -> Denied:
             f"other requests are using the rest of the {one.what}'s quota; try again when they are done",
             code="QuotaExceeded",
         )
-    advice = (
-        "going back may use twice the quota, but no more. Ask an operator to raise it, or go back for fewer files"
-        if one.rewinds
-        else MAKE_ROOM
-    )
+    advice = "delete something, old versions and unfinished uploads too, or ask an operator for more"
+    if one.rewinds:
+        advice = "going back may use twice the quota, but no more. Ask an operator to raise it, or go back for fewer files"
+    elif COPIES_VERSION.get():
+        advice = (
+            "ask an operator for more, or go back in time (`atoll rewind`), which may use twice the quota"
+        )
     return Denied(f"the {one.what} {used}; {advice}", code="QuotaExceeded")
 
 

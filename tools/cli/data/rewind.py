@@ -14,6 +14,7 @@ from functools import partial
 
 import click
 
+from peer.base.uncoded import REWIND_MAKE_ROOM
 from peer.client.methods.past import Change, RewindPage
 from peer.client.model import UsageInfo, format_time
 from peer.client.sync import Client
@@ -33,8 +34,6 @@ NAMED = 5
 """How many keys of each kind are named before the question."""
 KINDS = {"returns": "come back", "changes": "change", "goes": "go"}
 STAYS = "cannot be rewound"
-MAKE_ROOM = "delete something, old versions and unfinished uploads too, or ask an operator for more"
-"""The advice of peers before 0.21. It is not shown, because old versions may be the only copies."""
 UPGRADE = (
     "not all can come back, and the peer's earlier version would delete objects all the same; upgrade all peers,"
     " name a newer one with --endpoint, or rewind a smaller folder"
@@ -283,7 +282,7 @@ def _act(client: Client, place: Range, to: datetime, as_of: datetime, total: int
                         done.add(change)
                         records.add(change.to_json(), change.key)
                         if change.error:
-                            steps.say(f"atoll: {change.error}".replace(MAKE_ROOM, "ask an operator for more"))
+                            steps.say(REWIND_MAKE_ROOM.sub("", f"atoll: {change.error}"))
                     steps.advance(done.changed - steps.done)
                     if done.addition_failed and not page.adds_first and page.next is not None:
                         raise Conflict(UPGRADE)
