@@ -100,6 +100,8 @@ class User(Struct):
     warning: str | UnsetType = UNSET
     """After a change: that no policy limits the user any more, or that a provider's rules will undo it.
     After a creation: that an earlier tenant of this name has buckets."""
+    earlier_tenant: str | UnsetType = UNSET
+    """With that warning, the latest such tenant."""
 
 
 class UserToCreate(Struct):

@@ -29,6 +29,7 @@ def of_page(name: str) -> re.Pattern[str]:
         (of_page("NO_MAJORITY"), "peer/replication/registers/coordinator.py"),
         (of_page("NO_MAJORITY"), "peer/replication/registers/scan.py"),
         (of_page("NO_MAJORITY"), "peer/replication/chunks/put.py"),
+        (of_page("EARLIER_TENANT"), "peer/api/accounts/users.py"),
         (of_page("STORED_BEFORE"), "peer/api/data/forms.py"),
     ],
 )

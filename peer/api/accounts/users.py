@@ -127,19 +127,21 @@ async def create_user(call: Call, body: UserToCreate) -> User:
     user = await accounts.users.create(new)
     answer = await _answer(call, user)
     if home is None and answer.tenant != user.name:
-        answer.warning = await _former_tenants(call, user, answer.tenant) or UNSET
+        await _warn_of_earlier_tenants(call, user, answer)
     return answer
 
 
-async def _former_tenants(call: Call, user: records.User, tenant: str) -> str:
-    """The warning for a user whose name another tenant has."""
+async def _warn_of_earlier_tenants(call: Call, user: records.User, answer: User) -> None:
+    """Add the warning for a new user whose name another tenant has."""
     names = [user.name]
     with suppress(AtollError):  # the user exists now, so the request must not fail
         names = [old.name for old in await left_behind(call.context.accounts, call.objects.buckets, user)]
     if not names:
-        return ""
-    return (
-        f"{user.name} got the new tenant {tenant}, and cannot see the buckets of the earlier tenant {' or '.join(names)}."
+        return
+    answer.earlier_tenant = names[0]
+    answer.warning = (
+        f"{user.name} got the new tenant {answer.tenant},"
+        f" and cannot see the buckets of the earlier tenant {' or '.join(names)}."
         f" If they belong to this person, run `atoll user set {user.name} --tenant {names[0]}` before the first sign-in"
     )
 
@@ -175,10 +177,7 @@ async def change_user(call: Call, name: Named, body: UserChange) -> User:
     limit = await _limiting(call, user, narrowing, None if demoted else home)
     was = user
     asked = {"tenant": home, "state": state or was.state, "email": was.email if email is None else email}
-    told = await user_changes(accounts.tenants, was, updated(was, wanted | narrowing | asked))
-    told += ["moved to a new tenant"] if demoted else []
-    told += ["signed out everywhere"] if body.end_sessions else []
-    call.audit_detail = "; ".join(told) or "nothing new"
+    call.audit_detail = await _audit_detail(call, was, wanted | narrowing | asked, body, demoted=demoted)
     if email is not None:
         user = await accounts.users.set_email(user, email)
     if state == DISABLED and (state != user.state or user.sso):  # before the user gains any right
@@ -195,26 +194,46 @@ async def change_user(call: Call, name: Named, body: UserChange) -> User:
         user = await accounts.users.set_tenant(user, target, change)
     elif changes or narrowing:
         user = await accounts.users.change(user.id, change)
-    if state == ACTIVE and user.state == NEW:
-        user = await accounts.users.activate(user.id)
-    elif state is not None and state != user.state:
-        user = await accounts.users.set_state(user.id, state)
+    user = await _set_state(call, user, state)
     if body.end_sessions:
         user = await accounts.users.sign_out_everywhere(user.id)
     if target is not None and target != before.tenant:
         await leave(accounts, call.objects.buckets, before)
     answer = await _answer(call, user)
+    answer.warning = _change_warning(was, user, answer.tenant) or UNSET
+    return answer
+
+
+async def _set_state(call: Call, user: records.User, state: str | None) -> records.User:
+    if state is None or state == user.state:
+        return user
+    if state == ACTIVE and user.state == NEW:
+        return await call.context.accounts.users.activate(user.id)
+    return await call.context.accounts.users.set_state(user.id, state)
+
+
+async def _audit_detail(
+    call: Call, user: records.User, wanted: dict[str, Any], body: UserChange, *, demoted: bool
+) -> str:
+    details = await user_changes(call.context.accounts.tenants, user, updated(user, wanted))
+    if demoted:
+        details.append("moved to a new tenant")
+    if body.end_sessions:
+        details.append("signed out everywhere")
+    return "; ".join(details) or "nothing new"
+
+
+def _change_warning(was: records.User, user: records.User, tenant: str) -> str:
+    """A consequence of the change that the operator may not expect; "" if there is none."""
     if was.is_limited and not user.is_limited:
-        may = (
-            "everything, as an operator" if user.role == OPERATOR else f"everything in tenant {answer.tenant}"
-        )
-        answer.warning = f"{user.name} has no policy or group any more, and may now do {may}"
-    elif user.sso and (was.role, was.tenant, was.policies) != (user.role, user.tenant, user.policies):
-        answer.warning = (
+        may = "everything, as an operator" if user.role == OPERATOR else f"everything in tenant {tenant}"
+        return f"{user.name} has no policy or group any more, and may now do {may}"
+    if user.sso and (was.role, was.tenant, was.policies) != (user.role, user.tenant, user.policies):
+        return (
             f"{user.name} signs in through a provider, whose rules replace role, tenant and policies at the next"
             " sign-in; change the rules too, or disable the user"
         )
-    return answer
+    return ""
 
 
 async def _attached(call: Call, tenant: bytes | None, fields: dict[str, Any]) -> dict[str, Any]:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+
 from tests.support.backup.drills import succeed
 from tests.support.cluster.world import ClusterWorld
 
@@ -19,6 +21,9 @@ def test_the_command_names_her_earlier_tenants_and_its_advice_works(
             tenants.append(user.tenant)
             client.create_bucket(f"{bucket}-{number}", tenant=user.tenant)
             client.delete_user(name)
+        created = cluster.call("POST", "/v1/users", json.dumps({"name": name}).encode())
+        assert created.json["earlier_tenant"] == tenants[1]
+        client.delete_user(name)
         printed = succeed(cluster, "user", "create", name, "--no-password")
         assert f"earlier tenant {tenants[1]} or {tenants[0]}." in printed
         succeed(cluster, *printed.split("`")[1].split()[1:])

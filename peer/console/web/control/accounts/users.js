@@ -9,6 +9,7 @@ import { signal } from "../../core/signal.js";
 import { ask, mails, user as me } from "../../link/api.js";
 import { cannot, isOlder, orOlder } from "../../link/older.js";
 import { BUILT_IN } from "../../link/policies.js";
+import { EARLIER_TENANT } from "../../link/uncoded.js";
 import { copyable, dialog, field } from "../../ui/dialog.js";
 import { oneOf, only, pair, PLAIN, tick } from "../../ui/fields.js";
 import { menuButton } from "../../ui/menu.js";
@@ -108,9 +109,9 @@ function newUser() {
   );
 }
 
-/** Offers a new user the tenant that the peer's warning names. @param {One} made */
-function offerTenant({ name, warning }) {
-  const [, tenant] = /--tenant ([^`]+)`/.exec(warning ?? "") ?? [];
+/** Offers a new user the earlier tenant of that name, if there is one. @param {One} made */
+function offerTenant({ name, warning, earlier_tenant }) {
+  const tenant = earlier_tenant ?? EARLIER_TENANT.exec(warning ?? "")?.[1];
   const same = signal(false);
   return tenant && dialog(
     `Did ${name} have an account before?`,
