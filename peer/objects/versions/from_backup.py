@@ -139,6 +139,21 @@ class _Look(NamedTuple):
     """Whether the saved one would be the null version."""
 
 
+class _Difference(NamedTuple):
+    """How a key differs from what the restore of one version wants."""
+
+    shown: Head | None
+    """The object that readers get now."""
+    is_top: bool
+    """The saved version belongs into the head, not into history."""
+    is_hidden: bool
+    """It is to be the current object, but a newer version hides it."""
+    is_stranded: bool
+    """It is the newest version, but only in history (RESTORE-2)."""
+    has_other_attributes: bool
+    """It is there, with other tags, ACL or lock."""
+
+
 def destination_of(bucket: Bucket) -> str:
     """Differs once the bucket has another tenant, or its name another bucket."""
     return f"{bucket.id.hex()}-{bucket.tenant.hex()}"
@@ -210,21 +225,15 @@ class _Restore:
             if why := self._refusal(known, look):
                 return replace(result, is_refused=True, why=why)
             wanted = self._wanted(known, look)
-            is_top = look.top is None or look.top.place <= saved.place or known.versioning == NEVER
-            shown = None if look.head is None or look.head.is_marker else look.head
-            again = self._current and not saved.is_marker and not is_top and not _looks_like(shown, saved)
-            result.replaces |= shown is not None and (again or (known.versioning == NEVER and not look.same))
-            result.replaces |= look.same is not None and not _looks_like(look.same, saved)
-            if self._current and saved.is_marker and not is_top and shown is not None:
-                result.why = "the key was deleted at that time; the object that was stored since stays"
-            is_stranded = look.same is not None and is_top and not _is_current(look)
-            differs = look.same is not None and self._as_saved(wanted, look.same) != look.same
+            difference = self._compare(known, look, wanted)
+            shown, is_top, is_hidden, is_stranded, has_other_attributes = difference
+            self._note_conflicts(known, look, difference)
             if look.same is not None and (damaged := await self._damaged(known, look.same, shown)):
                 mended = await self._mend(known, versions, damaged)
                 if mended.is_due or mended.is_refused:
                     return mended
                 continue
-            if look.same is not None and not (again or is_stranded or differs):
+            if look.same is not None and not (is_hidden or is_stranded or has_other_attributes):
                 return result
             wants = look.same is None and saved.size > 0 and self._stored is None
             if self._dry or (wants and self._content is None):
@@ -240,12 +249,33 @@ class _Restore:
             elif is_stranded:
                 above = await versions.settle_anew(look)
                 result.wrote = True
-            elif differs:
+            elif has_other_attributes:
                 await versions.describe(look.same.version, partial(self._as_saved, wanted))
                 result.wrote = True
             elif await self._make_current(known, versions, look.same, shown):
                 return replace(result, wrote=True, why="a restored object is current again as a new version")
         raise contended()
+
+    def _compare(self, known: Bucket, look: _Look, wanted: Head) -> _Difference:
+        saved, same = self._saved.head, look.same
+        shown = None if look.head is None or look.head.is_marker else look.head
+        is_top = look.top is None or look.top.place <= saved.place or known.versioning == NEVER
+        return _Difference(
+            shown,
+            is_top,
+            is_hidden=self._current and not saved.is_marker and not is_top and not _looks_like(shown, saved),
+            is_stranded=same is not None and is_top and not _is_current(look),
+            has_other_attributes=same is not None and self._as_saved(wanted, same) != same,
+        )
+
+    def _note_conflicts(self, known: Bucket, look: _Look, difference: _Difference) -> None:
+        """Record in the result what the restore replaces, or leaves in place."""
+        result, saved = self._result, self._saved.head
+        result.replaces |= look.same is not None and not _looks_like(look.same, saved)
+        if difference.shown is not None:
+            result.replaces |= difference.is_hidden or (known.versioning == NEVER and not look.same)
+            if self._current and saved.is_marker and not difference.is_top:
+                result.why = "the key was deleted at that time; the object that was stored since stays"
 
     async def mend(self, known: Bucket) -> Result:
         """Store the bytes of the saved version again, if the key has it."""

@@ -138,16 +138,9 @@ class VersionLister:
         page, prefix, shard = self._page, escaped(key), self._history.shard_of(key)
         end = prefix_end(prefix)
         few = after or not page.lists(key)  # one version is enough for a common prefix
-        first, column = await self._rows(prefix, end, 2 if few else page.left + 2, shard)
-        # Tombstones can end a read before the newest row that is not the null version's.
-        while (
-            unsure := head is None and column is not None and all(row.is_null for _, row in first)
-        ) and after:
-            assert column is not None
-            more, column = await self._rows(column + b"\0", end, 2, shard)
-            first += more
-        rows = newest_first(head, [row for _, row in first])
-        latest = rows[0] if rows and not unsure else None
+        rows, latest, column = await self._newest(
+            key, head, 2 if few else page.left + 2, need_latest=bool(after)
+        )
         # The head and the null version are merged in by place: the null version's row always comes first.
         apart = [version for version in rows if version is head or version.is_null]
         rows = [version for version in rows if version not in apart]
@@ -168,6 +161,25 @@ class VersionLister:
                 return
             more, column = await self._rows(column + b"\0", end, page.left + 1, shard)
             rows = [row for _, row in more if head is None or row.place < head.place]
+
+    async def _newest(
+        self, key: bytes, head: Head | None, limit: int, *, need_latest: bool
+    ) -> tuple[list[Head], Head | None, bytes | None]:
+        """Read a key's first `limit` rows. Return its newest versions, the latest one if that is known by now, and the
+        last column that was covered, as `_rows` does. With `need_latest`, read on until the latest is known."""
+        prefix, shard = escaped(key), self._history.shard_of(key)
+        end = prefix_end(prefix)
+        rows, column = await self._rows(prefix, end, limit, shard)
+        # Tombstones can end a read before the newest row that is not the null version's.
+        while True:
+            is_unsure = head is None and column is not None and all(row.is_null for _, row in rows)
+            if not (is_unsure and need_latest):
+                break
+            assert column is not None
+            more, column = await self._rows(column + b"\0", end, 2, shard)
+            rows += more
+        versions = newest_first(head, [row for _, row in rows])
+        return versions, versions[0] if versions and not is_unsure else None, column
 
     def _add(self, key: bytes, versions: list[Head], latest: Head | None) -> bool:
         """Add versions of a key, or its common prefix, to the page. Return False if one did not fit. `latest`: the

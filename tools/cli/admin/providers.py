@@ -101,20 +101,7 @@ def set_provider(name: str, secret_file: str | None, provider_ca_file: str | Non
 
     --rule, --audience and --scope may be repeated, and replace the former list; '' empties it.
     """
-    changes = {field: value for field, value in given.items() if value not in (None, ())}
-    for field in changes.keys() & {"rules", "audiences", "scopes"}:
-        changes[field] = [one for one in changes[field] if one]
-    if "rules" in changes:
-        changes["rules"] = list(map(rule_in, changes["rules"]))
-    if "scopes" in changes:
-        changes["scopes"] = " ".join(changes["scopes"]).replace(",", " ").split()
-    if secret_file is not None:
-        changes["secret"] = secret_file and read_secret(os.path.expanduser(secret_file))
-    if provider_ca_file is not None:
-        try:
-            changes["ca"] = provider_ca_file and read_text(Path(os.path.expanduser(provider_ca_file)))
-        except OSError as problem:
-            raise Invalid(f"{provider_ca_file} cannot be read: {problem.strerror}") from None
+    changes = _changes(given, secret_file, provider_ca_file)
     with connect() as client:
         known = next((one for one in client.providers() if one["name"] == name), {})
         if not known and "issuer" not in changes:
@@ -127,20 +114,7 @@ def set_provider(name: str, secret_file: str | None, provider_ca_file: str | Non
             if moved and "secret" not in changes and problem.code == "InvalidArgument":
                 raise Invalid(f"{problem}, with --secret-file", code=problem.code) from None
             raise
-    lines = [("provider", made["name"]), ("issuer", made["issuer"])]
-    lines += [
-        ("client id", made["client_id"] or "none"),
-        ("secret", "is set" if made["has_secret"] else "none"),
-    ]
-    lines += [("label", Prose(made["label"]) or "none: no button on the sign-in page")]
-    if lapse_s := made.get("lapse_s"):
-        lines += [("lapse", f"{seconds_text(lapse_s)} after a person's last sign-in")]
-    elif made["label"]:
-        lines += [("lapse", "never: people who leave keep their keys; see --lapse")]
-    lines += [("audience", one) for one in made["audiences"]] + [
-        ("rule", rule_text(one)) for one in made["rules"]
-    ]
-    emit_one(made, made["name"], lines + [("redirect URL", url) for url in made["redirect_urls"]])
+    emit_one(made, made["name"], _rows(made))
     if "warning" in made:
         note(clean(f"warning: {made['warning']}"))
     if not made["rules"]:
@@ -148,6 +122,43 @@ def set_provider(name: str, secret_file: str | None, provider_ca_file: str | Non
     note(
         f"{'register each redirect URL at the provider; ' * bool(made['redirect_urls'])}`atoll doctor` tries it"
     )
+
+
+def _changes(given: dict[str, Any], secret_file: str | None, ca_file: str | None) -> dict[str, Any]:
+    """The options that were given, as fields of a provider."""
+    changes = {field: value for field, value in given.items() if value not in (None, ())}
+    for field in changes.keys() & {"rules", "audiences", "scopes"}:
+        changes[field] = [one for one in changes[field] if one]
+    if "rules" in changes:
+        changes["rules"] = list(map(rule_in, changes["rules"]))
+    if "scopes" in changes:
+        changes["scopes"] = " ".join(changes["scopes"]).replace(",", " ").split()
+    if secret_file is not None:
+        changes["secret"] = secret_file and read_secret(os.path.expanduser(secret_file))
+    if ca_file is not None:
+        try:
+            changes["ca"] = ca_file and read_text(Path(os.path.expanduser(ca_file)))
+        except OSError as problem:
+            raise Invalid(f"{ca_file} cannot be read: {problem.strerror}") from None
+    return changes
+
+
+def _rows(made: dict[str, Any]) -> list[tuple[str, str]]:
+    """The settings of a provider, as labels and values."""
+    rows = [
+        ("provider", made["name"]),
+        ("issuer", made["issuer"]),
+        ("client id", made["client_id"] or "none"),
+        ("secret", "is set" if made["has_secret"] else "none"),
+        ("label", Prose(made["label"]) or "none: no button on the sign-in page"),
+    ]
+    if lapse_s := made.get("lapse_s"):
+        rows.append(("lapse", f"{seconds_text(lapse_s)} after a person's last sign-in"))
+    elif made["label"]:
+        rows.append(("lapse", "never: people who leave keep their keys; see --lapse"))
+    rows += [("audience", audience) for audience in made["audiences"]]
+    rows += [("rule", rule_text(rule)) for rule in made["rules"]]
+    return rows + [("redirect URL", url) for url in made["redirect_urls"]]
 
 
 @provider.command("list")

@@ -262,13 +262,9 @@ class Import:
                 try:
                     going_on = self._passes_of((name, into, prefix)).run(transfers, tally, counted=counted)
                 except AtollError as error:
-                    if error.code == "NoSuchBucket":  # the source has no such bucket
-                        error = NotFound(f"{error}; run this with --dry-run and no bucket to list all")
-                    if len(wanted) == 1 or (isinstance(error, Unavailable) and planned is None):
-                        raise error
-                    if not isinstance(error, Unavailable):
-                        self._refused.add(name)
-                    if not tally.count(name, error):
+                    if not self._skip_bucket(
+                        name, error, tally, alone=len(wanted) == 1, first=planned is not None
+                    ):
                         break
                     continue
                 copied, same = transfers.done - done, transfers.same - same
@@ -284,6 +280,17 @@ class Import:
                 transfers.summary(tally.failed, same_text)
             differs = any(report.differs for report in self._reports)
             return tally.exit_code(partly=transfers.same > 0) or (PARTLY if differs else DONE)
+
+    def _skip_bucket(self, name: str, error: AtollError, tally: Tally, *, alone: bool, first: bool) -> bool:
+        """Count a bucket that has failed, and return whether the pass goes on. Raises `error` if the bucket is `alone`,
+        or if a store does not answer in another pass than the `first`."""
+        if error.code == "NoSuchBucket":  # the source has no such bucket
+            error = NotFound(f"{error}; run this with --dry-run and no bucket to list all")
+        if alone or (isinstance(error, Unavailable) and not first):
+            raise error
+        if not isinstance(error, Unavailable):
+            self._refused.add(name)
+        return tally.count(name, error)
 
     def _say(self, text: str) -> None:
         """Print a problem unless it was printed before. At most SAID_MOST problems are remembered."""
