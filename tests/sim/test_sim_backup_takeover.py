@@ -23,7 +23,7 @@ from tools.lab.sim.backup.controls import SCHEDULED
 from tools.lab.sim.backup.drill import Drill, random_drills
 from tools.lab.sim.backup.target import MemoryStore
 from tools.lab.sim.backup.world import NAME, SALT, BackupWorld, run_backup_seed
-from tools.restoring.choice import Candidate, choose
+from tools.restoring.choice import Candidate, choose_backup
 from tools.restoring.source import Source
 
 
@@ -158,5 +158,7 @@ def test_a_clock_that_was_far_ahead_at_one_target_loses_nothing_at_either(wrong:
     run(schedule)
     for (now_us, a, b), newest in zip(moments, "BA", strict=True):
         for slow_us in (0, DAY_US):  # the reader's own clock
-            best, doubts = choose([candidate("A", a, now_us - slow_us), candidate("B", b, now_us - slow_us)])
-            assert best.place == newest or doubts
+            best, caveats = choose_backup(
+                [candidate("A", a, now_us - slow_us), candidate("B", b, now_us - slow_us)]
+            )
+            assert best.place == newest or caveats

@@ -28,12 +28,13 @@ from tools.clikit import common_options
 from tools.clikit.exits import DONE, PARTLY
 from tools.clikit.output import Records, clean, note, size_text, time_text
 from tools.clikit.parallel import pages, run_parallel
+from tools.restoring.base_command import Survey, tell
+from tools.restoring.caveats import about_buckets
 from tools.restoring.deletions import last_deletion
-from tools.restoring.doubts import about_buckets
+from tools.restoring.formatting import exactly, label_of, listed
 from tools.restoring.history import History
-from tools.restoring.plan import Scope, around, belongs_to, exactly, label_of, listed, unrecorded
+from tools.restoring.plan import Scope, around, belongs_to, unrecorded_contents
 from tools.restoring.source import Damaged
-from tools.restoring.survey import Survey, tell
 
 T = TypeVar("T")
 State = Literal["current", "damaged", "deleted", "old", "unknown"]
@@ -67,7 +68,7 @@ class Reading(Survey):
     """What `ls` and `get` share."""
 
     def _doubt_unrecorded(self, history: History) -> None:
-        if lost := unrecorded(history, self._plan.at_us, self._claimed_us):
+        if lost := unrecorded_contents(history, self._plan.at_us, self._claimed_us):
             self._doubt_file(history.name, f"{listed(lost, 1)} has no record, so a version may be missing")
 
     def _doubt_file(self, folder: str, why: object) -> None:
@@ -86,7 +87,7 @@ class Reading(Survey):
         return PARTLY if self._warnings() else DONE
 
 
-class Browsing(Reading):
+class ListCommand(Reading):
     """Its public methods print a listing, and return the exit code."""
 
     _scope: Scope
@@ -94,7 +95,7 @@ class Browsing(Reading):
     _removed_us: int
     """When the bucket was removed; 0 if it is there at the time."""
 
-    def buckets(self) -> int:
+    def list_buckets(self) -> int:
         rows = {
             name: Row(name, "damaged") for name in self._source.areas() if is_area(name) and name[0] != "."
         }
@@ -109,7 +110,7 @@ class Browsing(Reading):
         _print("", sorted(rows.values()))
         return self._end()
 
-    def objects(self, bucket: str, name: str, *, recursive: bool) -> int:
+    def list_objects(self, bucket: str, name: str, *, recursive: bool) -> int:
         scope = self._scope = self._plan.scopes_of(bucket, name)[0]
         settings = self._source.history(folder_of(BUCKETS, bucket.encode()))
         current = settings.current(self._plan.at_us)
@@ -123,7 +124,7 @@ class Browsing(Reading):
             rows = self._level()
         with closing(rows):
             if (first := next(rows, None)) is None:
-                self.look((bucket, name), None)  # says why, unless the bucket is empty
+                self.prepare((bucket, name), None)  # says why, unless the bucket is empty
             else:
                 self._doubt_listing(recursive)
             _print(bucket, chain([first], rows) if first else (), by_version=not scope.folder)

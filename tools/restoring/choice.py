@@ -16,7 +16,7 @@ from types import MappingProxyType
 from typing import NamedTuple
 
 from peer.backup.target.marks import BackupClaim, encrypted_bucket_phrase
-from tools.restoring.doubts import Doubt, Kind
+from tools.restoring.caveats import Caveat, CaveatKind
 
 
 class Aspect(IntEnum):
@@ -32,7 +32,7 @@ class Subject(NamedTuple):
     bucket: str = ""
 
 
-class Holding(NamedTuple):
+class Summary(NamedTuple):
     """What a backup has of a subject at the wanted time."""
 
     digest: int | None = 0
@@ -56,12 +56,12 @@ class Candidate(NamedTuple):
     """The date of a further claim that may have been written later; 0 if there is none."""
     writer: str = ""
     """The cluster that writes it. After a takeover, a later claim does not mean that it has all that the others have."""
-    holdings: Mapping[Subject, Holding] = MappingProxyType({})
+    summaries: Mapping[Subject, Summary] = MappingProxyType({})
     at_us: int = 0
     """The --at with which it is read; 0 for the newest state."""
 
-    def holding(self, subject: Subject) -> Holding:
-        return self.holdings.get(subject, Holding())
+    def holding(self, subject: Subject) -> Summary:
+        return self.summaries.get(subject, Summary())
 
     def has_bucket(self, name: str) -> bool:
         return bool(self.holding(Subject(Aspect.SETTINGS, name)).digest)
@@ -81,14 +81,14 @@ class Candidate(NamedTuple):
 
 
 class Verdict(NamedTuple):
-    doubts: list[Doubt]
+    caveats: list[Caveat]
     """They make the exit code 7."""
-    notes: list[Doubt]
+    notes: list[Caveat]
 
 
-def choose(
+def choose_backup(
     candidates: Sequence[Candidate], bucket: str | None = None, others: Sequence[Candidate] = ()
-) -> tuple[Candidate, list[Doubt]]:
+) -> tuple[Candidate, list[Caveat]]:
     """The one to read, and why another may be meant. `others` can be compared, but not restored."""
 
     def rank(one: Candidate) -> tuple[int, ...]:
@@ -98,43 +98,43 @@ def choose(
         time_us = one.complete_us(None)
         return is_usable, lacks_nothing, one.copies(bucket), time_us, one.future_us
 
-    best, doubts = max(candidates, key=rank), []
+    best, caveats = max(candidates, key=rank), []
     for other in candidates:
         if other is best or not (bucket is None or other.claim is None or other.copies(bucket)):
             continue
         if other.future_us:
-            doubts.append(Doubt(Kind.OTHER_IN_FUTURE, [other.future_us], [best.place, other.place]))
+            caveats.append(Caveat(CaveatKind.OTHER_IN_FUTURE, [other.future_us], [best.place, other.place]))
         elif other.writer != best.writer:
-            doubts.append(Doubt(Kind.OTHER_WRITER, names=[best.place, other.place]))
-    return best, doubts
+            caveats.append(Caveat(CaveatKind.OTHER_WRITER, names=[best.place, other.place]))
+    return best, caveats
 
 
-def judge(
+def compare_candidates(
     source: Candidate, others: Sequence[Candidate], unreadable: Sequence[str] = (), bucket: str | None = None
 ) -> Verdict:
     """CHOICE-1. The names of a doubt are a place, and then buckets."""
-    found: dict[tuple[Kind, str, int], dict[str, None]] = {}
+    found: dict[tuple[CaveatKind, str, int], dict[str, None]] = {}
     for other, subject in _gaps(source, [source, *others]):
         if subject.aspect is Aspect.ACCOUNTS:
-            kind = Kind.OTHER_HAS_ACCOUNTS
+            kind = CaveatKind.OTHER_HAS_ACCOUNTS
         elif subject.aspect is Aspect.SETTINGS and source.has_bucket(subject.bucket):
-            kind = Kind.OTHER_HAS_SETTINGS
+            kind = CaveatKind.OTHER_HAS_SETTINGS
         else:
-            kind = Kind.OTHER_HAS_FILES if bucket is None else Kind.OTHER_HAS_MORE
+            kind = CaveatKind.OTHER_HAS_FILES if bucket is None else CaveatKind.OTHER_HAS_MORE
         found.setdefault((kind, other.place, other.at_us), {})[subject.bucket] = None
-    doubts = [
-        Doubt(kind, [at_us] if at_us else [], [place, *filter(None, buckets)])
+    caveats = [
+        Caveat(kind, [at_us] if at_us else [], [place, *filter(None, buckets)])
         for (kind, place, at_us), buckets in found.items()
     ]
     named = {place for _, place, _ in found}
-    doubts += [
-        Doubt(Kind.OTHER_NOT_COMPARED, [other.at_us] if other.at_us else [], [other.place])
+    caveats += [
+        Caveat(CaveatKind.OTHER_NOT_COMPARED, [other.at_us] if other.at_us else [], [other.place])
         for other in others
         if bucket and other.place not in named and _may_differ_in_omitted(source, other, bucket)
     ]
     if source.copies(bucket):
-        return Verdict(doubts, [Doubt(Kind.OTHER_UNREADABLE, names=[place]) for place in unreadable])
-    return Verdict(doubts + [Doubt(Kind.OTHER_UNKNOWN, names=[place]) for place in unreadable], [])
+        return Verdict(caveats, [Caveat(CaveatKind.OTHER_UNREADABLE, names=[place]) for place in unreadable])
+    return Verdict(caveats + [Caveat(CaveatKind.OTHER_UNKNOWN, names=[place]) for place in unreadable], [])
 
 
 def better_source(source: Candidate, others: Sequence[Candidate]) -> Candidate | None:
@@ -150,7 +150,7 @@ def better_source(source: Candidate, others: Sequence[Candidate]) -> Candidate |
 
 def _gaps(source: Candidate, everyone: Sequence[Candidate]) -> Iterator[tuple[Candidate, Subject]]:
     """What the source lacks, and where it is. A backup that a third one has overtaken is not named."""
-    for subject in sorted({subject for one in everyone for subject in one.holdings}):
+    for subject in sorted({subject for one in everyone for subject in one.summaries}):
         newest = max(everyone, key=lambda one: (one.complete_us(subject.bucket), one is source))
         for other in everyone:
             is_current = other is newest or _is_ahead(other, newest, subject)

@@ -22,27 +22,28 @@ from tools.clikit.output import Records, clean, count_text, size_text
 from tools.clikit.progress import Steps, Transfers
 from tools.clikit.session import can_ask, confirm, note
 from tools.restoring import decisions
-from tools.restoring.decisions import Action, Ending, Preview, Result, Risks
+from tools.restoring.base_command import BUCKETS_SHOWN as BUCKETS_SHOWN  # released name
+from tools.restoring.base_command import Survey, tell
+from tools.restoring.caveats import Caveat, CaveatKind, Writer, about_group, with_writer
+from tools.restoring.decisions import Action, Conclusion, Preview, Result, Risks
 from tools.restoring.deleting import delete_later
-from tools.restoring.doubts import Doubt, Kind, Writer, about_group, with_writer
+from tools.restoring.formatting import at_option, datetime_to_us, listed
 from tools.restoring.grants import revived_access
-from tools.restoring.lag import Lag, missing_renames
-from tools.restoring.plan import Deleted, Part, Plan, at_option, listed, us_of
+from tools.restoring.lagging_backup import LaggingBackup, missing_renames
+from tools.restoring.plan import Deleted, Part, RestorePlan
 from tools.restoring.readers import Names, RevokedAcls, tell_readers, version_is_public
-from tools.restoring.sending import Restore, Version
+from tools.restoring.sending import RestoreSender, Version
 from tools.restoring.shares import to_share_again
 from tools.restoring.source import Source
-from tools.restoring.survey import BUCKETS_SHOWN as BUCKETS_SHOWN  # released name
-from tools.restoring.survey import Survey, tell
 from tools.restoring.takeover import read_noted
 from tools.restoring.undeleting import Undeletion
-from tools.restoring.wording import MAX_LISTED, doubt_text, preview_lines, question_text, target_at_text
+from tools.restoring.wording import MAX_LISTED, caveat_text, preview_lines, question_text, target_at_text
 
 BRIEF_VERSIONS, BRIEF_BYTES = 100, 100_000_000
 """Up to this much is restored so soon that a warning at the end is enough."""
 
 
-class Command(Survey):
+class RestoreCommand(Survey):
     """One restore: says what the backup is, asks, restores, and says what is left to do."""
 
     def __init__(
@@ -52,17 +53,17 @@ class Command(Survey):
         at: datetime | None,
         files: list[str],
         reading: Sequence[str] = (),
-        advises: bool = True,
+        suggests_backup: bool = True,
         undelete: bool = False,
     ) -> None:
         """`files`: the options that give `atoll backup add` the keys and authorities of the source. `reading`: those that
         open it here. `advises`: say at the end how to go on with the backup."""
-        self._advises = advises
+        self._advises = suggests_backup
         self.is_finished = False
         """Whether another run would restore nothing more."""
         self.is_refused = False
         self._reading = reading
-        self._lag: Lag | None = None
+        self._lag: LaggingBackup | None = None
         self._only_current = ""
         self._undeletes = undelete
         self._undeletion: Undeletion | None = None
@@ -87,7 +88,7 @@ class Command(Survey):
     ) -> None:
         plan = self._plan
         try:
-            plan.take(*named, into, counted)
+            plan.add_named(*named, into, counted)
         except Deleted as deleted:
             if not self._undeletes:
                 raise
@@ -96,9 +97,9 @@ class Command(Survey):
         if self._undeletes:
             self._undeletion = undeletion = Undeletion(plan, time.time_ns() // 1000, counted)
             if files := sum(group.deleted for group in undeletion.may_be_meant):
-                self._doubts.append(Doubt(Kind.OTHER_DELETIONS, files=files))
+                self._doubts.append(Caveat(CaveatKind.OTHER_DELETIONS, files=files))
             if undeletion.replaced and not plan.parts[0].scope.folder:
-                self._doubts.append(Doubt(Kind.NAME_IN_USE))
+                self._doubts.append(Caveat(CaveatKind.NAME_IN_USE))
             if group := plan.parts[0].undeleted:
                 self._doubt_interruption(group.first_us - 1)
                 self._doubt_interruption(group.last_us - 1)
@@ -164,7 +165,7 @@ class Command(Survey):
     def _ask_writer(self, client: Client) -> None:
         """If this cluster writes the backup, it knows more than the target says."""
         at_us, address = self._plan.at_us, str(self._source.address)
-        is_settled = at_us is not None and Doubt(Kind.AFTER_LAST_CLAIM) not in self._doubts
+        is_settled = at_us is not None and Caveat(CaveatKind.AFTER_LAST_CLAIM) not in self._doubts
         if is_settled or self._source.target_at_us is not None:
             return
 
@@ -185,37 +186,37 @@ class Command(Survey):
         """The target may be a disk of this cluster that is rotated out, or a copy of one."""
         newer = [one.name for one in client.backups() if _copied_us(one) > self._claimed_us]
         if self._plan.at_us is None and newer and read_noted(self._source, client).is_writer:
-            self._doubts.append(Doubt(Kind.NOT_WRITTEN, names=newer))
+            self._doubts.append(Caveat(CaveatKind.NOT_WRITTEN, names=newer))
 
     def _tell_lag(self) -> None:
         if self._plan.everything and self._plan.at_us is None:
-            self._lag = Lag(self._plan, self._earliest_us, time.time_ns() // 1000, self._reading)
+            self._lag = LaggingBackup(self._plan, self._earliest_us, time.time_ns() // 1000, self._reading)
             tell(self._lag.names())
         else:
-            tell(f"note: {doubt}" for doubt in missing_renames(self._plan))
+            tell(f"note: {caveat}" for caveat in missing_renames(self._plan))
 
-    def _preview(self, client: Client, jobs: int, dry_run: bool) -> tuple[Restore, Preview | None, str]:
+    def _preview(self, client: Client, jobs: int, dry_run: bool) -> tuple[RestoreSender, Preview | None, str]:
         """Ask the cluster what the restore would do. The text is why it would refuse, for a dry run."""
         with Steps("compared") as steps:
             client.on_trouble(steps.say)
             say = steps.say if dry_run else lambda text: None
-            trial = Restore(self._plan, client, jobs, say, self._claimed_us)
+            trial = RestoreSender(self._plan, client, jobs, say, self._claimed_us)
             outcomes, refusal = trial.preview(every=dry_run), ""
             try:
                 self._begin(trial, dry=True)
             except AtollError as error:
                 if not dry_run or error.code != "ClusterNotEmpty":
                     raise
-                outcomes, refusal = trial.contents(), str(error).removeprefix("restore: ")
+                outcomes, refusal = trial.preview_empty_cluster(), str(error).removeprefix("restore: ")
             if decisions.needs_preview(dry_run=dry_run, agrees=current().yes, is_repeated=trial.is_repeated):
                 return trial, _compare(outcomes, steps, self._acls, dry_run), refusal
             return trial, None, refusal
 
-    def _begin(self, work: Restore, *, dry: bool) -> None:
+    def _begin(self, work: RestoreSender, *, dry: bool) -> None:
         if self._plan.everything:
             work.begin(self._marks.marker.id, self._source.salt(self._marks), dry=dry)
 
-    def _send(self, client: Client, jobs: int, may_replace: bool) -> Restore:
+    def _send(self, client: Client, jobs: int, may_replace: bool) -> RestoreSender:
         def report(version: Version) -> None:
             records.add(_row(version), version.name)
             if version_is_public(version):
@@ -224,7 +225,7 @@ class Command(Survey):
         public = Names()
         with Transfers("restored", "version", counted=True) as progress, Records(progress.write) as records:
             client.on_trouble(progress.say)
-            work = Restore(self._plan, client, jobs, progress.say, self._claimed_us)
+            work = RestoreSender(self._plan, client, jobs, progress.say, self._claimed_us)
             work.on_restored = report
             work.only_current = bool(self._only_current)
             work.damaged = work.tally.failed = self._lost
@@ -240,7 +241,7 @@ class Command(Survey):
         tell([f"note: the public can read these by their own ACL: {public}"] if public else [])
         return work
 
-    def _end_dry_run(self, trial: Restore, preview: Preview, refusal: str) -> int:
+    def _end_dry_run(self, trial: RestoreSender, preview: Preview, refusal: str) -> int:
         tell(trial.take_notes())
         tell(self._undeletion.left_out(self._reading) if self._undeletion else ())
         tell([f"an empty cluster would get this; a real run is refused: {refusal}"] if refusal else [])
@@ -248,12 +249,12 @@ class Command(Survey):
         result = result._replace(failed=result.failed + preview.impossible)
         return decisions.exit_code(result, PARTLY, is_partial=True)
 
-    def _end(self, work: Restore, client: Client) -> int:
+    def _end(self, work: RestoreSender, client: Client) -> int:
         tell(work.take_notes())
         tell(to_share_again(self._plan, client))
         self._doubt_pruning()
         if self._undeletion and (files := self._undeletion.count_late()):
-            self._doubts.append(Doubt(Kind.LATE_DELETIONS, files=files))
+            self._doubts.append(Caveat(CaveatKind.LATE_DELETIONS, files=files))
         result = self._result(work)
         self.is_finished, self.is_refused = result.is_finished, result.is_refused
         tell(self._warnings())
@@ -265,12 +266,12 @@ class Command(Survey):
         is_partial = self._plan.everything or bool(self._only_current)
         return decisions.exit_code(result, work.tally.exit_code(), is_partial=is_partial)
 
-    def _result(self, work: Restore) -> Result:
-        doubts = work.doubts + len(self._warnings())
-        return Result(work.tally.failed, work.damaged, work.unfit, doubts, work.is_refused)
+    def _result(self, work: RestoreSender) -> Result:
+        caveats = work.caveats + len(self._warnings())
+        return Result(work.tally.failed, work.damaged, work.unfit, caveats, work.is_refused)
 
     def _warnings(self) -> list[str]:
-        of_lag = [*map(doubt_text, self._lag.doubts()), *self._lag.declined] if self._lag else []
+        of_lag = [*map(caveat_text, self._lag.caveats()), *self._lag.declined] if self._lag else []
         return super()._warnings() + [f"warning: {text}" for text in of_lag]
 
     def _again(self) -> str:
@@ -279,7 +280,7 @@ class Command(Survey):
             same += f", with {at_option(target_at_us).replace('--at', '--target-at')}"
         return f"run this again{same}"
 
-    def _remedies(self, work: Restore) -> Iterator[str]:
+    def _remedies(self, work: RestoreSender) -> Iterator[str]:
         if work.damaged:
             yield (
                 f"the backup is damaged in {count_text(work.damaged, 'place')}, as told above; "
@@ -293,20 +294,20 @@ class Command(Survey):
                 f"if something is in the way, remove it, and {self._again()}"
             )
 
-    def _advice(self, ending: Ending, work: Restore) -> Iterator[str]:
+    def _advice(self, ending: Conclusion, work: RestoreSender) -> Iterator[str]:
         match ending:
-            case Ending.UNFINISHED:
+            case Conclusion.UNFINISHED:
                 yield f"the restore is not finished, for the reasons above; to go on, {self._again()}"
-            case Ending.SOME_DO_NOT_FIT:
-                is_all = not (work.damaged or work.accounts_left or work.doubts)
+            case Conclusion.SOME_DO_NOT_FIT:
+                is_all = not (work.damaged or work.accounts_left or work.caveats)
                 rest = "; nothing else is left to restore" if is_all else ""
                 yield f"{count_text(work.unfit, 'version')} cannot go there as things are, for the reasons above{rest}"
-            case Ending.TARGET_IS_DAMAGED:
+            case Conclusion.TARGET_IS_DAMAGED:
                 for part in self._plan.parts:
                     if isinstance(part.bucket, AtollError):
                         yield f"the objects of {part.scope.bucket} are not restored; restore them --into a new bucket"
                 yield "all else is restored, but this cluster cannot take a damaged backup over; back up to a new place"
-            case Ending.FINISHED:
+            case Conclusion.FINISHED:
                 yield "the restore is finished; the root key is this cluster's own, and users must sign in again"
                 yield from self._way_to_a_backup() if self._advises and work.may_take_over else ()
 
@@ -320,7 +321,7 @@ class Command(Survey):
 
 
 def _copied_us(backup: BackupInfo) -> int:
-    return us_of(backup.copied_up_to) if backup.copied_up_to else 0
+    return datetime_to_us(backup.copied_up_to) if backup.copied_up_to else 0
 
 
 def is_local(endpoint: str) -> bool:
@@ -333,7 +334,7 @@ def is_local(endpoint: str) -> bool:
     return ip.is_loopback or ip.is_link_local
 
 
-def _is_brief(plan: Plan) -> bool:
+def _is_brief(plan: RestorePlan) -> bool:
     amounts = [part.amount for part in plan.parts]
     return (
         not plan.everything
@@ -342,7 +343,7 @@ def _is_brief(plan: Plan) -> bool:
     )
 
 
-def _only_current(plan: Plan, client: Client) -> str:
+def _only_current(plan: RestorePlan, client: Client) -> str:
     """The warning that the destination takes only current objects; "" if that leaves nothing out."""
     if plan.everything or (part := plan.parts[0]).amount.versions == part.amount.objects:
         return ""
@@ -358,7 +359,7 @@ def _only_current(plan: Plan, client: Client) -> str:
     )
 
 
-def _expiring(plan: Plan, client: Client) -> Iterator[str]:
+def _expiring(plan: RestorePlan, client: Client) -> Iterator[str]:
     """The warning for buckets that come back with lifecycle rules. The cluster tells of the rules of existing ones."""
     names = []
     for part in plan.parts:
@@ -377,7 +378,7 @@ def _expiring(plan: Plan, client: Client) -> Iterator[str]:
         )
 
 
-def _fate(plan: Plan, client: Client) -> str:
+def _fate(plan: RestorePlan, client: Client) -> str:
     """What becomes of replaced objects."""
     if plan.everything:
         return ", for good unless their buckets keep versions"

@@ -14,16 +14,16 @@ from peer.client.sync import Client
 from peer.errors import Invalid
 from tools.clikit.output import clean, count_text
 from tools.clikit.progress import Steps
-from tools.restoring.plan import MAX_NAMED, Plan
-from tools.restoring.removals import key_aside, versions_since
-from tools.restoring.sending import BATCH, entry_of
+from tools.restoring.key_versions import recovered_key, versions_since
+from tools.restoring.plan import MAX_NAMED, RestorePlan
+from tools.restoring.sending import MAX_BATCH_RECORDS, entry_of
 
 
-def delete_later(plan: Plan, client: Client, *, dry: bool, names_all: bool = False) -> int:
+def delete_later(plan: RestorePlan, client: Client, *, dry: bool, names_all: bool = False) -> int:
     """Name and count the objects, and unless `dry` delete them."""
     count, entries = 0, _entries(plan)
     with Steps("compared" if dry else "looked at") as steps:
-        while batch := list(islice(entries, BATCH)):
+        while batch := list(islice(entries, MAX_BATCH_RECORDS)):
             try:
                 outcomes = client.restore_step("delete", batch, dry=dry)
             except Invalid as error:
@@ -42,7 +42,7 @@ def delete_later(plan: Plan, client: Client, *, dry: bool, names_all: bool = Fal
     return count
 
 
-def _entries(plan: Plan) -> Iterator[dict[str, Any]]:
+def _entries(plan: RestorePlan) -> Iterator[dict[str, Any]]:
     """Each later object, under the names that a restore may have given it."""
     assert plan.at_us is not None
     scope = plan.parts[0].scope
@@ -50,7 +50,7 @@ def _entries(plan: Plan) -> Iterator[dict[str, Any]]:
         existed = history.current(plan.at_us) is not None
         for version in versions_since(history, min(plan.at_us, plan.covered_us)):
             content = version.record.content
-            if content and version.current and version.held and (version.aside or not existed):
+            if content and version.current and version.held and (version.needs_new_key or not existed):
                 (described,) = plan.source.describe([version.record])
                 if not isinstance(described, VersionDescription):
                     raise described
@@ -58,5 +58,5 @@ def _entries(plan: Plan) -> Iterator[dict[str, Any]]:
                     entry = entry_of(described._replace(state={}))
                     if not existed:
                         yield entry
-                    if version.aside:
-                        yield entry | {"key": key_aside(key, content)}
+                    if version.needs_new_key:
+                        yield entry | {"key": recovered_key(key, content)}

@@ -21,7 +21,7 @@ from peer.backup.target.listings import Span
 from peer.backup.target.names import Record, Removal, key_of
 from peer.backup.target.records import VersionDescription
 from tools.restoring.history import History
-from tools.restoring.removals import Found, versions_at
+from tools.restoring.key_versions import Found, versions_at
 
 MINUTE_US = 60_000_000
 

@@ -19,9 +19,10 @@ from tools.clikit.output import Records
 from tools.clikit.parallel import Tally, run_parallel
 from tools.clikit.progress import Item, Transfers
 from tools.restoring.browsing import JOBS, Reading
+from tools.restoring.formatting import label_of
 from tools.restoring.history import History
-from tools.restoring.lag import missing_renames
-from tools.restoring.plan import Scope, belongs_to, label_of, size_of
+from tools.restoring.lagging_backup import missing_renames
+from tools.restoring.plan import Scope, belongs_to, size_of
 from tools.restoring.source import Damaged
 
 NEEDS_KEY = (
@@ -29,17 +30,17 @@ NEEDS_KEY = (
 )
 
 
-class Fetching(Reading):
+class GetCommand(Reading):
     """Call `choose`, then `file` or `folder`. They return the exit code."""
 
     _version: str | None = None
 
-    def choose(self, bucket: str, name: str, version: str | None) -> Scope:
+    def resolve(self, bucket: str, name: str, version: str | None) -> Scope:
         """Say what the name means, and how much that is. Raises NotFound if that is nothing."""
         self._version = version
         if version is not None:
             return Scope(bucket, name, folder=False)
-        self.look((bucket, name), None)
+        self.prepare((bucket, name), None)
         if not self._plan.parts:
             self._end(damaged=True)
             raise Damaged(f"the target has lost {bucket}/{name}; try an earlier --at, or another backup")
@@ -51,7 +52,7 @@ class Fetching(Reading):
         self._faults += missing_renames(self._plan)
         return part.scope
 
-    def file(self, scope: Scope, target: Path | BinaryIO) -> int:
+    def get_file(self, scope: Scope, target: Path | BinaryIO) -> int:
         history = self._source.history(folder_of(scope.bucket, scope.name.encode()))
         record = (
             history.copy_of(self._version)
@@ -74,7 +75,7 @@ class Fetching(Reading):
         progress.summary(more=f" to the local file {target.absolute()}" if isinstance(target, Path) else "")
         return self._end()
 
-    def folder(self, scope: Scope, root: Path) -> int:
+    def get_folder(self, scope: Scope, root: Path) -> int:
         def fetch(record: Record) -> str:
             """Return the key, or "" if there is nothing to write."""
             described = self._read(scope, record)

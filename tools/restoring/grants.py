@@ -15,8 +15,8 @@ from peer.backup.target.names import ACCOUNTS, BUCKETS, folder_of, key_of, prefi
 from peer.backup.target.records import VersionDescription
 from tools.restoring.deletions import BucketState, Group
 from tools.restoring.history import History
-from tools.restoring.plan import Part, Plan
-from tools.restoring.removals import last_change_us
+from tools.restoring.key_versions import last_change_us
+from tools.restoring.plan import Part, RestorePlan
 from tools.restoring.source import Damaged, Source
 
 Fields = dict[str, Any]
@@ -46,7 +46,7 @@ _NO_GRANTS = (
 class LateGrants:
     """Takes them out of a plan."""
 
-    def __init__(self, plan: Plan) -> None:
+    def __init__(self, plan: RestorePlan) -> None:
         self.withheld: list[str] = []
         self.kept: list[str] = []
         """Changes that may grant and revoke at once."""
@@ -94,7 +94,7 @@ class LateGrants:
         )
         if before.get("created_us") != state["created_us"] or name in self._plan.recovered_buckets:
             before = state | {"rights": {}}
-        rights = narrowed(before["rights"], state["rights"])
+        rights = narrow_rights(before["rights"], state["rights"])
         if rights != state["rights"]:
             self.withheld.append(f"what the policy, ACL or public access of the bucket {name} allows")
             part.bucket = part.bucket._replace(state=state | {"rights": rights})
@@ -114,7 +114,7 @@ def _state(source: Source, history: History, at_us: int | None) -> Fields:
     return {}
 
 
-def revived_access(plan: Plan) -> Iterator[str]:
+def revived_access(plan: RestorePlan) -> Iterator[str]:
     """The accounts, links and buckets whose revoked access a restore of everything to a time brings back."""
     if not plan.everything or plan.at_us is None:
         return
@@ -149,10 +149,10 @@ def states_to_compare(
 
 def allows_more(bucket: Fields, other: Fields) -> bool:
     """Whether one state of a bucket allows outsiders something that the other does not."""
-    return bool(narrowed(other["rights"], bucket["rights"]) != bucket["rights"])
+    return bool(narrow_rights(other["rights"], bucket["rights"]) != bucket["rights"])
 
 
-def narrowed(before: dict[str, str], now: dict[str, str]) -> dict[str, str]:
+def narrow_rights(before: dict[str, str], now: dict[str, str]) -> dict[str, str]:
     """A bucket's rights, which allow outsiders no more than both of these."""
     rights = dict(now)
     allowed = [] if _lifts_denials(before, now) else _statements(before)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field, replace
-from datetime import UTC, datetime, timedelta
 from functools import partial
 
 from peer.backup.target.folders import Folder
@@ -12,9 +11,7 @@ from peer.backup.target.listings import Span, spans_of
 from peer.backup.target.marks import ClaimHistory, encrypted_bucket_phrase
 from peer.backup.target.names import ACCOUNTS, BUCKETS, Record, folder_of, key_of, prefix_of
 from peer.backup.target.records import VersionDescription
-from peer.client.model import format_time
 from peer.errors import AtollError, Invalid, NotFound
-from tools.clikit.moments import moment_text
 from tools.restoring.deletions import MINUTE_US as MINUTE_US
 from tools.restoring.deletions import (
     BucketState,
@@ -25,29 +22,12 @@ from tools.restoring.deletions import (
     last_deletion,
     versions_before,
 )
+from tools.restoring.formatting import at_option, label_of, listed, when
 from tools.restoring.history import History
-from tools.restoring.removals import Found, last_change_us, versions_at, versions_since
+from tools.restoring.key_versions import Found, last_change_us, versions_at, versions_since
 from tools.restoring.source import Damaged, Source
 
 MAX_NAMED = 20
-_1970, _MICROSECOND = datetime.fromtimestamp(0, UTC), timedelta(microseconds=1)
-
-
-def us_of(moment: datetime) -> int:
-    return (moment - _1970) // _MICROSECOND
-
-
-def when(time_us: int) -> str:
-    return moment_text(_1970 + time_us * _MICROSECOND)
-
-
-def exactly(time_us: int) -> str:
-    return format_time(_1970 + time_us * _MICROSECOND)
-
-
-def at_option(time_us: int) -> str:
-    """The option that names exactly this time."""
-    return f"--at {exactly(time_us)}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -146,7 +126,7 @@ def size_of(record: Record) -> int:
     return record.content_sent.size if record.content_sent else 0
 
 
-class Plan:
+class RestorePlan:
     """`at_us` None: the newest state. `counted` is called for each key that has been looked at."""
 
     def __init__(
@@ -200,7 +180,7 @@ class Plan:
             if folder.slots or part.amount.versions:
                 self.parts.append(part)
 
-    def take(
+    def add_named(
         self, bucket: str, name: str, into: tuple[str, str] | None, counted: Callable[[], None]
     ) -> Scope:
         """A name without a final slash is an object if the backup has one of it at any time, and otherwise a folder.
@@ -354,24 +334,15 @@ class Plan:
             counted()
 
 
-def unrecorded(folder: Folder | History, at_us: int | None, claimed_us: int) -> list[str]:
+def unrecorded_contents(folder: Folder | History, at_us: int | None, claimed_us: int) -> list[str]:
     """The contents without a record that a restore to a time may lack. Those after the claim may be under way."""
     until_us = min(claimed_us, at_us or claimed_us)
     return [content.name for content in folder.unrecorded(at_us) if content.modified_us <= until_us]
 
 
-def label_of(folder: str) -> str:
-    area, key, whole = key_of(folder)
-    return f"{area}/{key.decode(errors='replace')}{'' if whole else '...'}"
-
-
 def sibling_of(bucket: str, word: str) -> str:
     """The name for another bucket that holds something of this one."""
     return f"{bucket[: 62 - len(word)].rstrip('.-')}-{word}"
-
-
-def listed(names: list[str], most: int = 10) -> str:
-    return ", ".join(names[:most]) + (f" and {len(names) - most:,} more" if len(names) > most else "")
 
 
 def around(spans: Callable[[], Iterable[Span]], at_us: int | None) -> tuple[int, int]:

@@ -14,11 +14,12 @@ from peer.errors import Conflict, Invalid, NotFound
 from ring.levels import SERIALS_LEVEL
 from tools.clikit.output import clean
 from tools.clikit.session import note
+from tools.restoring.formatting import label_of, listed
 from tools.restoring.grants import allows_more, states_to_compare
 from tools.restoring.history import History
-from tools.restoring.plan import Part, Plan, label_of, listed
-from tools.restoring.removals import later_states
-from tools.restoring.sending import BATCH, Version, entry_of
+from tools.restoring.key_versions import later_states
+from tools.restoring.plan import Part, RestorePlan
+from tools.restoring.sending import MAX_BATCH_RECORDS, Version, entry_of
 
 MAX_LINKS = 999
 """The links that are looked up in the backup. Further ones count as new."""
@@ -48,7 +49,7 @@ class Names:
 class RevokedAcls:
     """Finds the objects that come back with a public ACL which they have lost since."""
 
-    def __init__(self, plan: Plan) -> None:
+    def __init__(self, plan: RestorePlan) -> None:
         self._plan, self._names = plan, Names()
         self.note = self._names.add
         self._unread: list[tuple[Record, Record]] = []
@@ -59,7 +60,7 @@ class RevokedAcls:
         keeps_acls = not part.scope.into and part.scope.below in ("", part.scope.name)
         for pair in later_states(history, at_us) if at_us is not None and keeps_acls else ():
             self._unread.append(pair)
-            if len(self._unread) == BATCH:
+            if len(self._unread) == MAX_BATCH_RECORDS:
                 self.names()
 
     def names(self) -> Names:
@@ -83,7 +84,7 @@ def _acl_of(described: object) -> str:
     return str(acl) if acl.startswith(("public-", "authenticated-")) else ""
 
 
-def tell_readers(plan: Plan, client: Client, acls: RevokedAcls) -> bool:
+def tell_readers(plan: RestorePlan, client: Client, acls: RevokedAcls) -> bool:
     """Return whether there are new readers. Raises Conflict if the destination's tenant must be named."""
     is_wider = False
     for part in plan.parts:
@@ -105,7 +106,7 @@ def tell_readers(plan: Plan, client: Client, acls: RevokedAcls) -> bool:
     return is_wider or bool(names)
 
 
-def _at_other_times(plan: Plan, part: Part, client: Client) -> Iterator[Reader]:
+def _at_other_times(plan: RestorePlan, part: Part, client: Client) -> Iterator[Reader]:
     """A reader is also new if it could not read the files when they were deleted, or by the bucket's last settings."""
     if (
         plan.everything
@@ -136,7 +137,9 @@ def _names(readers: Sequence[Reader]) -> str:
     return listed(list(dict.fromkeys(reader.who for reader in readers)), MAX_NAMED)
 
 
-def _readers(plan: Plan, part: Part, client: Client, saved: object, at_us: int | None) -> Sequence[Reader]:
+def _readers(
+    plan: RestorePlan, part: Part, client: Client, saved: object, at_us: int | None
+) -> Sequence[Reader]:
     """Those of the destination, compared with the source's settings `saved` and its links at a time."""
     scope = part.scope
     state = saved.state if isinstance(saved, VersionDescription) else {}
@@ -157,7 +160,7 @@ def _readers(plan: Plan, part: Part, client: Client, saved: object, at_us: int |
     return outcome.readers
 
 
-def _saved_links(plan: Plan, readers: Sequence[Reader], at_us: int | None) -> Iterator[dict[str, Any]]:
+def _saved_links(plan: RestorePlan, readers: Sequence[Reader], at_us: int | None) -> Iterator[dict[str, Any]]:
     for key in sorted({reader.link for reader in readers if reader.link})[:MAX_LINKS]:
         records = plan.source.folder(folder_of(ACCOUNTS, key.encode())).at(at_us)
         yield from (
@@ -165,7 +168,7 @@ def _saved_links(plan: Plan, readers: Sequence[Reader], at_us: int | None) -> It
         )
 
 
-def _at_older_peer(plan: Plan, part: Part, client: Client) -> Sequence[Reader]:
+def _at_older_peer(plan: RestorePlan, part: Part, client: Client) -> Sequence[Reader]:
     """Peers before 0.18.0 name no readers, and check the tenant only without --into."""
     tenants = {}
     for name in (part.scope.bucket, part.scope.destination):

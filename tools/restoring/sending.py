@@ -32,14 +32,15 @@ from peer.errors import (
 from ring.levels import CLOSED_LEVEL, SHARES_LEVEL
 from tools.clikit.parallel import Tally, run_parallel
 from tools.clikit.progress import Item, Transfers
+from tools.restoring.formatting import label_of, listed
+from tools.restoring.heartbeat import RestoreHeartbeat
 from tools.restoring.history import History
-from tools.restoring.plan import Part, Plan, Scope, label_of, listed, size_of, unrecorded
-from tools.restoring.pulse import Pulse
-from tools.restoring.removals import Found, key_aside
+from tools.restoring.key_versions import Found, recovered_key
+from tools.restoring.plan import Part, RestorePlan, Scope, size_of, unrecorded_contents
 from tools.restoring.source import Damaged, Source
 from tools.restoring.takeover import has_all_buckets, read_noted, snapshot_of
 
-BATCH, BATCH_BYTES = 200, 1 << 20
+MAX_BATCH_RECORDS, BATCH_BYTES = 200, 1 << 20
 """The most records of one request, and about their bytes."""
 CONTENT_BYTES = 1 << 30
 """Up to so many bytes of the versions in one request are read by the cluster, to find damage."""
@@ -101,16 +102,16 @@ class Version:
         return self.described.size or 0
 
 
-class Restore:
+class RestoreSender:
     """`tally` counts versions, and failures of any kind."""
 
     def __init__(
-        self, plan: Plan, client: Client, jobs: int, say: Callable[[str], None], claimed_us: int
+        self, plan: RestorePlan, client: Client, jobs: int, say: Callable[[str], None], claimed_us: int
     ) -> None:
         self.tally = Tally(jobs, say)
         self._notes = Counter[str]()
         """What the cluster has remarked, and how often."""
-        self.doubts = 0
+        self.caveats = 0
         """Things that may be missing, but do not keep the restore from being finished."""
         self.accounts_left = 0
         self.damaged = 0
@@ -133,7 +134,7 @@ class Restore:
         self._say = say
         self._claimed_us = claimed_us
         self._closed: set[str] = set()
-        self._pulse = Pulse(client, self._percent)
+        self._pulse = RestoreHeartbeat(client, self._percent)
         self._done = 0
         """In bytes, with VERSION_BYTES for each version."""
         self.is_repeated = False
@@ -235,7 +236,7 @@ class Restore:
 
     def _try_accounts(self) -> None:
         """Raise if the ring's format level is too low for one of them. Damage is left for the restore to report."""
-        quiet = Restore(self._plan, self._client, self._jobs, lambda _: None, self._claimed_us)
+        quiet = RestoreSender(self._plan, self._client, self._jobs, lambda _: None, self._claimed_us)
         quiet._accounts((*BEFORE_BUCKETS, *AFTER_BUCKETS), dry=True)
 
     def preview(self, *, every: bool) -> Iterator[tuple[Version, EntryResult]]:
@@ -245,7 +246,7 @@ class Restore:
                 for batch in self._versions(part, None):
                     yield from self._ask(batch, dry=True)
 
-    def contents(self) -> Iterator[tuple[Version, EntryResult]]:
+    def preview_empty_cluster(self) -> Iterator[tuple[Version, EntryResult]]:
         """As `preview` would be in an empty cluster. It asks none."""
         for part in self._plan.parts:
             if not isinstance(part.bucket, VersionDescription):
@@ -271,7 +272,7 @@ class Restore:
                 return
             for part in sorted(self._plan.parts, key=_weight):
                 done = self._done + _weight(part)
-                self._bucket(part, progress, may_replace)
+                self._restore_bucket(part, progress, may_replace)
                 self._done = done
             if self._plan.everything and not self._can_close:
                 self._accounts(AFTER_BUCKETS)
@@ -281,7 +282,7 @@ class Restore:
             elif self._plan.everything and self._can_close and not self._passing:
                 self._step("stopped", [], note={"everything": True, "percent": 100})
         finally:
-            self._pulse.end()
+            self._pulse.stop()
             if self._closed:
                 self._say(
                     f"closed to clients until completely restored: {listed(sorted(self._closed))};"
@@ -325,7 +326,7 @@ class Restore:
                     for one, described in self._described(batch, None)
                 ]
                 unread = {one.record.folder for one in batch} - {one.found.record.folder for one in versions}
-                self._unread = [*self._unread, *unread][:BATCH]
+                self._unread = [*self._unread, *unread][:MAX_BATCH_RECORDS]
                 for version, outcome in self._ask(versions, step="account", dry=dry):
                     if outcome.outcome == "restored":
                         self._note_return(version.name)
@@ -335,9 +336,9 @@ class Restore:
                     else:
                         self._note(outcome.why)
 
-    def _bucket(self, part: Part, progress: Transfers, may_replace: bool) -> None:
+    def _restore_bucket(self, part: Part, progress: Transfers, may_replace: bool) -> None:
         """It stays closed, and without its last settings, if another run may bring more versions."""
-        passing, flaws = self._passing, self.tally.failed + self.doubts
+        passing, flaws = self._passing, self.tally.failed + self.caveats
         if not self._open(part, dry=False):
             progress.expect(-part.amount.versions, -part.amount.size)
             return
@@ -350,7 +351,7 @@ class Restore:
 
         def stop() -> None:
             self._source.stop()
-            self._pulse.end()
+            self._pulse.stop()
             self._client.close()
 
         keys = self._wanting(part, progress, may_replace)
@@ -361,7 +362,7 @@ class Restore:
                 for version, outcome in zip(key.job, key.result or (), strict=True):
                     self._count(version, outcome, progress)
         if isinstance(part.bucket, VersionDescription) and self._passing == passing:
-            is_flawed = part.scope.bucket in self._plan.lost_areas or self.tally.failed + self.doubts > flaws
+            is_flawed = part.scope.bucket in self._plan.lost_areas or self.tally.failed + self.caveats > flaws
             self._bucket_step("bucket-done", part, part.bucket, dry=False, is_flawed=is_flawed)
 
     def _open(self, part: Part, *, dry: bool) -> bool:
@@ -422,7 +423,7 @@ class Restore:
             self._note_return(f"the bucket {scope.destination}")
         if outcome.is_closed != (scope.destination in self._closed):
             self._closed ^= {scope.destination}
-            self._pulse.hurry()
+            self._pulse.send_now()
         return outcome
 
     def _bucket_step(
@@ -544,8 +545,8 @@ class Restore:
                 key = described.key.decode()
                 if key.startswith(scope.name) and part.takes(described):
                     where = {"area": scope.destination, "key": scope.key_for(key), "current": found.current}
-                    if found.aside and found.record.content:
-                        where["key"] = key_aside(key, found.record.content)
+                    if found.needs_new_key and found.record.content:
+                        where["key"] = recovered_key(key, found.record.content)
                     is_moved = (where["area"], where["key"]) != (scope.bucket, key)
                     where["elsewhere"] = found.recovered or is_moved
                     versions.append(Version(found, described, entry_of(described) | where))
@@ -563,7 +564,7 @@ class Restore:
             for version in self._plan.versions(history, part):
                 newest = version.record.content
                 yield version
-            if lost := unrecorded(history, self._plan.at_us, self._claimed_us):
+            if lost := unrecorded_contents(history, self._plan.at_us, self._claimed_us):
                 is_older = newest is not None and newest.name < max(lost)  # names begin with their time
                 self._doubt(
                     f"{label_of(history.name)}: {listed(lost, 1)} has no record, and is not restored; either the target "
@@ -640,7 +641,7 @@ class Restore:
             raise GaveUp(str(error))
 
     def _doubt(self, text: str) -> None:
-        self.doubts += 1
+        self.caveats += 1
         self._say(f"atoll: {text}")
 
     def _note_return(self, name: str) -> None:
@@ -673,7 +674,7 @@ def _batches(found: Iterable[Found]) -> Iterator[list[Found]]:
         batch.append(one)
         contents += size_of(one.record)
         size += one.record.sent.size
-        if len(batch) == BATCH or size >= BATCH_BYTES:
+        if len(batch) == MAX_BATCH_RECORDS or size >= BATCH_BYTES:
             yield batch
             batch, size, contents = [], 0, 0
     if batch:

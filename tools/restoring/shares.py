@@ -11,7 +11,7 @@ from typing import Any
 from peer.backup.target.records import VersionDescription
 from peer.client.sync import Client
 from peer.errors import AtollError
-from tools.restoring.plan import Plan, Scope
+from tools.restoring.plan import RestorePlan, Scope
 from tools.restoring.sending import entry_of
 
 _CAUTIONS = {
@@ -20,7 +20,7 @@ _CAUTIONS = {
 }
 
 
-def to_share_again(plan: Plan, client: Client) -> Iterator[str]:
+def to_share_again(plan: RestorePlan, client: Client) -> Iterator[str]:
     """The lines for the end of a restore. One of everything brings the shares back itself."""
     if plan.everything or not isinstance(bucket := plan.parts[0].bucket, VersionDescription):
         return
@@ -41,7 +41,7 @@ def to_share_again(plan: Plan, client: Client) -> Iterator[str]:
         yield unknown
 
 
-def _is_restored(plan: Plan, scope: Scope, share: Mapping[str, Any]) -> bool:
+def _is_restored(plan: RestorePlan, scope: Scope, share: Mapping[str, Any]) -> bool:
     key, is_prefix = share["key"], share["is_prefix"]
     if not (key.startswith(scope.name) if scope.folder else key == scope.name):
         return is_prefix and scope.name.startswith(key) and not scope.below

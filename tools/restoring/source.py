@@ -24,7 +24,7 @@ from peer.backup.target.records import VersionDescription
 from peer.backup.target.snapshots import read_serial
 from peer.backup.target.store import Address, Credentials, Store, TargetError
 from peer.errors import AtollError, Corrupt, Denied, Invalid, NotFound, Unavailable
-from tools.restoring.doubts import Doubt
+from tools.restoring.caveats import Caveat
 from tools.restoring.history import History
 
 T = TypeVar("T")
@@ -32,7 +32,7 @@ RECORDS_AT_ONCE = 16
 DAY_US = 86_400_000_000
 SKEW_US = 300_000_000
 """By so much the clocks of two machines may differ before a date counts as in the future."""
-FOLDERS_A_PAGE, FILES_A_PAGE = 100, 1000
+FOLDERS_PER_PAGE, FILES_PER_PAGE = 100, 1000
 EARLIER = "the store keeps versions of its files, so give --target-at with a time before they were deleted or changed"
 _KINDS: dict[str, type[AtollError]] = {
     **dict.fromkeys(("keys", "forbidden"), Denied),
@@ -59,7 +59,7 @@ class Source:
         self._store = open_to_read(address, credentials, target_at_us)
         self._lister = Lister(self._store, spool_folder())
         self._cipher = PLAIN
-        self.doubts: Sequence[Doubt] = ()
+        self.caveats: Sequence[Caveat] = ()
         """About the choice of this target among several."""
         self.stopped = threading.Event()
         self._loop = asyncio.new_event_loop()
@@ -273,7 +273,7 @@ async def _pages(folders: AsyncIterator[T], files_of: Callable[[T], int]) -> Asy
     async for folder in folders:
         page.append(folder)
         files += files_of(folder)
-        if len(page) == FOLDERS_A_PAGE or files >= FILES_A_PAGE:
+        if len(page) == FOLDERS_PER_PAGE or files >= FILES_PER_PAGE:
             yield page
             page, files = [], 0
     yield page

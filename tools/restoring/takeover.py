@@ -23,9 +23,10 @@ from peer.errors import AtollError, NotFound
 from tools.clikit.output import count_text
 from tools.clikit.parallel import pages
 from tools.clikit.progress import Steps
-from tools.restoring.grants import narrowed, revived_access
+from tools.restoring.formatting import at_option, listed, when
+from tools.restoring.grants import narrow_rights, revived_access
 from tools.restoring.history import History
-from tools.restoring.plan import Plan, at_option, listed, when
+from tools.restoring.plan import RestorePlan
 from tools.restoring.source import Source, spool_folder
 from tools.restoring.wording import MAX_LISTED
 
@@ -58,14 +59,14 @@ def check_takeover(source: Source, client: Client) -> str:
 def _revived(source: Source, state: RestoreState | None) -> str:
     if state is None or not state.at_us:
         return ""
-    plan = Plan(source, state.at_us, None)
+    plan = RestorePlan(source, state.at_us, None)
     plan.take_everything(lambda: None)
     revived = listed(list(revived_access(plan)), MAX_LISTED)
     more = f", so this works here although it was revoked or changed since: {revived}" if revived else ""
     return f"this cluster has the state of {when(state.at_us)}{more}"
 
 
-def dangers(
+def takeover_warnings(
     client: Client,
     old: BackupInfo | None,
     to: str | None,
@@ -117,7 +118,7 @@ def lacking_files(source: Source, client: Client) -> str:
     return _lacking_text(source, count, examples, newest_us)
 
 
-def later_files(source: Source, at_us: int) -> str:
+def later_files_warning(source: Source, at_us: int) -> str:
     """As `lacking_files`, for a cluster that is yet to be restored to a time."""
     count, examples, newest_us = 0, list[str](), 0
     for area, history in _files(source):
@@ -186,7 +187,7 @@ def snapshot_of(source: Source, earlier: Snapshot | None = None) -> Snapshot:
     return source.read(lambda store: take_snapshot(store, spool_folder(), earlier))
 
 
-def has_all_buckets(plan: Plan) -> bool:
+def has_all_buckets(plan: RestorePlan) -> bool:
     """Whether the plan, which is older than the snapshot, still has each bucket with its present settings."""
     planned = [part.bucket for part in plan.parts if isinstance(part.bucket, VersionDescription)]
     states = {(bucket.key, bucket.state["created_us"]): bucket.state for bucket in planned}
@@ -196,7 +197,7 @@ def has_all_buckets(plan: Plan) -> bool:
             state = states.get((bucket.key, bucket.state["created_us"]))
             # `LateGrants` may have narrowed the planned rights.
             if not state or state != bucket.state | {
-                "rights": narrowed(bucket.state["rights"], state["rights"])
+                "rights": narrow_rights(bucket.state["rights"], state["rights"])
             }:
                 return False
     return True

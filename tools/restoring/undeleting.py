@@ -27,8 +27,9 @@ from tools.restoring.deletions import (
     may_be_meant,
     removed_top,
 )
+from tools.restoring.formatting import exactly, label_of, when
 from tools.restoring.grants import states_to_compare
-from tools.restoring.plan import Part, Plan, Scope, exactly, label_of, sibling_of, when
+from tools.restoring.plan import Part, RestorePlan, Scope, sibling_of
 
 MAX_COMMANDS = 5
 
@@ -36,7 +37,7 @@ MAX_COMMANDS = 5
 class Undeletion:
     """The constructor adds the latest group of deletions to the plan's only part."""
 
-    def __init__(self, plan: Plan, now_us: int, counted: Callable[[], None]) -> None:
+    def __init__(self, plan: RestorePlan, now_us: int, counted: Callable[[], None]) -> None:
         self._plan, self._counted = plan, counted
         self._scope = (part := plan.parts[0]).scope
         states = plan.states_of(self._scope.bucket)

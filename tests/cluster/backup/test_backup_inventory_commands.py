@@ -30,8 +30,8 @@ from tests.support.faults.wrong_clock import WrongClock
 from tests.support.importing import other_stores
 from tests.support.released.earlier import BEFORE_INVENTORIES, earlier_code, replace_code
 from tests.support.waiting import wait_until
-from tools.restoring.plan import us_of
-from tools.restoring.proof import Proof
+from tools.restoring.formatting import datetime_to_us
+from tools.restoring.verifying import CheckCommand
 
 LOST = [f"2026/{number:02}" for number in range(68)]
 KEYS = 68 + 3 + 1 + 2
@@ -172,7 +172,7 @@ def test_a_time_is_judged_by_its_own_states(made: Made, restore: Callable[..., R
 def test_a_restore_says_since_when_it_cannot_tell(made: Made, restore: Callable[..., Ran]) -> None:
     assert "what was copied later cannot be noticed" in restore("photos/stays").err
     made.path(".atoll/pruned").mkdir(exist_ok=True)
-    made.path(f".atoll/pruned/{time_to_name(us_of(datetime.now(UTC)))}").touch()
+    made.path(f".atoll/pruned/{time_to_name(datetime_to_us(datetime.now(UTC)))}").touch()
     assert "pruned since" in restore("photos/stays").err
     for file in made.path(".atoll/inventory").iterdir():
         file.write_bytes(b"rot")
@@ -253,9 +253,9 @@ def test_archived_contents_count_as_not_read(check: Any, monkeypatch: pytest.Mon
 def test_what_goes_during_a_check_is_lost_unless_it_is_pruned(
     made: Made, check: Any, monkeypatch: pytest.MonkeyPatch, pruned: bool
 ) -> None:
-    verify = Proof._verify
+    verify = CheckCommand._verify
 
-    def late(self: Proof, folder: Any, progress: Any) -> list[str]:
+    def late(self: CheckCommand, folder: Any, progress: Any) -> list[str]:
         if folder.name == "photos/gone@/":
             made.path(".atoll/pruned").mkdir(exist_ok=True)
             made.path(
@@ -264,7 +264,7 @@ def test_what_goes_during_a_check_is_lost_unless_it_is_pruned(
             shutil.rmtree(made.path(folder.name))
         return verify(self, folder, progress)
 
-    monkeypatch.setattr(Proof, "_verify", late)
+    monkeypatch.setattr(CheckCommand, "_verify", late)
     assert check("--all")[0] == (0 if pruned else 10)
 
 

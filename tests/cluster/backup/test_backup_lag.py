@@ -124,7 +124,7 @@ def test_a_restore_by_name_finishes_only_a_covered_bucket(
         raise AtollError("cut")
 
     with monkeypatch.context() as patch:
-        patch.setattr("tools.restoring.sending.Restore._bucket", cut)
+        patch.setattr("tools.restoring.sending.RestoreSender._restore_bucket", cut)
         atoll(*lost.restore, "--yes")
     assert atoll(*lost.restore, "calm").code == 0 and objects(world, "calm") == FILES
     client.delete("calm", "old/moved.bin")
@@ -200,7 +200,7 @@ def test_a_no_exposes_nothing_and_says_how_to_get_the_files(
 ) -> None:
     world, _, atoll = new
     monkeypatch.setattr("click.confirm", lambda *_, **__: False)
-    for module in ("tools.clikit.session", "tools.restoring.lag"):
+    for module in ("tools.clikit.session", "tools.restoring.lagging_backup"):
         monkeypatch.setattr(f"{module}.can_ask", lambda: True)
     ran = atoll(*lost.restore)
     assert ran.code == 7 and not objects(world, "versions") and objects(world, "gone") == FILES
@@ -246,7 +246,8 @@ def test_a_removal_that_arrives_during_the_restore_is_no_success(new, tmp_path: 
         succeed(old, *target.add)
         succeed(old, "backup", "status", "--wait")
         monkeypatch.setattr(
-            "tools.restoring.lag.Lag.ask", lambda _: (client.delete("docs", "a"), backed_up(old))
+            "tools.restoring.lagging_backup.LaggingBackup.ask",
+            lambda _: (client.delete("docs", "a"), backed_up(old)),
         )
         ran = new[2](*target.restore)
     assert ran.code == 7 and "written to during the restore" in ran.err

@@ -23,7 +23,7 @@ from tests.support.cluster.world import ClusterWorld
 from tests.support.s3.comparison import Account
 from tests.support.waiting import wait_until
 from tools.restoring import browsing
-from tools.restoring.plan import us_of
+from tools.restoring.formatting import datetime_to_us
 
 Run = Callable[..., Ran]
 LONG = "l" * 150
@@ -226,7 +226,7 @@ def test_removals_after_the_last_claim_are_told_with_the_time_before(
     run: Run, made: Made, copy: Path, bucket: str
 ) -> None:
     for claim in (copy / ".atoll/complete").iterdir():
-        if claim.name > time_to_name(us_of(datetime.fromisoformat(made.then))):
+        if claim.name > time_to_name(datetime_to_us(datetime.fromisoformat(made.then))):
             claim.unlink()
     ran = run("get", bucket, "now", code=7)
     assert "since: 3 files" in ran.err

@@ -32,9 +32,9 @@ from tests.support.waiting import wait_until
 from tools.clikit.profiles import write_profile
 from tools.dev.layout import peer_environment
 from tools.restoring import sending
+from tools.restoring.caveats import CaveatKind, time_caveats
 from tools.restoring.command import is_local
-from tools.restoring.doubts import Kind, about_time
-from tools.restoring.plan import us_of
+from tools.restoring.formatting import datetime_to_us
 
 LONG = "2026/" + "x" * 900
 DOCS = {"2026/a": b"a, changed", "2026/sub/b": b"b", LONG: b"long", "2026-other": b"c", "late": b"d"}
@@ -172,7 +172,7 @@ def test_a_refusal_that_repeats_is_counted_and_not_listed(
 ) -> None:
     monkeypatch.setattr(sending, "NAMED_MOST", 2)
     made.client.create_bucket("refusing")
-    monkeypatch.setattr(sending.Restore, "preview", lambda *_, **__: ())
+    monkeypatch.setattr(sending.RestoreSender, "preview", lambda *_, **__: ())
     for key in DOCS:
         made.client.put("refusing", key, b"mine")
     ran = atoll(*made.target.restore, "docs", "--into", "refusing")
@@ -182,14 +182,14 @@ def test_a_refusal_that_repeats_is_counted_and_not_listed(
 def test_what_is_written_after_the_preview_is_not_replaced(
     made: Made, atoll: Atoll, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    run = sending.Restore.run
+    run = sending.RestoreSender.run
 
     def run_later(*arguments: object, **named: object) -> None:
         made.client.put("raced", "late", b"mine")
         run(*arguments, **named)
 
     made.client.create_bucket("raced")
-    monkeypatch.setattr(sending.Restore, "run", run_later)
+    monkeypatch.setattr(sending.RestoreSender, "run", run_later)
     ran = atoll(*made.target.restore, "docs", "--into", "raced")
     assert ran.code == 7 and "raced/late: it was written here during the restore" in ran.err, ran.err
     assert made.objects("raced") == DOCS | {"late": b"mine"}
@@ -219,7 +219,9 @@ def test_a_time_for_which_the_backup_does_not_vouch_is_restored_but_not_called_c
     ran = [atoll(*line, "doubt-0", "--at", "now")]
     (marks / "pruned").mkdir(exist_ok=True)
     (
-        marks / "pruned" / time_to_name(us_of(datetime.fromisoformat(made.then) + timedelta(milliseconds=1)))
+        marks
+        / "pruned"
+        / time_to_name(datetime_to_us(datetime.fromisoformat(made.then) + timedelta(milliseconds=1)))
     ).touch()
     ran.append(atoll(*line, "doubt-1", "--at", made.then))
     shutil.rmtree(marks / "complete")
@@ -240,7 +242,9 @@ def test_a_bucket_that_the_backup_has_stopped_copying_is_not_called_complete(
     made: Made, atoll: Atoll, tmp_path: Path, said: dict[str, list[str]]
 ) -> None:
     made, into = made.copied(tmp_path), f"stale-{len(min(said))}"
-    claim = Path(made.target.address, ".atoll", "complete", f"{time_to_name(us_of(datetime.now(UTC)))}.json")
+    claim = Path(
+        made.target.address, ".atoll", "complete", f"{time_to_name(datetime_to_us(datetime.now(UTC)))}.json"
+    )
     claim.write_text(json.dumps({"format": 1, "buckets": [], "left_out": []} | said))
     line = (*made.target.restore, "docs/2026/sub", "--into", into)
     ran = atoll(*line)
@@ -255,22 +259,22 @@ def test_a_bucket_that_the_backup_has_stopped_copying_is_not_called_complete(
 def test_a_time_that_is_pruned_during_the_restore_is_not_called_complete(
     made: Made, atoll: Atoll, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    made, run = made.copied(tmp_path), sending.Restore.run
+    made, run = made.copied(tmp_path), sending.RestoreSender.run
 
     def run_later(*arguments: object, **named: object) -> None:
         (pruned := Path(made.target.address, ".atoll", "pruned")).mkdir(exist_ok=True)
-        (pruned / time_to_name(us_of(datetime.now(UTC)))).touch()
+        (pruned / time_to_name(datetime_to_us(datetime.now(UTC)))).touch()
         run(*arguments, **named)
 
-    monkeypatch.setattr(sending.Restore, "run", run_later)
+    monkeypatch.setattr(sending.RestoreSender, "run", run_later)
     ran = atoll(*made.target.restore, "docs/2026/sub", "--into", "overtaken", "--at", made.then)
     assert ran.code == 7 and "longer ago than the backup keeps" in ran.err.splitlines()[-1], ran.err
 
 
 def test_a_time_in_a_long_interruption_is_not_called_complete() -> None:
     claims = ClaimHistory(DAY_US, 30 * DAY_US, BackupClaim(10 * DAY_US, (), ()))
-    assert about_time(12 * DAY_US, claims, 0) == []
-    assert about_time(20 * DAY_US, claims, 0)[0].kind is Kind.LONG_AFTER_CLAIM
+    assert time_caveats(12 * DAY_US, claims, 0) == []
+    assert time_caveats(20 * DAY_US, claims, 0)[0].kind is CaveatKind.LONG_AFTER_CLAIM
 
 
 def test_without_its_record_a_bucket_does_not_go_to_a_tenant_who_has_its_name(

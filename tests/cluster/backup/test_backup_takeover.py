@@ -207,12 +207,12 @@ def test_a_revocation_between_an_interruption_and_the_repeat_opens_no_bucket(dri
 
 
 @slow
-@pytest.mark.parametrize("method", ["begin", "_bucket"])
+@pytest.mark.parametrize("method", ["begin", "_restore_bucket"])
 def test_a_revocation_during_the_restore_is_noticed(
     drill: Drill, monkeypatch: pytest.MonkeyPatch, method: str
 ) -> None:
     publish(drill)
-    original = getattr(sending.Restore, method)
+    original = getattr(sending.RestoreSender, method)
 
     def revoking(*arguments: object, **options: object) -> None:
         s3_of(drill.real).delete_bucket_policy(Bucket="docs")
@@ -220,7 +220,7 @@ def test_a_revocation_during_the_restore_is_noticed(
         original(*arguments, **options)
 
     with monkeypatch.context() as patch:
-        patch.setattr(sending.Restore, method, revoking)
+        patch.setattr(sending.RestoreSender, method, revoking)
         drill.restore("--yes", code=6 if method == "begin" else 7)
     drill.take_over(code=6)
     drill.restore("--yes", code=0 if method == "begin" else 7)

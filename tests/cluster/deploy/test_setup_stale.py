@@ -12,7 +12,7 @@ from tests.support.deploy.stand_in import Site
 from tests.support.deploy.stories import found, names, store, take_kit
 from tools.cli.setup.messages import MOVE_FILES_ASIDE
 from tools.clikit.exits import DEGRADED, PARTLY
-from tools.restoring.command import Command
+from tools.restoring.command import RestoreCommand
 
 pytestmark = pytest.mark.slow
 END = ("--from", "-", "--no-drill", "--yes")
@@ -213,7 +213,7 @@ def test_a_drill_that_is_refused_for_good_names_a_way_that_works(site, monkeypat
     spare = site.machine("spare")
     drill = ("setup", spare.disk, "--from", "-", "--drill", "--yes")
     with monkeypatch.context() as patch:
-        patch.setattr(Command, "run", lambda *_, **__: open(site.home / "no/file"))  # noqa: SIM115
+        patch.setattr(RestoreCommand, "run", lambda *_, **__: open(site.home / "no/file"))  # noqa: SIM115
         assert "run the command again" in spare.attempt(*drill, stdin=kit).said
     spare.atoll("mb", "meanwhile")
     code, said = spare.attempt(*drill, stdin=kit)
@@ -223,8 +223,8 @@ def test_a_drill_that_is_refused_for_good_names_a_way_that_works(site, monkeypat
     spare.disk.mkdir()
 
     with monkeypatch.context() as patch:
-        run = Command.run
-        patch.setattr(Command, "run", lambda *a, **k: run(*a, **k) + open(site.home / "no/file"))  # noqa: SIM115
+        run = RestoreCommand.run
+        patch.setattr(RestoreCommand, "run", lambda *a, **k: run(*a, **k) + open(site.home / "no/file"))  # noqa: SIM115
         spare.attempt(*drill, stdin=kit)
     assert names(spare) == {"first"}
     server.atoll("rm", "-r", "--versions", "photos", "--yes")

@@ -123,21 +123,23 @@ HANDED_TO: dict[str, dict[str, Any]] = {
     },
     "backup restore": {
         "open_source": SimpleNamespace(close=int, open=print, address="/disk"), **IDENTITIES,
-        "tools.restoring.mending.mend": 0,
-        "tools.restoring.command.Command": SimpleNamespace(
-            look=print, run=lambda client, *given: print(given, client.backups())
+        "tools.restoring.repairing.repair_damaged": 0,
+        "tools.restoring.command.RestoreCommand": SimpleNamespace(
+            prepare=print, run=lambda client, *given: print(given, client.backups())
         ),
     },
     **{name: {
         "tools.cli.backup.restore.open_source": SimpleNamespace(close=int), **IDENTITIES,
-        "tools.restoring.browsing.Browsing": SimpleNamespace(buckets=print, objects=lambda *given, **how: print(given, how)),
-        "tools.restoring.fetching.Fetching": SimpleNamespace(
-            choose=lambda *given: SimpleNamespace(folder=given), folder=print
+        "tools.restoring.browsing.ListCommand": SimpleNamespace(
+            list_buckets=print, list_objects=lambda *given, **how: print(given, how)
+        ),
+        "tools.restoring.fetching.GetCommand": SimpleNamespace(
+            resolve=lambda *given: SimpleNamespace(folder=given), get_folder=print
         ),
     } for name in ("backup ls", "backup get")},
     "backup check": {
         "tools.cli.backup.restore.open_source": SimpleNamespace(close=int), **IDENTITIES,
-        "tools.restoring.proof.Proof": SimpleNamespace(run=print),
+        "tools.restoring.verifying.CheckCommand": SimpleNamespace(run=print),
     },
     "recover export": {"Export": nullcontext(SimpleNamespace(objects=list, problems=[], peers=1))},
     "recover epoch": {"plan": OVERRIDE, "write": None},

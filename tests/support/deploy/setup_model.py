@@ -259,9 +259,9 @@ class Edges:
                 "check_takeover": self._check_takeover,
                 "compare": lambda *_: Comparison(Verdict([], [])),
                 "choose_target": lambda kit, *_: (self._newest(kit), Verdict([], [])),
-                "own_limits": lambda *_, **__: [],
+                "coverage_caveats": lambda *_, **__: [],
                 "opened_target": self._opened,
-                "Command": self._restore,
+                "RestoreCommand": self._restore,
                 "local_client": lambda *_: nullcontext(SimpleNamespace(encryption=nothing)),
                 "asyncio": SimpleNamespace(run=nothing),
                 "links_url": str,
@@ -467,7 +467,9 @@ class Edges:
             self._step()
             return 0
 
-        return SimpleNamespace(look=lambda *_: None, size=0, run=restore, is_finished=True, is_refused=False)
+        return SimpleNamespace(
+            prepare=lambda *_: None, size=0, run=restore, is_finished=True, is_refused=False
+        )
 
     def _check_takeover(self, medium: Medium, *_) -> str:
         cluster = self.machine.cluster

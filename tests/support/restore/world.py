@@ -270,10 +270,12 @@ def commands_in_memory(places=("/a", "/b")):
         "tools.cli.setup.kit.read": lambda _: kit,
         "tools.cli.setup.kit.read_input": lambda _: kit.text(),
         "tools.restoring.sending.run_parallel": _in_turn,
-        "tools.restoring.sending.Pulse": lambda *_: SimpleNamespace(start=int, hurry=int, end=int),
+        "tools.restoring.sending.RestoreHeartbeat": lambda *_: SimpleNamespace(
+            start=int, send_now=int, stop=int
+        ),
         # In this order: a module that is imported after the last would keep the replacement.
         "tools.restoring.command.can_ask": lambda: True,
-        "tools.restoring.lag.can_ask": lambda: True,
+        "tools.restoring.lagging_backup.can_ask": lambda: True,
         "tools.clikit.session.can_ask": lambda: True,
         "click.confirm": lambda question, **_: _RUNNING["answer"](question),
         "time.time_ns": lambda: _RUNNING["world"].clock.true_us * 1000,

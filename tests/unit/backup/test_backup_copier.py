@@ -25,7 +25,7 @@ from peer.errors import Corrupt, Unavailable
 from tests.support.backup.copier_world import ODD_KEYS, START_US, CopierWorld
 from tests.support.effort import examples
 from tools.lab.sim.backup.target import BLOCK_BYTES, File
-from tools.restoring.plan import unrecorded
+from tools.restoring.plan import unrecorded_contents
 
 KEY = b"a.jpg"
 KINDS = ["put", "put", "version", "marker", "tag", "tag", "remove", "remove", "day", "lose", "cut"]
@@ -432,9 +432,9 @@ async def test_content_whose_record_is_lost_is_kept_like_any_and_missed_by_a_res
     del world.memory.files[record]
     assert await world.prune() == 0
     folder = await world.folder(KEY)
-    assert unrecorded(folder, then_us, world.now_us) == [content]
-    assert unrecorded(folder, world.now_us, world.now_us) == []
-    assert unrecorded(folder, None, then_us) == [], "the newest state may be later than the claim"
+    assert unrecorded_contents(folder, then_us, world.now_us) == [content]
+    assert unrecorded_contents(folder, world.now_us, world.now_us) == []
+    assert unrecorded_contents(folder, None, then_us) == [], "the newest state may be later than the claim"
     world.now_us += 2 * DAY_US
     assert await world.prune() == 1
 
@@ -460,12 +460,14 @@ async def test_a_version_that_goes_before_it_has_a_record_is_not_missed_by_a_res
         1,
         0,
     ]
-    assert unrecorded(await world.folder(key), None, world.now_us) == []
-    assert unrecorded(await world.folder(key), then_us, world.now_us) == files_of(world, Content)[-1:]
+    assert unrecorded_contents(await world.folder(key), None, world.now_us) == []
+    assert (
+        unrecorded_contents(await world.folder(key), then_us, world.now_us) == files_of(world, Content)[-1:]
+    )
     assert await world.restored() == ({} if null else {key: [b"stays"]})
     for record in files_of(world, Record):
         del world.memory.files[record]
-    assert unrecorded(await world.folder(key), None, world.now_us) == files_of(world, Content)[:-1]
+    assert unrecorded_contents(await world.folder(key), None, world.now_us) == files_of(world, Content)[:-1]
 
 
 @run

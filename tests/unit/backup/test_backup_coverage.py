@@ -17,9 +17,9 @@ from peer.backup.target.listings import Listing
 from peer.backup.target.marks import COVER_BYTES, MAX_BUSY_BUCKETS, Cover
 from peer.backup.target.names import LAST_US, Content, Record, Removal, SizeAndHash
 from peer.backup.target.store import Entry
-from tools.restoring.grants import narrowed
+from tools.restoring.grants import narrow_rights
 from tools.restoring.history import History
-from tools.restoring.removals import key_aside, versions_since
+from tools.restoring.key_versions import recovered_key, versions_since
 
 MINUTE_US = 60_000_000
 
@@ -93,7 +93,9 @@ def test_all_contents_since_return_and_the_trash_stays_hidden(
     folder = Folder(name, entries)
     states = [folder.at(time_us) for time_us in range(covered_us, 10)]
     sent = list(versions_since(History(Listing(folder), None), covered_us))
-    in_place = sorted((version.record.version, version.current) for version in sent if not version.aside)
+    in_place = sorted(
+        (version.record.version, version.current) for version in sent if not version.needs_new_key
+    )
     shown = {version.record.content for version in sent if version.current} - {None}
 
     assert {version.record.content for version in sent} - {None} == {
@@ -131,7 +133,7 @@ def test_the_largest_cover_fits_its_room() -> None:
 @given(st.text("a./ü🙂", min_size=1), st.sampled_from(["", "ü" * 500, "a/" * 500]))
 def test_a_recovered_name_is_a_key_of_its_own(name: str, above: str) -> None:
     key = (above + name).encode()[:1024].decode(errors="ignore")
-    names = {key_aside(key, Content("", time_us, "", "")) for time_us in (1, 2)}
+    names = {recovered_key(key, Content("", time_us, "", "")) for time_us in (1, 2)}
     assert len(names - {key}) == 2 and all(len(name.encode()) <= 1024 for name in names)
 
 
@@ -141,9 +143,11 @@ def test_late_rights_revoke_but_do_not_grant() -> None:
         return {"policy": json.dumps({"Statement": statements}, separators=(",", ":"))}
 
     before = policy("Allow a", "Allow b", "Deny c")
-    assert narrowed(before, before) == before and narrowed(before, {}) == {}
-    assert narrowed(before, policy("Allow a", "Allow d", "Deny c", "Deny e")) == policy(
+    assert narrow_rights(before, before) == before and narrow_rights(before, {}) == {}
+    assert narrow_rights(before, policy("Allow a", "Allow d", "Deny c", "Deny e")) == policy(
         "Allow a", "Deny c", "Deny e"
     )
-    assert narrowed(before, policy("Allow a")) == {}
-    assert narrowed({"block": "IgnorePublicAcls"}, {"acl": "public-read"}) == {"block": "IgnorePublicAcls"}
+    assert narrow_rights(before, policy("Allow a")) == {}
+    assert narrow_rights({"block": "IgnorePublicAcls"}, {"acl": "public-read"}) == {
+        "block": "IgnorePublicAcls"
+    }

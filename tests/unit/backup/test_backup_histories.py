@@ -25,8 +25,8 @@ from tests.support.backup.windows import tiny_windows
 from tests.support.cli.runner import Atoll
 from tests.support.effort import examples
 from tools.restoring.history import History
-from tools.restoring.plan import Plan
-from tools.restoring.sending import Restore
+from tools.restoring.plan import RestorePlan
+from tools.restoring.sending import RestoreSender
 from tools.restoring.source import Source
 
 KINDS = st.sampled_from(["put", "version", "marker", "tag", "remove", "lose"])
@@ -84,7 +84,11 @@ def test_memory_does_not_grow_with_the_versions_of_a_key(
         counts.append(sum(type(one) is Record for one in gc.get_objects()))
 
     monkeypatch.setattr(Folder, "__init__", counting)
-    for bound in ("restoring.sending.BATCH", "restoring.source.FILES_A_PAGE", "clikit.parallel.PAGE"):
+    for bound in (
+        "restoring.sending.MAX_BATCH_RECORDS",
+        "restoring.source.FILES_PER_PAGE",
+        "clikit.parallel.PAGE",
+    ):
         monkeypatch.setattr(f"tools.{bound}", 5)
     (spool := tmp_path / "spool").mkdir()
     monkeypatch.setattr("tempfile.tempdir", str(spool))
@@ -99,8 +103,8 @@ def test_memory_does_not_grow_with_the_versions_of_a_key(
             assert (checked.code, checked.json["keys"]) == (0, 7)
             assert len(atoll("backup", "ls", "many/a", *options).json) == versions
             source.open(identities)
-            (plan := Plan(source, None, None)).take("many", "", None, lambda: None)
-            sent = sum(1 for _ in Restore(plan, cast(Any, None), 1, print, 0).contents())
+            (plan := RestorePlan(source, None, None)).add_named("many", "", None, lambda: None)
+            sent = sum(1 for _ in RestoreSender(plan, cast(Any, None), 1, print, 0).preview_empty_cluster())
             assert sent == plan.parts[0].amount.versions == (1 if null else versions)
     finally:
         gc.unfreeze()
@@ -112,7 +116,7 @@ def test_listings_that_are_cut_off_log_no_error(tmp_path: Path, caplog: pytest.L
         (folder := tmp_path / f"photos/{number}@").mkdir(parents=True)
         (folder / "2026-01-01T00-00-00.000000Z_deleted_null").touch()
     with (
-        patch("tools.restoring.source.FOLDERS_A_PAGE", 1),
+        patch("tools.restoring.source.FOLDERS_PER_PAGE", 1),
         patch("peer.backup.target.folder_store.PAGE", 1),
         closing(Source(Address(folder=str(tmp_path)), None)) as source,
     ):

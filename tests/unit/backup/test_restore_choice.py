@@ -23,8 +23,8 @@ from peer.base.times import SECOND_US, iso_time
 from tests.support.effort import SEED, seconds
 from tests.support.restore.cluster import Bucket, Cluster
 from tests.support.restore.world import Disk, World, commands_in_memory
-from tools.restoring.choice import Aspect, Candidate, Holding, Subject, better_source, judge
-from tools.restoring.doubts import Kind
+from tools.restoring.caveats import CaveatKind
+from tools.restoring.choice import Aspect, Candidate, Subject, Summary, better_source, compare_candidates
 
 PLACES, BUCKETS, KEYS = ("/a", "/b", "/c"), ("docs", "photos"), ("x", "y")
 PLACE, BUCKET, KEY = map(st.sampled_from, (PLACES, BUCKETS, KEYS))
@@ -136,7 +136,7 @@ def check(scopes, steps, at, bucket, lost):
 @pytest.fixture(autouse=True)
 def in_memory(tmp_path, monkeypatch):
     monkeypatch.setenv("ATOLL_CONFIG_HOME", str(tmp_path))
-    with commands_in_memory(PLACES), patch("tools.restoring.lag.Lag.ask"):
+    with commands_in_memory(PLACES), patch("tools.restoring.lagging_backup.LaggingBackup.ask"):
         yield
 
 
@@ -195,7 +195,7 @@ def test_undelete_of_more_files_than_are_compared_one_by_one(swapped):
     newer = [("put", "photos", "z"), ("put", "photos", "x")]
     steps = [*away, ("put", "photos", "y"), *newer, *back[:2], ("rm", "photos", "y"), *back[2:]]
     story = Story([()] * 3, steps)
-    with patch("tools.restoring.holdings.MAX_CONTENTS", 1):
+    with patch("tools.restoring.scanning.MAX_CONTENTS", 1):
         ran = story.world.atoll("backup", "restore", "photos", "--undelete", "--from", "KIT")
         assert ran.code == (7 if swapped else 0), ran.said
         for options in re.findall("repeat this with `(.*?)`", ran.said)[:1]:
@@ -205,25 +205,30 @@ def test_undelete_of_more_files_than_are_compared_one_by_one(swapped):
 
 def test_only_a_change_of_accounts_counts_and_not_a_later_claim():
     def backup(place, claimed_us, changed_us, *buckets):
-        holdings = {Subject(Aspect.ACCOUNTS): Holding(1, changed_us)}
-        return Candidate(place, BackupClaim(claimed_us, buckets, ()), holdings=holdings)
+        summaries = {Subject(Aspect.ACCOUNTS): Summary(1, changed_us)}
+        return Candidate(place, BackupClaim(claimed_us, buckets, ()), summaries=summaries)
 
     source, idle, revoking = backup("nas", 10, 5), backup("usb", 99, 5, "a"), backup("usb", 12, 11, "a")
-    assert judge(source, [idle]) == ([], []) and better_source(source, [idle]) is None
-    assert [doubt.kind for doubt in judge(source, [revoking]).doubts] == [Kind.OTHER_HAS_ACCOUNTS]
+    assert compare_candidates(source, [idle]) == ([], []) and better_source(source, [idle]) is None
+    assert [caveat.kind for caveat in compare_candidates(source, [revoking]).caveats] == [
+        CaveatKind.OTHER_HAS_ACCOUNTS
+    ]
     assert better_source(source, [revoking]) is revoking
 
 
 def test_an_unreadable_backup_is_a_doubt_only_if_the_source_does_not_copy_all_that_is_wanted():
     narrow = Candidate("nas", BackupClaim(1, ("docs",), ()))
-    assert judge(narrow, [], ["usb"]).doubts and not judge(narrow, [], ["usb"], "docs").doubts
-    assert not judge(narrow._replace(claim=BackupClaim(1, (), ())), [], ["usb"]).doubts
+    assert (
+        compare_candidates(narrow, [], ["usb"]).caveats
+        and not compare_candidates(narrow, [], ["usb"], "docs").caveats
+    )
+    assert not compare_candidates(narrow._replace(claim=BackupClaim(1, (), ())), [], ["usb"]).caveats
 
 
 def test_a_takeover_does_not_make_stale_files_the_newer_ones():
     def backup(place, claimed_us, changed_us):
-        holdings = {Subject(Aspect.FILES, "a"): Holding(changed_us, changed_us)}
-        return Candidate(place, BackupClaim(claimed_us, (), ()), writer=place, holdings=holdings)
+        summaries = {Subject(Aspect.FILES, "a"): Summary(changed_us, changed_us)}
+        return Candidate(place, BackupClaim(claimed_us, (), ()), writer=place, summaries=summaries)
 
     taken, left = backup("nas", 99, 5), backup("usb", 12, 11)
-    assert judge(taken, [left]).doubts and not judge(left, [taken]).doubts
+    assert compare_candidates(taken, [left]).caveats and not compare_candidates(left, [taken]).caveats

@@ -10,8 +10,8 @@ from peer.backup.target.listings import Listing
 from peer.backup.target.marks import BackupClaim
 from peer.backup.target.names import Content, Record, Removal, SizeAndHash
 from peer.backup.target.store import Entry
-from tools.restoring.choice import Candidate, choose
-from tools.restoring.decisions import Ending, Result, ending_of, exit_code
+from tools.restoring.choice import Candidate, choose_backup
+from tools.restoring.decisions import Conclusion, Result, conclusion_of, exit_code
 from tools.restoring.deletions import last_deletion
 from tools.restoring.history import History
 
@@ -56,18 +56,18 @@ def test_a_backup_that_was_taken_over_does_not_pass_for_the_newest():
         Candidate(name, BackupClaim(time_us, (), ()), writer=name)
         for name, time_us in (("new", 2), ("old", 1))
     )
-    assert choose([taken, left])[1] and not choose([taken, left._replace(writer="new")])[1]
+    assert choose_backup([taken, left])[1] and not choose_backup([taken, left._replace(writer="new")])[1]
 
 
 @given(COUNT, COUNT, COUNT, COUNT, st.booleans(), st.booleans())
 def test_only_a_flawless_restore_succeeds_and_only_a_whole_one_takes_over(
-    others, damaged, unfit, doubts, partial, everything
+    others, damaged, unfit, caveats, partial, everything
 ):
-    result = Result(others + damaged + unfit, damaged, unfit, doubts)
+    result = Result(others + damaged + unfit, damaged, unfit, caveats)
     assert (exit_code(result, 5, is_partial=partial) == 0) == (not any(result))
-    ending = ending_of(result, everything=everything)
-    assert (ending is Ending.FINISHED, ending is Ending.UNFINISHED) == (
+    ending = conclusion_of(result, everything=everything)
+    assert (ending is Conclusion.FINISHED, ending is Conclusion.UNFINISHED) == (
         everything and not result.failed,
         others > 0,
     )
-    assert ending_of(result._replace(is_refused=True), everything=everything) is not Ending.FINISHED
+    assert conclusion_of(result._replace(is_refused=True), everything=everything) is not Conclusion.FINISHED

@@ -11,8 +11,8 @@ import pytest
 from peer.base.times import iso_time
 from peer.client.model import parse_time
 from tests.support.restore.world import World, commands_in_memory
-from tools.restoring.command import Command
-from tools.restoring.shortfall import Shortfall
+from tools.restoring.command import RestoreCommand
+from tools.restoring.lost_files import LostFiles
 
 A, B, C, X = FILL = [("put", key) for key in ("w/a", "w/b", "w/c", "x")]
 LATER = "wait", 600
@@ -77,16 +77,16 @@ def test_the_latest_deletions_are_undone_and_doubt_gives_7(steps, code, keys):
 
 @pytest.mark.parametrize("versioned", [False, True])
 def test_a_deletion_that_reaches_the_backup_during_an_undelete_gives_7(monkeypatch, versioned):
-    story, run = Story(*FILL, ("rm", "w/a"), versioned=versioned), Command.run
+    story, run = Story(*FILL, ("rm", "w/a"), versioned=versioned), RestoreCommand.run
 
     def late(command, *arguments):
-        monkeypatch.setattr(Command, "run", run)
+        monkeypatch.setattr(RestoreCommand, "run", run)
         story.cluster.delete("docs", "w/b")
         for disk in story.disks.values():
             disk.catch_up(story.cluster)
         return run(command, *arguments)
 
-    monkeypatch.setattr(Command, "run", late)
+    monkeypatch.setattr(RestoreCommand, "run", late)
     ran = story.undelete()
     assert ran.code == 7 and "run this again" in ran.said and "w/b" not in story.keys
     assert (story.undelete().code, story.keys) == (0, ["w/a", "w/b", "w/c", "x"])
@@ -145,8 +145,8 @@ def test_an_undelete_minds_the_loss_of_an_earlier_state(monkeypatch):
     loss = SimpleNamespace(
         line=SimpleNamespace(time_us=5, _replace=lambda **_: SimpleNamespace(spans=bool)), until_us=9
     )
-    needed, begin = [], Shortfall._begin
-    monkeypatch.setattr(Shortfall, "_begin", lambda self: (needed.append(self._is_needed(loss)), begin(self)))
+    needed, begin = [], LostFiles._reset
+    monkeypatch.setattr(LostFiles, "_reset", lambda self: (needed.append(self._is_needed(loss)), begin(self)))
     story = Story(*FILL, ("rm", "x"))
     story.restore("docs"), story.undelete()
     assert needed == [False, True]

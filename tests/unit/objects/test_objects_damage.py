@@ -17,7 +17,7 @@ from tests.support.objects.world import objects_of, put
 from tests.support.replication.chunks import Store, simulate_stores
 from tests.support.replication.world import World
 from tests.support.waiting import until
-from tools.restoring import mending
+from tools.restoring import repairing
 
 CONTENT = b"some bytes " * 3000
 
@@ -105,8 +105,8 @@ def test_a_restore_says_if_more_was_listed_while_it_ran(
     def page(key: str) -> tuple[list[dict[str, Any]], None]:
         return [{"bucket": "photos", "key": key, "version": "null", "size": 1}], None
 
-    monkeypatch.setattr(mending, "_mend", lambda *_: "restored")
-    monkeypatch.setattr(mending, "Records", Mock())
+    monkeypatch.setattr(repairing, "_repair_version", lambda *_: "restored")
+    monkeypatch.setattr(repairing, "Records", Mock())
     client = Mock(damaged=Mock(side_effect=[page("b"), page("a")]))
-    assert mending.mend(Mock(), client, None, 1, False) == 7
+    assert repairing.repair_damaged(Mock(), client, None, 1, False) == 7
     assert "run this command again" in capsys.readouterr().err

@@ -216,9 +216,9 @@ def _advice(made: BackupInfo, encrypt_to: str | None, renewal: str | None, *, pl
 def _danger(
     client: Client, old: BackupInfo | None, to: str | None, credentials: dict[str, str] | None
 ) -> str:
-    from tools.restoring.takeover import dangers
+    from tools.restoring.takeover import takeover_warnings
 
-    found = dangers(
+    found = takeover_warnings(
         client, old, to, lambda place: open_source(place, credentials, None), has_keys=bool(credentials)
     )
     return "; ".join(filter(None, found))
@@ -334,10 +334,10 @@ def check(name: str | None, everything: bool, share: float | None, place: str | 
       atoll backup check --from /mnt/usb/atoll --identity backup.key --all
     """
     if place is not None:
-        from tools.restoring.proof import Proof
+        from tools.restoring.verifying import CheckCommand
 
         with opened(place, **target) as (source, identities):
-            return Proof(source, identities).run(1.0 if everything else share)
+            return CheckCommand(source, identities).run(1.0 if everything else share)
     assert name is not None
 
     def has_ended(one: BackupInfo) -> bool:

@@ -37,12 +37,12 @@ def ls(wanted: str | None, at: datetime | None, recursive: bool, **target: Any) 
     \b
       atoll backup ls photos/2026/ --from /mnt/usb/atoll --identity backup.key
     """
-    from tools.restoring.browsing import Browsing
+    from tools.restoring.browsing import ListCommand
 
     named = _split(wanted, recursive) if wanted else None
     with opened(**target, named=named, at=at, files=recursive) as (source, identities):
-        work = Browsing(source, identities, at)
-        return work.objects(*named, recursive=recursive) if named else work.buckets()
+        work = ListCommand(source, identities, at)
+        return work.list_objects(*named, recursive=recursive) if named else work.list_buckets()
 
 
 @click.command()
@@ -67,21 +67,21 @@ def get(
     \b
       atoll backup get photos/2026/ ./2026 --from /mnt/usb/atoll --identity backup.key
     """
-    from tools.restoring.fetching import Fetching
+    from tools.restoring.fetching import GetCommand
 
     with opened(**target, named=_split(wanted, recursive), at=at) as (source, identities):
-        work = Fetching(source, identities, at)
-        scope = work.choose(*_split(wanted, recursive), version)
+        work = GetCommand(source, identities, at)
+        scope = work.resolve(*_split(wanted, recursive), version)
         if scope.folder:
             if not path or path == "-":
                 raise click.UsageError("this is a folder; give the local folder to write to as PATH")
-            return work.folder(scope, Path(path))
+            return work.get_folder(scope, Path(path))
         with explain_broken_pipe(wanted):
             if path == "-":
-                return work.file(scope, sys.stdout.buffer)
+                return work.get_file(scope, sys.stdout.buffer)
             file = path_for(scope.name, path)
             with open_stream(file) or nullcontext() as stream:
-                return work.file(scope, stream or through_links(file))
+                return work.get_file(scope, stream or through_links(file))
 
 
 def _split(wanted: str, is_folder: bool) -> tuple[str, str]:

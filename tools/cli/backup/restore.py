@@ -27,7 +27,7 @@ from tools.clikit.session import connect, note, split_target, store_credentials
 if TYPE_CHECKING:
     from peer.backup.target.ciphers import Cipher
     from tools.restoring.choice import Verdict
-    from tools.restoring.holdings import Wanted
+    from tools.restoring.scanning import Selection
     from tools.restoring.source import Source
 
 
@@ -77,15 +77,18 @@ def opened(
     undeletes: bool = False,
     compares: bool = False,
 ) -> Iterator[tuple[Source, Cipher | None]]:
-    """`named`, `at`, `files` and `undeletes` are those of `Wanted`; they decide among a kit's backups. `compares`: if
+    """`named`, `at`, `files` and `undeletes` are those of `Selection`; they decide among a kit's backups. `compares`: if
     --identity is a kit, say what its backups have that `place` lacks."""
     from tools.restoring.choice import Verdict
     from tools.restoring.comparing import compare
-    from tools.restoring.holdings import Wanted
-    from tools.restoring.plan import us_of
+    from tools.restoring.formatting import datetime_to_us
+    from tools.restoring.scanning import Selection
 
     bucket, key = named or (None, "")
-    wanted, verdict = Wanted(bucket, key, us_of(at) if at else None, files, undeletes), Verdict([], [])
+    wanted, verdict = (
+        Selection(bucket, key, datetime_to_us(at) if at else None, files, undeletes),
+        Verdict([], []),
+    )
     others: list[KitTarget] = []
     credentials, text = store_credentials(keys, ca), None if identity is None else kits.read_input(identity)
     if is_kit := _is_kit(place):
@@ -132,13 +135,13 @@ def _access_from(
 
 def _take_verdict(source: Source, verdict: Verdict, *, only_warns: bool) -> None:
     """`only_warns`: the user has asked for certain files of this very place."""
-    from tools.restoring.wording import doubt_text
+    from tools.restoring.wording import caveat_text
 
     if only_warns:
-        verdict = verdict._replace(doubts=[], notes=verdict.doubts + verdict.notes)
-    source.doubts = verdict.doubts
-    for doubt in verdict.notes:
-        note(clean(f"warning: {doubt_text(doubt)}"))
+        verdict = verdict._replace(caveats=[], notes=verdict.caveats + verdict.notes)
+    source.caveats = verdict.caveats
+    for caveat in verdict.notes:
+        note(clean(f"warning: {caveat_text(caveat)}"))
 
 
 def _is_kit(place: str) -> bool:
@@ -159,10 +162,10 @@ def opened_target(
     return _opened(target.place, target.credentials, _private_key(kit, target), target_at)
 
 
-def choose_target(kit: Kit, target_at: datetime | None, wanted: Wanted) -> tuple[str, Verdict]:
+def choose_target(kit: Kit, target_at: datetime | None, wanted: Selection) -> tuple[str, Verdict]:
     """The name of the kit's backup to read, and what that leaves out."""
-    from tools.restoring.choice import Verdict, choose
-    from tools.restoring.comparing import Places
+    from tools.restoring.choice import Verdict, choose_backup
+    from tools.restoring.comparing import BackupComparer
 
     if not kit.backups:
         raise Invalid(
@@ -170,7 +173,7 @@ def choose_target(kit: Kit, target_at: datetime | None, wanted: Wanted) -> tuple
         )
     if len(kit.backups) == 1:
         return next(iter(kit.backups)), Verdict([], [])
-    places, names = Places(open_source, target_at, wanted), {}
+    places, names = BackupComparer(open_source, target_at, wanted), {}
     for name, target in kit.backups.items():
         try:
             with opened_target(kit, target, target_at) as (source, identities):
@@ -182,13 +185,13 @@ def choose_target(kit: Kit, target_at: datetime | None, wanted: Wanted) -> tuple
             if isinstance(error, Unavailable):
                 places.unreadable.append(target.place)
             else:  # its names may be readable, as without its private key
-                places.look_at(target)
-    if not (candidates := [one for one in places.seen if one.place in names]):
+                places.scan_target(target)
+    if not (candidates := [one for one in places.candidates if one.place in names]):
         return next(iter(kit.backups)), Verdict([], [])
-    best, doubts = choose(candidates, wanted.bucket, places.seen)
+    best, caveats = choose_backup(candidates, wanted.bucket, places.candidates)
     note(f"of the kit's backups, only {names[best.place]} is read, at {best.place}")
-    verdict = places.judge(best)
-    return names[best.place], verdict._replace(doubts=doubts + verdict.doubts)
+    verdict = places.verdict_for(best)
+    return names[best.place], verdict._replace(caveats=caveats + verdict.caveats)
 
 
 @contextmanager
@@ -261,8 +264,8 @@ def restore(
           --from https://s3.example.org/atoll-copy \\
           --from-credentials-file keys.json --identity backup.key
     """
-    from tools.restoring.command import Command
-    from tools.restoring.mending import mend
+    from tools.restoring.command import RestoreCommand
+    from tools.restoring.repairing import repair_damaged
 
     named = None if wanted is None else split_target(utf8_name(wanted))
     elsewhere = None if into is None else split_target(utf8_name(into))
@@ -272,7 +275,7 @@ def restore(
         if damaged:
             source.open(identities)
             with connect() as client:
-                return mend(source, client, named, jobs, dry_run)
+                return repair_damaged(source, client, named, jobs, dry_run)
         if _is_kit(place):
             identity = identity or place
         reading = _file_options(
@@ -280,10 +283,10 @@ def restore(
         )
         reading += ["--target-at", target_at.isoformat()] if target_at else []
         adding = _file_options({"--to-credentials-file": keys or "FILE", "--to-ca-file": ca})
-        work = Command(
+        work = RestoreCommand(
             source, identities, at, adding, ["--from", str(source.address), *reading], undelete=undelete
         )
-        work.look(named, elsewhere, utf8_name(tenant or ""))
+        work.prepare(named, elsewhere, utf8_name(tenant or ""))
         with connect() as client:
             return work.run(client, jobs, dry_run, bool(delete))
 
@@ -306,7 +309,7 @@ def utf8_name(name: str) -> str:
 
 def open_source(place: str, credentials: dict[str, str] | None, target_at: datetime | None) -> Source:
     from peer.backup.target.store import Address, Credentials
-    from tools.restoring.plan import us_of
+    from tools.restoring.formatting import datetime_to_us
     from tools.restoring.source import Source
 
     has_drive = bool(os.path.splitdrive(place)[0])  # only on Windows
@@ -327,5 +330,7 @@ def open_source(place: str, credentials: dict[str, str] | None, target_at: datet
     if not address.folder and "access_key" not in (credentials or ()):
         raise Invalid(f"give the keys for {address.endpoint} with --from-credentials-file FILE")
     return Source(
-        address, Credentials(**credentials) if credentials else None, us_of(target_at) if target_at else None
+        address,
+        Credentials(**credentials) if credentials else None,
+        datetime_to_us(target_at) if target_at else None,
     )

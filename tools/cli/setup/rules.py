@@ -18,8 +18,8 @@ from tools.cli.setup.host import Host
 from tools.cli.setup.kit import CLUSTER, INVITATION, KEYS, MASTER, ROOT, Kit, KitTarget
 from tools.cli.setup.options import KEY_COMMAND, NOT_IN_A_DRILL, SECRET_FILES, Options
 from tools.cli.setup.state import DrillPhase, PendingWork, SetupState, Task
+from tools.restoring.caveats import Caveat, CaveatKind
 from tools.restoring.choice import Verdict
-from tools.restoring.doubts import Doubt, Kind
 
 
 class Refusal(Enum):
@@ -194,18 +194,18 @@ def choose_takeover_check(
     return TakeoverCheck.OPTIONAL if state.work.backup else TakeoverCheck.REQUIRED
 
 
-_OF_THE_CHOICE = (Kind.OTHER_IN_FUTURE, Kind.OTHER_WRITER, Kind.OTHERS_UNNAMED)
+_OF_THE_CHOICE = (CaveatKind.OTHER_IN_FUTURE, CaveatKind.OTHER_WRITER, CaveatKind.OTHERS_UNNAMED)
 
 
-def topic_of(doubt: Doubt) -> str:
+def topic_of(caveat: Caveat) -> str:
     """Usually the place of another backup. "" for what only the first comparison finds."""
-    return "" if doubt.kind in _OF_THE_CHOICE else doubt.names[0]
+    return "" if caveat.kind in _OF_THE_CHOICE else caveat.names[0]
 
 
 def topics_to_keep(verdict: Verdict) -> set[str]:
     """What an earlier comparison has found stays, unless this one could look at it again."""
-    unread = (Kind.OTHER_UNREADABLE, Kind.OTHER_UNKNOWN)
-    return {"", *(topic_of(doubt) for doubt in verdict.doubts + verdict.notes if doubt.kind in unread)}
+    unread = (CaveatKind.OTHER_UNREADABLE, CaveatKind.OTHER_UNKNOWN)
+    return {"", *(topic_of(caveat) for caveat in verdict.caveats + verdict.notes if caveat.kind in unread)}
 
 
 # --- the keys (SETUP-2)

@@ -31,14 +31,14 @@ from tools.cli.setup.state import PendingWork, Task
 from tools.clikit.exits import DONE, PARTLY
 from tools.clikit.local_peer import local_client
 from tools.clikit.output import clean_lines, note, size_text
+from tools.restoring.caveats import CaveatKind
 from tools.restoring.choice import Verdict
-from tools.restoring.command import Command
-from tools.restoring.comparing import compare, own_limits
-from tools.restoring.doubts import Kind
-from tools.restoring.holdings import Wanted
-from tools.restoring.plan import us_of
-from tools.restoring.takeover import check_takeover, later_files
-from tools.restoring.wording import doubt_text, target_at_text
+from tools.restoring.command import RestoreCommand
+from tools.restoring.comparing import compare, coverage_caveats
+from tools.restoring.formatting import datetime_to_us
+from tools.restoring.scanning import Selection
+from tools.restoring.takeover import check_takeover, later_files_warning
+from tools.restoring.wording import caveat_text, target_at_text
 
 JOBS = 8
 ASK_S = 10.0
@@ -64,7 +64,7 @@ class SetupRun(ExitStack):
     def __init__(self, plan: SetupPlan) -> None:
         super().__init__()
         self._plan, self._state, self._work = plan, plan.state, plan.work
-        self._restore: Command | None = None
+        self._restore: RestoreCommand | None = None
         self._reports_restore = False
 
     # --- before any change
@@ -109,8 +109,10 @@ class SetupRun(ExitStack):
                 if better:
                     raise messages.newer_backup_error(better)
                 plan.warnings.extend(filter(None, [check_takeover(source, client)]))
-                limits = own_limits(source, self._wanted.at_us, may_have_others=plan.may_have_unnamed_backups)
-                self._take_verdict(verdict._replace(doubts=verdict.doubts + limits))
+                limits = coverage_caveats(
+                    source, self._wanted.at_us, may_have_others=plan.may_have_unnamed_backups
+                )
+                self._take_verdict(verdict._replace(caveats=verdict.caveats + limits))
         except AtollError as error:
             if inheritance is TakeoverCheck.REQUIRED:
                 raise messages.takeover_error(error, target.place, self._state) from None
@@ -121,23 +123,25 @@ class SetupRun(ExitStack):
             self._state.is_incomplete = True
 
     @property
-    def _wanted(self) -> Wanted:
-        return Wanted(at_us=us_of(self._state.at) if self._state.at else None)
+    def _wanted(self) -> Selection:
+        return Selection(at_us=datetime_to_us(self._state.at) if self._state.at else None)
 
     def _take_verdict(self, verdict: Verdict) -> None:
         """CHOICE-1. The comparison at the end of a drill replaces what its restore has found."""
         state, lasting = self._state, topics_to_keep(verdict)
         state.left_out = {topic: texts for topic, texts in state.left_out.items() if topic in lasting}
-        for doubt in verdict.doubts:
-            if (text := doubt_text(doubt)) not in (texts := state.left_out.setdefault(topic_of(doubt), [])):
+        for caveat in verdict.caveats:
+            if (text := caveat_text(caveat)) not in (
+                texts := state.left_out.setdefault(topic_of(caveat), [])
+            ):
                 texts.append(text)
         state.is_incomplete &= self._plan.is_repeated
-        self._plan.warnings += map(doubt_text, verdict.notes)
+        self._plan.warnings += map(caveat_text, verdict.notes)
 
     def _warn_of_restored_state(self) -> None:
         plan, state, work = self._plan, self._state, self._work
         if state.target_at:
-            plan.warnings.append(target_at_text(us_of(state.target_at)))
+            plan.warnings.append(target_at_text(datetime_to_us(state.target_at)))
         self._reports_restore = True
         plan.warnings += [text for texts in state.left_out.values() for text in texts]
         if state.is_incomplete:
@@ -174,20 +178,26 @@ class SetupRun(ExitStack):
             source, identities = self.enter_context(
                 opened_target(kit, kit.backups[work.backup], self._state.target_at)
             )
-            self._restore = Command(source, identities, state.at, [], ["--from", "KIT"], advises=False)
+            self._restore = RestoreCommand(
+                source, identities, state.at, [], ["--from", "KIT"], suggests_backup=False
+            )
         except AtollError:
             note(
                 "if the backup has moved, give --backup PLACE; if its credentials have changed, --backup-credentials-file"
             )
             raise
-        self._restore.look(None, None)
+        self._restore.prepare(None, None)
         if verdict is None:
             verdict = compare(source, plan.old_backups, open_source, state.target_at, self._wanted).verdict
         if plan.may_have_unnamed_backups:
-            limits = own_limits(source, self._wanted.at_us, may_have_others=True)
-            verdict.doubts.extend(doubt for doubt in limits if doubt.kind is Kind.OTHERS_UNNAMED)
+            limits = coverage_caveats(source, self._wanted.at_us, may_have_others=True)
+            verdict.caveats.extend(caveat for caveat in limits if caveat.kind is CaveatKind.OTHERS_UNNAMED)
         self._take_verdict(verdict)
-        if self._takes_over and state.at and (warning := later_files(source, us_of(state.at))):
+        if (
+            self._takes_over
+            and state.at
+            and (warning := later_files_warning(source, datetime_to_us(state.at)))
+        ):
             plan.warnings.append(warning)
         if (ring := self._checked.planned_ring) and self._restore.size > checks.usable_capacity(ring):
             plan.warnings.append(
@@ -349,7 +359,7 @@ class SetupRun(ExitStack):
             state.inherits = ""
         return code
 
-    def _run_restore(self, restore: Command, host: Host) -> int:
+    def _run_restore(self, restore: RestoreCommand, host: Host) -> int:
         with local_client(host.peer, PATIENCE_S, host.secrets[ROOT]) as client:
             if MASTER in host.secrets:  # it may have been given after the founding
                 client.encryption(new_buckets=True)

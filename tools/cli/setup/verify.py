@@ -21,7 +21,7 @@ from tools.cli.setup.steps import retry_if_unavailable, wait_while
 from tools.clikit.exits import DEGRADED, DONE, PARTLY, UnsafeRefusal
 from tools.clikit.output import note, size_text
 from tools.clikit.session import confirm
-from tools.restoring.proof import Proof
+from tools.restoring.verifying import CheckCommand
 
 OF_BACKUPS = {"backup_failing", "backup_late", "backup_damaged", "backup_held"}
 TRIAL_BYTES = 1 << 20
@@ -70,7 +70,7 @@ def _prove_backup(host: Host, kit: Kit, name: str) -> int:
             if why := _wait_for_backup(client, name):
                 raise Unavailable(why)
         with opened_target(kit, target, None) as (source, identities):
-            code = Proof(source, identities).run(None)
+            code = CheckCommand(source, identities).run(None)
         sys.stdout.flush()
     except AtollError as error:
         note(

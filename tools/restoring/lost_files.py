@@ -12,7 +12,8 @@ from peer.backup.target.inventory_check import InventoryCheck, ListedFolder, Los
 from peer.backup.target.names import ACCOUNTS, BUCKETS, folder_of, key_of, prefix_of
 from peer.errors import NotFound
 from tools.clikit.output import count_text
-from tools.restoring.plan import MINUTE_US, Scope, label_of, listed, unrecorded, when
+from tools.restoring.formatting import label_of, listed, when
+from tools.restoring.plan import MINUTE_US, Scope, unrecorded_contents
 from tools.restoring.source import Source
 
 NAMED_MOST = 20
@@ -67,7 +68,7 @@ def limits_of(check: InventoryCheck, at_us: int | None) -> Iterator[str]:
         yield f"the inventories begin on {when(check.since_us)}; what the target had lost by then cannot be noticed either"
 
 
-class Shortfall:
+class LostFiles:
     """What a restore to a time lacks: of everything, or of a bucket's settings and of these keys in it."""
 
     def __init__(
@@ -89,10 +90,10 @@ class Shortfall:
         self._folders = [one for one in scopes if one.folder]
         wide = tuple(prefix_of(one.bucket, one.name.encode()) for one in self._folders)
         prefixes = [*wide, *sorted(name for name in self._exact if not name.startswith(wide))]
-        self._begin()
-        self._audit = search(source, prefixes, self._take, self._begin)
+        self._reset()
+        self._audit = search(source, prefixes, self._take, self._reset)
 
-    def _begin(self) -> None:
+    def _reset(self) -> None:
         self._named: list[str] = []
         self._unrecorded: set[str] = set()
         """Folders that the restore itself names, for a content without a record."""
@@ -104,7 +105,9 @@ class Shortfall:
     def _take(self, found: ListedFolder | Loss) -> None:
         if isinstance(found, ListedFolder):
             self._misdated += self._wanted(found.folder.name) and self._is_misdated(found.folder)
-            if len(self._unrecorded) < NAMED_MOST and unrecorded(found.folder, self._at_us, self._claimed_us):
+            if len(self._unrecorded) < NAMED_MOST and unrecorded_contents(
+                found.folder, self._at_us, self._claimed_us
+            ):
                 self._unrecorded.add(found.folder.name)
             self._counted()
         elif self._wanted(found.line.folder) and self._is_needed(found):
@@ -146,7 +149,7 @@ class Shortfall:
         yield from (f"note: {text}" for text in limits_of(self._audit, self._at_us))
         yield from (f"atoll: {text}" for text in sorted(self._named))
 
-    def doubts(self) -> Iterator[str]:
+    def caveats(self) -> Iterator[str]:
         if self._counts:
             areas = [f"{count:,} in {_AREAS.get(area, area)}" for area, count in self._counts.most_common()]
             more = "; `atoll backup check --from` names all" if self.count > NAMED_MOST else ""

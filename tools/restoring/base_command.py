@@ -10,11 +10,12 @@ from peer.errors import NotFound
 from tools.clikit.output import clean, count_text, size_text
 from tools.clikit.progress import Steps
 from tools.clikit.session import note
-from tools.restoring.doubts import Doubt, Kind, about_buckets, about_time
-from tools.restoring.plan import Amount, Part, Plan, at_option, listed, us_of, when
-from tools.restoring.shortfall import Shortfall
+from tools.restoring.caveats import Caveat, CaveatKind, about_buckets, time_caveats
+from tools.restoring.formatting import at_option, datetime_to_us, listed, when
+from tools.restoring.lost_files import LostFiles
+from tools.restoring.plan import Amount, Part, RestorePlan
 from tools.restoring.source import Source
-from tools.restoring.wording import doubt_text
+from tools.restoring.wording import caveat_text
 
 BUCKETS_SHOWN = 20
 
@@ -27,11 +28,11 @@ class Survey:
     def __init__(self, source: Source, identities: Cipher | None, at: datetime | None) -> None:
         self._source = source
         self._marks = source.open(identities)
-        at_us = None if at is None else us_of(at)
+        at_us = None if at is None else datetime_to_us(at)
         self._claims = source.claims(at_us)
         self._claimed_us = self._claims.last_us if self._claims else 0
-        self._plan = Plan(
-            source, at_us, self._claims, us_of(datetime.fromisoformat(self._marks.marker.created))
+        self._plan = RestorePlan(
+            source, at_us, self._claims, datetime_to_us(datetime.fromisoformat(self._marks.marker.created))
         )
         latest, self._future_us = source.latest_claim()
         if self._claims and latest:
@@ -39,12 +40,12 @@ class Survey:
             self._claims = self._claims._replace(last_us=latest.time_us, selected=claim)
         tell(self._about())
         if at_us is not None and self._claims and at_us < self._claims.first_us:
-            tell(f"warning: {doubt_text(doubt)}" for doubt in source.doubts)
+            tell(f"warning: {caveat_text(caveat)}" for caveat in source.caveats)
             raise NotFound(
                 f"that time is before the first complete copy, of {when(self._claims.first_us)}; "
                 f"the earliest state is {at_option(self._earliest_us)}"
             )
-        self._doubts = [*source.doubts, *about_time(at_us, self._claims, self._marks.pruned_us)]
+        self._doubts = [*source.caveats, *time_caveats(at_us, self._claims, self._marks.pruned_us)]
         if at_us is not None and at_us != self._plan.cover.exact_us:
             self._doubt_interruption(at_us)
         self._faults: list[str] = []
@@ -57,23 +58,23 @@ class Survey:
         return max(self._claims.first_us, self._marks.pruned_us) if self._claims else self._plan.covered_us
 
     def _doubt_interruption(self, at_us: int) -> None:
-        if (span := self._source.interruption_at(at_us)) and Doubt(
-            Kind.INTERRUPTED, span
+        if (span := self._source.interruption_at(at_us)) and Caveat(
+            CaveatKind.INTERRUPTED, span
         ) not in self._doubts:
-            self._doubts.append(Doubt(Kind.INTERRUPTED, span))
+            self._doubts.append(Caveat(CaveatKind.INTERRUPTED, span))
 
-    def look(self, named: tuple[str, str] | None, into: tuple[str, str] | None, tenant: str = "") -> None:
+    def prepare(self, named: tuple[str, str] | None, into: tuple[str, str] | None, tenant: str = "") -> None:
         """Count what is to be restored, and print it."""
         self._plan.tenant = tenant
         if named and self._plan.at_us == self._plan.cover.exact_for(named[0]):
-            self._doubts = [doubt for doubt in self._doubts if doubt.kind is not Kind.INTERRUPTED]
+            self._doubts = [caveat for caveat in self._doubts if caveat.kind is not CaveatKind.INTERRUPTED]
         self._doubt_losses(named)
         with Steps("counted") as steps:
             if named is None:
                 self._plan.take_everything(lambda: steps.advance(1))
                 if self._claims is not None:
                     self._doubts += [
-                        Doubt(Kind.LEFT_OUT, names=[what]) for what in self._claims.selected.left_out
+                        Caveat(CaveatKind.LEFT_OUT, names=[what]) for what in self._claims.selected.left_out
                     ]
             else:
                 try:
@@ -92,12 +93,12 @@ class Survey:
     def _take(
         self, named: tuple[str, str], into: tuple[str, str] | None, counted: Callable[[], None]
     ) -> None:
-        self._plan.take(*named, into, counted)
+        self._plan.add_named(*named, into, counted)
 
     def _doubt_losses(self, named: tuple[str, str] | None) -> None:
         with Steps("listed") as steps:
             scopes = self._plan.scopes_of(*named) if named else []
-            shortfall = Shortfall(
+            shortfall = LostFiles(
                 self._source,
                 scopes,
                 self._plan.at_us,
@@ -108,16 +109,16 @@ class Survey:
         tell(shortfall.lines())
         self._lost = shortfall.count
         self._plan.lost_areas, self._plan.lost_accounts = shortfall.areas, shortfall.accounts
-        self._faults += shortfall.doubts()
+        self._faults += shortfall.caveats()
 
     def _doubt_pruning(self) -> None:
         """Call it at the end: pruning may have overtaken the command."""
         at_us = self._plan.at_us
         if at_us is not None and self._marks.pruned_us <= at_us < (pruned_us := self._source.pruned_us()):
-            self._doubts += about_time(at_us, self._claims, pruned_us)
+            self._doubts += time_caveats(at_us, self._claims, pruned_us)
 
     def _warnings(self) -> list[str]:
-        return [f"warning: {doubt}" for doubt in (*map(doubt_text, self._doubts), *self._faults)]
+        return [f"warning: {caveat}" for caveat in (*map(caveat_text, self._doubts), *self._faults)]
 
     def _about(self) -> Iterator[str]:
         how = "not encrypted" if self._marks.marker.fingerprint == "plain" else "encrypted"

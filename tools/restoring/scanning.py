@@ -12,7 +12,7 @@ from peer.backup.target.folders import summand_of
 from peer.backup.target.marks import MAX_CLAIM_GAP_US, BackupClaim, Marks
 from peer.backup.target.names import ACCOUNTS, BUCKETS, folder_of, is_area, key_of, prefix_of
 from tools.clikit.progress import Steps
-from tools.restoring.choice import Aspect, Candidate, Holding, Subject
+from tools.restoring.choice import Aspect, Candidate, Subject, Summary
 from tools.restoring.deletions import newest_content
 from tools.restoring.grants import LINKS
 from tools.restoring.history import History
@@ -22,7 +22,7 @@ MAX_CONTENTS = 100_000
 """So many files are compared one by one for `--undelete`, the newest ones."""
 
 
-class Wanted(NamedTuple):
+class Selection(NamedTuple):
     """What a command reads of a backup."""
 
     bucket: str | None = None
@@ -35,7 +35,7 @@ class Wanted(NamedTuple):
     undeletes: bool = False
 
 
-def observe(source: Source, wanted: Wanted, began_us: int) -> Candidate:
+def observe(source: Source, wanted: Selection, began_us: int) -> Candidate:
     """`began_us`: when the first of the compared targets was read. A running cluster goes on writing them."""
     marks = source.read(Marks.read)
     claim, future_us = source.latest_claim()
@@ -43,7 +43,7 @@ def observe(source: Source, wanted: Wanted, began_us: int) -> Candidate:
     at_us = 0
     if wanted.at_us is not None:
         claim, at_us = _claim_at(source, wanted.at_us, claim, marks.pruned_us)
-    holdings: dict[Subject, Holding] = {}
+    summaries: dict[Subject, Summary] = {}
     contents: list[tuple[str, str]] = []  # a heap of (version, key)
     omitted, contents_digest = "", 0
     with Steps("compared") as steps:
@@ -51,7 +51,7 @@ def observe(source: Source, wanted: Wanted, began_us: int) -> Candidate:
             key = _holding(history, wanted, None if is_clock_slow else began_us)
             if subject.aspect is Aspect.ACCOUNTS and key_of(history.name)[1].startswith(LINKS):
                 key = key._replace(digest=0)  # a backup has only the links to its own buckets
-            holdings[subject] = _sum(holdings.get(subject, Holding()), key)
+            summaries[subject] = _sum(summaries.get(subject, Summary()), key)
             is_wanted = wanted.undeletes and subject.aspect is Aspect.FILES
             if is_wanted and (content := newest_content(history, wanted.at_us)):
                 heapq.heappush(contents, (content.version, history.name))
@@ -61,13 +61,13 @@ def observe(source: Source, wanted: Wanted, began_us: int) -> Candidate:
             steps.advance(1)
     if contents and wanted.bucket:
         files, by_key = Subject(Aspect.FILES, wanted.bucket), {key: version for version, key in contents}
-        holdings[files] = holdings[files]._replace(
+        summaries[files] = summaries[files]._replace(
             contents=by_key, omitted=omitted, contents_digest=contents_digest
         )
-    if marks.marker.fingerprint == "plain" and (accounts := Subject(Aspect.ACCOUNTS)) in holdings:
-        holdings[accounts] = holdings[accounts]._replace(digest=None)
+    if marks.marker.fingerprint == "plain" and (accounts := Subject(Aspect.ACCOUNTS)) in summaries:
+        summaries[accounts] = summaries[accounts]._replace(digest=None)
     writer = marks.writer.cluster if marks.writer else ""
-    return Candidate(str(source.address), claim, future_us, writer, holdings, at_us)
+    return Candidate(str(source.address), claim, future_us, writer, summaries, at_us)
 
 
 def now_us() -> int:
@@ -88,7 +88,7 @@ def _claim_at(
     return claims.selected._replace(time_us=at_us) if is_complete else claims.selected, at_us
 
 
-def _histories(source: Source, wanted: Wanted) -> Iterator[tuple[Subject, History]]:
+def _histories(source: Source, wanted: Selection) -> Iterator[tuple[Subject, History]]:
     settings: Iterable[History]
     if wanted.bucket is None:
         yield from ((Subject(Aspect.ACCOUNTS), one) for one in source.histories(prefix_of(ACCOUNTS)))
@@ -110,14 +110,14 @@ def _files(source: Source, bucket: str, name: str) -> Iterable[History]:
     return chain([source.history(folder_of(bucket, name.encode()))], _files(source, bucket, f"{name}/"))
 
 
-def _holding(history: History, wanted: Wanted, began_us: int | None) -> Holding:
+def _holding(history: History, wanted: Selection, began_us: int | None) -> Summary:
     """Of one key. `began_us` is None if this machine's clock may be slow."""
     at_us = wanted.at_us
     if at_us is None and began_us and began_us < _last_us(history, None) < began_us + DAY_US:
         at_us = began_us  # it has changed while the targets were listed
     digest = sum(summand_of(history.name, record.version) for record, _ in history.at(at_us))
     changed_us = _last_us(history, at_us or began_us)
-    return Holding(digest, changed_us)
+    return Summary(digest, changed_us)
 
 
 def _last_us(history: History, until_us: int | None) -> int:
@@ -125,5 +125,5 @@ def _last_us(history: History, until_us: int | None) -> int:
     return max((time_us for time_us in times if until_us is None or time_us <= until_us), default=0)
 
 
-def _sum(one: Holding, other: Holding) -> Holding:
-    return Holding((one.digest or 0) + (other.digest or 0), max(one.changed_us, other.changed_us))
+def _sum(one: Summary, other: Summary) -> Summary:
+    return Summary((one.digest or 0) + (other.digest or 0), max(one.changed_us, other.changed_us))

@@ -25,7 +25,7 @@ class Found(NamedTuple):
     held: bool
     recovered: bool = False
     """Whether it was deleted or replaced, and comes back all the same."""
-    aside: bool = False
+    needs_new_key: bool = False
     """Whether it needs another name for that."""
 
 
@@ -82,7 +82,7 @@ def versions_since(history: History, covered_us: int) -> Iterator[Found]:
             if span.following:
                 yield recovered._replace(current=False)
         elif record.version != current.version and record.content_sent != current.content_sent:
-            yield recovered._replace(aside=True)
+            yield recovered._replace(needs_new_key=True)
 
 
 def later_states(history: History, at_us: int) -> Iterator[tuple[Record, Record]]:
@@ -100,7 +100,7 @@ def later_states(history: History, at_us: int) -> Iterator[tuple[Record, Record]
         yield current[0], last
 
 
-def key_aside(key: str, content: Content) -> str:
+def recovered_key(key: str, content: Content) -> str:
     """`a.txt` becomes `a (recovered TIME).txt`. A long name is cut, so that it fits a key and a file system."""
     folder, slash, name = key.rstrip("/").rpartition("/")
     suffix = PurePosixPath(name).suffix[-MAX_SUFFIX:]

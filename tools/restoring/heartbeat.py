@@ -29,7 +29,7 @@ class Pulse:
         """Have status look at the buckets now."""
         self._due.set()
 
-    def end(self) -> None:
+    def stop(self) -> None:
         if self._thread.is_alive() and not self._has_ended:
             self._has_ended = True
             self._due.set()

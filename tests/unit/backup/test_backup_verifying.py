@@ -15,9 +15,9 @@ from peer.backup.target.names import time_to_name
 from tests.support.backup.copier_world import CopierWorld
 from tests.support.cli.runner import Atoll, Ran
 from tools.lab.sim.backup.target import File
-from tools.restoring.doubts import Doubt, Kind
-from tools.restoring.proof import Proof
+from tools.restoring.caveats import Caveat, CaveatKind
 from tools.restoring.source import Source
+from tools.restoring.verifying import CheckCommand
 
 
 class Backup(CopierWorld):
@@ -55,13 +55,13 @@ class Backup(CopierWorld):
 
     def before_reading(self, change: Callable[[], object]) -> None:
         """Change the target between the listing of the key and its reading."""
-        verify = Proof._verify
+        verify = CheckCommand._verify
 
         def late(*arguments: Any) -> list[str]:
             change()
             return verify(*arguments)
 
-        self._monkeypatch.setattr(Proof, "_verify", late)
+        self._monkeypatch.setattr(CheckCommand, "_verify", late)
 
     def check(self) -> Ran:
         asyncio.run(marks.write_claim(self.store, self.now_us + 1))
@@ -154,11 +154,11 @@ def test_a_damaged_content_is_found_although_its_first_record_is_pruned_meanwhil
 def test_a_doubt_about_the_choice_of_the_target_is_not_lost(
     backup: Backup, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    begin = Proof.__init__
+    begin = CheckCommand.__init__
 
-    def doubting(proof: Proof, source: Source, identities: None) -> None:
-        source.doubts = [Doubt(Kind.OTHER_HAS_MORE, names=["/other"])]
+    def doubting(proof: CheckCommand, source: Source, identities: None) -> None:
+        source.caveats = [Caveat(CaveatKind.OTHER_HAS_MORE, names=["/other"])]
         begin(proof, source, identities)
 
-    monkeypatch.setattr(Proof, "__init__", doubting)
+    monkeypatch.setattr(CheckCommand, "__init__", doubting)
     assert backup.check().code == 7

@@ -23,18 +23,19 @@ from tools.clikit.output import clean, count_text, emit_one, size_text
 from tools.clikit.parallel import Tally, pages, run_parallel
 from tools.clikit.progress import Steps, Transfers
 from tools.clikit.session import note
-from tools.restoring.doubts import about_time
+from tools.restoring.caveats import time_caveats
+from tools.restoring.formatting import exactly, label_of, when
 from tools.restoring.history import History
-from tools.restoring.plan import exactly, label_of, size_of, unrecorded, when
-from tools.restoring.shortfall import NAMED_MOST, limits_of, search, text_of
+from tools.restoring.lost_files import NAMED_MOST, limits_of, search, text_of
+from tools.restoring.plan import size_of, unrecorded_contents
 from tools.restoring.source import Damaged, Source
-from tools.restoring.wording import doubt_text
+from tools.restoring.wording import caveat_text
 
 JOBS = 8
 SAMPLE_KEYS, SAMPLE_BYTES = 200, 1 << 30
 
 
-class Proof:
+class CheckCommand:
     def __init__(self, source: Source, identities: Cipher | None) -> None:
         self._source = source
         self._pruned_us = source.open(identities).pruned_us
@@ -69,18 +70,18 @@ class Proof:
         if share is None:
             share = min(1.0, SAMPLE_KEYS / max(1, self._keys), SAMPLE_BYTES / max(1, self._bytes))
         self._read(share)
-        doubts = list(map(doubt_text, [*self._source.doubts, *about_time(None, self._claims, 0)]))
+        caveats = list(map(caveat_text, [*self._source.caveats, *time_caveats(None, self._claims, 0)]))
         if check.inventory is None or check.is_stale or check.unreadable:
-            doubts.append(
+            caveats.append(
                 "the inventory does not vouch for all files; `atoll backup check NAME` writes a new one"
             )
         if self._unrecorded:
-            doubts.append(f"no record describes {count_text(self._unrecorded, 'content')}, named above")
+            caveats.append(f"no record describes {count_text(self._unrecorded, 'content')}, named above")
         if self._unread:
-            doubts.append(f"{count_text(self._unread, 'key')} could not be read, for the reasons above")
+            caveats.append(f"{count_text(self._unread, 'key')} could not be read, for the reasons above")
         limits = limits_of(check, max(self._claims.first_us, self._pruned_us) if self._claims else None)
-        self._report(list(limits), doubts, check.inventory and check.inventory.time_us)
-        return DEGRADED if self._found else PARTLY if doubts else DONE
+        self._report(list(limits), caveats, check.inventory and check.inventory.time_us)
+        return DEGRADED if self._found else PARTLY if caveats else DONE
 
     def _look_at(self, history: History) -> History:
         """Note what the listing shows to be missing or cut short. It is no snapshot, so such a folder is listed again."""
@@ -89,7 +90,7 @@ class Proof:
             for file, _, folder in history.spans():
                 if isinstance(file, Record) and file in doubted and not folder.is_intact(file):
                     self._find(f"{_label(file)}: the target has lost a file of it, or a part of one")
-        for name in unrecorded(history, None, self._claimed_us):
+        for name in unrecorded_contents(history, None, self._claimed_us):
             self._unrecorded += 1
             self._say(clean(f"atoll: {label_of(history.name)}: {name} has no record"))
         return history
@@ -173,7 +174,7 @@ class Proof:
         if len(self._findings) < NAMED_MOST:
             self._findings.append(finding)
 
-    def _report(self, limits: list[str], doubts: list[str], inventory_us: int | None) -> None:
+    def _report(self, limits: list[str], caveats: list[str], inventory_us: int | None) -> None:
         claims, address = self._claims, str(self._source.address)
         complete_us = self._latest.time_us if self._latest else self._claimed_us
         left_out = list(claims.selected.left_out) if claims else []
@@ -181,10 +182,10 @@ class Proof:
             "from": address, "copied_up_to": claims and exactly(complete_us), "left_out": left_out,
             "inventory": inventory_us and exactly(inventory_us), "keys": self._keys, "read_keys": self._read_keys,
             "read_bytes": self._read_bytes, "unread": self._unread, "found": self._found, "findings": self._findings,
-            "doubts": doubts,
+            "doubts": caveats,
         }  # fmt: skip
         read = f"{self._read_keys:,} read{'' if self._found else ' and verified'} ({size_text(self._read_bytes)})"
-        found = "no damaged version, but not all is proven" if doubts else "nothing wrong"
+        found = "no damaged version, but not all is proven" if caveats else "nothing wrong"
         if self._found:
             found = f"{count_text(self._found, 'version')} lost or damaged, named above"
         lines = [("backup", address + (f", complete up to {when(complete_us)}" if claims else ""))]
@@ -192,7 +193,7 @@ class Proof:
             lines.append(("as it was", f"on {when(self._source.target_at_us)}"))
         lines += [("left out", what) for what in left_out] + [("limit", text) for text in limits]
         lines += [("checked", f"{count_text(self._keys, 'key')} listed, {read}"), ("found", found)]
-        emit_one(row, address, lines + [("not proven", doubt) for doubt in doubts])
+        emit_one(row, address, lines + [("not proven", caveat) for caveat in caveats])
 
 
 def _label(record: Record) -> str:

@@ -26,7 +26,9 @@ LEFT = (
 )
 
 
-def mend(source: Source, client: Client, named: tuple[str, str] | None, jobs: int, dry_run: bool) -> int:
+def repair_damaged(
+    source: Source, client: Client, named: tuple[str, str] | None, jobs: int, dry_run: bool
+) -> int:
     """Mend all damaged versions, or those of one bucket, folder or key. Return the exit code. `source` is open."""
 
     def stop() -> None:
@@ -34,7 +36,7 @@ def mend(source: Source, client: Client, named: tuple[str, str] | None, jobs: in
         client.close()
 
     def work(one: Row) -> str:
-        return _mend(source, client, one, progress, dry_run)
+        return _repair_version(source, client, one, progress, dry_run)
 
     def wanted() -> Iterator[Row]:
         for one in _listed(client, named):
@@ -89,7 +91,7 @@ def _is_within(one: Row, bucket: str, name: str) -> bool:
     return bool(one["bucket"] == bucket and (one["key"] == name or one["key"].startswith(folder)))
 
 
-def _mend(source: Source, client: Client, one: Row, progress: Transfers, dry_run: bool) -> str:
+def _repair_version(source: Source, client: Client, one: Row, progress: Transfers, dry_run: bool) -> str:
     """Return the cluster's outcome, which is a key of _SAID."""
     record, described = _copy_of(source, one)
     with (

@@ -9,15 +9,16 @@ from tools.clikit.common_options import cluster_options
 from tools.clikit.exits import UnsafeRefusal
 from tools.clikit.output import count_text
 from tools.clikit.session import can_ask, confirm
-from tools.restoring.doubts import Doubt, Kind
+from tools.restoring.caveats import Caveat, CaveatKind
+from tools.restoring.formatting import at_option, listed, when
 from tools.restoring.grants import LateGrants
-from tools.restoring.plan import MINUTE_US, Part, Plan, at_option, listed, when
+from tools.restoring.plan import MINUTE_US, Part, RestorePlan
 
 MAX_BUCKETS = 10
 
 
-class Lag:
-    def __init__(self, plan: Plan, first_us: int, now_us: int, reading: Sequence[str]) -> None:
+class LaggingBackup:
+    def __init__(self, plan: RestorePlan, first_us: int, now_us: int, reading: Sequence[str]) -> None:
         """`first_us`: the earliest --at. `reading`: the options that open the backup."""
         self._plan, self._first_us = plan, first_us
         self._is_in_future = plan.claimed_us > now_us + MINUTE_US
@@ -38,25 +39,25 @@ class Lag:
             if more := part.removed - len(part.removed_names):
                 yield f"  and {more:,} more in {part.scope.bucket}; --dry-run lists all"
 
-    def doubts(self) -> Iterator[Doubt]:
+    def caveats(self) -> Iterator[Caveat]:
         plan, cover, since = self._plan, self._plan.cover, [self._plan.covered_us]
         if unsure := sorted({part.scope.bucket for part in self._unsure}):
-            kind = Kind.INEXACT if cover.exact_us >= self._first_us else Kind.NEVER_EXACT
-            yield Doubt(kind, [cover.exact_us], unsure)
+            kind = CaveatKind.INEXACT if cover.exact_us >= self._first_us else CaveatKind.NEVER_EXACT
+            yield Caveat(kind, [cover.exact_us], unsure)
             if self._is_in_future:
-                yield Doubt(Kind.DATED_IN_FUTURE)
+                yield Caveat(CaveatKind.DATED_IN_FUTURE)
         if 0 < cover.exact_us < cover.covered_us:  # COVER-3
-            yield Doubt(Kind.OUTRUN, since)
+            yield Caveat(CaveatKind.OUTRUN, since)
         if plan.is_in_use:
-            yield Doubt(Kind.WRITTEN_MEANWHILE, [max(cover.exact_us, self._first_us)])
+            yield Caveat(CaveatKind.WRITTEN_MEANWHILE, [max(cover.exact_us, self._first_us)])
         if plan.recovered_buckets:
-            yield Doubt(Kind.BUCKETS_RECOVERED, since, plan.recovered_buckets)
+            yield Caveat(CaveatKind.BUCKETS_RECOVERED, since, plan.recovered_buckets)
         if removed := sum(part.removed for part in self._recovering):
-            yield Doubt(Kind.FILES_RECOVERED, since, files=removed)
+            yield Caveat(CaveatKind.FILES_RECOVERED, since, files=removed)
         if self._grants.withheld:
-            yield Doubt(Kind.GRANTS_WITHHELD, since, self._grants.withheld)
+            yield Caveat(CaveatKind.GRANTS_WITHHELD, since, self._grants.withheld)
         if self._grants.kept:
-            yield Doubt(Kind.GRANTS_KEPT, since, self._grants.kept)
+            yield Caveat(CaveatKind.GRANTS_KEPT, since, self._grants.kept)
 
     def ask(self) -> None:
         """Before anything is written."""
@@ -91,7 +92,7 @@ class Lag:
                 yield f"  {shlex.join([*restore, *self._reading, *self._cluster])}"
 
 
-def missing_renames(plan: Plan) -> Iterator[str]:
+def missing_renames(plan: RestorePlan) -> Iterator[str]:
     """The note for a restore of a part, which recovers nothing."""
     at = at_option(max(plan.covered_us, plan.first_us))
     for part in plan.parts:

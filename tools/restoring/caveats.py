@@ -13,7 +13,7 @@ from peer.backup.target.marks import MAX_CLAIM_GAP_US, BackupClaim, ClaimHistory
 from tools.restoring.deletions import MINUTE_US
 
 
-class Kind(Enum):
+class CaveatKind(Enum):
     # The time that is restored
     NEVER_COMPLETE = auto()
     PRUNED = auto()
@@ -54,8 +54,8 @@ class Kind(Enum):
     GRANTS_KEPT = auto()
 
 
-class Doubt(NamedTuple):
-    kind: Kind
+class Caveat(NamedTuple):
+    kind: CaveatKind
     times_us: Sequence[int] = ()
     names: Sequence[str] = ()
     files: int = 0
@@ -71,42 +71,42 @@ class Writer(NamedTuple):
     """Up to when it has copied all changes. An idle cluster tells the target only once a day."""
 
 
-def about_time(at_us: int | None, claims: ClaimHistory | None, pruned_us: int) -> list[Doubt]:
+def time_caveats(at_us: int | None, claims: ClaimHistory | None, pruned_us: int) -> list[Caveat]:
     """`at_us` None means the newest state."""
     if claims is None:
-        return [Doubt(Kind.NEVER_COMPLETE)]
+        return [Caveat(CaveatKind.NEVER_COMPLETE)]
     if at_us is None:
         return []
     if at_us < pruned_us:
-        return [Doubt(Kind.PRUNED, [pruned_us])]
+        return [Caveat(CaveatKind.PRUNED, [pruned_us])]
     if at_us > claims.last_us:
-        return [Doubt(Kind.AFTER_LAST_CLAIM)]
+        return [Caveat(CaveatKind.AFTER_LAST_CLAIM)]
     if at_us - claims.selected.time_us > MAX_CLAIM_GAP_US:
-        return [Doubt(Kind.LONG_AFTER_CLAIM, [claims.selected.time_us])]
+        return [Caveat(CaveatKind.LONG_AFTER_CLAIM, [claims.selected.time_us])]
     return []
 
 
-def about_group(first_us: int, pruned_us: int) -> list[Doubt]:
+def about_group(first_us: int, pruned_us: int) -> list[Caveat]:
     """Pruning may have taken the beginning of a group of deletions."""
-    return [Doubt(Kind.PRUNED, [pruned_us])] if first_us - 2 * MINUTE_US < pruned_us else []
+    return [Caveat(CaveatKind.PRUNED, [pruned_us])] if first_us - 2 * MINUTE_US < pruned_us else []
 
 
-def about_buckets(claim: BackupClaim, buckets: Iterable[str]) -> list[Doubt]:
+def about_buckets(claim: BackupClaim, buckets: Iterable[str]) -> list[Caveat]:
     """The target has these buckets, but the claim may not cover them."""
     names = [
         name
         for name in buckets
         if (claim.buckets and name not in claim.buckets) or encrypted_bucket_phrase(name) in claim.left_out
     ]
-    return [Doubt(Kind.NOT_COPIED, [claim.time_us], names)] if names else []
+    return [Caveat(CaveatKind.NOT_COPIED, [claim.time_us], names)] if names else []
 
 
-def with_writer(doubts: list[Doubt], at_us: int | None, writer: Writer, claimed_us: int) -> list[Doubt]:
+def with_writer(caveats: list[Caveat], at_us: int | None, writer: Writer, claimed_us: int) -> list[Caveat]:
     """Correct the doubts by what the writing cluster knows. `claimed_us` is the last claim at the target."""
     if writer.written_us > claimed_us:
-        return [*doubts, Doubt(Kind.ROLLED_BACK, [writer.written_us])]
+        return [*caveats, Caveat(CaveatKind.ROLLED_BACK, [writer.written_us])]
     if at_us is None and writer.state in ("copying", "late", "failing"):
-        return [*doubts, Doubt(Kind.NOT_CURRENT, names=[writer.state])]
+        return [*caveats, Caveat(CaveatKind.NOT_CURRENT, names=[writer.state])]
     if at_us is not None and at_us <= writer.copied_us:
-        return [doubt for doubt in doubts if doubt.kind is not Kind.AFTER_LAST_CLAIM]
-    return doubts
+        return [caveat for caveat in caveats if caveat.kind is not CaveatKind.AFTER_LAST_CLAIM]
+    return caveats
