@@ -1,8 +1,12 @@
-"""Judges a cluster with a code: what may still fail, by the seats, and what is being recoded. Pure.
+"""Reports on a cluster that uses erasure coding: how many more failures it tolerates, and how far recoding has got.
 
-A holder counts only if it is known to lack nothing (`Snapshot.lacking_fragments`).
-While fragments may be misplaced, the seats do not
-say where the bytes are, and no margin is named.
+A code k+m stores each large chunk as k + m fragments, of which any k are enough to read it. A *seat* is the duty to
+keep one of these fragments for all chunks of a partition, and its *holder* is the member that has the seat. Metadata
+(*heads*) and small chunks are still stored as copies, on the partition's owners.
+
+Tolerance is computed from the seats, and a holder counts only if it is known to lack no fragment. After a change of
+the ring, fragments can be *misplaced*: they have a former code, or are on a former holder. The seats then do not
+show where the data is, so no tolerance is promised. This module does no I/O.
 """
 
 from __future__ import annotations
@@ -28,108 +32,120 @@ from ring.seats import Seats
 from ring.space import usable_bytes
 
 CODER: Final = "coder"
-"""The name of the worker."""
+"""The name of the background worker that turns copies into fragments, and moves or recodes misplaced fragments."""
 USUAL_RATIO: Final = 2 / 3
-"""Data for each byte of fragments, where their code is no longer known."""
+"""The assumed bytes of data for each byte of fragments, if the code of these fragments is no longer known."""
 
 
 class Coded:
-    """One snapshot of a cluster that has a code, or fragments of a former one."""
+    """Evaluates one snapshot of a cluster that has a code, or still has fragments of a former code."""
 
     def __init__(self, snapshot: Snapshot, seatmap: SeatMap) -> None:
         self._snapshot = snapshot
         self.seatmap = seatmap
         self._code = snapshot.epoch.code
         self.fragments_in_place = not snapshot.with_misplaced and not snapshot.hints_dropped
-        """Whether every fragment that is not known to be missing is in its seat."""
+        """Whether every fragment is in its seat, except for those that are known to be missing."""
 
     # --- what may fail
 
     def tolerates(self, peers: int) -> int:
-        """How many peers may fail, if the heads allow `peers` and the margin is `known`."""
+        """How many peers may fail while clients go on, given that the metadata tolerates `peers` failures.
+
+        The result is valid only if `fragments_in_place`.
+        """
         spares = (
-            self.seatmap.spread.spare(self._snapshot.lacking_fragments | one)
-            for one in self._snapshot.reach.views()
+            self.seatmap.spread.spare(self._snapshot.lacking_fragments | unreachable)
+            for unreachable in self._snapshot.reach.views()
         )
         return max(0, min(peers, *spares)) if self._code else peers
 
     def margin(self, heads: Margin) -> Margin:
-        """The machines that may fail, given those that the heads allow."""
+        """Which machines may fail. `heads` is the margin of the metadata, which the fragments can only lower."""
         if not self.fragments_in_place:
             return Margin(min(0, heads.machines), frozenset(self._snapshot.machines))
-        seats = (
+        fragments = (
             self._snapshot.reach.margin(self.seatmap.spread, self._snapshot.lacking_fragments)
             if self._code
             else heads
         )
-        return Margin(min(heads.machines, seats.machines), heads.needed | seats.needed)
+        return Margin(min(heads.machines, fragments.machines), heads.needed | fragments.needed)
 
     def safe_without(self, gone: Collection[str], *, recoding: bool = False) -> bool:
-        """Whether every chunk is known to keep k fragments if these members stop. With `recoding`, misplaced fragments
-        are taken to survive that if all others live, as one loss does by FRAG-2."""
+        """Whether every chunk is known to keep k fragments if the members in `gone` stop.
+
+        With `recoding`, misplaced fragments are assumed to survive this if all members are up, because any
+        acknowledged chunk survives one loss (FRAG-2).
+        """
         snapshot, spread = self._snapshot, self.seatmap.spread
         if spread.owners.isdisjoint(gone) and not any(map(snapshot.may_have_misplaced, gone)):
             return not self.seatmap.unreadable(snapshot.non_voting)
-        known = self.fragments_in_place or (recoding and not snapshot.non_voting)
-        return known and spread.spare(snapshot.lacking_fragments.union(gone)) >= 0
+        trusts_seats = self.fragments_in_place or (recoding and not snapshot.non_voting)
+        return trusts_seats and spread.spare(snapshot.lacking_fragments.union(gone)) >= 0
 
-    def _survives(self) -> tuple[int | None, int | None]:
-        """How many peers, and how many machines, may be lost for good (LOSS-1)."""
+    def _survivable_losses(self) -> tuple[int | None, int | None]:
+        """How many peers, and how many machines, may be lost permanently (LOSS-1); None where that is unknown."""
         if not self.fragments_in_place:
             return None, None
         snapshot, seatmap = self._snapshot, self.seatmap
-        needs = [
+        # Each pair has sets of members of which enough must remain, and the members that already do not count.
+        requirements = [
             (seatmap.heads, snapshot.lacking_copies),
             (seatmap.voters, snapshot.non_voting),
             (seatmap.copies, snapshot.lacking_fragments),
             *([(seatmap.spread, snapshot.lacking_fragments)] if self._code else []),
         ]
         return (
-            max(0, min(one.spare(unusable) for one, unusable in needs)),
-            max(0, min(one.margin(unusable).machines for one, unusable in needs)),
+            max(0, min(spread.spare(unusable) for spread, unusable in requirements)),
+            max(0, min(spread.margin(unusable).machines for spread, unusable in requirements)),
         )
 
     # --- reasons and warnings
 
     def reasons(self) -> list[Reason]:
-        snapshot, found = self._snapshot, list[Reason]()
+        """The health reasons about fragments: too few to read, too few holders, or still being moved."""
+        snapshot, reasons = self._snapshot, list[Reason]()
         if unreadable := self.seatmap.unreadable(snapshot.non_voting):
             message = (
                 f"the large objects of {counted(unreadable, 'partition')} cannot be read:"
                 f" fewer than {self.seatmap.k} of their {self.seatmap.width} fragments are on peers that answer"
             )
-            found.append({"code": "fragments_unreadable", "message": message})
-        if self._vacant():
+            reasons.append({"code": "fragments_unreadable", "message": message})
+        if self._vacant_seats():
             width, holders = self.seatmap.width, len(self.seatmap.spread.owners)
             message = (
                 f"the code {self._code} needs {width} peers, but only {holders}"
                 f" hold fragments: {counted(width - holders, 'more is', 'more are')} needed"
             )
-            fits = 3 <= snapshot.epoch.replicas <= holders
+            a_code_fits = 3 <= snapshot.epoch.replicas <= holders
             recode = step(
                 "run",
-                purpose="choose a code that fits" if fits else "go back to copies",
-                command=f"atoll ring set-code {'auto' if fits else 'off'}",
+                purpose="choose a code that fits" if a_code_fits else "go back to copies",
+                command=f"atoll ring set-code {'auto' if a_code_fits else 'off'}",
                 otherwise="you cannot add a disk",
             )
-            found.append({"code": "seats_vacant", "message": message})
+            reasons.append({"code": "seats_vacant", "message": message})
             if snapshot.disks.of_member:
-                found[-1].update(advice(add_disks_step(snapshot, width - holders), recode))
-            elif not fits:
-                found[-1]["remedy"] = f"Add {counted(width - holders, 'disk')}. {advice(recode)['remedy']}"
+                reasons[-1].update(advice(add_disks_step(snapshot, width - holders), recode))
+            elif not a_code_fits:
+                reasons[-1]["remedy"] = f"Add {counted(width - holders, 'disk')}. {advice(recode)['remedy']}"
         if moving := self.moving():
-            found.append({"code": "fragments_moving", "message": moving})
-        return found
+            reasons.append({"code": "fragments_moving", "message": moving})
+        return reasons
 
     def moving(self) -> str:
-        """Why the seats do not say where all fragments are; "" if they do."""
+        """A sentence that explains why fragments may not be in their seats; "" if all are."""
         snapshot = self._snapshot
         if not snapshot.with_misplaced:
-            waits = snapshot.epoch.unsettled and not snapshot.lacking_fragments
-            return "the peers have yet to confirm that all fragments are in their places" if waits else ""
-        if misplaced := self._sum("misplaced"):
-            what = "moved or recoded" if self._code else "turned into copies"
-            return f"{counted(misplaced, 'fragment is', 'fragments are')} still to be {what}"
+            is_unconfirmed = snapshot.epoch.unsettled and not snapshot.lacking_fragments
+            return (
+                "the peers have yet to confirm that all fragments are in their places"
+                if is_unconfirmed
+                else ""
+            )
+        if misplaced := self._total("misplaced"):
+            action = "moved or recoded" if self._code else "turned into copies"
+            return f"{counted(misplaced, 'fragment is', 'fragments are')} still to be {action}"
         if absent := snapshot.with_misplaced & snapshot.non_voting:
             return f"fragments that were still to be moved may be only on {snapshot.describe(absent)}"
         return (
@@ -137,14 +153,20 @@ class Coded:
         )
 
     def warnings(self) -> list[Reason]:
-        plain = [
-            one.name for one in self._snapshot.answering if self._snapshot.info(one.id).get("codec") == PLAIN
+        """A warning for each peer that lacks ISA-L, the fast library for erasure coding."""
+        slow_peers = [
+            member.name
+            for member in self._snapshot.answering
+            if self._snapshot.info(member.id).get("codec") == PLAIN
         ]
         message = "computes fragments in plain Python, some 30 times slower: it cannot use ISA-L"
-        return [{"code": "codec_slow", "node": name, "message": f"{name} {message}"} for name in plain]
+        return [{"code": "codec_slow", "node": name, "message": f"{name} {message}"} for name in slow_peers]
 
     def exposed(self, tolerates: int) -> list[Reason]:
-        """The warning that the seats let no machine fail. That the only machine may not fail is no warning."""
+        """The warning that fragments become unreadable if one machine fails, if that is so.
+
+        `tolerates` is the number of peers that may fail. A cluster of one machine gets no warning.
+        """
         spread = self.seatmap.spread
         if self._code is None or len(spread.machines) < 2:
             return []
@@ -154,7 +176,7 @@ class Coded:
                 f" ({names(crowded)}), and {self._code} survives the loss of only {self._code.m};"
                 " if that machine fails, some data cannot be read"
             )
-            todo = step(
+            next_step = step(
                 "run", purpose="add a machine, or choose a code that fits", command="atoll ring set-code auto"
             )
         elif (
@@ -163,191 +185,233 @@ class Coded:
             and self._snapshot.reach.margin(spread, self._snapshot.lacking_fragments).machines <= 0
         ):
             message = "no machine may fail now, because fragments on others are missing or out of reach"
-            todo = step("wait", purpose="all fragments are there again before you stop a machine")
+            next_step = step("wait", purpose="all fragments are there again before you stop a machine")
         else:
             return []
-        return [{"code": "no_machine_may_fail", "message": message, **advice(todo)}]
+        return [{"code": "no_machine_may_fail", "message": message, **advice(next_step)}]
 
-    # --- the record
+    # --- the summary for the API
 
     def to_map(self, peers: int, machines: int | None) -> Coding:
-        """`peers` and `machines` may fail while clients go on; `machines` is None unless the cluster is shown by machine."""
+        """Build the `coding` part of the cluster's status: space, tolerance, progress, and a message about them.
+
+        `peers` and `machines` are how many of each may fail while clients go on. `machines` is None unless status
+        groups the peers by machine.
+        """
         snapshot, epoch, seatmap = self._snapshot, self._snapshot.epoch, self.seatmap
-        ratio = seatmap.k / seatmap.width if self._code else 1 / epoch.table.width
-        stored, copies, moving = self._stored(), self._sum("copy_bytes"), self._sum("moving_bytes")
-        waiting = copies / epoch.table.width + moving * (ratio if self._code else USUAL_RATIO)
-        done = max(0, stored - copies - moving) * ratio
-        looked = all(snapshot.has_counted_misplaced(one.id) for one in snapshot.living)
-        survives_disks, survives_machines = self._survives()
-        used = self._used(ratio)
-        rooms = forecast.rooms({one.id: snapshot.info(one.id) for one in epoch.members})
-        told: Coding = {
+        data_ratio = seatmap.k / seatmap.width if self._code else 1 / epoch.table.width
+        stored, copies, moving = (
+            self._bytes_on_disks(),
+            self._total("copy_bytes"),
+            self._total("moving_bytes"),
+        )
+        # Progress is measured in bytes of data, without further copies and parity.
+        data_waiting = copies / epoch.table.width + moving * (data_ratio if self._code else USUAL_RATIO)
+        data_done = max(0, stored - copies - moving) * data_ratio
+        all_scanned = all(snapshot.has_counted_misplaced(member.id) for member in snapshot.living)
+        survives_disks, survives_machines = self._survivable_losses()
+        used = self._used_bytes(data_ratio)
+        rooms = forecast.rooms({member.id: snapshot.info(member.id) for member in epoch.members})
+        summary: Coding = {
             "code": str(self._code) if self._code else None,
-            "raw_bytes": sum(one.weight for one in epoch.members if one.state == ACTIVE),
+            "raw_bytes": sum(member.weight for member in epoch.members if member.state == ACTIVE),
             "usable_bytes": max(used, usable_bytes(epoch, rooms)),  # the others go on when one disk is full
             "used_bytes": used,
             "survives_disks": survives_disks,
             "survives_machines": survives_machines,
-            "vacant": self._vacant(),
+            "vacant": self._vacant_seats(),
             "unreadable": seatmap.unreadable(snapshot.non_voting),
             "as_copies": seatmap.as_copies(snapshot.non_voting | snapshot.read_only | snapshot.full),
             "copy_bytes": copies // epoch.table.width,
             "moving_bytes": moving,
-            "done": looked and not (waiting or snapshot.with_misplaced or epoch.unsettled),
-            "part": int(1000 * done / (done + waiting)) / 1000 if waiting else None,
-            "left_s": self.left_s() if waiting else None,
+            "done": all_scanned and not (data_waiting or snapshot.with_misplaced or epoch.unsettled),
+            "part": int(1000 * data_done / (data_done + data_waiting)) / 1000 if data_waiting else None,
+            "left_s": self.left_s() if data_waiting else None,
             "message": "",
             "look": FINE,
         }
-        sentences = [self._margin(told, peers, machines), self._new_data(told), self._progress(told)]
-        told["message"] = " ".join(filter(None, sentences))
-        told["look"] = ACT if told["unreadable"] else FINE if peers and not told["as_copies"] else MIND
+        sentences = [
+            self._tolerance_sentence(summary, peers, machines),
+            self._new_data_sentence(summary),
+            self._progress_sentence(summary),
+        ]
+        summary["message"] = " ".join(filter(None, sentences))
+        summary["look"] = (
+            ACT if summary["unreadable"] else FINE if peers and not summary["as_copies"] else MIND
+        )
         if (
             epoch.kind == "final"
             and self.fragments_in_place
             and not snapshot.lacking_fragments
             and seatmap.offer
         ):
-            told["offer"] = seatmap.offer
-        return told
+            summary["offer"] = seatmap.offer
+        return summary
 
     def left_s(self) -> float | None:
-        """Seconds that the slowest coder needs; None if one with work does not say, or if the work waits."""
-        if self._waits():
+        """Seconds until the slowest coder is done; None if the work is blocked, or a busy coder has no estimate."""
+        if self._why_coding_waits():
             return None
-        times: list[float] = []
+        estimates_s: list[float] = []
         for member in self._snapshot.living:
-            if (coder := self._coder(member.id)) and coder["queue"]:
+            if (coder := self._coder_report(member.id)) and coder["queue"]:
                 if (left_s := coder.get("left_s")) is None:
                     return None
-                times.append(left_s)
-        return round(max(times), 1) if times else None
+                estimates_s.append(left_s)
+        return round(max(estimates_s), 1) if estimates_s else None
 
-    def _coder(self, member: str) -> WorkerReport | None:
+    def _coder_report(self, member: str) -> WorkerReport | None:
         return next(
-            (one for one in self._snapshot.healing(member).get("workers", ()) if one["name"] == CODER), None
+            (
+                worker
+                for worker in self._snapshot.healing(member).get("workers", ())
+                if worker["name"] == CODER
+            ),
+            None,
         )
 
-    def _waits(self) -> str:
-        """What holds the coders back, to follow "coding"; "" if nothing is known to."""
+    def _why_coding_waits(self) -> str:
+        """A phrase that completes "coding ...", such as "waits for more disks"; "" if nothing blocks the coders."""
         snapshot = self._snapshot
         targets = self.seatmap.spread.owners if self._code else self.seatmap.copies.owners
         if down := targets & (snapshot.non_voting | snapshot.read_only):
             return f"waits for {snapshot.describe(down)}"
-        if self._vacant():
+        if self._vacant_seats():
             return "waits for more disks"
-        coders = {one.id: coder for one in snapshot.answering if (coder := self._coder(one.id))}
+        coders = {
+            member.id: coder for member in snapshot.answering if (coder := self._coder_report(member.id))
+        }
         if paused := [member for member, coder in coders.items() if coder["state"] == "paused"]:
             return f"is paused on {snapshot.describe(paused)}"
         if not any(coder["rate"] for coder in coders.values() if coder["queue"]):
             for member, coder in coders.items():
-                if why := coder["last_error"]:
-                    return why if CODER_WAITS.match(why) else f"fails on {snapshot.describe([member])}: {why}"
+                if error := coder["last_error"]:
+                    return (
+                        error
+                        if CODER_WAITS.match(error)
+                        else f"fails on {snapshot.describe([member])}: {error}"
+                    )
         return ""
 
-    def _vacant(self) -> int:
+    def _vacant_seats(self) -> int:
         seats = self._snapshot.epoch.seats
         return seats.vacant if seats else 0
 
-    def _sum(self, what: Literal["copy_bytes", "moving_bytes", "misplaced"]) -> int:
+    def _total(self, field: Literal["copy_bytes", "moving_bytes", "misplaced"]) -> int:
         reports = (self._snapshot.coding(member.id) for member in self._snapshot.living)
-        return sum(told[what] for told in reports if told)
+        return sum(report[field] for report in reports if report)
 
-    def _used(self, ratio: float) -> int:
-        """What the data takes of the usable space once it has its form. `ratio`: data for each byte on the disks."""
+    def _used_bytes(self, data_ratio: float) -> int:
+        """How much of the usable space the data takes once recoding is done.
+
+        Usable space is counted in large objects. Small chunks stay copies, so their bytes on disk are converted with
+        `data_ratio`, the bytes of data for each byte on disk.
+        """
         snapshot, table = self._snapshot, self._snapshot.epoch.table
-        data = forecast.stored(snapshot.epoch, {one.id: snapshot.info(one.id) for one in snapshot.living})
-        return round((data.small * table.width * ratio + data.copies + data.coded) * table.partitions)
+        data = forecast.stored(
+            snapshot.epoch, {member.id: snapshot.info(member.id) for member in snapshot.living}
+        )
+        return round((data.small * table.width * data_ratio + data.copies + data.coded) * table.partitions)
 
-    def _stored(self) -> float:
-        """Bytes on all disks. A member that has never reported is taken to be as full as the others."""
+    def _bytes_on_disks(self) -> float:
+        """The bytes on all disks. A member that has never reported is assumed to be as full as the others."""
         members = self._snapshot.epoch.members
-        used = {one: self._snapshot.info(one.id).get("used_bytes") for one in members}
-        told = {one: value for one, value in used.items() if value is not None}
-        unknown = sum(one.weight for one in members if one not in told and one.state == ACTIVE)
-        return sum(told.values()) * (1 + unknown / max(1, sum(one.weight for one in told)))
+        used = {member: self._snapshot.info(member.id).get("used_bytes") for member in members}
+        reported = {member: size for member, size in used.items() if size is not None}
+        unreported_weight = sum(
+            member.weight for member in members if member not in reported and member.state == ACTIVE
+        )
+        return sum(reported.values()) * (
+            1 + unreported_weight / max(1, sum(member.weight for member in reported))
+        )
 
     # --- sentences
 
-    def _margin(self, told: Coding, peers: int, machines: int | None) -> str:
-        noun, survives = "peer" if machines is None else "disk", told["survives_disks"]
-        if told["unreadable"]:
-            return f"The large objects of {counted(told['unreadable'], 'partition')} cannot be read."
+    def _tolerance_sentence(self, summary: Coding, peers: int, machines: int | None) -> str:
+        noun, survives = "peer" if machines is None else "disk", summary["survives_disks"]
+        if summary["unreadable"]:
+            return f"The large objects of {counted(summary['unreadable'], 'partition')} cannot be read."
         if survives is None:
-            down = not self._snapshot.non_voting.isdisjoint(self.seatmap.copies.owners)
-            return f"No further {noun} may fail." if down else "What may fail is not known yet."
+            an_owner_is_down = not self._snapshot.non_voting.isdisjoint(self.seatmap.copies.owners)
+            return f"No further {noun} may fail." if an_owner_is_down else "What may fail is not known yet."
         if not peers:
             return f"No further {noun} may fail."
-        return sentence(_may_fail(peers, machines), fewer(survives, peers, noun))
+        return sentence(_client_impact(peers, machines), fewer(survives, peers, noun))
 
-    def _new_data(self, told: Coding) -> str:
-        part = told["as_copies"] / self._snapshot.epoch.table.partitions
-        if part in (0, 1):
-            return "New data is stored as copies." if part else ""
-        return f"{percent(part)} of new data is stored as copies."
+    def _new_data_sentence(self, summary: Coding) -> str:
+        fraction = summary["as_copies"] / self._snapshot.epoch.table.partitions
+        if fraction in (0, 1):
+            return "New data is stored as copies." if fraction else ""
+        return f"{percent(fraction)} of new data is stored as copies."
 
-    def _progress(self, told: Coding) -> str:
-        if told["part"] is None:
+    def _progress_sentence(self, summary: Coding) -> str:
+        if summary["part"] is None:
             return (
                 ""
-                if told["done"] or self._snapshot.epoch.unsettled or self._snapshot.lacking_fragments
+                if summary["done"] or self._snapshot.epoch.unsettled or self._snapshot.lacking_fragments
                 else "Atoll looks for data to recode."
             )
-        if not told["moving_bytes"]:
-            what = "is still copies, and is being coded"
+        if not summary["moving_bytes"]:
+            state = "is still copies, and is being coded"
         else:
-            what = "is being moved or recoded" if self._code else "is being turned into copies"
-        if waits := self._waits():
-            what = "is still to be moved or recoded" if told["moving_bytes"] else "is still copies"
-            return f"{percent(1 - told['part'])} of the data {what}; coding {waits}."
-        left = "" if told["left_s"] is None else f"; {span(told['left_s'])} left"
-        return f"{percent(1 - told['part'])} of the data {what}{left}."
+            state = "is being moved or recoded" if self._code else "is being turned into copies"
+        if obstacle := self._why_coding_waits():
+            state = "is still to be moved or recoded" if summary["moving_bytes"] else "is still copies"
+            return f"{percent(1 - summary['part'])} of the data {state}; coding {obstacle}."
+        time_left = "" if summary["left_s"] is None else f"; {span(summary['left_s'])} left"
+        return f"{percent(1 - summary['part'])} of the data {state}{time_left}."
 
 
 def add_disks_step(snapshot: Snapshot, count: int) -> Step:
-    """Add disks that are no smaller than the smallest, to the machine that has the fewest."""
+    """The advice to add `count` disks, each at least as large as the smallest, to the machine with the fewest."""
     active = [member for member in snapshot.epoch.members if member.state == ACTIVE]
     machine = min((len(snapshot.machines[member.zone]), member.zone) for member in active)[1]
     return step("add_disks", machine=machine, count=count, bytes=min(member.weight for member in active))
 
 
 def afterwards(wanted: Epoch, seats: Seats, dead: Collection[str], by_machine: bool) -> str:
-    """What may fail once the ring is `wanted` and all data is in its `seats`, if `dead` members are still dead."""
+    """Describe, for the plan of a ring change, how large objects will be stored and what may then fail.
+
+    `wanted` is the ring after the change, and `seats` are its seats. The members in `dead` are assumed to stay down.
+    """
     zones, code = {member.id: member.zone for member in wanted.members}, seats.code
     holders = Spread((filter(None, row) for row in seats.rows), zones, code.k)
     spreads = Spread.after(wanted), holders
-    peers = max(0, min(one.spare(dead) for one in spreads))
-    machines = max(0, min(one.margin(dead).machines for one in spreads)) if by_machine else None
-    keepers = (
+    peers = max(0, min(spread.spare(dead) for spread in spreads))
+    machines = max(0, min(spread.margin(dead).machines for spread in spreads)) if by_machine else None
+    holders_text = (
         counted(len(holders.machines), "machine") if by_machine else counted(len(holders.owners), "peer")
     )
-    told = f"Afterwards large objects are stored as {code} on {keepers}"
+    text = f"Afterwards large objects are stored as {code} on {holders_text}"
     if seats.vacant:
-        told += f", with only {len(holders.owners)} of their {code.width} fragments"
-    elif len(holders.machines) > 1 and (most := max(holders.max_copies.values())) > code.m:
-        told += f", up to {most} fragments on one machine"
-    if down := [one.name for one in wanted.members if one.id in holders.owners and one.id in dead]:
-        return f"{told}. {_may_fail(peers, machines)} while {with_verb(down)} down."
-    limit = for_good(wanted, dead, peers, "disk" if by_machine else "peer")
-    return sentence(f"{told}. {_may_fail(peers, machines).replace('another', 'a')}", limit)
+        text += f", with only {len(holders.owners)} of their {code.width} fragments"
+    elif len(holders.machines) > 1 and (max_fragments := max(holders.max_copies.values())) > code.m:
+        text += f", up to {max_fragments} fragments on one machine"
+    if down := [
+        member.name for member in wanted.members if member.id in holders.owners and member.id in dead
+    ]:
+        return f"{text}. {_client_impact(peers, machines)} while {with_verb(down)} down."
+    permanent_losses = for_good(wanted, dead, peers, "disk" if by_machine else "peer")
+    return sentence(f"{text}. {_client_impact(peers, machines).replace('another', 'a')}", permanent_losses)
 
 
 def sentence(*clauses: str) -> str:
+    """Join the clauses that are not empty with semicolons, and add a full stop."""
     return f"{'; '.join(filter(None, clauses))}."
 
 
-def _may_fail(peers: int, machines: int | None) -> str:
-    """What clients would notice. `machines` is None unless the cluster is shown by machine."""
+def _client_impact(peers: int, machines: int | None) -> str:
+    """Describe which failures clients would notice. `machines` is None unless status groups the peers by machine."""
     noun = "peer" if machines is None else "disk"
     if not peers:
         return f"Some requests fail if another {noun} does"
-    some = noun if peers == 1 else f"{peers} {noun}s"
+    subject = noun if peers == 1 else f"{peers} {noun}s"
     if machines:
-        some += f" or {'machine' if peers == 1 else counted(machines, 'machine')}"
-    but = ", but not if a machine does" if machines == 0 else ""
-    return f"Reads and writes continue if any {some} {'fails' if peers == 1 else 'fail'}{but}"
+        subject += f" or {'machine' if peers == 1 else counted(machines, 'machine')}"
+    exception = ", but not if a machine does" if machines == 0 else ""
+    return f"Reads and writes continue if any {subject} {'fails' if peers == 1 else 'fail'}{exception}"
 
 
 def percent(part: float) -> str:
-    """A part above 0 in whole percent, which are 100 only if it is all."""
+    """Format a fraction above 0 as a percentage. Rounding never gives 0 % or 100 %."""
     return "100 %" if part >= 1 else "Less than 1 %" if part < 0.005 else f"{min(99, round(100 * part))} %"

@@ -1,4 +1,7 @@
-"""What status says about links between peers that are cut, or lose packets. Pure."""
+"""Builds the health reasons and warnings about network links between peers that are cut or lose packets.
+
+Where status groups the peers by machine, all links between two machines are reported as one.
+"""
 
 from __future__ import annotations
 
@@ -12,25 +15,25 @@ from peer.reports.records import Reason
 from peer.status.members import Snapshot
 
 MAX_TOLD: Final = 30
-"""Both directions of all links between six machines."""
+"""The limit on reported links. It allows for both directions of all links between six machines."""
 
 Link = tuple[str, str]
-"""From one member to another."""
+"""The ids of the sending member and of the receiving member."""
 
 
 def cut_links(snapshot: Snapshot) -> list[Reason]:
-    """One reason for each two machines or peers of which one cannot reach the other."""
-    groups, reasons = _grouped(snapshot, snapshot.reach.cuts), list[Reason]()
+    """One health reason for each pair of machines or peers of which at least one cannot reach the other."""
+    groups, reasons = _group_by_names(snapshot, snapshot.reach.cuts), list[Reason]()
     for (source, target), links in groups.items():
-        back = groups.get((target, source), [])
-        if back and target < source:
-            continue
-        unreached = {member for _, member in (*links, *back)}
+        reverse_links = groups.get((target, source), [])
+        if reverse_links and target < source:
+            continue  # the opposite direction has reported this pair
+        unreached = {member for _, member in (*links, *reverse_links)}
         message = f"{source} cannot reach {snapshot.describe(unreached)}"
-        if back and source != target:
+        if reverse_links and source != target:
             message = f"{source} and {target} cannot reach each other"
-        members = (one for one in snapshot.epoch.members if one.id in unreached)
-        addresses = names(sorted(snapshot.addresses(one)["peer_address"] for one in members))
+        members = (member for member in snapshot.epoch.members if member.id in unreached)
+        addresses = names(sorted(snapshot.addresses(member)["peer_address"] for member in members))
         remedy = (
             f"Check cables, routes and firewalls between {source} and {target}:"
             f" {addresses} must be open for TCP and UDP."
@@ -44,16 +47,16 @@ def cut_links(snapshot: Snapshot) -> list[Reason]:
 
 
 def lossy_links(snapshot: Snapshot) -> list[Reason]:
-    """One warning for each direction that loses packets."""
-    living = {one.id for one in snapshot.living}
+    """One warning for each direction of a link that loses packets."""
+    living = {member.id for member in snapshot.living}
     losses = {
-        (source, target.id): part
+        (source, target.id): lost_fraction
         for target in snapshot.answering
-        for source, part in snapshot.info(target.id).get("lossy", {}).items()
+        for source, lost_fraction in snapshot.info(target.id).get("lossy", {}).items()
         if source in living
     }
     warnings: list[Reason] = []
-    for (source, target), links in _grouped(snapshot, losses).items():
+    for (source, target), links in _group_by_names(snapshot, losses).items():
         percent = 10 * round(10 * mean(losses[link] for link in links))
         message = f"about {percent} % of the packets from {source} to {target} are lost"
         remedy = f"Check cables, switch ports and load between {names(sorted({source, target}))}."
@@ -62,22 +65,24 @@ def lossy_links(snapshot: Snapshot) -> list[Reason]:
 
 
 def stranded(snapshot: Snapshot, members: Collection[str]) -> list[Reason]:
-    """The reason for members that lack a majority, or k holders, only because links are cut."""
+    """The health reason for `members` that cannot serve requests, because cut links hide too many peers from them."""
     if not members:
         return []
     message = f"requests that are sent to {snapshot.describe(members)} fail: too few peers are in reach there"
     reason: Reason = {"code": "cut_off", "message": message}
     if snapshot.by_machine:
-        zones = sorted({one.zone for one in snapshot.epoch.everybody if one.id in members})
+        zones = sorted({member.zone for member in snapshot.epoch.everybody if member.id in members})
         steps = [step("connect", machine=zone) for zone in zones]
         steps[-1]["purpose"] = "meanwhile send clients to machines that reach the others"
         reason.update(advice(*steps))
     return [reason]
 
 
-def _grouped(snapshot: Snapshot, links: Iterable[Link]) -> dict[tuple[str, str], list[Link]]:
-    """The links by the names of their ends, in order."""
-    name_of = {one.id: one.zone if snapshot.by_machine else one.name for one in snapshot.epoch.everybody}
+def _group_by_names(snapshot: Snapshot, links: Iterable[Link]) -> dict[tuple[str, str], list[Link]]:
+    """Group the links by the names of the machines or peers at their two ends, sorted by these names."""
+    name_of = {
+        member.id: member.zone if snapshot.by_machine else member.name for member in snapshot.epoch.everybody
+    }
     groups: dict[tuple[str, str], list[Link]] = {}
     for source, target in links:
         groups.setdefault((name_of[source], name_of[target]), []).append((source, target))

@@ -1,4 +1,9 @@
-"""Disks with which several members would fail: they hold their databases (`--rows`), or their whole directories."""
+"""Finds physical disks on which several members depend, and builds the warnings about them.
+
+The ring assumes that each member has a disk of its own, so the failure of a shared disk can destroy several copies
+at once. Members share a disk if they keep their metadata databases (their *rows*, see the option `--rows`) on it, or
+if their data directories are on it.
+"""
 
 from __future__ import annotations
 
@@ -13,14 +18,14 @@ from peer.storage.datadir import MIRRORED_FILE
 
 
 class SharedRows(NamedTuple):
-    """One such disk, and the ids of the members that need it."""
+    """A disk that holds the databases of several members. `members` has their ids."""
 
     machine: str
     path: str
     members: set[str]
 
     def warning(self) -> Reason:
-        """For a disk that the cluster cannot do without."""
+        """The warning to show if the cluster would not survive the loss of this disk."""
         message = (
             f"{len(self.members)} disks keep their databases in {self.path} on {self.machine}; if that one disk fails,"
             " objects can be lost"
@@ -38,7 +43,10 @@ class SharedRows(NamedTuple):
 
 
 class SharedDisk(NamedTuple):
-    """A disk with the directories of several members. `atoll serve` refuses new ones there, but keeps those in use."""
+    """A disk that holds the data directories of several members.
+
+    `atoll serve` refuses to create such directories, but keeps using those that exist.
+    """
 
     machine: str
     paths: list[str]
@@ -51,31 +59,34 @@ class SharedDisk(NamedTuple):
 
 
 def of(snapshot: Snapshot) -> list[SharedRows | SharedDisk]:
+    """All disks on which more than one living member depends."""
     return [*_shared_rows(snapshot), *_shared_disks(snapshot)]
 
 
 def _shared_disks(snapshot: Snapshot) -> list[SharedDisk]:
-    groups: dict[tuple[str, str], dict[str, str]] = {}
+    paths_by_disk: dict[tuple[str, str], dict[str, str]] = {}
     for member in snapshot.living:
         if disk := snapshot.disks.of_member.get(member.id):
-            first = snapshot.disks.shares.get(member.id, disk["path"])
-            groups.setdefault((member.zone, first), {})[member.id] = disk["path"]
+            # A member that shares a disk reports the path of another member on it. That path identifies the disk.
+            disk_key = snapshot.disks.shares.get(member.id, disk["path"])
+            paths_by_disk.setdefault((member.zone, disk_key), {})[member.id] = disk["path"]
     return [
         SharedDisk(machine, sorted(paths.values()), set(paths))
-        for (machine, _), paths in groups.items()
+        for (machine, _), paths in paths_by_disk.items()
         if not snapshot.disks.shares.keys().isdisjoint(paths) and len(paths) > 1
     ]
 
 
 def _shared_rows(snapshot: Snapshot) -> list[SharedRows]:
-    """Those that are not known to be mirrors. A member whose own directory is on such a disk needs it, too."""
+    """The disks with the databases of several members. Members do not report a disk that is marked as a mirror."""
     disks: dict[str, SharedRows] = {}
     for member in snapshot.living:
-        system, path = snapshot.info(member.id).get("rows_apart") or ("", "")
-        if system:
-            disks.setdefault(system, SharedRows(member.zone or member.name, path, set())).members.add(
+        file_system, path = snapshot.info(member.id).get("rows_apart") or ("", "")
+        if file_system:
+            disks.setdefault(file_system, SharedRows(member.zone or member.name, path, set())).members.add(
                 member.id
             )
+    # A member whose data directory is on such a disk depends on it, too.
     for member in snapshot.living:
         if disk := disks.get(snapshot.info(member.id).get("file_system", "")):
             disk.members.add(member.id)
