@@ -1,20 +1,23 @@
-"""What lies at the target of a backup. It knows no cluster, so that a restore needs only the target.
+"""Reads and writes the target of a backup: the folder or S3 bucket in which the backup is stored.
 
-names                the folder of a key, and the names of its files; start here
-folders              a key's versions at any time, and what may be pruned
-listings             the same in bounded memory, for a key with many files
-records              the bytes of records; reading records and contents with every check
-marks                whose backup it is, which cluster writes it, the keep, claims
-serials              how far that cluster has written it
-snapshots            whether and how it has changed since a restore
-interruptions        the times of which it may lack states
-inventory            the list of a target's files
-inventory_check      which of them it has lost
-store, opening       what a backup needs of a target; the store for an address
-folder_store         a target that is a folder
-batches              gathers its files, to sync them together
-s3_store, s3_requests, s3_faults    a target in an S3 store; its requests; what its refusals mean
-s3_past              an S3 target as it was at an earlier time
-escaping             other names for those that a target would not list
-ciphers, age_writer  the age format; a faster writer for its usual keys
+This package knows nothing of the cluster, so a restore needs only the target. Start at `names`, then read `folders` and
+`store`. docs/internals/formats.md specifies every stored name and byte.
+
+names                the folder of each key, and the names of the files in it
+folders              derives from those names a key's versions at any time, and what may be pruned
+listings             the same in bounded memory, for a key with very many files
+records              encodes the metadata of a version; reads and verifies metadata and contents
+marks                control files: the backup's id, its writer, its retention, and up to when it is complete
+serials              numbered files that show how far a cluster has written the backup
+snapshots            digests that show whether and how the backup has changed since a restore
+interruptions        the time spans for which the backup may lack states
+inventory            the stored list of a target's files
+inventory_check      finds the files on that list that the target has lost
+store, opening       the storage interface and its addresses; choosing the implementation for an address
+folder_store         the implementation for a local folder
+batches              groups writes to a folder, so that they share disk flushes
+s3_store, s3_requests, s3_faults    the implementation for S3; its HTTP client; classifying its errors
+s3_past              a read-only view of an S3 target at an earlier time
+escaping             a wrapper that escapes names which some S3 stores leave out of listings
+ciphers, age_writer  encryption in the age format; a faster encryptor for X25519 keys
 """

@@ -1,6 +1,7 @@
-"""Writes version 1 of the age format (age-encryption.org/v1) for one X25519 recipient, with OpenSSL's primitives.
+"""Encrypts a file in the age format (age-encryption.org/v1) to one X25519 public key, with OpenSSL's primitives.
 
-pyrage takes about four times the CPU, and a thread for each stream. It still reads all files, and writes for SSH keys.
+This exists for speed: the pyrage library needs about four times the CPU, and a thread for each stream. pyrage still does
+all decryption, and the encryption to SSH keys.
 """
 
 from __future__ import annotations
@@ -21,41 +22,42 @@ _FROM_BECH32: Final = str.maketrans("qpzry9x8gf2tvdw0s3jn54khce6mua7l", "ABCDEFG
 
 
 def key_of(recipient: str) -> X25519PublicKey:
-    """The key of a recipient as pyrage prints it. The checksum at its end is not checked again."""
+    """Decode a recipient (`age1...`) that pyrage has already validated. Its Bech32 checksum is not checked again."""
     digits = recipient.removeprefix("age1")[:-6].translate(_FROM_BECH32)
     return X25519PublicKey.from_public_bytes(base64.b32decode(digits + "===="))
 
 
 class AgeWriter:
-    """One file, with keys of its own. It consists of what `write` and then `finish` return."""
+    """Encrypts one file with a fresh key. The file is the concatenated output of all `write` calls and of `finish`."""
 
     def __init__(self, recipient: X25519PublicKey) -> None:
         file_key, nonce = secrets.token_bytes(16), secrets.token_bytes(16)
         self._cipher = ChaCha20Poly1305(_derive(file_key, nonce, b"payload"))
         self._sealed = [_header(recipient, file_key), nonce]
-        self._chunks = 0
+        self._chunk_count = 0
         self._pending = b""
-        """Up to a whole chunk: the last one is sealed differently, and is empty only in an empty file."""
+        """Input that is held back, up to a full chunk: the last chunk is flagged, and may be empty only in an empty
+        file."""
 
     def write(self, data: bytes | memoryview) -> bytes:
-        room = CHUNK_BYTES - len(self._pending)
-        chunk: bytes | memoryview = self._pending + data[:room]
-        for at in range(room, len(data), CHUNK_BYTES):
+        free_bytes = CHUNK_BYTES - len(self._pending)
+        chunk: bytes | memoryview = self._pending + data[:free_bytes]
+        for offset in range(free_bytes, len(data), CHUNK_BYTES):
             self._seal(chunk, is_last=False)
-            chunk = data[at : at + CHUNK_BYTES]
+            chunk = data[offset : offset + CHUNK_BYTES]
         self._pending = bytes(chunk)
-        return self._take()
+        return self._take_output()
 
     def finish(self) -> bytes:
         self._seal(self._pending, is_last=True)
-        return self._take()
+        return self._take_output()
 
     def _seal(self, chunk: bytes | memoryview, *, is_last: bool) -> None:
-        nonce = self._chunks.to_bytes(11, "big") + bytes([is_last])
-        self._chunks += 1
+        nonce = self._chunk_count.to_bytes(11, "big") + bytes([is_last])
+        self._chunk_count += 1
         self._sealed.append(self._cipher.encrypt(nonce, chunk, None))
 
-    def _take(self) -> bytes:
+    def _take_output(self) -> bytes:
         sealed, self._sealed = self._sealed, []
         return b"".join(sealed)
 

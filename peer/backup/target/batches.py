@@ -1,8 +1,10 @@
-"""Gathers the files of many writers into batches, which share the flushes of a disk.
+"""Groups the files that concurrent tasks write to a backup folder into batches, so that they share disk flushes.
 
-BATCH-1  A file gets its name only after its own fsync, and its put returns only after an fsync of each folder above it.
-    Batches change when these calls are made, and leave none out. They do without syncfs, which hides errors before
-    Linux 5.8, need not reach a FUSE or network server, and waits for the writes of other programs.
+This module decides when a batch is committed and how large it may be. `folder_store` does the writing and syncing.
+
+BATCH-1  A file gets its final name only after its own fsync, and its put returns only after an fsync of each folder
+    above it. Batching reorders these calls, but omits none. It does not use syncfs, which hides errors before Linux 5.8,
+    may not reach a FUSE or network server, and waits for the writes of other programs.
 BATCH-2  A batch waits only while all its writers expect more files, and at most MAX_WAIT_S. A lone writer never waits.
 """
 
@@ -16,18 +18,21 @@ from typing import Final, Generic, Protocol, TypeVar
 
 File = TypeVar("File")
 MIN_BYTES, FIRST_BYTES, MAX_BYTES = 1 << 20, 32 << 20, 128 << 20
+"""The range and the initial value of a batch's size limit."""
 COMMIT_S: Final = 15.0
-"""Batches are sized to take at most about so long, which keeps a slow target within its deadline."""
+"""The size limit adapts so that a commit takes at most about this long, which keeps a slow disk within its deadline."""
 MAX_WAIT_S: Final = 10.0
 POLL_S: Final = 0.01
 
 
 class BatchWriter(Protocol):
+    """A task that writes files, and can wait for them to be committed with those of other tasks."""
+
     def expects_more(self) -> bool:
-        """Whether others will soon bring files, even if no batch ends."""
+        """Whether other tasks will soon add files, even if no batch is committed first."""
 
     def waiting(self) -> AbstractAsyncContextManager[None]:
-        """Let another writer work for the time of the block."""
+        """Give up this writer's concurrency slot to another task while the context is open."""
 
 
 CURRENT_WRITER: Final = ContextVar[BatchWriter | None]("writer", default=None)
@@ -35,23 +40,23 @@ CURRENT_WRITER: Final = ContextVar[BatchWriter | None]("writer", default=None)
 
 
 class Batches(Generic[File]):
-    """One batch is gathered while the one before it is committed."""
+    """Collects the next batch while the previous one is being committed."""
 
     def __init__(self, commit: Callable[[Sequence[File]], Awaitable[None]]) -> None:
-        """`commit` tells each file's outcome to its writer, and raises nothing."""
+        """`commit` must report each file's outcome to its writer, and must not raise."""
         self._commit = commit
-        self._gathered: dict[File, BatchWriter] = {}
-        self._size, self._full_bytes = 0, FIRST_BYTES
-        self._taken = asyncio.Event()
+        self._pending: dict[File, BatchWriter] = {}
+        self._pending_bytes, self._limit_bytes = 0, FIRST_BYTES
+        self._batch_taken = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
 
     async def wait_for_room(self) -> None:
-        while self._size >= self._full_bytes:
-            await self._taken.wait()
+        while self._pending_bytes >= self._limit_bytes:
+            await self._batch_taken.wait()
 
     def add(self, file: File, unsynced_bytes: int, writer: BatchWriter) -> None:
-        self._gathered[file] = writer
-        self._size += unsynced_bytes
+        self._pending[file] = writer
+        self._pending_bytes += unsynced_bytes
         if self._task is None or self._task.done():
             self._task = asyncio.create_task(self._run())
 
@@ -61,29 +66,33 @@ class Batches(Generic[File]):
 
     async def _run(self) -> None:
         now = asyncio.get_running_loop().time
-        while self._gathered:
-            await self._let_grow()
-            files, size, began_s = list(self._gathered), self._size, now()
-            self._gathered, self._size = {}, 0
-            self._taken.set()
-            self._taken = asyncio.Event()
+        while self._pending:
+            await self._wait_for_more_files()
+            files, size, began_s = list(self._pending), self._pending_bytes, now()
+            self._pending, self._pending_bytes = {}, 0
+            self._batch_taken.set()
+            self._batch_taken = asyncio.Event()
             await self._commit(files)
             self._resize(size, now() - began_s)
-            await asyncio.sleep(0)  # its writers go on, and are expected again
+            await asyncio.sleep(
+                0
+            )  # lets the batch's writers resume, so that `expects_more` counts them again
 
     def _resize(self, size: int, took_s: float) -> None:
-        """A small batch that was quick does not show that the target is slow."""
-        fitting = int(size * COMMIT_S / max(took_s, POLL_S))
-        self._full_bytes = min(MAX_BYTES, max(fitting, MIN_BYTES if took_s > COMMIT_S else self._full_bytes))
+        """Adapt the size limit to the measured speed. Only a slow commit lowers it: a small, quick one proves nothing."""
+        fitting_bytes = int(size * COMMIT_S / max(took_s, POLL_S))
+        self._limit_bytes = min(
+            MAX_BYTES, max(fitting_bytes, MIN_BYTES if took_s > COMMIT_S else self._limit_bytes)
+        )
 
-    async def _let_grow(self) -> None:
+    async def _wait_for_more_files(self) -> None:
         with suppress(TimeoutError):
             async with asyncio.timeout(MAX_WAIT_S):
-                while self._may_grow():  # noqa: ASYNC110 - it depends on the time, too
+                while self._may_grow():  # noqa: ASYNC110 - the condition also depends on the time
                     await asyncio.sleep(POLL_S)
 
     def _may_grow(self) -> bool:
         """BATCH-2"""
-        return self._size < self._full_bytes and all(
-            writer.expects_more() for writer in self._gathered.values()
+        return self._pending_bytes < self._limit_bytes and all(
+            writer.expects_more() for writer in self._pending.values()
         )

@@ -1,6 +1,8 @@
-"""The age format (age-encryption.org), mostly by pyrage. A cluster has only the public key, which age calls a recipient.
+"""Encrypts and decrypts the files of a backup in the age format (age-encryption.org), mostly with the pyrage library.
 
-No message here quotes a key, since a private one may have been given by mistake.
+To seal is to encrypt, and to open is to decrypt. A cluster has only the public key, which age calls a recipient. The
+private key, which age calls an identity, is needed only to restore. No error message here quotes a key, because the user
+may have given a private one by mistake.
 """
 
 from __future__ import annotations
@@ -20,24 +22,27 @@ from peer.base.uncoded import NO_MATCHING_KEY
 from peer.errors import invalid_argument
 
 SLICE_BYTES: Final = 256 << 10
-"""What pyrage gets at a time. It holds the GIL while it works, so the event loop waits for that long."""
-_PUBLIC: Final = "give the public key, which begins with age1, ssh-ed25519 or ssh-rsa"
-_PRIVATE: Final = "give the file that `age-keygen -o FILE` has written, or a private SSH key"
+"""The most that is processed in one step. pyrage holds the GIL while it works, which blocks the event loop."""
+_PUBLIC_KEY_HINT: Final = "give the public key, which begins with age1, ssh-ed25519 or ssh-rsa"
+_PRIVATE_KEY_HINT: Final = "give the file that `age-keygen -o FILE` has written, or a private SSH key"
 _POST_QUANTUM: Final = "a post-quantum key of `age-keygen -pq`, which Atoll cannot use"
 
 
 class Cipher(Protocol):
-    """Opening raises TargetError: `keys` for a file that is for another key, else `damaged`. A stream may have given
-    blocks by then."""
+    """Encrypts and decrypts files.
+
+    Opening raises TargetError with the cause `keys` if the file is for another key, and otherwise `damaged`. A stream
+    may already have yielded blocks by then.
+    """
 
     suffix: str
     fingerprint: str
-    """Names the key that seals."""
+    """Identifies the public key that it encrypts to."""
     openable_keys: Mapping[str, str]
-    """The public keys whose files it opens, by their fingerprints."""
+    """The public keys whose files it can decrypt, by fingerprint."""
 
     def seal(self, data: bytes) -> bytes:
-        """For up to about a megabyte, as is `open`."""
+        """`seal` and `open` are for up to about a megabyte. Use the stream methods for more."""
 
     def seal_stream(self, blocks: AsyncIterator[bytes]) -> AsyncIterator[bytes]: ...
 
@@ -68,39 +73,41 @@ PLAIN: Final[Cipher] = _Plain()
 
 
 def for_recipient(text: str) -> Cipher:
-    """A cipher that only seals, for one public key of age or SSH. Raises Invalid."""
+    """Return a cipher that can only encrypt, to one public key of age or SSH."""
     if "AGE-SECRET-KEY-" in text.upper() or "PRIVATE KEY" in text:
         raise invalid_argument(
-            f"that is a private key, which the cluster must never have; {_PUBLIC} (`age-keygen -y FILE` prints it)"
+            f"that is a private key, which the cluster must never have; {_PUBLIC_KEY_HINT} (`age-keygen -y FILE` prints it)"
         )
-    lines = [line for _, line in _lines(text)]
+    lines = [line for _, line in _key_lines(text)]
     if len(lines) != 1:
-        raise invalid_argument(f"a backup is encrypted to one key, not to {len(lines)}; {_PUBLIC}")
+        raise invalid_argument(f"a backup is encrypted to one key, not to {len(lines)}; {_PUBLIC_KEY_HINT}")
     words = lines[0].split()
     if words[0].lower().startswith("age1pq1"):
         raise invalid_argument(f"that is {_POST_QUANTUM}; make a key with `age-keygen -o FILE`, without -pq")
     if words[0].lower().startswith("age1"):
         public = lines[0].lower()
-        why = "it is incomplete, has a typing error, or is for a plugin; `age-keygen -y FILE` prints it again"
+        problem = (
+            "it is incomplete, has a typing error, or is for a plugin; `age-keygen -y FILE` prints it again"
+        )
     elif words[0] in ("ssh-ed25519", "ssh-rsa"):
         public = " ".join(words[:2])
-        why = "it is incomplete, or an RSA key of less than 2048 or more than 4096 bits; give the whole line in quotes"
+        problem = "it is incomplete, or an RSA key of less than 2048 or more than 4096 bits; give the whole line in quotes"
     else:
         raise invalid_argument(
-            f"that is not a key to which age encrypts; {_PUBLIC}, and not the name of its file"
+            f"that is not a key to which age encrypts; {_PUBLIC_KEY_HINT}, and not the name of its file"
         )
     try:
         cipher = _Age([public], []) if public.startswith("ssh-") else _X25519(public)
         cipher.seal(b"")
     except BaseException as error:
-        if not _is_refusal(error):
+        if not _is_bad_input(error):
             raise
-        raise invalid_argument(f"the public key cannot be used: {why}") from None
+        raise invalid_argument(f"the public key cannot be used: {problem}") from None
     return cipher
 
 
 def for_identities(text: str) -> Cipher:
-    """A cipher that opens with any key of an identity file, and seals to the first. Raises Invalid."""
+    """Return a cipher that decrypts with any key in the text of an identity file, and encrypts to the first."""
     import pyrage
 
     if "age-encryption.org/v1" in text or "BEGIN AGE ENCRYPTED FILE" in text:
@@ -110,21 +117,23 @@ def for_identities(text: str) -> Cipher:
     if (begin := text.find("-----BEGIN ")) >= 0:
         return _for_ssh("".join(f"{line.strip()}\n" for line in text[begin:].strip().splitlines()).encode())
     identities = []
-    for number, line in _lines(text):
+    for number, line in _key_lines(text):
         try:
             identities.append(pyrage.x25519.Identity.from_str(line))
         except pyrage.IdentityError:
             if line.startswith(("age1", "ssh-")):
-                what = "a public key, which opens nothing"
+                problem = "a public key, which opens nothing"
             elif line.startswith("AGE-SECRET-KEY-PQ-"):
-                what = _POST_QUANTUM
+                problem = _POST_QUANTUM
             elif line.startswith("AGE-PLUGIN-"):
-                what = "for a plugin of age, which Atoll does not run"
+                problem = "for a plugin of age, which Atoll does not run"
             else:
-                what = "not a whole private key of age"
-            raise invalid_argument(f"line {number} of the identity file is {what}; {_PRIVATE}") from None
+                problem = "not a whole private key of age"
+            raise invalid_argument(
+                f"line {number} of the identity file is {problem}; {_PRIVATE_KEY_HINT}"
+            ) from None
     if not identities:
-        raise invalid_argument(f"the identity file holds no key; {_PRIVATE}")
+        raise invalid_argument(f"the identity file holds no key; {_PRIVATE_KEY_HINT}")
     return _Age([str(identity.to_public()) for identity in identities], identities)
 
 
@@ -147,24 +156,25 @@ def _for_ssh(pem: bytes) -> Cipher:
         ) from None
 
 
-def _lines(text: str) -> list[tuple[int, str]]:
+def _key_lines(text: str) -> list[tuple[int, str]]:
+    """Return the lines that are neither blank nor comments, with their line numbers."""
     stripped = (line.strip() for line in text.removeprefix("\ufeff").splitlines())
     return [(number, line) for number, line in enumerate(stripped, 1) if line and line[0] != "#"]
 
 
-def _is_refusal(error: BaseException) -> bool:
-    """Whether pyrage refuses its input. Some input makes it panic, which is no Exception."""
+def _is_bad_input(error: BaseException) -> bool:
+    """Whether an error means that pyrage rejected its input. Some input causes a Rust panic, which is not an Exception."""
     return type(error).__name__ == "PanicException" or (
         isinstance(error, Exception) and not isinstance(error, MemoryError)
     )
 
 
 @contextmanager
-def _opening() -> Iterator[None]:
+def _translate_decrypt_errors() -> Iterator[None]:
     try:
         yield
     except BaseException as error:
-        if not _is_refusal(error):
+        if not _is_bad_input(error):
             raise
         if NO_MATCHING_KEY.search(str(error)):
             raise TargetError(
@@ -179,39 +189,43 @@ def _opening() -> Iterator[None]:
 class _Age:
     suffix = ".age"
 
-    def __init__(self, publics: list[str], identities: list[Any]) -> None:
+    def __init__(self, public_keys: list[str], identities: list[Any]) -> None:
         import pyrage
 
-        kind = pyrage.ssh if publics[0].startswith("ssh-") else pyrage.x25519
-        self._age = pyrage
-        self._recipients = [kind.Recipient.from_str(publics[0])]
+        key_type = pyrage.ssh if public_keys[0].startswith("ssh-") else pyrage.x25519
+        self._pyrage = pyrage
+        self._recipients = [key_type.Recipient.from_str(public_keys[0])]
         self._identities = identities
-        names = [hashlib.sha256(public.encode()).hexdigest()[:32] for public in publics]
-        self.fingerprint = names[0]
-        self.openable_keys: Mapping[str, str] = dict(zip(names, publics, strict=True)) if identities else {}
+        fingerprints = [hashlib.sha256(public.encode()).hexdigest()[:32] for public in public_keys]
+        self.fingerprint = fingerprints[0]
+        self.openable_keys: Mapping[str, str] = (
+            dict(zip(fingerprints, public_keys, strict=True)) if identities else {}
+        )
 
     def seal(self, data: bytes) -> bytes:
-        sealed: bytes = self._age.encrypt(bytes(data), self._recipients)
+        sealed: bytes = self._pyrage.encrypt(bytes(data), self._recipients)
         return sealed
 
     def seal_stream(self, blocks: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
-        return _through(lambda file: self._age.encrypt_io(file, file, self._recipients), self.seal, blocks)
+        return _stream_through(
+            lambda file: self._pyrage.encrypt_io(file, file, self._recipients), self.seal, blocks
+        )
 
     def open(self, data: bytes) -> bytes:
-        with _opening():
-            opened: bytes = self._age.decrypt(bytes(data), self._identities)
+        with _translate_decrypt_errors():
+            opened: bytes = self._pyrage.decrypt(bytes(data), self._identities)
         return opened
 
     def open_stream(self, blocks: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
-        def work(file: _Turns) -> None:
-            with _opening():
-                self._age.decrypt_io(file, file, self._identities)
+        def work(file: _ThreadPipe) -> None:
+            with _translate_decrypt_errors():
+                self._pyrage.decrypt_io(file, file, self._identities)
 
-        return _through(work, self.open, blocks)
+        return _stream_through(work, self.open, blocks)
 
 
 class _X25519(_Age):
-    """Seals by `age_writer`."""
+    """Encrypts with `age_writer`, which is faster than pyrage."""
 
     def __init__(self, public: str) -> None:
         from peer.backup.target.age_writer import AgeWriter, key_of
@@ -227,10 +241,10 @@ class _X25519(_Age):
         try:
             file = self._new_file()
             async for block in blocks:
-                for at in range(0, len(block), SLICE_BYTES):
-                    if at:
+                for offset in range(0, len(block), SLICE_BYTES):
+                    if offset:
                         await asyncio.sleep(0)
-                    if sealed := file.write(memoryview(block)[at : at + SLICE_BYTES]):
+                    if sealed := file.write(memoryview(block)[offset : offset + SLICE_BYTES]):
                         yield sealed
             yield file.finish()
         finally:
@@ -238,66 +252,70 @@ class _X25519(_Age):
                 await close()
 
 
-async def _through(
-    work: Callable[[_Turns], None], at_once: Callable[[bytes], bytes], blocks: AsyncIterator[bytes]
+async def _stream_through(
+    work: Callable[[_ThreadPipe], None], process_small: Callable[[bytes], bytes], blocks: AsyncIterator[bytes]
 ) -> AsyncIterator[bytes]:
-    """What `work` writes while it reads `blocks`. A single slice goes through `at_once`, which needs no thread."""
-    turns = None
+    """Stream `blocks` through the blocking function `work`. Short input goes through `process_small`, without a thread."""
+    pipe = None
     try:
         first, ended = await read_at_least(blocks, SLICE_BYTES)
         if ended:
-            if written := at_once(first):
+            if written := process_small(first):
                 yield written
             return
-        turns = _Turns(work)
+        pipe = _ThreadPipe(work)
         block: bytes | None = first
         while block is not None:
-            for at in range(0, len(block), SLICE_BYTES):
-                if written := await turns.give(block[at : at + SLICE_BYTES]):
+            for offset in range(0, len(block), SLICE_BYTES):
+                if written := await pipe.feed(block[offset : offset + SLICE_BYTES]):
                     yield written
             block = await anext(blocks, None)
-        if written := await turns.give(b""):
+        if written := await pipe.feed(b""):
             yield written
     finally:
-        if turns is not None:
-            turns.end()
+        if pipe is not None:
+            pipe.end()
         if close := getattr(blocks, "aclose", None):
             await close()
 
 
-class _Turns:
-    """The file that pyrage reads and writes, in a thread of its own: pyrage has no call that takes a stream piece by
-    piece. The thread runs only between `give` and its next wait for input."""
+class _ThreadPipe:
+    """Runs a blocking pyrage call in a thread, and acts as both its input and its output file.
 
-    def __init__(self, work: Callable[[_Turns], None]) -> None:
+    pyrage has no incremental interface. The thread and the event loop take turns: the thread runs only from a call of
+    `feed` until it needs more input.
+    """
+
+    def __init__(self, work: Callable[[_ThreadPipe], None]) -> None:
         self._loop = asyncio.get_running_loop()
-        self._given: queue.SimpleQueue[bytes] = queue.SimpleQueue()
-        self._answers: asyncio.Queue[bytes | Exception] = asyncio.Queue()
+        self._inputs: queue.SimpleQueue[bytes] = queue.SimpleQueue()
+        self._outputs: asyncio.Queue[bytes | Exception] = asyncio.Queue()
         self._input: io.BytesIO | None = None
         self._at_end = False
         self._written: list[bytes] = []
         self._thread = threading.Thread(target=self._run, args=(work,), name="age", daemon=True)
         self._thread.start()
 
-    async def give(self, data: bytes) -> bytes:
-        """Return what is written until more input is needed. Empty `data` ends the input."""
-        self._given.put(data)
-        answer = await self._answers.get()
-        if isinstance(answer, Exception):
-            raise answer
-        return answer
+    async def feed(self, data: bytes) -> bytes:
+        """Pass input to pyrage, and return what it writes until it needs more. Empty `data` ends the input."""
+        self._inputs.put(data)
+        output = await self._outputs.get()
+        if isinstance(output, Exception):
+            raise output
+        return output
 
     def end(self) -> None:
-        self._given.put(b"")
-        self._thread.join(1)  # at most one slice; a thread that is inside pyrage at exit aborts the process
+        self._inputs.put(b"")
+        # This waits for at most one slice. A thread that is still inside pyrage at exit would abort the process.
+        self._thread.join(1)
 
     def read(self, size: int) -> bytes:
         while not self._at_end:
             if self._input is not None:
                 if data := self._input.read(size):
                     return data
-                self._answer()
-            data = self._given.get()
+                self._send_output()
+            data = self._inputs.get()
             self._input, self._at_end = io.BytesIO(data), not data
         return b""
 
@@ -308,19 +326,19 @@ class _Turns:
     def flush(self) -> None:
         pass
 
-    def _run(self, work: Callable[[_Turns], None]) -> None:
+    def _run(self, work: Callable[[_ThreadPipe], None]) -> None:
         failure: Exception | None = RuntimeError("pyrage has panicked")
         try:
             work(self)
             failure = (
                 None if self._at_end else TargetError("the encrypted file goes on after its end", "damaged")
             )
-        except Exception as error:  # noqa: BLE001 - `give` raises it
+        except Exception as error:  # noqa: BLE001 - `feed` raises it
             failure = error
         finally:
-            self._answer(failure)
+            self._send_output(failure)
 
-    def _answer(self, error: Exception | None = None) -> None:
+    def _send_output(self, error: Exception | None = None) -> None:
         written, self._written = b"".join(self._written), []
         with suppress(RuntimeError):  # the loop is closed
-            self._loop.call_soon_threadsafe(self._answers.put_nowait, error or written)
+            self._loop.call_soon_threadsafe(self._outputs.put_nowait, error or written)

@@ -1,8 +1,12 @@
-"""A target that is a folder of this machine. Several processes may use it at once.
+"""Implements `Store`, the storage interface of a backup, on a local folder. Several processes may use the folder at once.
 
-A file is written in INCOMING, synced, and renamed (BATCH-1). Only `probe` creates the folder above INCOMING, so nothing
-is written below the empty mount point of a disk that is not there. Symbolic links below the root are never followed.
-Windows can only read it.
+A file is written under a temporary name in `.atoll/.incoming`, synced, and renamed into place; then the folders above it
+are synced (BATCH-1). Files of concurrent writers go through these steps in batches. Only `probe` creates `.atoll`, so
+nothing is written into the empty mount point of an absent disk. Symbolic links below the root are never followed, which
+is why folders are opened one level at a time, by descriptor. Windows can only read the folder.
+
+A disk can hang, so all system calls run in threads, with a deadline. An ExitStack named `cleanup` owns the descriptors
+of an operation, and is closed in that thread, too.
 """
 
 from __future__ import annotations
@@ -30,89 +34,91 @@ from peer.backup.target.batches import CURRENT_WRITER, Batches, BatchWriter
 from peer.backup.target.store import Entry, TargetError, read_all, read_at_least, split_name
 
 T = TypeVar("T")
-OWN, INCOMING, PRUNED = b".atoll", b".incoming", b"pruned"
+CONTROL_FOLDER, INCOMING, PRUNED = b".atoll", b".incoming", b"pruned"
 DEADLINE_S: Final = 120.0
-"""For one step, such as a write or a page of a listing."""
-ENDING_S: Final = 5.0
-"""How long an operation waits until its files are closed. It keeps a disk that hangs from delaying a peer's stop."""
+"""For one blocking step, such as a write or a page of a listing."""
+CLOSE_DEADLINE_S: Final = 5.0
+"""For closing an operation's files. It is short, so that a hanging disk does not delay a peer's stop."""
 MAX_STUCK_THREADS: Final = 8
-"""With so many threads past their deadline, no more are started."""
+"""While this many threads are past their deadline, new operations fail at once."""
 IDLE_S: Final = 1.0
-"""How long a thread waits for another errand. Starting one holds the event loop up until it runs."""
+"""How long an idle thread waits to be reused. Starting a new thread blocks the event loop until it runs."""
 BLOCK_BYTES: Final = 1 << 20
-UNSYNCED_BYTES: Final = 32 << 20
+MAX_UNSYNCED_BYTES: Final = 32 << 20
 BATCH_THREADS: Final = 32
-"""Concurrent fsyncs share a commit of the file system's journal, and the round trips to a server."""
+"""Concurrent fsyncs share a commit of the file system's journal, and overlap their round trips to a file server."""
 QUICK_S: Final = 0.001
-"""While a step takes less for each file, a batch stays in one thread: more would only compete for the GIL."""
+"""A batch stays in one thread while each file takes less than this: more threads would only compete for the GIL."""
 QUICK_SLACK_S: Final = 0.01
 SMALL_BYTES: Final = 16 << 10
-"""Up to this size a file waits for its batch in memory, which saves a turn of a thread."""
+"""A file of up to this size waits for its batch in memory, which saves a switch to a thread."""
 BATCH_OPEN_FILES: Final = 4096
-"""A process that may open fewer files makes no batches."""
+"""Batching is turned off if the process's limit of open files is lower."""
 PAGE: Final = 1000
 LEFTOVER_S: Final = 3600
-"""A file in INCOMING that has not grown for so long was left by a crash."""
-PROBED: Final = ("a", "A", "\u00e4", "\U0001f3dd", "a %+=,;'&#()[]~@", "n" * 255)
-"""Names that a file system must take, and keep apart."""
-OF_WINDOWS: Final = "aux"
+"""A file in INCOMING that has not changed for this long was left by a crash."""
+TEST_NAMES: Final = ("a", "A", "\u00e4", "\U0001f3dd", "a %+=,;'&#()[]~@", "n" * 255)
+"""Names that the file system must accept, and keep distinct."""
+WINDOWS_NAME: Final = "aux"
 """A name that NTFS refuses if it is mounted with `windows_names`."""
-_MOUNT_ANEW: Final = "if it is NTFS, mount it without the option windows_names"
-_FOLDER: Final = os.O_RDONLY | getattr(os, "O_DIRECTORY", 0)
+_NTFS_HINT: Final = "if it is NTFS, mount it without the option windows_names"
+_FOLDER_FLAGS: Final = os.O_RDONLY | getattr(os, "O_DIRECTORY", 0)
 _ABSENT: Final = (FileNotFoundError, NotADirectoryError)
 
 
-class _Errand:
-    """A thread for the steps of one operation. It is no executor's, since a disk that hangs must block neither other work
-    nor the exit of the process."""
+class _Operation:
+    """Runs the blocking steps of one operation in a thread, each with a deadline.
 
-    def __init__(self, idle: deque[_Runner]) -> None:
-        self.held = ExitStack()
-        """Closed by the thread, after its last step."""
-        self.holds = True
-        """False once it is known that there is nothing to close."""
-        self.is_late = False
+    It uses no executor, because a hanging disk must block neither other work nor the exit of the process.
+    """
+
+    def __init__(self, idle: deque[_WorkerThread]) -> None:
+        self.cleanup = ExitStack()
+        """Closed in the thread, after the last step."""
+        self.needs_cleanup = True
+        self.timed_out = False
         self._idle = idle
         try:
-            self._runner = idle.pop()
+            self._worker = idle.pop()
         except IndexError:
-            self._runner = _Runner(idle)
-        self.thread = self._runner.thread
+            self._worker = _WorkerThread(idle)
+        self.thread = self._worker.thread
 
-    async def do(self, step: Callable[..., T], *arguments: Any) -> T:
-        return await self._result(self._begin(lambda: step(*arguments)), DEADLINE_S)
+    async def run(self, step: Callable[..., T], *arguments: Any) -> T:
+        return await self._wait_for(self._submit(lambda: step(*arguments)), DEADLINE_S)
 
-    async def do_all(self, step: Callable[[ExitStack], T]) -> T:
-        """As the only step, which saves a turn of the thread for the closing."""
+    async def run_once(self, step: Callable[[ExitStack], T]) -> T:
+        """Run the operation's only step and its cleanup together, which saves a switch to the thread."""
 
-        def alone() -> T:
+        def step_and_cleanup() -> T:
             try:
-                return step(self.held)
+                return step(self.cleanup)
             finally:
                 with suppress(OSError):
-                    self.held.close()
-                self.holds = False
+                    self.cleanup.close()
+                self.needs_cleanup = False
 
-        return await self.do(alone)
+        return await self.run(step_and_cleanup)
 
     async def end(self) -> None:
-        is_free = not self.holds
+        """Run the cleanup. The thread is then reused, unless it has missed a deadline and may be stuck."""
+        is_reusable = not self.needs_cleanup
         try:
-            if not is_free:
-                closed = self._begin(self.held.close)
-                if self.is_late:
+            if not is_reusable:
+                closed = self._submit(self.cleanup.close)
+                if self.timed_out:
                     closed.cancel()
                     return
                 with suppress(_DiskError):
-                    await self._result(closed, ENDING_S)
-                is_free = True
+                    await self._wait_for(closed, CLOSE_DEADLINE_S)
+                is_reusable = True
         finally:
-            if is_free and not self.is_late:
-                self._idle.append(self._runner)
+            if is_reusable and not self.timed_out:
+                self._idle.append(self._worker)
             else:
-                self._runner.steps.put(None)
+                self._worker.steps.put(None)
 
-    def _begin(self, step: Callable[[], T]) -> asyncio.Future[T]:
+    def _submit(self, step: Callable[[], T]) -> asyncio.Future[T]:
         loop = asyncio.get_running_loop()
         done: asyncio.Future[T] = loop.create_future()
 
@@ -128,32 +134,35 @@ class _Errand:
             with suppress(RuntimeError):  # the loop is closed
                 loop.call_soon_threadsafe(report)
 
-        self._runner.steps.put(run)
+        self._worker.steps.put(run)
         return done
 
-    async def _result(self, done: asyncio.Future[T], deadline_s: float) -> T:
+    async def _wait_for(self, done: asyncio.Future[T], deadline_s: float) -> T:
         try:
             async with asyncio.timeout(deadline_s):
                 return await done
-        except OSError as error:  # TimeoutError is one
-            self.is_late = done.cancelled()
+        except OSError as error:  # includes TimeoutError
+            self.timed_out = done.cancelled()
             raise _DiskError(error) from None
 
 
-class _Runner:
-    """A thread that wakes only for steps. Whoever takes it out of `idle` must put it back, or end it with None."""
+class _WorkerThread:
+    """A thread that runs queued steps, and exits when it has been idle for IDLE_S.
 
-    def __init__(self, idle: deque[_Runner]) -> None:
+    Code that takes it out of `idle` must put it back, or stop it by queueing None.
+    """
+
+    def __init__(self, idle: deque[_WorkerThread]) -> None:
         self.steps: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
         self.thread = threading.Thread(target=self._run, args=(idle,), name="backup-folder", daemon=True)
         self.thread.start()
 
-    def _run(self, idle: deque[_Runner]) -> None:
+    def _run(self, idle: deque[_WorkerThread]) -> None:
         while True:
             try:
                 step = self.steps.get(timeout=IDLE_S)
             except queue.Empty:
-                with suppress(ValueError, IndexError):  # it was taken, or the deque has changed meanwhile
+                with suppress(ValueError, IndexError):  # it was just taken, or the deque was modified
                     idle.remove(self)
                     return
                 continue
@@ -164,47 +173,48 @@ class _Runner:
 
 
 class _DiskError(Exception):
-    """An OSError of a step, as opposed to one of the caller's blocks."""
+    """Wraps an OSError of the disk, to distinguish it from one that the caller's stream of blocks raises."""
 
 
 @dataclass(eq=False)
 class _Draft:
-    """A file on its way through INCOMING. Closing `held` removes it, unless it was renamed."""
+    """A file that is being written in INCOMING. Closing `cleanup` deletes it, unless it was renamed into place."""
 
     parts: list[bytes]
-    held: ExitStack
+    """Its final name, split at the slashes."""
+    cleanup: ExitStack
     unwritten: bytes = b""
-    incoming: int = -1
-    temporary: bytes = b""
-    file: int = -1
-    folder: int = -1
-    """The one that it was renamed into."""
+    incoming_fd: int = -1
+    temporary_name: bytes = b""
+    file_fd: int = -1
+    folder_fd: int = -1
+    """The folder that it was renamed into. A descriptor of -1 is not open."""
     has_sibling: bool = False
-    """Whether another file of its batch has the folders above `folder` synced."""
+    """Whether another file of its batch takes care of syncing the folders above `folder_fd`."""
     error: Exception | None = None
     is_abandoned: bool = False
     ended: asyncio.Event = field(default_factory=asyncio.Event)
 
     def close(self) -> None:
-        file, self.file = self.file, -1
+        file, self.file_fd = self.file_fd, -1
         if file >= 0:
             os.close(file)
 
     def discard(self) -> None:
         with suppress(OSError):
             self.close()
-        if self.folder < 0:
-            _unlink(self.incoming, self.temporary)
+        if self.folder_fd < 0:
+            _unlink(self.incoming_fd, self.temporary_name)
 
 
 class FolderStore:
     def __init__(self, folder: str) -> None:
-        self._shown = folder
-        self._root = _verbatim(folder).encode()
+        self._path = folder
+        self._root = _verbatim_path(folder).encode()
         self._stuck: builtins.list[threading.Thread] = []
-        self._idle: deque[_Runner] = deque()
-        self._sweep_at = 0.0
-        self._temporaries = count(secrets.randbits(127))
+        self._idle: deque[_WorkerThread] = deque()
+        self._next_sweep_s = 0.0
+        self._temporary_numbers = count(secrets.randbits(127))
         self._batches = Batches(self._commit_batch)
 
     async def put(self, name: str, data: bytes) -> None:
@@ -214,41 +224,51 @@ class FolderStore:
         await self.put_stream(name, blocks(), len(data))
 
     async def put_stream(self, name: str, blocks: AsyncIterator[bytes], size_hint: int) -> None:
-        writer = _writer_of(name)
+        writer = _batch_writer_for(name)
         block, ended = await read_at_least(blocks, BLOCK_BYTES)
+        # A task without a batch writer commits its file at once. Otherwise the file joins a batch: a small one while it
+        # is still in memory, a larger one after it has been written to INCOMING.
         if writer is not None and ended and len(block) <= SMALL_BYTES:
             self._refuse_if_stuck("write", name)
             await self._batches.wait_for_room()
-            self._batches.add(draft := _Draft(_parts(name), ExitStack(), block), len(block), writer)
+            self._batches.add(draft := _Draft(_encoded_parts(name), ExitStack(), block), len(block), writer)
             await self._wait_for_batch(draft, name, writer)
             return
-        async with self._errand("write", name) as errand:
+        async with self._operation("write", name) as operation:
             if ended and writer is None:
-                await errand.do_all(lambda held: self._commit(self._begin(held, name, block)))
+                await operation.run_once(
+                    lambda cleanup: self._commit(self._begin_draft(cleanup, name, block))
+                )
                 return
-            draft, unsynced = await errand.do(self._begin, errand.held, name, block), len(block)
+            draft, unsynced = (
+                await operation.run(self._begin_draft, operation.cleanup, name, block),
+                len(block),
+            )
             while block := (await read_at_least(blocks, BLOCK_BYTES))[0]:
-                await errand.do(_append, draft, block)
-                if (unsynced := unsynced + len(block)) >= UNSYNCED_BYTES:
-                    await errand.do(os.fsync, draft.file)
+                await operation.run(_append, draft, block)
+                if (unsynced := unsynced + len(block)) >= MAX_UNSYNCED_BYTES:
+                    await operation.run(os.fsync, draft.file_fd)
                     unsynced = 0
             if writer is None:
-                await errand.do(self._commit, draft)
+                await operation.run(self._commit, draft)
                 return
             await self._batches.wait_for_room()
-            draft.held, errand.holds = errand.held.pop_all(), False
+            draft.cleanup, operation.needs_cleanup = (
+                operation.cleanup.pop_all(),
+                False,
+            )  # the batch cleans up now
             self._batches.add(draft, unsynced, writer)
         await self._wait_for_batch(draft, name, writer)
 
     async def duplicate(self, source: str, name: str, size: int) -> None:
-        """Makes a hard link."""
-        writer = _writer_of(name)
-        async with self._errand("link", name) as errand:
-            draft = await errand.do(self._begin_link, errand.held, source, name, size)
+        """Creates a hard link."""
+        writer = _batch_writer_for(name)
+        async with self._operation("link", name) as operation:
+            draft = await operation.run(self._begin_link, operation.cleanup, source, name, size)
             if writer is None:
-                await errand.do(self._commit, draft)
+                await operation.run(self._commit, draft)
                 return
-            draft.held, errand.holds = errand.held.pop_all(), False
+            draft.cleanup, operation.needs_cleanup = operation.cleanup.pop_all(), False
             self._batches.add(draft, 0, writer)
         await self._wait_for_batch(draft, name, writer)
 
@@ -259,185 +279,191 @@ class FolderStore:
             finally:
                 draft.is_abandoned = True
             if isinstance(draft.error, OSError):
-                raise self._explained(draft.error, "write", name)
+                raise self._to_target_error(draft.error, "write", name)
             if draft.error is not None:
                 raise draft.error
 
     async def _commit_batch(self, drafts: Sequence[_Draft]) -> None:
-        """As `_commit`, but each step is done for all files before the next begins."""
-        errand = None
+        """Like `_commit`, but each step is done for all files before the next step begins."""
+        operation = None
         try:
-            errand = _Errand(self._idle)
-            await errand.do(self._write_batch, errand.held, drafts)
-            # Backwards, since the last write ends last.
-            await errand.do(_for_all, partial(_try, _sync_and_close), drafts[::-1])
-            await errand.do(_for_all, partial(_try, partial(self._rename, {})), drafts)
-            await errand.do(_for_all, partial(_sync_folders, {}), drafts[::-1])
+            operation = _Operation(self._idle)
+            await operation.run(self._write_batch, operation.cleanup, drafts)
+            # Sync in reverse order: the last file's writeback ends last, so the others are then quick.
+            await operation.run(_for_all, partial(_try_step, _sync_and_close), drafts[::-1])
+            await operation.run(_for_all, partial(_try_step, partial(self._rename, {})), drafts)
+            await operation.run(_for_all, partial(_sync_folders, {}), drafts[::-1])
         except Exception as error:  # noqa: BLE001 - the waiting tasks get it
             for draft in drafts:
                 draft.error = error.args[0] if isinstance(error, _DiskError) else error
         finally:
-            if errand is None:  # its thread could not be started
+            if operation is None:  # its thread could not be started
                 _release(drafts)
             else:
-                await self._end(errand, min(BATCH_THREADS, len(drafts)))
+                await self._end(operation, min(BATCH_THREADS, len(drafts)))
         for draft in drafts:
             draft.ended.set()
 
     async def get(self, name: str) -> AsyncGenerator[bytes, None]:
         def begin() -> tuple[BinaryIO, bytes, int]:
-            """A small file takes only this turn of the thread."""
-            file, size = self._open(errand.held, name)
+            """Open the file and read its first block. A small file needs no further step."""
+            file, size = self._open(operation.cleanup, name)
             if len(block := file.read(min(size, BLOCK_BYTES))) == size:
-                errand.held.close()
-                errand.holds = False
+                operation.cleanup.close()
+                operation.needs_cleanup = False
             return file, block, size - len(block)
 
-        async with self._errand("read", name) as errand:
-            file, block, left = await errand.do(begin)
+        async with self._operation("read", name) as operation:
+            file, block, remaining = await operation.run(begin)
             if block:
                 yield block
-            while left:
-                if not (block := await errand.do(file.read, min(left, BLOCK_BYTES))):
-                    raise TargetError(f"{self._shown}/{name} became shorter while it was read", "damaged")
-                left -= len(block)
+            while remaining:
+                if not (block := await operation.run(file.read, min(remaining, BLOCK_BYTES))):
+                    raise TargetError(f"{self._path}/{name} became shorter while it was read", "damaged")
+                remaining -= len(block)
                 yield block
 
     async def read(self, name: str, max_bytes: int) -> bytes:
-        return await read_all(self.get(name), max_bytes, f"{self._shown}/{name}")
+        return await read_all(self.get(name), max_bytes, f"{self._path}/{name}")
 
     async def list(self, prefix: str) -> AsyncIterator[builtins.list[Entry]]:
-        async with self._errand("list", prefix) as errand:
-            found = errand.held.enter_context(closing(self._walk(prefix)))
-            more = True
-            while more:
-                page, more = await errand.do(_page, found)
-                errand.holds = more
+        async with self._operation("list", prefix) as operation:
+            entries = operation.cleanup.enter_context(closing(self._walk(prefix)))
+            has_more = True
+            while has_more:
+                page, has_more = await operation.run(_next_page, entries)
+                operation.needs_cleanup = has_more
                 if page:
                     yield page
 
     async def folders(self, prefix: str) -> builtins.list[str]:
-        def look(held: ExitStack) -> builtins.list[str]:
-            return sorted(self._subfolders(prefix)) if self._is_folder(held, prefix) else []
+        def list_folders(cleanup: ExitStack) -> builtins.list[str]:
+            return sorted(self._subfolders(prefix)) if self._is_folder(cleanup, prefix) else []
 
-        async with self._errand("list", prefix) as errand:
-            return await errand.do_all(look)
+        async with self._operation("list", prefix) as operation:
+            return await operation.run_once(list_folders)
 
     async def delete(self, name: str) -> None:
-        def remove(held: ExitStack) -> None:
-            *above, last = _parts(name)
+        def remove(cleanup: ExitStack) -> None:
+            *parents, file_name = _encoded_parts(name)
             with suppress(*_ABSENT):
-                folder = self._descend(held, above)
-                os.unlink(last, dir_fd=folder)
+                folder = self._open_below_root(cleanup, parents)
+                os.unlink(file_name, dir_fd=folder)
                 os.fsync(folder)  # pruning relies on the order of its deletions
-                with suppress(OSError):  # not empty
-                    for part in reversed(above):
+                with suppress(OSError):  # remove the folders above, up to the first that is not empty
+                    for part in reversed(parents):
                         _change_folder(folder, b"..")
                         os.rmdir(part, dir_fd=folder)
 
-        async with self._errand("delete", name) as errand:
-            await errand.do_all(remove)
+        async with self._operation("delete", name) as operation:
+            await operation.run_once(remove)
 
     async def abort_uploads(self, is_dead: Callable[[str], bool]) -> int:
-        """Writers sweep INCOMING by themselves."""
+        """There is nothing to do: writers clean up INCOMING themselves."""
         return 0
 
     async def has_versions(self, name: str) -> bool:
         return False
 
     async def now_us(self) -> int:
-        def touch(held: ExitStack) -> int:
-            """The times of a network file system are its server's."""
+        def touch(cleanup: ExitStack) -> int:
+            """Touch a folder and read its time, because a network file system uses its server's clock."""
             try:
-                incoming = self._descend(held, [OWN, INCOMING])
+                incoming = self._open_below_root(cleanup, [CONTROL_FOLDER, INCOMING])
                 os.utime(incoming)
             except OSError:
                 return time.time_ns() // 1000
             return os.fstat(incoming).st_mtime_ns // 1000
 
-        async with self._errand("read", "") as errand:
-            return await errand.do_all(touch)
+        async with self._operation("read", "") as operation:
+            return await operation.run_once(touch)
 
-    async def examine(self, look: Callable[[Path], T]) -> T:
-        """Call a blocking function with the folder. Raises TargetError also if its disk is not mounted."""
+    async def examine(self, function: Callable[[Path], T]) -> T:
+        """Call a blocking function with the folder's path. Raises TargetError if its disk is not mounted."""
 
-        def step(held: ExitStack) -> T:
-            self._descend(held, [OWN])
-            return look(Path(self._shown))
+        def step(cleanup: ExitStack) -> T:
+            self._open_below_root(cleanup, [CONTROL_FOLDER])
+            return function(Path(self._path))
 
-        async with self._errand("read", "") as errand:
-            return await errand.do_all(step)
+        async with self._operation("read", "") as operation:
+            return await operation.run_once(step)
 
     async def probe(self) -> None:
-        async with self._errand("write", "") as errand:
-            await errand.do_all(self._probe)
+        async with self._operation("write", "") as operation:
+            await operation.run_once(self._probe)
 
     async def close(self) -> None:
-        await self._batches.finish(ENDING_S)
+        await self._batches.finish(CLOSE_DEADLINE_S)
 
     def _refuse_if_stuck(self, verb: str, name: str) -> None:
         self._stuck = [thread for thread in self._stuck if thread.is_alive()]
         if len(self._stuck) >= MAX_STUCK_THREADS:
-            raise self._explained(TimeoutError(), verb, name)
+            raise self._to_target_error(TimeoutError(), verb, name)
 
     @asynccontextmanager
-    async def _errand(self, verb: str, name: str) -> AsyncIterator[_Errand]:
+    async def _operation(self, verb: str, name: str) -> AsyncIterator[_Operation]:
         self._refuse_if_stuck(verb, name)
-        errand = _Errand(self._idle)
+        operation = _Operation(self._idle)
         try:
-            yield errand
+            yield operation
         except _DiskError as error:
-            raise self._explained(error.args[0], verb, name) from None
+            raise self._to_target_error(error.args[0], verb, name) from None
         finally:
-            await self._end(errand)
+            await self._end(operation)
 
-    async def _end(self, errand: _Errand, threads: int = 1) -> None:
-        """`threads`: how many the errand may have used. Its own ends last."""
-        await errand.end()
-        if errand.is_late:
-            self._stuck += [errand.thread] * threads
+    async def _end(self, operation: _Operation, threads: int = 1) -> None:
+        """End an operation, and count its `threads` as stuck if it timed out. Its own thread exits last, so it
+        represents all."""
+        await operation.end()
+        if operation.timed_out:
+            self._stuck += [operation.thread] * threads
 
-    def _explained(self, error: OSError, verb: str, name: str) -> TargetError:
-        what = f"cannot {verb} {self._shown}/{name}".removesuffix("/")
+    def _to_target_error(self, error: OSError, verb: str, name: str) -> TargetError:
+        problem = f"cannot {verb} {self._path}/{name}".removesuffix("/")
         if isinstance(error, TimeoutError):
-            return TargetError(f"{what}: the disk gave no answer within {DEADLINE_S:g} s; check it", "slow")
-        what = f"{what}: {error.strerror}"
+            return TargetError(
+                f"{problem}: the disk gave no answer within {DEADLINE_S:g} s; check it", "slow"
+            )
+        problem = f"{problem}: {error.strerror}"
         if error.errno in (errno.ENOSPC, errno.EDQUOT):
-            return TargetError(f"{what}; the disk is full, so enlarge it or use a larger one", "full")
+            return TargetError(f"{problem}; the disk is full, so enlarge it or use a larger one", "full")
         if error.errno in (errno.EACCES, errno.EPERM):
             user = "your user" if sys.platform == "win32" else f"the user with the id {os.getuid()}"
-            return TargetError(f"{what}; give {user} access to it", "forbidden")
+            return TargetError(f"{problem}; give {user} access to it", "forbidden")
         if error.errno == errno.EROFS:
             remedy = "mount it for writing, and under systemd name it in ReadWritePaths"
-            return TargetError(f"{what}; {remedy}", "forbidden")
+            return TargetError(f"{problem}; {remedy}", "forbidden")
         if error.errno in (errno.ENOTDIR, errno.ELOOP, errno.EISDIR):
-            return TargetError(f"{what}; a file, folder or link of somebody else is in the way")
+            return TargetError(f"{problem}; a file, folder or link of somebody else is in the way")
         if error.errno == errno.EINVAL and verb == "write":
-            return TargetError(f"{what}; the file system refuses this name: {_MOUNT_ANEW}")
-        return TargetError(f"{what}; check the disk")
+            return TargetError(f"{problem}; the file system refuses this name: {_NTFS_HINT}")
+        return TargetError(f"{problem}; check the disk")
 
-    # --- what follows runs in the thread of an errand
+    # --- the methods below block, and run in the thread of an operation
 
-    def _absent(self, what: str = "is not there") -> TargetError:
-        return TargetError(f"the folder {self._shown} {what}; is its disk mounted?", "no-bucket")
+    def _absent_error(self, problem: str = "is not there") -> TargetError:
+        return TargetError(f"the folder {self._path} {problem}; is its disk mounted?", "no-bucket")
 
-    def _descend(self, held: ExitStack, parts: builtins.list[bytes], *, create: bool = False) -> int:
-        """Open a folder below the root."""
+    def _open_below_root(
+        self, cleanup: ExitStack, parts: builtins.list[bytes], *, create: bool = False
+    ) -> int:
+        """Open a folder below the root, and return its descriptor."""
         try:
-            folder = os.open(self._root, _FOLDER)
+            folder = os.open(self._root, _FOLDER_FLAGS)
         except FileNotFoundError:
-            raise self._absent() from None
+            raise self._absent_error() from None
         except NotADirectoryError:
-            raise TargetError(f"{self._shown} is not a folder", "no-bucket") from None
-        held.callback(os.close, folder)
+            raise TargetError(f"{self._path} is not a folder", "no-bucket") from None
+        cleanup.callback(os.close, folder)
         for part in parts:
             _change_folder(folder, part, create=create)
         return folder
 
     def _mode_by_path(self, parts: builtins.list[bytes]) -> int:
-        """For Windows, which opens no folders. 0 if the way leads through a link or a file."""
+        """Return a path's mode on Windows, which cannot open folders. Return 0 if the path leads through a link or a
+        file."""
         if not os.path.isdir(path := self._root):
-            raise self._absent()
+            raise self._absent_error()
         mode = stat.S_IFDIR
         for part in parts:
             if not stat.S_ISDIR(mode) or b"\\" in part or b":" in part:
@@ -445,13 +471,13 @@ class FolderStore:
             mode = os.lstat(path := os.path.join(path, part)).st_mode
         return mode
 
-    def _is_folder(self, held: ExitStack, prefix: str) -> bool:
-        parts = _parts(prefix.removesuffix("/")) if prefix else []
+    def _is_folder(self, cleanup: ExitStack, prefix: str) -> bool:
+        parts = _encoded_parts(prefix.removesuffix("/")) if prefix else []
         try:
             if sys.platform == "win32":
                 return stat.S_ISDIR(self._mode_by_path(parts))
-            folder = self._descend(held, [])
-            try:  # One call settles it for a new key.
+            folder = self._open_below_root(cleanup, [])
+            try:  # A shortcut: for a key that is new, one call gives the answer.
                 os.lstat(b"/".join([b".", *parts]), dir_fd=folder)
             except OSError as error:
                 if error.errno == errno.ENOENT:
@@ -462,52 +488,54 @@ class FolderStore:
             return False
         return True
 
-    def _incoming(self, held: ExitStack) -> int:
+    def _open_incoming(self, cleanup: ExitStack) -> int:
         try:
-            incoming = self._descend(held, [OWN])
+            incoming = self._open_below_root(cleanup, [CONTROL_FOLDER])
             _change_folder(incoming, INCOMING, create=True)
         except FileNotFoundError:
-            raise self._absent("holds no backup") from None
-        self._sweep(incoming)
+            raise self._absent_error("holds no backup") from None
+        self._delete_leftovers(incoming)
         return incoming
 
-    def _begin(self, held: ExitStack, name: str, block: bytes) -> _Draft:
-        draft = _Draft(_parts(name), held, block)
-        self._write(self._incoming(held), draft)
+    def _begin_draft(self, cleanup: ExitStack, name: str, block: bytes) -> _Draft:
+        draft = _Draft(_encoded_parts(name), cleanup, block)
+        self._write(self._open_incoming(cleanup), draft)
         return draft
 
     def _write(self, incoming: int, draft: _Draft) -> None:
-        draft.incoming, draft.temporary = incoming, b"%032x" % next(self._temporaries)
-        draft.file = _create(incoming, draft.temporary)
-        draft.held.callback(draft.discard)
+        draft.incoming_fd, draft.temporary_name = incoming, b"%032x" % next(self._temporary_numbers)
+        draft.file_fd = _create(incoming, draft.temporary_name)
+        draft.cleanup.callback(draft.discard)
         _append(draft, draft.unwritten)
         draft.unwritten = b""
 
-    def _write_batch(self, held: ExitStack, drafts: Sequence[_Draft]) -> None:
-        large = [draft for draft in drafts if draft.file >= 0]
+    def _write_batch(self, cleanup: ExitStack, drafts: Sequence[_Draft]) -> None:
+        large = [draft for draft in drafts if draft.file_fd >= 0]
         try:
-            if small := [draft for draft in drafts if draft.file < 0]:
-                _for_all(partial(_try, partial(self._write, self._incoming(held))), small)
+            if small := [draft for draft in drafts if draft.file_fd < 0]:
+                _for_all(partial(_try_step, partial(self._write, self._open_incoming(cleanup))), small)
         finally:
-            held.callback(_release, drafts)  # which needs INCOMING still open
+            cleanup.callback(_release, drafts)  # added last, so that it runs while INCOMING is still open
         if large:
-            _pack(large)
+            _preallocate(large)
         _start_writeback(drafts)
 
-    def _begin_link(self, held: ExitStack, source: str, name: str, size: int) -> _Draft:
-        incoming, temporary = self._incoming(held), b"%032x" % next(self._temporaries)
-        *above, last = _parts(source)
-        with ExitStack() as briefly:
-            file, source_size = self._open(briefly, source)
+    def _begin_link(self, cleanup: ExitStack, source: str, name: str, size: int) -> _Draft:
+        incoming, temporary_name = self._open_incoming(cleanup), b"%032x" % next(self._temporary_numbers)
+        *parents, file_name = _encoded_parts(source)
+        with ExitStack() as source_cleanup:
+            file, source_size = self._open(source_cleanup, source)
             if source_size != size:
-                raise TargetError(f"{self._shown}/{source} has changed its size", "damaged")
-            # With the source's time, pruning and `_sweep` would take the link for an old leftover.
+                raise TargetError(f"{self._path}/{source} has changed its size", "damaged")
+            # A link shares its source's time, so pruning and `_delete_leftovers` would mistake it for an old file.
             os.utime(file.fileno())
-            folder = self._descend(briefly, above)
-            os.link(last, temporary, src_dir_fd=folder, dst_dir_fd=incoming, follow_symlinks=False)
-            held.callback(_unlink, incoming, temporary)
-            draft = _Draft(_parts(name), held, b"", incoming, temporary, os.dup(file.fileno()))
-            held.callback(draft.close)
+            folder = self._open_below_root(source_cleanup, parents)
+            os.link(file_name, temporary_name, src_dir_fd=folder, dst_dir_fd=incoming, follow_symlinks=False)
+            cleanup.callback(_unlink, incoming, temporary_name)
+            draft = _Draft(
+                _encoded_parts(name), cleanup, b"", incoming, temporary_name, os.dup(file.fileno())
+            )
+            cleanup.callback(draft.close)
         return draft
 
     def _commit(self, draft: _Draft) -> None:
@@ -516,39 +544,51 @@ class FolderStore:
         _sync_folders({}, draft)
 
     def _rename(self, siblings: dict[tuple[bytes, ...], int], draft: _Draft) -> None:
-        """`siblings` has folders that the batch has renamed into, by their parents. The way from there is shorter."""
-        *above, last = draft.parts
-        parent = tuple(above[:-1])
-        for left in reversed(range(20)):
+        """Move a draft to its final name, creating folders as needed.
+
+        `siblings` maps a parent path to an open subfolder into which this batch has already renamed a file. Going
+        through that folder's `..` is quicker than descending from the root.
+        """
+        *parents, file_name = draft.parts
+        grandparent = tuple(parents[:-1])
+        for attempts_left in reversed(range(20)):
             try:
-                if parent and (sibling := siblings.get(parent)) is not None:
-                    folder = _open_folder(sibling, b"../" + above[-1], create=True)
-                    draft.held.callback(os.close, folder)
+                if grandparent and (sibling := siblings.get(grandparent)) is not None:
+                    folder = _open_folder(sibling, b"../" + parents[-1], create=True)
+                    draft.cleanup.callback(os.close, folder)
                 else:
-                    folder, sibling = self._descend(draft.held, above, create=True), None
-                os.rename(draft.temporary, last, src_dir_fd=draft.incoming, dst_dir_fd=folder)
-                draft.folder, draft.has_sibling = folder, sibling is not None
-                siblings[parent] = folder
+                    folder, sibling = self._open_below_root(draft.cleanup, parents, create=True), None
+                os.rename(draft.temporary_name, file_name, src_dir_fd=draft.incoming_fd, dst_dir_fd=folder)
+                draft.folder_fd, draft.has_sibling = folder, sibling is not None
+                siblings[grandparent] = folder
                 return
-            except FileNotFoundError:  # a deletion has removed an empty folder on the way
-                siblings.pop(parent, None)
-                if not left:
+            except FileNotFoundError:  # a concurrent delete has removed an empty folder on the path
+                siblings.pop(grandparent, None)
+                if not attempts_left:
                     raise
             except OSError as error:
-                if error.errno not in (errno.ENOSPC, errno.EDQUOT) or above != [OWN, PRUNED] or not left:
+                if (
+                    error.errno not in (errno.ENOSPC, errno.EDQUOT)
+                    or parents != [CONTROL_FOLDER, PRUNED]
+                    or not attempts_left
+                ):
                     raise
-                self._give_up_incoming(draft.held, error)
+                self._turn_incoming_into_pruned(draft.cleanup, error)
 
-    def _give_up_incoming(self, held: ExitStack, full: OSError) -> None:
-        """Turn INCOMING into PRUNED, as a full disk has no block for a new folder. Writers hold it open, so they go on."""
-        own = self._descend(held, [OWN])
-        if PRUNED.decode() in os.listdir(own):
-            raise full
-        os.rename(INCOMING, PRUNED, src_dir_fd=own, dst_dir_fd=own)
+    def _turn_incoming_into_pruned(self, cleanup: ExitStack, disk_full: OSError) -> None:
+        """Rename INCOMING to PRUNED, so that pruning can write its mark on a disk that is too full for a new folder.
 
-    def _sweep(self, incoming: int) -> None:
-        if time.monotonic() >= self._sweep_at:
-            self._sweep_at = time.monotonic() + LEFTOVER_S
+        Other writers have INCOMING open by descriptor, so they can continue.
+        """
+        control_folder = self._open_below_root(cleanup, [CONTROL_FOLDER])
+        if PRUNED.decode() in os.listdir(control_folder):
+            raise disk_full
+        os.rename(INCOMING, PRUNED, src_dir_fd=control_folder, dst_dir_fd=control_folder)
+
+    def _delete_leftovers(self, incoming: int) -> None:
+        """Delete the leftovers of crashes, at most once in LEFTOVER_S."""
+        if time.monotonic() >= self._next_sweep_s:
+            self._next_sweep_s = time.monotonic() + LEFTOVER_S
             with suppress(OSError), os.scandir(incoming) as entries:
                 os.utime(incoming)
                 now = os.fstat(incoming).st_mtime
@@ -557,22 +597,26 @@ class FolderStore:
                         if entry.stat(follow_symlinks=False).st_mtime < now - LEFTOVER_S:
                             os.unlink(entry.name, dir_fd=incoming)
 
-    def _open(self, held: ExitStack, name: str) -> tuple[BinaryIO, int]:
-        *above, last = _parts(name)
+    def _open(self, cleanup: ExitStack, name: str) -> tuple[BinaryIO, int]:
+        *parents, file_name = _encoded_parts(name)
         with suppress(*_ABSENT):
             if sys.platform == "win32":
-                folder, path, flags = None, os.path.join(self._root, *above, last), os.O_RDONLY
-                mode = self._mode_by_path([*above, last])
+                folder, path, flags = None, os.path.join(self._root, *parents, file_name), os.O_RDONLY
+                mode = self._mode_by_path([*parents, file_name])
             else:
-                folder, path, flags = self._descend(held, above), last, os.O_RDONLY | os.O_NOFOLLOW
-                mode = os.stat(last, dir_fd=folder, follow_symlinks=False).st_mode
+                folder, path, flags = (
+                    self._open_below_root(cleanup, parents),
+                    file_name,
+                    os.O_RDONLY | os.O_NOFOLLOW,
+                )
+                mode = os.stat(file_name, dir_fd=folder, follow_symlinks=False).st_mode
             if stat.S_ISREG(mode):
                 fd = os.open(path, flags, dir_fd=folder)
-                return held.enter_context(os.fdopen(fd, "rb")), os.fstat(fd).st_size
-        raise TargetError(f"{self._shown}/{name} is missing", "missing")
+                return cleanup.enter_context(os.fdopen(fd, "rb")), os.fstat(fd).st_size
+        raise TargetError(f"{self._path}/{name} is missing", "missing")
 
     def _scan(self, prefix: str) -> Iterator[tuple[str, os.DirEntry[bytes]]]:
-        """The entries of a folder that may be a backup's."""
+        """Yield the entries of a folder, except those that cannot belong to a backup."""
         with (
             suppress(*_ABSENT),
             os.scandir(os.path.join(self._root, *prefix.encode().split(b"/"))) as entries,
@@ -584,109 +628,118 @@ class FolderStore:
                         yield name, entry
 
     def _walk(self, prefix: str) -> Generator[Entry | None, None, None]:
-        """Yield each file, and None for other work. A folder with many subfolders is read twice, not kept in memory."""
-        with ExitStack() as held:
-            if not self._is_folder(held, prefix):
+        """Yield each file below `prefix`, and None in between, so that `_next_page` can check its time limit.
+
+        A folder with many subfolders is read twice, so that their names need not be kept in memory.
+        """
+        with ExitStack() as cleanup:
+            if not self._is_folder(cleanup, prefix):
                 return
-        before = os.stat(self._root)
+        root_before = os.stat(self._root)
         stack: builtins.list[Iterator[str]] = [iter([prefix])]
         while stack:
             yield None
             if (folder := next(stack[-1], None)) is None:
                 stack.pop()
                 continue
-            below: builtins.list[str] = []
+            subfolders: builtins.list[str] = []
             for name, entry in self._scan(folder):
                 if entry.is_file():
                     with suppress(FileNotFoundError):
-                        found = entry.stat()
-                        yield Entry(folder + name, found.st_size, found.st_mtime_ns // 1000)
+                        status = entry.stat()
+                        yield Entry(folder + name, status.st_size, status.st_mtime_ns // 1000)
                     continue
-                if len(below) <= PAGE and entry.is_dir():
-                    below.append(f"{folder}{name}/")
+                if len(subfolders) <= PAGE and entry.is_dir():
+                    subfolders.append(f"{folder}{name}/")
                 yield None
-            if below:
-                stack.append(iter(below) if len(below) <= PAGE else self._subfolders(folder))
-        if not os.path.isdir(self._root) or not os.path.samestat(before, os.stat(self._root)):
-            raise self._absent("went away while it was listed")
+            if subfolders:
+                stack.append(iter(subfolders) if len(subfolders) <= PAGE else self._subfolders(folder))
+        if not os.path.isdir(self._root) or not os.path.samestat(root_before, os.stat(self._root)):
+            raise self._absent_error("went away while it was listed")
 
     def _subfolders(self, prefix: str) -> Iterator[str]:
         return (f"{prefix}{name}/" for name, entry in self._scan(prefix) if entry.is_dir())
 
-    def _probe(self, held: ExitStack) -> None:
+    def _probe(self, cleanup: ExitStack) -> None:
+        """Create the backup's folders and test the file system. If that fails, remove the folders that were created."""
         with ExitStack() as undo:
-            for path in (self._root, os.path.join(self._root, OWN), os.path.join(self._root, OWN, INCOMING)):
+            for path in (
+                self._root,
+                os.path.join(self._root, CONTROL_FOLDER),
+                os.path.join(self._root, CONTROL_FOLDER, INCOMING),
+            ):
                 try:
                     os.mkdir(path, 0o700)
                     undo.callback(_rmdir, path)
                 except FileExistsError:
                     pass
                 except FileNotFoundError:
-                    raise self._absent("cannot be made, as the one above it is not there") from None
+                    raise self._absent_error("cannot be made, as the one above it is not there") from None
             self._try_names()
-            with suppress(PermissionError):  # of the folder above the root
-                _sync_upwards(self._descend(held, [OWN]), 2)
+            with suppress(PermissionError):  # the folder above the root may be unreadable
+                _sync_upwards(self._open_below_root(cleanup, [CONTROL_FOLDER]), 2)
             undo.pop_all()
 
     def _try_names(self) -> None:
-        with ExitStack() as held:
-            trial = secrets.token_hex(16).encode()
-            incoming = self._descend(held, [OWN, INCOMING])
-            folder = self._descend(held, [OWN, INCOMING, trial], create=True)
-            held.callback(os.rmdir, trial, dir_fd=incoming)
-            for name in PROBED:
+        with ExitStack() as cleanup:
+            test_folder = secrets.token_hex(16).encode()
+            incoming = self._open_below_root(cleanup, [CONTROL_FOLDER, INCOMING])
+            folder = self._open_below_root(cleanup, [CONTROL_FOLDER, INCOMING, test_folder], create=True)
+            cleanup.callback(os.rmdir, test_folder, dir_fd=incoming)
+            for name in TEST_NAMES:
                 try:
                     os.close(_create(folder, name.encode()))
                 except FileExistsError:
-                    raise self._unfit(
+                    raise self._unsuitable_error(
                         f"takes {name!a} for another name, such as one in another case"
                     ) from None
                 except OSError as error:
                     if error.errno not in (errno.EINVAL, errno.EILSEQ, errno.ENAMETOOLONG, errno.ENOENT):
                         raise
-                    raise self._unfit(
+                    raise self._unsuitable_error(
                         f"refuses a name of {len(name)} characters like {name[:20]!a}"
                     ) from None
-                held.callback(_unlink, folder, name.encode())
+                cleanup.callback(_unlink, folder, name.encode())
             _change_folder(folder, b".")  # btrfs lists only the names that a folder had when it was opened
-            if {os.fsencode(name) for name in os.listdir(folder)} != {name.encode() for name in PROBED}:
-                raise self._unfit("changes the names of files")
-            # A backup that is there already must still take new settings.
-            if not os.path.exists(os.path.join(self._root, OWN, b"backup.json")):
+            if {os.fsencode(name) for name in os.listdir(folder)} != {name.encode() for name in TEST_NAMES}:
+                raise self._unsuitable_error("changes the names of files")
+            # An existing backup skips this test, so that its settings can still be changed.
+            if not os.path.exists(os.path.join(self._root, CONTROL_FOLDER, b"backup.json")):
                 self._try_windows_name(folder)
 
     def _try_windows_name(self, folder: int) -> None:
         try:
-            os.close(_create(folder, OF_WINDOWS.encode()))
+            os.close(_create(folder, WINDOWS_NAME.encode()))
         except OSError as error:
             if error.errno != errno.EINVAL:
                 raise
             raise TargetError(
-                f"the file system of {self._shown} refuses names such as {OF_WINDOWS!a}, which keys may have; {_MOUNT_ANEW}"
+                f"the file system of {self._path} refuses names such as {WINDOWS_NAME!a}, which keys may have; {_NTFS_HINT}"
             ) from None
-        _unlink(folder, OF_WINDOWS.encode())
+        _unlink(folder, WINDOWS_NAME.encode())
 
-    def _unfit(self, why: str) -> TargetError:
+    def _unsuitable_error(self, problem: str) -> TargetError:
         return TargetError(
-            f"the file system of {self._shown} {why}, as exFAT, FAT and Windows shares do; "
+            f"the file system of {self._path} {problem}, as exFAT, FAT and Windows shares do; "
             "a backup needs one like ext4, XFS, Btrfs or ZFS"
         )
 
 
-def _verbatim(folder: str) -> str:
-    """In this form Windows takes paths of over 260 characters, and names such as `aux`."""
+def _verbatim_path(folder: str) -> str:
+    """On Windows, add the prefix that allows paths of over 260 characters, and names such as `aux`."""
     if os.name != "nt" or folder.startswith("\\\\?\\"):
         return folder
     return "\\\\?\\" + (f"UNC{folder[1:]}" if folder.startswith("\\\\") else folder)
 
 
-def _parts(name: str) -> list[bytes]:
+def _encoded_parts(name: str) -> list[bytes]:
     return [part.encode() for part in split_name(name)]
 
 
-def _writer_of(name: str) -> BatchWriter | None:
-    # Marks are written under locks, for which all other keys of a lane may be waiting.
-    may_wait = _parts(name)[0] != OWN and os.sysconf("SC_OPEN_MAX") >= BATCH_OPEN_FILES
+def _batch_writer_for(name: str) -> BatchWriter | None:
+    """Return the current task's writer if this file may wait for a batch."""
+    # Control files are never batched: they are written under locks for which the other writers may be waiting.
+    may_wait = _encoded_parts(name)[0] != CONTROL_FOLDER and os.sysconf("SC_OPEN_MAX") >= BATCH_OPEN_FILES
     return CURRENT_WRITER.get() if may_wait else None
 
 
@@ -694,11 +747,12 @@ def _open_folder(folder: int, name: bytes, *, create: bool) -> int:
     if create:
         with suppress(FileExistsError):
             os.mkdir(name, 0o700, dir_fd=folder)
-    return os.open(name, _FOLDER | os.O_NOFOLLOW, dir_fd=folder)
+    return os.open(name, _FOLDER_FLAGS | os.O_NOFOLLOW, dir_fd=folder)
 
 
 def _change_folder(folder: int, name: bytes, *, create: bool = False) -> None:
-    """Make the descriptor stand for a neighbour. One for each level would be hundreds for a deep key."""
+    """Point the descriptor at a subfolder or at `..`. A descriptor for each level would add up to hundreds for a deep
+    key."""
     other = _open_folder(folder, name, create=create)
     try:
         os.dup2(other, folder, inheritable=False)
@@ -730,32 +784,37 @@ def _rmdir(path: bytes) -> None:
 def _append(draft: _Draft, block: bytes) -> None:
     rest = memoryview(block)
     while rest:
-        rest = rest[os.write(draft.file, rest) :]
+        rest = rest[os.write(draft.file_fd, rest) :]
 
 
-def _pack(drafts: Sequence[_Draft]) -> None:
-    """Only a hint. ext4 would round each file's place up to a power of two, and each gap costs a hard disk a turn."""
+def _preallocate(drafts: Sequence[_Draft]) -> None:
+    """On ext4, allocate the files at their exact sizes. This is only an optimisation: ext4 would round each allocation
+    up to a power of two, and each gap costs a hard disk one rotation."""
     with suppress(OSError):
-        device = os.fstat(drafts[0].file).st_dev
+        device = os.fstat(drafts[0].file_fd).st_dev
         name = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}").readlink().name
         for draft in drafts if Path("/sys/fs/ext4", name).exists() else ():
-            with suppress(OSError):  # as for a link, which is open only for reading
-                os.posix_fallocate(draft.file, 0, os.fstat(draft.file).st_size)
+            with suppress(OSError):  # fails for a hard link, which is open only for reading
+                os.posix_fallocate(draft.file_fd, 0, os.fstat(draft.file_fd).st_size)
 
 
 def _start_writeback(drafts: Sequence[_Draft]) -> None:
-    """Only a hint. Linux then allocates and writes the files in this order, and one commit of its journal covers all."""
+    """Ask Linux to write the files now, in this order, so that one journal commit covers all. This is only an
+    optimisation."""
     for draft in drafts:
         with suppress(OSError):
-            os.posix_fadvise(draft.file, 0, 0, os.POSIX_FADV_DONTNEED)
+            os.posix_fadvise(draft.file_fd, 0, 0, os.POSIX_FADV_DONTNEED)
 
 
 def _for_all(step: Callable[[_Draft], None], drafts: Sequence[_Draft]) -> None:
-    """Further threads join in if the disk is slow. The first file is no measure: its fsync may do the work of all."""
+    """Run a step for all drafts: in this thread while the disk is fast, then in parallel.
+
+    The first file is not timed, because its fsync may do the work for all of them.
+    """
     step(drafts[0])
-    left, due_s = deque(drafts[1:]), time.monotonic() + QUICK_SLACK_S
-    while left and time.monotonic() < due_s:
-        step(left.popleft())
+    remaining, due_s = deque(drafts[1:]), time.monotonic() + QUICK_SLACK_S
+    while remaining and time.monotonic() < due_s:
+        step(remaining.popleft())
         due_s += QUICK_S
     errors: list[Exception] = []
 
@@ -766,9 +825,9 @@ def _for_all(step: Callable[[_Draft], None], drafts: Sequence[_Draft]) -> None:
             except Exception as error:  # noqa: BLE001 - raised below
                 errors.append(error)
 
-    shared = iter(list(left))
+    shared = iter(list(remaining))
     with ExitStack() as running:
-        for _ in range(min(BATCH_THREADS, len(left)) - 1):
+        for _ in range(min(BATCH_THREADS, len(remaining)) - 1):
             (thread := threading.Thread(target=work, name="backup-folder", daemon=True)).start()
             running.callback(thread.join)
         work()
@@ -776,7 +835,8 @@ def _for_all(step: Callable[[_Draft], None], drafts: Sequence[_Draft]) -> None:
         raise errors[0]
 
 
-def _try(step: Callable[[_Draft], None], draft: _Draft) -> None:
+def _try_step(step: Callable[[_Draft], None], draft: _Draft) -> None:
+    """Run a step unless the draft has failed or was abandoned. An error fails only this draft."""
     if draft.error is None and not draft.is_abandoned:
         try:
             step(draft)
@@ -787,35 +847,41 @@ def _try(step: Callable[[_Draft], None], draft: _Draft) -> None:
 def _release(drafts: Sequence[_Draft]) -> None:
     for draft in drafts:
         with suppress(OSError):
-            draft.held.close()
+            draft.cleanup.close()
 
 
 def _sync_and_close(draft: _Draft) -> None:
-    os.fsync(draft.file)
+    os.fsync(draft.file_fd)
     draft.close()
 
 
-def _sync_folders(taken: dict[tuple[int | bytes, ...], _Draft], draft: _Draft) -> None:
-    """Sync all folders above a renamed file, as whoever has made one may not have synced it yet. The files of a batch
-    share `taken`, and sync each folder once, so an error concerns the whole batch."""
+def _sync_folders(synced_by: dict[tuple[int | bytes, ...], _Draft], draft: _Draft) -> None:
+    """Sync all folders above a renamed file, since the writer that created one may not have synced it yet.
+
+    The files of a batch share `synced_by`, so that each folder is synced once. An error here therefore fails the entire
+    batch.
+    """
     if draft.has_sibling:
-        os.fsync(draft.folder)
-    elif draft.folder >= 0:
+        os.fsync(draft.folder_fd)
+    elif draft.folder_fd >= 0:
         for depth in reversed(range(len(draft.parts))):
-            if taken.setdefault((os.fstat(draft.folder).st_ino, *draft.parts[:depth]), draft) is not draft:
+            if (
+                synced_by.setdefault((os.fstat(draft.folder_fd).st_ino, *draft.parts[:depth]), draft)
+                is not draft
+            ):
                 break
-            os.fsync(draft.folder)
+            os.fsync(draft.folder_fd)
             if depth:
-                _change_folder(draft.folder, b"..")
+                _change_folder(draft.folder_fd, b"..")
 
 
-def _page(found: Iterator[Entry | None]) -> tuple[list[Entry], bool]:
-    """The next entries, as many as a second gives, and whether more may follow."""
+def _next_page(entries: Iterator[Entry | None]) -> tuple[list[Entry], bool]:
+    """Collect entries for up to a second. Return them, and whether more may follow."""
     page: list[Entry] = []
-    until = time.monotonic() + 1
-    for entry in found:
+    deadline = time.monotonic() + 1
+    for entry in entries:
         if entry:
             page.append(entry)
-        if len(page) >= PAGE or time.monotonic() > until:
+        if len(page) >= PAGE or time.monotonic() > deadline:
             return page, True
     return page, False

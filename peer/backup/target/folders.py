@@ -1,8 +1,11 @@
-"""What the names in the folder of one key say: its versions at any time, and what may be pruned.
+"""Works out from the file names in one key's backup folder which versions the key had when, and what may be pruned.
 
-FOLDER-1  A key's state at T is, for each slot, the slot's last record or `Removal` whose time is at most T.
-FOLDER-2  Deleting any beginning of a run of `Folder.prunable` changes no state at or after the horizon, and gives no slot a
-    version at a time when it had another or none.
+The folder holds contents (a version's bytes), records (a version's metadata from some time on) and removals. Records and
+removals belong to a slot: each version id is one slot, and all null versions, which replace one another, share one.
+
+FOLDER-1  A key's state at time T is, for each slot, the last record or removal whose time is at most T.
+FOLDER-2  Pruning may stop anywhere in a list from `Folder.prunable`. That changes no state at or after the horizon, and
+    never gives a slot a version at a time when it had another version or none.
 """
 
 from __future__ import annotations
@@ -25,16 +28,16 @@ from peer.backup.target.store import Entry, Store
 from peer.base.times import DAY_US
 
 MIN_ORPHAN_AGE_US = 7 * DAY_US
-"""Content without a record stays at least so long. S3 lists an upload in parts with the time of its start."""
+"""A content without a record is kept this much longer, because S3 dates a multipart upload by its start."""
 
 
 class Horizon(NamedTuple):
-    """What was superseded up to these times may be pruned."""
+    """A file may be pruned if it was superseded by this time, which is given by two clocks. Both must agree."""
 
     named_us: int
-    """For the times in names, which come from the cluster's clocks."""
+    """Compared with the times in file names, which come from the cluster's clocks."""
     listed_us: int
-    """For the times in listings, which come from the target's clock."""
+    """Compared with the times in listings, which come from the target's clock."""
 
 
 class Folder:
@@ -45,7 +48,7 @@ class Folder:
     def __init__(self, name: str, entries: Iterable[Entry] = ()) -> None:
         self.name = name
         self.slots: dict[str, list[Record | Removal]] = {}
-        """Each in the order of time."""
+        """The files of each slot, oldest first. At equal times, a record comes after a removal."""
         self.contents: list[Content] = []
         self.entries: dict[Content | Record | Removal, Entry] = {}
         for entry in entries:
@@ -62,16 +65,18 @@ class Folder:
                 files.sort(key=lambda file: (file.time_us, isinstance(file, Record), self.entries[file].name))
 
     def at(self, time_us: int | None = None) -> list[Record]:
-        """The versions at a time, or the latest ones; oldest first (FOLDER-1). Not all may be intact."""
-        found = []
+        """Return the versions at a time, or the latest ones, oldest first (FOLDER-1). They need not be intact."""
+        records = []
         for files in self.slots.values():
-            last = next((one for one in reversed(files) if time_us is None or one.time_us <= time_us), None)
+            last = next(
+                (file for file in reversed(files) if time_us is None or file.time_us <= time_us), None
+            )
             if isinstance(last, Record):
-                found.append(last)
-        return sorted(found, key=lambda record: record.version)
+                records.append(last)
+        return sorted(records, key=lambda record: record.version)
 
     def is_intact(self, record: Record) -> bool:
-        """Whether a record of this folder and its content are listed with the sizes that were sent."""
+        """Whether a record and its content are listed with the sizes that were sent."""
         return self.entries[record].size == record.sent.size and self.is_content_intact(record)
 
     def is_content_intact(self, record: Record) -> bool:
@@ -81,14 +86,17 @@ class Folder:
         return entry is not None and entry.size == record.content_sent.size
 
     def summand(self) -> int:
-        """The sum of `summand_of` over the latest versions. One that is not held counts as a state that no version has."""
+        """Sum `summand_of` over the latest versions. One that is not intact adds a value that the cluster cannot match."""
         return sum(
-            summand_of(self.name, one.digest if self.is_intact(one) else one.name) for one in self.at()
+            summand_of(self.name, record.digest if self.is_intact(record) else record.name)
+            for record in self.at()
         )
 
     def unrecorded(self, time_us: int | None = None) -> list[Content]:
-        """The contents of versions that have no record, and of which nothing says that they had gone by a time, or at all.
-        Either a copy was interrupted, or the target has lost the record."""
+        """Return the contents that have no record, and whose version was not known to be removed by `time_us` (or ever).
+
+        For each of them, either a copy was interrupted or the target has lost the record.
+        """
         recorded = {
             one.content.modified_us for one in self.entries if isinstance(one, Record) and one.content
         }
@@ -109,31 +117,36 @@ class Folder:
         ]
 
     def prunable(self, horizon: Horizon) -> list[list[str]]:
-        """Runs of names. Each is to be deleted in its order, and given up at the first failure (FOLDER-2)."""
-        users: dict[Content | None, int] = {}
+        """Return a list of file names for each slot with old files. Delete each list in order, and abandon it at the
+        first failure (FOLDER-2). A content comes after the last record that refers to it."""
+        references: dict[Content | None, int] = {}
         for file in self.entries:
             if isinstance(file, Record):
-                users[file.content] = users.get(file.content, 0) + 1
-        runs = []
+                references[file.content] = references.get(file.content, 0) + 1
+        name_lists = []
         for files in self.slots.values():
-            run = []
+            names = []
             for old in self._superseded(files, horizon):
-                run.append(self.entries[old].name)
+                names.append(self.entries[old].name)
                 if isinstance(old, Record) and old.content is not None:
-                    users[old.content] -= 1
-                    if not users[old.content] and old.content in self.entries:
-                        run.append(self.entries[old.content].name)
-            if run:
-                runs.append(run)
-        return runs
+                    references[old.content] -= 1
+                    if not references[old.content] and old.content in self.entries:
+                        names.append(self.entries[old.content].name)
+            if names:
+                name_lists.append(names)
+        return name_lists
 
     def unused(self) -> list[Content]:
+        """Return the contents to which no record refers."""
         used = {file.content for file in self.entries if isinstance(file, Record)}
         return [content for content in self.contents if content not in used]
 
     def orphans(self, horizon: Horizon) -> list[str]:
-        """Old contents that no record names. The target may have lost the record, so they outlast every removal, and
-        the keep of what has replaced them."""
+        """Return the names of the unused contents that may be deleted.
+
+        Such a content may be one whose record the target has lost. So it is kept while the folder has any removal, and
+        while the file that may have replaced it is newer than the horizon.
+        """
         unused = self.unused()
         if not unused or any(isinstance(file, Removal) for file in self.entries):
             return []
@@ -147,7 +160,9 @@ class Folder:
             return following is not None and self._is_recent(following, horizon)
 
         old = (
-            one for one in unused if self.entries[one].modified_us <= horizon.listed_us - MIN_ORPHAN_AGE_US
+            content
+            for content in unused
+            if self.entries[content].modified_us <= horizon.listed_us - MIN_ORPHAN_AGE_US
         )
         return [self.entries[content].name for content in old if not is_needed(content)]
 
@@ -155,7 +170,8 @@ class Folder:
         return file.time_us > horizon.named_us or self.entries[file].modified_us > horizon.listed_us
 
     def _superseded(self, files: list[Record | Removal], horizon: Horizon) -> list[Record | Removal]:
-        """The beginning of a slot that no state since the horizon needs. A damaged record supersedes nothing."""
+        """Return the oldest files of a slot, which no state since the horizon needs. A damaged record supersedes
+        nothing."""
         count = 0
         for index, file in enumerate(files):
             if self._is_recent(file, horizon):
@@ -168,45 +184,48 @@ class Folder:
 
 
 def summand_of(folder: str, digest: str) -> int:
-    """What one version adds to the sums of a comparison: 128 bits."""
+    """Return a version's 128-bit hash. The cluster is compared with the backup by sums of these hashes."""
     return int.from_bytes(blake3(f"{folder}{digest}".encode()).digest(16))
 
 
 def folders_in(store: Store, prefix: str = "") -> AsyncIterator[Folder]:
-    """The folders of keys below a prefix, in the order of the store's listing. Other files are passed over."""
+    """Yield the folders of the keys below a prefix, in listing order. Other files are skipped."""
     return folders_of(store.list(prefix))
 
 
 async def folders_of(pages: AsyncIterator[list[Entry]]) -> AsyncIterator[Folder]:
     entries: list[Entry] = []
-    async for name, run, ends in split_by_folder(pages):
-        entries += run
-        if ends:
+    async for name, part, is_last in split_by_folder(pages):
+        entries += part
+        if is_last:
             if (folder := Folder(name, entries)).entries:
                 yield folder
             entries = []
 
 
 async def split_by_folder(pages: AsyncIterator[list[Entry]]) -> AsyncIterator[tuple[str, list[Entry], bool]]:
-    """Yield a key's folder, its entries of one page, and whether they are its last."""
-    name, other = "", ""
+    """Split the pages of a listing by key. Yield a folder's name, some of its entries, and whether these are its last.
+
+    The entries may be empty, and the name is "" until the first key's folder is reached.
+    """
+    name, skipped = "", ""
     async for page in pages:
         entries: list[Entry] = []
         for entry in page:
-            above = entry.name[: entry.name.rfind("/") + 1]
-            if above == other or not above:
+            parent = entry.name[: entry.name.rfind("/") + 1]
+            if parent == skipped or not parent:
                 continue
-            if above != name:
-                if not is_folder(above):
-                    other = above
+            if parent != name:
+                if not is_folder(parent):
+                    skipped = parent
                     continue
                 yield name, entries, True
-                name, entries = above, []
+                name, entries = parent, []
             entries.append(entry)
         yield name, entries, False
     yield name, [], True
 
 
 async def read_folder(store: Store, name: str) -> Folder:
-    """List the folder of one key. It is empty if the target has nothing of the key."""
+    """List the folder of one key. The result is empty if the target does not have the key."""
     return Folder(name, [entry async for page in store.list(name) for entry in page])

@@ -1,4 +1,7 @@
-"""The empty files that mark when a backup was interrupted or behind. It may lack the states of such a span."""
+"""Reads and prunes the empty files that mark the time spans in which a backup was interrupted or behind.
+
+The backup may lack changes from such a span, so a restore to a time within it warns the user.
+"""
 
 from __future__ import annotations
 
@@ -23,22 +26,25 @@ class Interruption(NamedTuple):
 
 
 async def interruption_at(store: Store, time_us: int) -> Interruption | None:
-    """The span around a time, joined with those that overlap it."""
-    joined: list[Interruption] = []
-    for span in sorted([span async for span in _listed(store)]):
-        if joined and span.after_us < joined[-1].before_us:
-            joined[-1] = joined[-1]._replace(before_us=max(span.before_us, joined[-1].before_us))
+    """Return the interruption that contains a time, merged with all that overlap it."""
+    merged: list[Interruption] = []
+    for span in sorted([span async for span in _list_interruptions(store)]):
+        if merged and span.after_us < merged[-1].before_us:
+            merged[-1] = merged[-1]._replace(before_us=max(span.before_us, merged[-1].before_us))
         else:
-            joined.append(span)
-    return next((span for span in joined if span.after_us < time_us < span.before_us), None)
+            merged.append(span)
+    return next((span for span in merged if span.after_us < time_us < span.before_us), None)
 
 
 async def prune_interruptions(store: Store, pruned_us: int) -> None:
+    """Delete the interruptions that ended before `pruned_us`, the time up to which the backup has been pruned."""
     if pruned_us:
-        await delete_all(store, [span.name async for span in _listed(store) if span.before_us < pruned_us])
+        await delete_all(
+            store, [span.name async for span in _list_interruptions(store) if span.before_us < pruned_us]
+        )
 
 
-async def _listed(store: Store) -> AsyncIterator[Interruption]:
+async def _list_interruptions(store: Store) -> AsyncIterator[Interruption]:
     async for page in store.list(INTERRUPTIONS):
         for entry in page:
             times = re.fullmatch(

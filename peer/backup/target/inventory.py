@@ -1,7 +1,8 @@
-"""The inventory of a target: the records and removals that one listing showed, and those that are known to be lost.
+"""Writes and reads a backup's inventory: a stored list of its files, by which the loss of a file can be detected later.
 
-Contents are not in it, as their records name them. It holds only parts of names, so it is not encrypted, and the cluster
-can read it. It is written and read as a stream.
+The inventory has a line for each record (a version's metadata) and each removal that one listing showed, and for each
+that is known to be lost. Content files are left out, since their records name them. It holds only parts of file names,
+so it is not encrypted, and the cluster can read it without the private key. It is gzipped text, and is always streamed.
 """
 
 from __future__ import annotations
@@ -30,26 +31,27 @@ _LINE: Final = re.compile(
 
 
 class Line(NamedTuple):
-    """One record or removal, and the span of time in which a restore needs it."""
+    """One record or removal, and the time span for which a restore needs it."""
 
     folder: str
     slot: str
+    """The version id, or "null" for all versions that were written without versioning."""
     time_us: int
     state: str
-    """See `state_of`."""
+    """The first digits of a record's digest, or REMOVED."""
     until_us: int
-    """The time of the slot's next file; 0 if there is none."""
+    """The time of the slot's next file, or 0 if there is none."""
     lost: bool = False
 
     def spans(self, at_us: int | None) -> bool:
-        """Whether it is of the state at this time, or of the newest."""
+        """Whether this file is part of the key's state at `at_us`, or for None, of the newest state."""
         if at_us is None:
             return not self.until_us
         return self.time_us <= at_us and not 0 < self.until_us <= at_us
 
 
 class Inventory(NamedTuple):
-    """An inventory as its name shows it. A later one is greater."""
+    """An inventory file, as its name describes it. Newer ones sort last."""
 
     number: int
     time_us: int
@@ -59,7 +61,7 @@ class Inventory(NamedTuple):
 
 class Header(HasFormat):
     since_us: int
-    """From this time on, each inventory was checked against the one before. Earlier losses are not known."""
+    """Since this time, each inventory was checked against its predecessor. Earlier losses are unknown."""
 
 
 def state_of(file: Record | Removal | None) -> str:
@@ -68,34 +70,34 @@ def state_of(file: Record | Removal | None) -> str:
 
 def lines_of(folder: Folder) -> Iterator[tuple[Record | Removal, Line]]:
     for slot, files in folder.slots.items():
-        for file, until_us in zip(files, [*(one.time_us for one in files[1:]), 0], strict=True):
+        for file, until_us in zip(files, [*(later.time_us for later in files[1:]), 0], strict=True):
             yield file, Line(folder.name, slot, file.time_us, state_of(file), until_us)
 
 
 async def list_inventories(store: Store) -> list[Inventory]:
-    """The newest first."""
-    found = [
-        Inventory(int(name[1]), time_us, entry.name)
+    """Return the inventories, newest first."""
+    inventories = [
+        Inventory(int(match[1]), time_us, entry.name)
         async for page in store.list(INVENTORIES)
         for entry in page
-        if (name := _NAME.fullmatch(entry.name.removeprefix(INVENTORIES)))
-        and (time_us := time_from_name(name[2]))
+        if (match := _NAME.fullmatch(entry.name.removeprefix(INVENTORIES)))
+        and (time_us := time_from_name(match[2]))
     ]
-    return sorted(found, reverse=True)
+    return sorted(inventories, reverse=True)
 
 
 async def write(
     store: Store, number: int, time_us: int, nonce: int, since_us: int, lines: AsyncIterator[Line]
 ) -> None:
-    """Nothing appears at the target unless `lines` comes to its end."""
+    """Store a new inventory. If `lines` raises, no file appears at the target."""
 
     async def blocks() -> AsyncIterator[bytes]:
-        packer = zlib.compressobj(wbits=_GZIP)
-        yield packer.compress(msgspec.json.encode(Header(FORMAT, since_us)) + b"\n")
+        compressor = zlib.compressobj(wbits=_GZIP)
+        yield compressor.compress(msgspec.json.encode(Header(FORMAT, since_us)) + b"\n")
         async for line in lines:
-            if block := packer.compress(("{}\t{}\t{}\t{}\t{}\t{:d}\n".format(*line)).encode()):
+            if block := compressor.compress(("{}\t{}\t{}\t{}\t{}\t{:d}\n".format(*line)).encode()):
                 yield block
-        yield packer.flush()
+        yield compressor.flush()
 
     stream = blocks()
     try:
@@ -108,50 +110,53 @@ async def write(
 
 
 async def delete_old(store: Store, previous: Inventory | None) -> None:
-    """Delete all but the newest and the `previous` one, which somebody may be reading, and which stands in if the newest
-    is damaged. The oldest go first, as a lock may still hold the others."""
-    await delete_all(store, [one.name for one in (await list_inventories(store))[:0:-1] if one != previous])
+    """Delete all inventories but the newest and `previous`, which may have a reader and is the fallback if the newest is
+    damaged. The oldest are deleted first, because object lock may still protect the newer ones."""
+    await delete_all(store, [old.name for old in (await list_inventories(store))[:0:-1] if old != previous])
 
 
 async def read(
     store: Store, inventory: Inventory, prefixes: tuple[str, ...]
 ) -> AsyncIterator[tuple[Header, list[Line]]]:
-    """The lines of folders that begin so, in pages; at least one. Damage may show only after the last."""
-    head, texts = None, _texts(store, inventory.name)
+    """Yield the lines whose folder starts with one of `prefixes`, in at least one page. Damage may show only at the end."""
+    header, pages = None, _read_text_lines(store, inventory.name)
     try:
-        async for page in texts:
-            if head is None:
-                check_format(first := page.pop(0).encode(), "the inventory of the backup")
-                head = msgspec.json.decode(first, type=Header)
-            yield head, [_parsed(text) for text in page if text.startswith(prefixes)]
-        if head is None:
+        async for page in pages:
+            if header is None:
+                check_format(first_line := page.pop(0).encode(), "the inventory of the backup")
+                header = msgspec.json.decode(first_line, type=Header)
+            yield header, [_parse_line(text) for text in page if text.startswith(prefixes)]
+        if header is None:
             raise ValueError("it is empty")
     except (zlib.error, msgspec.DecodeError, ValueError) as error:
         raise TargetError(f"{inventory.name} is damaged at the target: {error}", "damaged") from None
     finally:
-        await close_stream(texts)
+        await close_stream(pages)
 
 
-async def _texts(store: Store, name: str) -> AsyncIterator[list[str]]:
-    unpacker, rest, blocks = zlib.decompressobj(_GZIP), b"", store.get(name)
+async def _read_text_lines(store: Store, name: str) -> AsyncIterator[list[str]]:
+    """Decompress a file in bounded steps, and yield its lines in pages."""
+    decompressor, partial_line, blocks = zlib.decompressobj(_GZIP), b"", store.get(name)
     try:
         async for block in blocks:
-            packed = block
-            while packed and not unpacker.eof:
-                whole, _, rest = (rest + unpacker.decompress(packed, BLOCK_BYTES)).rpartition(b"\n")
-                packed = unpacker.unconsumed_tail
-                if len(rest) > BLOCK_BYTES:
+            compressed = block
+            while compressed and not decompressor.eof:
+                complete_lines, _, partial_line = (
+                    partial_line + decompressor.decompress(compressed, BLOCK_BYTES)
+                ).rpartition(b"\n")
+                compressed = decompressor.unconsumed_tail
+                if len(partial_line) > BLOCK_BYTES:
                     raise ValueError("a line is too long")
-                if whole:
-                    yield whole.decode().split("\n")
+                if complete_lines:
+                    yield complete_lines.decode().split("\n")
     finally:
         await close_stream(blocks)
-    if rest or not unpacker.eof:
+    if partial_line or not decompressor.eof:
         raise ValueError("it is cut short")
 
 
-def _parsed(text: str) -> Line:
-    if (found := _LINE.fullmatch(text)) is None:
+def _parse_line(text: str) -> Line:
+    if (match := _LINE.fullmatch(text)) is None:
         raise ValueError("a line is malformed")
-    folder, slot, time_us, state, until_us, lost = found.groups()
+    folder, slot, time_us, state, until_us, lost = match.groups()
     return Line(folder, slot, int(time_us), state, int(until_us), lost == "1")

@@ -1,11 +1,16 @@
-"""Finds the files of an inventory that the target has lost. It only reads, and needs neither cluster nor private key.
+"""Finds the files that a backup has lost, by comparing a fresh listing with its inventory, the stored list of its files.
 
-INVENTORY-1  A missing file is a **loss** for the span of time in which the listed files give its slot another state. A
-    span that ends before the time in `.atoll/pruned/` is none: every version notes that time before it deletes.
-INVENTORY-2  Pruning can delete a key's last record together with a removal that the inventory has not seen, but only once
-    that time has reached the inventory's own. The inventory is then **stale**, and proves nothing about files from before.
+The check only reads, and needs neither the cluster nor the private key. Each inventory line describes a file that gives
+a slot (one version of a key) its state for a span of time. The lines are held in memory as hashes, and each listed file
+removes its hash, so inventory and listing need not be in the same order. The hashes that remain belong to missing
+files, which were either lost or pruned (deleted on purpose, because they were old):
 
-The inventory's lines are held as hashes, from which the listing strikes its files, so the two need no common order.
+INVENTORY-1  A missing file is a **loss** for the time span in which the remaining files give its slot a different state.
+    A span that ends by the time in `.atoll/pruned/` is not a loss: every version of Atoll writes that time before it
+    prunes.
+INVENTORY-2  Pruning can delete a key's last record together with a removal that is newer than the inventory, but only
+    once the pruned time has reached the inventory's time. The inventory is then **stale**, and proves nothing about
+    files from before the pruned time.
 """
 
 from __future__ import annotations
@@ -27,210 +32,244 @@ from peer.backup.target.names import is_area, is_folder
 from peer.backup.target.store import Entry, Store, TargetError
 
 MAX_HASHES: Final = 4_000_000
-"""Of 8 bytes each. A larger inventory is checked in shares, and each share lists the target again."""
+"""Each takes 8 bytes. A larger inventory is checked in several passes, each of which lists the target again."""
 MAX_CACHED_LINES: Final = 10_000
-"""So few lines are read from the target only once."""
+"""An inventory of up to this many lines is kept in memory, so it is downloaded only once."""
 PARALLEL_LISTINGS: Final = 8
-UNREADABLE: Final = ("missing", "damaged", "archived")
+UNREADABLE_CAUSES: Final = ("missing", "damaged", "archived")
 
 
 class Loss(NamedTuple):
+    """A file that is in the inventory, and that the target has lost."""
+
     line: Line
-    """As the inventory has it."""
     until_us: int
-    """The end of the span that cannot be restored; 0 if it includes the newest state."""
+    """The end of the span that cannot be restored, or 0 if the span includes the newest state."""
     vacant: bool
-    """Whether the listed files give the slot no version in that span."""
+    """Whether the remaining files leave the slot without any version in that span."""
     repeated: bool
     """Whether the span ends with a new copy of the same state."""
 
 
 class ListedFolder(NamedTuple):
+    """A key's folder as the listing showed it, and its lines for a new inventory."""
+
     folder: Folder
     lines: list[Line]
-    """What a new inventory says of it."""
 
 
-class _Expected:
-    """The lines that the listing has not shown yet, and about which folders it has shown."""
+class _ExpectedLines:
+    """The inventory lines that the listing has not shown yet, and a Bloom filter of the folders that it has shown."""
 
-    def __init__(self, about: int) -> None:
+    def __init__(self, line_count: int) -> None:
         self.count = 0
         self._hashes: dict[int, bytearray] = defaultdict(bytearray)
-        self._folders = bytearray(about + 1)
+        self._seen_folders = bytearray(line_count + 1)
 
     def add(self, line: Line) -> None:
-        hashes, digest = self._place(line)
+        hashes, digest = self._locate(line)
         hashes += digest
         self.count += 1
 
-    def strike(self, line: Line) -> bool:
-        """Return whether it was expected."""
-        hashes, digest = self._place(line)
-        if (at := hashes.find(digest)) >= 0:
-            del hashes[at : at + len(digest)]
+    def remove(self, line: Line) -> bool:
+        """Remove a line, and return whether it was there."""
+        hashes, digest = self._locate(line)
+        if (offset := hashes.find(digest)) >= 0:
+            del hashes[offset : offset + len(digest)]
             self.count -= 1
-        return at >= 0
+        return offset >= 0
 
-    def show(self, folder: str) -> None:
-        at, bit = divmod(crc32(folder.encode()) % (8 * len(self._folders)), 8)
-        self._folders[at] |= 1 << bit
+    def mark_seen(self, folder: str) -> None:
+        offset, bit = divmod(crc32(folder.encode()) % (8 * len(self._seen_folders)), 8)
+        self._seen_folders[offset] |= 1 << bit
 
-    def may_be_shown(self, folder: str) -> bool:
-        at, bit = divmod(crc32(folder.encode()) % (8 * len(self._folders)), 8)
-        return bool(self._folders[at] >> bit & 1)
+    def may_have_seen(self, folder: str) -> bool:
+        offset, bit = divmod(crc32(folder.encode()) % (8 * len(self._seen_folders)), 8)
+        return bool(self._seen_folders[offset] >> bit & 1)
 
-    def _place(self, line: Line) -> tuple[bytearray, bytes]:
+    def _locate(self, line: Line) -> tuple[bytearray, bytes]:
+        """Return a line's 8-byte hash, and the array for it. With 16,384 arrays, each is short enough to search."""
         digest = blake3(f"{line.folder}{line.slot} {line.time_us} {line.state}".encode()).digest(10)
         return self._hashes[int.from_bytes(digest[8:]) >> 2], digest[:8]
 
 
 class InventoryCheck:
-    """Call `open`, then `run`. `prefixes` are as for `Store.list`, and none lies in another; by default all areas.
-    `pause` is awaited between small steps. `renews`: the lines of `ListedFolder` go into a new inventory. With a
-    `lister`, a long folder is `ListedFolder` in pieces, which are windows if it `renews`."""
+    """One check of a target. Call `open`, then iterate over `run`.
+
+    `prefixes` limits the check to some folders, none of which may contain another. `pause` is awaited between small
+    steps. Set `renews` if the yielded lines will form a new inventory. With a `lister` that can spill to disk, a folder
+    with very many files is yielded in pieces; with `renews`, each piece has complete slots.
+    """
 
     def __init__(
-        self, store: Store, prefixes: Sequence[str] = (), pause: Callable[[], Awaitable[None]] | None = None,
-        *, renews: bool = False, lister: Lister | None = None,
-    ) -> None:  # fmt: skip
+        self,
+        store: Store,
+        prefixes: Sequence[str] = (),
+        pause: Callable[[], Awaitable[None]] | None = None,
+        *,
+        renews: bool = False,
+        lister: Lister | None = None,
+    ) -> None:
         self._store = store
         self._prefixes = tuple(prefixes)
         self._renews = renews
         self._lister = lister or Lister(store)
         self._pause = pause or (lambda: asyncio.sleep(0))
         self.inventory: Inventory | None = None
-        """The newest that can be read."""
+        """The newest readable inventory."""
         self.unreadable: list[TargetError] = []
-        """Why newer ones cannot."""
-        self.number = self.since_us = self.pruned_us = self._count = 0
-        self._kept: list[Line] = []
+        """The errors of newer inventories."""
+        self.number = self.since_us = self.pruned_us = self._line_count = 0
+        """`number` is the highest inventory number at the target, and `since_us` is from the inventory's header."""
+        self._cached_lines: list[Line] = []
 
     @property
     def is_stale(self) -> bool:
         return self.inventory is not None and self.pruned_us >= self.inventory.time_us
 
     async def open(self) -> None:
-        """Choose the inventory, and read it through."""
-        found = await inventory.list_inventories(self._store)
-        self.number = found[0].number if found else 0
+        """Find the newest inventory that can be read to its end."""
+        inventories = await inventory.list_inventories(self._store)
+        self.number = inventories[0].number if inventories else 0
         self.pruned_us = await read_pruned_us(self._store)
-        for one in found:
-            self._count, self._kept = 0, []
+        for candidate in inventories:
+            self._line_count, self._cached_lines = 0, []
             try:
-                async for head, lines in inventory.read(self._store, one, self._prefixes or ("",)):
-                    self.since_us, self._count = head.since_us, self._count + len(lines)
-                    self._kept += lines if self._count <= MAX_CACHED_LINES else ()
+                async for header, lines in inventory.read(self._store, candidate, self._prefixes or ("",)):
+                    self.since_us, self._line_count = header.since_us, self._line_count + len(lines)
+                    self._cached_lines += lines if self._line_count <= MAX_CACHED_LINES else ()
                     await self._pause()
             except TargetError as error:
-                if error.cause not in UNREADABLE:
+                if error.cause not in UNREADABLE_CAUSES:
                     raise
                 self.unreadable.append(error)
             else:
-                self.inventory = one
+                self.inventory = candidate
                 return
-        self.since_us, self._count, self._kept = 0, 0, []
+        self.since_us, self._line_count, self._cached_lines = 0, 0, []
 
     async def run(self) -> AsyncIterator[ListedFolder | Loss]:
-        """Each folder that is listed, and each loss. Raises `missing` if the inventory is thinned out meanwhile."""
-        areas = self._prefixes or [one for one in await self._store.folders("") if is_area(one[:-1])]
-        shares = 1 + self._count // MAX_HASHES
-        for share in range(shares):
-            expected = _Expected(self._count // shares)
-            async for lines in self._needed(share, shares):
+        """Yield each listed folder and each loss. Raises `missing` if the inventory is deleted during the check."""
+        prefixes = self._prefixes or [name for name in await self._store.folders("") if is_area(name[:-1])]
+        passes = 1 + self._line_count // MAX_HASHES
+        for pass_index in range(passes):
+            expected = _ExpectedLines(self._line_count // passes)
+            async for lines in self._expected_lines(pass_index, passes):
                 for line in lines:
                     expected.add(line)
-            for prefix in areas:
-                async for listed in self._listed(prefix, share, shares):
-                    expected.show(listed.folder.name)
+            for prefix in prefixes:
+                async for listed in self._list_folders(prefix, pass_index, passes):
+                    expected.mark_seen(listed.folder.name)
                     for line in listed.lines:
-                        expected.strike(line)
+                        expected.remove(line)
                     yield listed
+            # Only hashes were kept, so read the inventory again to find the lines that they stand for.
             if expected.count:
-                async for lines in self._needed(share, shares):
-                    for loss in await self._losses(list(filter(expected.strike, lines)), expected):
+                async for lines in self._expected_lines(pass_index, passes):
+                    for loss in await self._find_losses(list(filter(expected.remove, lines)), expected):
                         yield loss
 
-    async def _needed(self, share: int, shares: int) -> AsyncIterator[list[Line]]:
-        def needed(lines: list[Line]) -> list[Line]:
-            return [one for one in lines if self._is_kept(one) and _is_in(one.folder, share, shares)]
+    async def _expected_lines(self, pass_index: int, passes: int) -> AsyncIterator[list[Line]]:
+        """Yield, in pages, the inventory lines that belong to this pass and whose files should still exist."""
 
-        if self.inventory is None or self._count <= MAX_CACHED_LINES:
-            yield needed(self._kept)
+        def select(lines: list[Line]) -> list[Line]:
+            return [
+                line
+                for line in lines
+                if self._is_needed(line) and _is_in_pass(line.folder, pass_index, passes)
+            ]
+
+        if self.inventory is None or self._line_count <= MAX_CACHED_LINES:
+            yield select(self._cached_lines)
             return
         async for _, lines in inventory.read(self._store, self.inventory, self._prefixes or ("",)):
-            yield needed(lines)
+            yield select(lines)
             await self._pause()
 
-    def _is_kept(self, line: Line) -> bool:
+    def _is_needed(self, line: Line) -> bool:
+        """Whether a restore may need the file: its span is neither empty nor entirely in the pruned past."""
         return not 0 < line.until_us <= max(self.pruned_us, line.time_us)
 
-    async def _listed(self, prefix: str, share: int, shares: int) -> AsyncIterator[ListedFolder]:
-        """The last folder of a page may be pruned before the next, and show a record without its removal. Pruning
-        deletes the record first, so a second listing lacks it."""
-        split: set[str] = set()
+    async def _list_folders(self, prefix: str, pass_index: int, passes: int) -> AsyncIterator[ListedFolder]:
+        """List the folders below a prefix that belong to this pass.
+
+        A folder that spans two pages may be pruned between them, and then show a record without the removal that
+        followed it. That record must not enter a new inventory, so such a folder is listed again. Pruning deletes the
+        record first, so the second listing lacks it.
+        """
+        at_page_ends: set[str] = set()
 
         async def pages() -> AsyncIterator[list[Entry]]:
             async for page in self._store.list(prefix):
                 if page and self._renews:
-                    split.add(page[-1].name[: page[-1].name.rfind("/") + 1])
+                    at_page_ends.add(page[-1].name[: page[-1].name.rfind("/") + 1])
                 yield page
 
         async for listing in self._lister.listings_in(pages()):
-            is_due = _is_in(listing.name, share, shares)
-            if is_due and listing.in_memory is None and not self._renews:
+            is_in_pass = _is_in_pass(listing.name, pass_index, passes)
+            if is_in_pass and listing.in_memory is None and not self._renews:
                 async for spans in listing.spans():
-                    yield ListedFolder(spans[0].folder, list(filter(self._is_kept, map(_line_of, spans))))
-            elif is_due:
-                again = await self._lister.read(listing.name) if listing.name in split else None
+                    yield ListedFolder(spans[0].folder, list(filter(self._is_needed, map(_line_of, spans))))
+            elif is_in_pass:
+                second_listing = (
+                    await self._lister.read(listing.name) if listing.name in at_page_ends else None
+                )
                 async for folder in listing.windows():
-                    still = await again.window(folder.slots) if again else folder
-                    lines = [line for file, line in lines_of(folder) if file in still.entries]
-                    yield ListedFolder(folder, list(filter(self._is_kept, lines)))
-            split.discard(listing.name)
+                    confirmed = await second_listing.window(folder.slots) if second_listing else folder
+                    lines = [line for file, line in lines_of(folder) if file in confirmed.entries]
+                    yield ListedFolder(folder, list(filter(self._is_needed, lines)))
+            at_page_ends.discard(listing.name)
             await self._pause()
 
-    async def _losses(self, missing: list[Line], expected: _Expected) -> list[Loss]:
-        """Look at the folders of missing files again, and only then at how far they may have been pruned."""
+    async def _find_losses(self, missing: list[Line], expected: _ExpectedLines) -> list[Loss]:
+        """Decide which missing files are lost. Their folders are listed again, and the pruned time is read only after
+        that, so that it accounts for any pruning that ran during the check."""
         folders = {line.folder: Folder(line.folder) for line in missing if is_folder(line.folder)}
-        shown = list(filter(expected.may_be_shown, folders))
+        seen = list(filter(expected.may_have_seen, folders))
         slots = defaultdict(set)
         for line in missing:
             slots[line.folder].add(line.slot)
-        for at in range(0, len(shown), PARALLEL_LISTINGS):
-            reads = (self._read_slots(name, slots[name]) for name in shown[at : at + PARALLEL_LISTINGS])
-            for read in await asyncio.gather(*reads, return_exceptions=True):
-                if isinstance(read, BaseException):
-                    raise read
-                folders[read.name] = read
+        for start in range(0, len(seen), PARALLEL_LISTINGS):
+            reads = (self._read_slots(name, slots[name]) for name in seen[start : start + PARALLEL_LISTINGS])
+            for result in await asyncio.gather(*reads, return_exceptions=True):
+                if isinstance(result, BaseException):
+                    raise result
+                folders[result.name] = result
             await self._pause()
         if folders:
             self.pruned_us = max(self.pruned_us, await read_pruned_us(self._store))
-        losses = (self._loss(line, folders[line.folder]) for line in missing if line.folder in folders)
+        losses = (self._loss_of(line, folders[line.folder]) for line in missing if line.folder in folders)
         return [loss for loss in losses if loss is not None]
 
     async def _read_slots(self, name: str, slots: set[str]) -> Folder:
         window = await (await self._lister.read(name)).window(slots)
         return Folder(name, (window.entries[file] for slot in slots for file in window.slots.get(slot, ())))
 
-    def _loss(self, line: Line, folder: Folder) -> Loss | None:
+    def _loss_of(self, line: Line, folder: Folder) -> Loss | None:
         files = folder.slots.get(line.slot, [])
-        before = next((one for one in reversed(files) if one.time_us <= line.time_us), None)
-        after = next((one for one in files if one.time_us > line.time_us), None)
-        until_us = min(filter(None, (line.until_us, after and after.time_us)), default=0)
-        if state_of(before) == line.state or 0 < until_us <= self.pruned_us:  # INVENTORY-1
+        previous = next((file for file in reversed(files) if file.time_us <= line.time_us), None)
+        following = next((file for file in files if file.time_us > line.time_us), None)
+        until_us = min(filter(None, (line.until_us, following and following.time_us)), default=0)
+        if state_of(previous) == line.state or 0 < until_us <= self.pruned_us:  # INVENTORY-1
             return None
         if (self.is_stale or line.state == REMOVED) and self._may_be_pruned(
-            line, before and folder.entries[before]
+            line, previous and folder.entries[previous]
         ):
             return None  # INVENTORY-2
-        repeated = after is not None and (after.time_us, state_of(after)) == (until_us, line.state)
-        return Loss(line, until_us, state_of(before) == REMOVED, repeated)
+        repeated = following is not None and (following.time_us, state_of(following)) == (
+            until_us,
+            line.state,
+        )
+        return Loss(line, until_us, state_of(previous) == REMOVED, repeated)
 
-    def _may_be_pruned(self, line: Line, before: Entry | None) -> bool:
-        """Pruning empties a slot from its beginning. A file that comes afterwards may bear an earlier time."""
+    def _may_be_pruned(self, line: Line, previous: Entry | None) -> bool:
+        """Whether pruning can explain a missing file. `previous` is the remaining file before it in its slot.
+
+        Pruning deletes a slot's oldest files first, so `previous` rules it out, unless that file was written after the
+        inventory and only has an earlier time in its name.
+        """
         assert self.inventory is not None
-        is_first = before is None or before.modified_us >= self.inventory.time_us
+        is_first = previous is None or previous.modified_us >= self.inventory.time_us
         return is_first and line.time_us <= self.pruned_us and not line.lost
 
 
@@ -238,5 +277,5 @@ def _line_of(span: Span) -> Line:
     return Line(span.file.folder, span.file.slot, span.file.time_us, state_of(span.file), span.until_us)
 
 
-def _is_in(folder: str, share: int, shares: int) -> bool:
-    return shares == 1 or int.from_bytes(blake3(folder.encode()).digest(4)) % shares == share
+def _is_in_pass(folder: str, pass_index: int, passes: int) -> bool:
+    return passes == 1 or int.from_bytes(blake3(folder.encode()).digest(4)) % passes == pass_index

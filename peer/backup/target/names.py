@@ -1,8 +1,14 @@
-"""The names of folders and files at a target (docs/internals/formats.md has them to the byte).
+"""Builds and parses the names of the folders and files in a backup. docs/internals/formats.md specifies them exactly.
 
-FILENAME-1  Different keys have different folders, also after Unicode normalisation, and no folder lies in another.
-FILENAME-2  A name has at most 414 bytes. With 64 for the address's prefix, that fits the 479 that Garage takes.
-FILENAME-3  A name is ours only if this module would write it exactly so. No other is ever read or deleted.
+Each key has its own folder, `AREA/ESCAPED-KEY@/`. The area is the key's bucket, or a pseudo-bucket for accounts or
+bucket settings. The folder holds three kinds of files: `Content`, `Record` and `Removal`. Their names carry enough to
+work out the key's history from a listing alone. That history is kept per slot: each version id is a slot, and all null
+versions (those written without versioning, which replace one another) share one.
+
+FILENAME-1  Different keys have different folders, even after Unicode normalisation, and no key's folder is inside
+    another's.
+FILENAME-2  A name has at most 414 bytes. With 64 for the address's prefix, that fits Garage's limit of 479.
+FILENAME-3  A name belongs to the backup only if this module would write it exactly so. No other file is read or deleted.
 """
 
 from __future__ import annotations
@@ -18,28 +24,28 @@ from blake3 import blake3
 from peer.base.times import LAST_SECOND, SECOND_US, iso_time
 
 ACCOUNTS, BUCKETS = ".accounts", ".buckets"
-"""The areas that are no buckets."""
+"""The two areas that are not buckets."""
 MAX_FOLDER_BYTES: Final = 180
 NULL: Final = "null"
-"""The slot that a key's null versions share."""
+"""The slot that all null versions of a key share."""
 LAST_US: Final = LAST_SECOND * SECOND_US
 TIME_PATTERN: Final = r"\d{4}-\d\d-\d\dT\d\d-\d\d-\d\d\.\d{6}Z"
-"""The pattern of `time_to_name`."""
+"""Matches the output of `time_to_name`."""
 
-_ENDING_BYTES: Final = len("%~@/") + 32
+_SHORTENED_ENDING_BYTES: Final = len("%~@/") + 32
 _UNSAFE: Final = re.compile(
     r'[\x00-\x1f\x7f-\x9f%\\:*?"<>|'
-    r"\u202a-\u202e\u2066-\u2069"  # change the direction of text
-    r"\u201b\u2400-\u2421\uff0e\uff0f"  # rclone writes them in place of others
-    r"\udc80-\udcff\ufffe\uffff]"  # not UTF-8; not XML
+    r"\u202a-\u202e\u2066-\u2069"  # these change the direction of text
+    r"\u201b\u2400-\u2421\uff0e\uff0f"  # rclone substitutes these for other characters
+    r"\udc80-\udcff\ufffe\uffff]"  # invalid in UTF-8 or in XML
     r"|\A |[ .@]\Z"
-    r"|(?<=\Axl)\.(?=meta\Z)|(?<=__XLDIR_)_\Z"  # MinIO's own names
+    r"|(?<=\Axl)\.(?=meta\Z)|(?<=__XLDIR_)_\Z"  # names that MinIO reserves
 )
 _NOT_ASCII: Final = re.compile(r"[^\x00-\x7f]")
 _SHORTENED: Final = re.compile(r"%~[0-9a-f]{32}\Z")
 _AREA: Final = re.compile(r"\.accounts|\.buckets|[a-z0-9][a-z0-9.-]*")
 _CONTENT: Final = re.compile(rf"({TIME_PATTERN})_content_([0-9a-f]{{16}})(\.age|)", re.ASCII)
-_GONE: Final = re.compile(rf"({TIME_PATTERN})_(deleted|removed)_(null|[0-9a-v]{{32}})", re.ASCII)
+_REMOVAL: Final = re.compile(rf"({TIME_PATTERN})_(deleted|removed)_(null|[0-9a-v]{{32}})", re.ASCII)
 _RECORD: Final = re.compile(
     rf"({TIME_PATTERN})_(record|deleted)_(null|(?:null-)?[0-9a-v]{{32}})_([0-9a-f]{{16}})"
     r"(?:_(0|[1-9a-f][0-9a-f]{0,14})-([0-9a-f]{16})-(0|[1-9]\d{0,14})-([0-9a-f]{32}))?"
@@ -51,12 +57,13 @@ _MICROSECOND: Final = timedelta(microseconds=1)
 
 
 class Content(NamedTuple):
-    """The file with a version's bytes."""
+    """The file that holds a version's bytes."""
 
     folder: str
     modified_us: int
     nonce: str
     suffix: str
+    """".age" in an encrypted backup, else empty."""
 
     @property
     def name(self) -> str:
@@ -64,24 +71,26 @@ class Content(NamedTuple):
 
 
 class SizeAndHash(NamedTuple):
-    """The size of a file at the target, and the beginning of its BLAKE3 in hex."""
+    """The size of a file as it was sent to the target, and the first hex digits of its BLAKE3 hash."""
 
     size: int
     hash: str
 
 
 class Record(NamedTuple):
-    """The file that says: from `time_us` on this version had this state."""
+    """The file that holds a version's metadata. It describes its slot from `time_us` on."""
 
     folder: str
     time_us: int
     version: str
+    """The version id. Empty for accounts and bucket settings, which have no versions."""
     null: bool
     digest: str
-    """Of the state, keyed by the backup's salt."""
+    """A hash of the metadata, keyed with the backup's salt."""
     content: Content | None
     content_sent: SizeAndHash | None
     sent: SizeAndHash
+    """Size and hash of the record file itself."""
     suffix: str
 
     @property
@@ -90,7 +99,7 @@ class Record(NamedTuple):
 
     @property
     def is_marker(self) -> bool:
-        """Whether it is a delete marker: a version of an object, without content."""
+        """Whether this is an S3 delete marker: a version without content."""
         return self.content is None and bool(self.version)
 
     @property
@@ -104,13 +113,13 @@ class Record(NamedTuple):
 
 
 class Removal(NamedTuple):
-    """The empty file that says: from `time_us` on this slot had no version."""
+    """An empty file that marks its slot as having no version from `time_us` on."""
 
     folder: str
     time_us: int
     slot: str
     deleted: bool = False
-    """For people only: the key was left without a current object."""
+    """Whether the key was left without a current object. This is only informational."""
 
     @property
     def name(self) -> str:
@@ -122,17 +131,18 @@ def slot_of(version: str, null: bool) -> str:
 
 
 def unrecorded_slot_of(content: Content) -> str:
-    """A slot that no version has. A `Removal` there says that the content's version was removed before it had a record."""
+    """Return a slot that no version uses. A `Removal` in it means that the content's version was removed before its
+    record was written."""
     return content.nonce.zfill(32)
 
 
 def time_to_name(us: int) -> str:
-    """Microseconds since 1970 as 2026-11-21T01-02-03.456789Z: some file systems take no colon."""
+    """Format Unix microseconds as 2026-11-21T01-02-03.456789Z, since some file systems do not allow colons."""
     return iso_time(us).replace(":", "-")
 
 
 def time_from_name(text: str) -> int | None:
-    """The reverse of `time_to_name`, for a text that matches TIME. None if there is no such time."""
+    """Parse a text that matches TIME_PATTERN. Return None if it is not a valid time."""
     if text < "1970" or text[11:13] > "23":
         return None
     try:
@@ -142,24 +152,25 @@ def time_from_name(text: str) -> int | None:
 
 
 def folder_of(area: str, key: bytes) -> str:
-    """The folder of a key, with a final slash."""
-    parts = [_escaped(part) for part in key.split(b"/")]
+    """Return a key's folder, with a final slash. A name that is too long is cut, and ends with a hash of the key."""
+    parts = [_escape(part) for part in key.split(b"/")]
     folder = f"{area}/{'/'.join(parts)}@/"
     if len(folder.encode()) <= MAX_FOLDER_BYTES:
         return folder
-    above, count = _fitting(area, parts[:-1])
-    room = MAX_FOLDER_BYTES - len(above.encode()) - _ENDING_BYTES
-    beginning = re.sub(r"%.?\Z", "", parts[count].encode()[:room].decode(errors="ignore"))
-    return f"{above}{beginning}%~{blake3(key).hexdigest(16)}@/"
+    parent, count = _join_fitting_parts(area, parts[:-1])
+    free_bytes = MAX_FOLDER_BYTES - len(parent.encode()) - _SHORTENED_ENDING_BYTES
+    # Cut neither within a character nor within a %XX escape.
+    beginning = re.sub(r"%.?\Z", "", parts[count].encode()[:free_bytes].decode(errors="ignore"))
+    return f"{parent}{beginning}%~{blake3(key).hexdigest(16)}@/"
 
 
 def prefix_of(area: str, key_prefix: bytes = b"") -> str:
-    """A prefix for `Store.list` that holds the folders of all keys that begin so, and perhaps others."""
-    return _fitting(area, [_escaped(part) for part in key_prefix.split(b"/")[:-1]])[0]
+    """Return a prefix for `Store.list` that covers the folders of all keys with this prefix, and perhaps others."""
+    return _join_fitting_parts(area, [_escape(part) for part in key_prefix.split(b"/")[:-1]])[0]
 
 
 def key_of(folder: str) -> tuple[str, bytes, bool]:
-    """Return the area, the key or its beginning, and whether that is the whole key."""
+    """Return the area, the key, and whether the key is complete. A shortened folder gives only the key's beginning."""
     area, _, escaped = folder[:-2].partition("/")
     escaped, shortened = _SHORTENED.subn("", escaped)
     parts = (b"" if part == "%" else unquote_to_bytes(part) for part in escaped.split("/"))
@@ -175,71 +186,84 @@ def is_folder(folder: str) -> bool:
     if not folder.endswith("@/") or folder.count("@/") > 1 or not is_area(folder.partition("/")[0]):
         return False
     try:
-        area, key, whole = key_of(folder)
+        area, key, is_complete = key_of(folder)
     except UnicodeError:  # a file system's name that is not UTF-8
         return False
-    if whole:
+    if is_complete:
         return folder_of(area, key) == folder
     return folder[: folder.rfind("/", 0, -1) + 1] == prefix_of(area, key)
 
 
 def parse_name(name: str) -> Content | Record | Removal | None:
-    """None for a name that is not that of a key's file."""
+    """Parse a full name. Return None unless it is a file in a key's folder."""
     folder = name[: name.rfind("/") + 1]
     return parse_file_name(folder, name[len(folder) :]) if is_folder(folder) else None
 
 
-def parse_file_name(folder: str, file: str) -> Content | Record | Removal | None:
-    """As `parse_name`, for a file in what is known to be the folder of a key."""
-    found = _CONTENT.fullmatch(file) or _RECORD.fullmatch(file) or _GONE.fullmatch(file)
-    if found is None or (time_us := time_from_name(found[1])) is None:
+def parse_file_name(folder: str, file_name: str) -> Content | Record | Removal | None:
+    """Like `parse_name`, for a caller who knows that `folder` is a key's folder."""
+    match = _CONTENT.fullmatch(file_name) or _RECORD.fullmatch(file_name) or _REMOVAL.fullmatch(file_name)
+    if match is None or (time_us := time_from_name(match[1])) is None:
         return None
-    if found.re is _CONTENT:
-        return Content(folder, time_us, found[2], found[3])
-    if found.re is _GONE:
-        return Removal(folder, time_us, found[3], found[2] == "deleted")
-    _, kind, version, digest, modified, nonce, size, sent, own_size, own, suffix = found.groups()
-    if modified and int(modified, 16) >= LAST_US + SECOND_US:
+    if match.re is _CONTENT:
+        return Content(folder, time_us, match[2], match[3])
+    if match.re is _REMOVAL:
+        return Removal(folder, time_us, match[3], match[2] == "deleted")
+    (
+        _,
+        kind,
+        version,
+        digest,
+        modified_hex,
+        nonce,
+        content_size,
+        content_hash,
+        record_size,
+        record_hash,
+        suffix,
+    ) = match.groups()
+    if modified_hex and int(modified_hex, 16) >= LAST_US + SECOND_US:
         return None
+    # The version field is a bare id of 32 characters, or else a null version: "null" or "null-ID".
     record = Record(
         folder,
         time_us,
         version.removeprefix(NULL).removeprefix("-") if len(version) != 32 else version,
         len(version) != 32,
         digest,
-        Content(folder, int(modified, 16), nonce, suffix) if nonce else None,
-        SizeAndHash(int(size), sent) if nonce else None,
-        SizeAndHash(int(own_size), own),
+        Content(folder, int(modified_hex, 16), nonce, suffix) if nonce else None,
+        SizeAndHash(int(content_size), content_hash) if nonce else None,
+        SizeAndHash(int(record_size), record_hash),
         suffix,
     )
     return record if record.is_marker == (kind == "deleted") else None
 
 
-def _fitting(area: str, parts: list[str]) -> tuple[str, int]:
-    """The path of as many of these parts as leave room for a shortened one, and their number."""
+def _join_fitting_parts(area: str, parts: list[str]) -> tuple[str, int]:
+    """Join as many parts as leave space for the ending of a shortened folder. Return the path and their number."""
     path = f"{area}/"
-    room = MAX_FOLDER_BYTES - _ENDING_BYTES - len(path)
+    free_bytes = MAX_FOLDER_BYTES - _SHORTENED_ENDING_BYTES - len(path)
     for count, part in enumerate(parts):
-        if (room := room - len(part.encode()) - 1) < 0:
+        if (free_bytes := free_bytes - len(part.encode()) - 1) < 0:
             return path, count
         path += f"{part}/"
     return path, len(parts)
 
 
-def _escaped(part: bytes) -> str:
-    text = _UNSAFE.sub(_percent, part.decode(errors="surrogateescape"))
+def _escape(part: bytes) -> str:
+    text = _UNSAFE.sub(_percent_encode, part.decode(errors="surrogateescape"))
     if not text.isascii() and not _is_composed(text):
-        return _NOT_ASCII.sub(_percent, text)
+        return _NOT_ASCII.sub(_percent_encode, text)
     return text or "%"
 
 
-def _percent(found: re.Match[str]) -> str:
-    return "".join(f"%{byte:02X}" for byte in found[0].encode(errors="surrogateescape"))
+def _percent_encode(match: re.Match[str]) -> str:
+    return "".join(f"%{byte:02X}" for byte in match[0].encode(errors="surrogateescape"))
 
 
 def _is_composed(text: str) -> bool:
-    """Whether a text is in NFC. Only characters of Unicode 3.2 count, so that every Python gives the same answer."""
+    """Whether a text is in NFC. Only characters of Unicode 3.2 count, so that all Python versions agree."""
     if unicodedata.is_normalized("NFC", text):
         return True
-    known = "".join("_" if unicodedata.ucd_3_2_0.category(one) == "Cn" else one for one in text)
+    known = "".join("_" if unicodedata.ucd_3_2_0.category(char) == "Cn" else char for char in text)
     return unicodedata.is_normalized("NFC", known)

@@ -1,4 +1,4 @@
-"""Gives the store for an address."""
+"""Creates the `Store` for the address of a backup's target: a local folder or an S3 bucket."""
 
 from __future__ import annotations
 
@@ -24,10 +24,11 @@ def open_store(
     spool: Path | None = None,
     clock_us: Callable[[], int] | None = None,
 ) -> Store:
-    """It touches neither disk nor network. Raises Invalid for credentials that cannot be right.
+    """Create a store without touching disk or network. Raises Invalid for malformed credentials.
 
-    `sockets` guards each connection (GUARD-1). `spool`: where a part of an object of more than 150 GB waits, in a file
-    without a name; by default the folder for temporary files. `clock_us`: the time for signatures.
+    The options apply to S3 only. `sockets` creates each socket, and may refuse an address (GUARD-1). `spool` is the
+    directory that buffers the upload parts of objects over 150 GB; the default is the system's temporary directory.
+    `clock_us` gives the time for signatures.
     """
     if address.folder:
         from peer.backup.target.folder_store import FolderStore
@@ -41,7 +42,8 @@ def open_store(
 
 
 def open_to_read(address: Address, credentials: Credentials | None, at_us: int | None = None) -> Store:
-    """The store for a restore or a check; with `at_us`, as it was then by the target's own clock."""
+    """Create the store for a restore or a check. With `at_us`, it shows an S3 target as it was then, by the target's
+    clock."""
     from peer.backup.target.escaping import EscapingStore
 
     if at_us is None:

@@ -1,4 +1,9 @@
-"""The bytes of records, and reading records and contents with every check (BACKUP-4)."""
+"""Encodes the records of a backup, and reads records and contents back with full verification (BACKUP-4).
+
+A record is a small JSON file with the metadata of one version of a key. The version's bytes are in a separate content
+file. The record's file name carries the size and hash of both files as they were sent, so the `fetch_` functions can
+verify them without the private key. The `read_` functions also decrypt, and verify the result.
+"""
 
 from __future__ import annotations
 
@@ -18,20 +23,23 @@ if TYPE_CHECKING:
     from peer.backup.target.ciphers import Cipher
 
 FORMAT: Final = 1
-"""Of the whole layout: names, records and marks."""
+"""The version of the entire layout of a target: file names, records and control files."""
 
 
 class VersionDescription(NamedTuple):
-    """One version of a key, without its content."""
+    """What a record says about one version of a key."""
 
     area: str
+    """The bucket, or the pseudo-bucket for accounts or bucket settings."""
     key: bytes
     version: str
     null: bool
+    """Whether this is a null version, one that was written without versioning."""
     state: dict[str, Any]
+    """All other metadata, such as ETag and tags."""
     hash: str | None = None
-    """BLAKE3 of the plain content, in 64 hex digits. None without content, and in a record that shares the content of an
-    earlier one, which the cluster cannot read; the hash as sent always counts."""
+    """The BLAKE3 of the unencrypted content, in hex. None if there is no content, or if the record reuses the content of
+    an earlier record, which the cluster cannot decrypt. The hash in the file name is checked in any case."""
     size: int | None = None
 
 
@@ -39,7 +47,7 @@ class HasFormat(msgspec.Struct):
     format: int
 
 
-class _Json(msgspec.Struct, omit_defaults=True, kw_only=True):
+class _RecordJson(msgspec.Struct, omit_defaults=True, kw_only=True):
     format: int
     area: str
     key: str = ""
@@ -50,10 +58,11 @@ class _Json(msgspec.Struct, omit_defaults=True, kw_only=True):
     blake3: str | None = None
     size: int | None = None
     name: list[str] = []
+    """Repeats parts of the file name, so that a renamed record is detected."""
 
 
 class StreamHasher:
-    """The size and the hash of the bytes that pass."""
+    """Counts and hashes the bytes of a stream as they pass through."""
 
     def __init__(self) -> None:
         self.size = 0
@@ -78,85 +87,89 @@ class StreamHasher:
 
 
 async def close_stream(blocks: AsyncIterator[object]) -> None:
-    """End a generator now, so that it gives back its buffer or connection."""
+    """Close a generator now, so that it releases its buffer or connection."""
     if aclose := getattr(blocks, "aclose", None):
         await aclose()
 
 
-def check_format(data: bytes, what: str) -> None:
-    if (found := msgspec.json.decode(data, type=HasFormat).format) > FORMAT:
+def check_format(data: bytes, subject: str) -> None:
+    if (stored_format := msgspec.json.decode(data, type=HasFormat).format) > FORMAT:
         raise Invalid(
-            f"{what} has format {found}, and this version of Atoll reads only format {FORMAT}; upgrade Atoll",
+            f"{subject} has format {stored_format}, and this version of Atoll reads only format {FORMAT}; upgrade Atoll",
             code="BackupTooNew",
         )
 
 
-def state_digest(salt: bytes, described: VersionDescription) -> str:
-    """The digest of a state in a record's name. It covers all but the hash, so it needs no content."""
-    area, key, version, null, state, _, size = described
+def state_digest(salt: bytes, description: VersionDescription) -> str:
+    """Return the digest for a record's file name. It omits the content's hash, so the content need not be read."""
+    area, key, version, null, state, _, size = description
     text = json.dumps([area, key.hex(), version, null, size, state], sort_keys=True, separators=(",", ":"))
     return blake3(text.encode(), key=salt).hexdigest(8)
 
 
-def seal_record(cipher: Cipher, record: Record, described: VersionDescription) -> tuple[Record, bytes]:
-    """Return the record with its own size and hash filled in, and its bytes."""
-    data = cipher.seal(_encode(described, _named(record)) + b"\n")
-    return record._replace(sent=_sent(data)), data
+def seal_record(cipher: Cipher, record: Record, description: VersionDescription) -> tuple[Record, bytes]:
+    """Encode and encrypt a record. Return it with its own size and hash filled in, and the bytes to store."""
+    data = cipher.seal(_encode(description, _name_fields(record)) + b"\n")
+    return record._replace(sent=_size_and_hash(data)), data
 
 
 async def fetch_record(store: Store, record: Record) -> bytes:
-    """The bytes of a record, checked against its name. This needs no private key."""
     data = await store.read(record.name, record.sent.size)
-    _compare(record.name, _sent(data), record.sent)
+    _require_as_sent(record.name, _size_and_hash(data), record.sent)
     return data
 
 
 async def read_record(store: Store, cipher: Cipher, record: Record) -> VersionDescription:
-    """Read and open a record. One that was renamed or moved is damaged."""
+    """Fetch, decrypt and decode a record. A record that was renamed or moved counts as damaged."""
     data = cipher.open(await fetch_record(store, record))
     try:
-        described, named = _decode(data)
+        description, name_fields = _decode(data)
     except Invalid as error:
         if error.code == "BackupTooNew":
             raise
         raise TargetError(f"{record.name} is damaged: {error}", "damaged") from None
-    found = (folder_of(described.area, described.key), described.version, described.null, named)
-    if found != (record.folder, record.version, record.null, _named(record)):
+    actual = (
+        folder_of(description.area, description.key),
+        description.version,
+        description.null,
+        name_fields,
+    )
+    if actual != (record.folder, record.version, record.null, _name_fields(record)):
         raise TargetError(f"{record.name} was written under another name", "damaged")
-    return described
+    return description
 
 
 async def fetch_content(store: Store, record: Record) -> AsyncIterator[bytes]:
-    """The content as it was sent, checked at its end. This needs no private key."""
+    """Stream the content as it is stored. Damage is reported only at the end of the stream."""
     if record.content is None or record.content_sent is None:
         return
-    tally = StreamHasher()
-    blocks = tally.wrap(store.get(record.content.name))
+    hasher = StreamHasher()
+    blocks = hasher.wrap(store.get(record.content.name))
     try:
         async for block in blocks:
-            if tally.size > record.content_sent.size:
+            if hasher.size > record.content_sent.size:
                 break
             yield block
     finally:
         await close_stream(blocks)
-    _compare(record.content.name, tally.sent, record.content_sent)
+    _require_as_sent(record.content.name, hasher.sent, record.content_sent)
 
 
 async def read_content(
-    store: Store, cipher: Cipher, record: Record, described: VersionDescription
+    store: Store, cipher: Cipher, record: Record, description: VersionDescription
 ) -> AsyncIterator[bytes]:
-    """The plain content. Its last block is held back until the whole has been checked."""
+    """Stream the decrypted content. The last block is held back until everything has been verified."""
     if record.content is None:
         return
-    tally, held = StreamHasher(), b""
+    hasher, held_back = StreamHasher(), b""
     fetched = fetch_content(store, record)
-    blocks = tally.wrap(cipher.open_stream(fetched))
+    blocks = hasher.wrap(cipher.open_stream(fetched))
     try:
         async for block in blocks:
             if block:
-                if held:
-                    yield held
-                held = bytes(block)
+                if held_back:
+                    yield held_back
+                held_back = bytes(block)
     except TargetError as error:
         if error.cause != "damaged" or record.content.name in str(error):
             raise
@@ -164,62 +177,64 @@ async def read_content(
     finally:
         await close_stream(blocks)
         await close_stream(fetched)
-    hashed = tally.hash if described.hash else None
-    if (tally.size, hashed) != (described.size, described.hash):
+    actual_hash = hasher.hash if description.hash else None
+    if (hasher.size, actual_hash) != (description.size, description.hash):
         raise TargetError(f"{record.content.name} is not the content that its record describes", "damaged")
-    if held:
-        yield held
+    if held_back:
+        yield held_back
 
 
-def _sent(data: bytes) -> SizeAndHash:
+def _size_and_hash(data: bytes) -> SizeAndHash:
     return SizeAndHash(len(data), blake3(data).hexdigest(8))
 
 
-def _compare(name: str, found: SizeAndHash, sent: SizeAndHash) -> None:
-    if found.size != sent.size:
-        how = f"only {found.size:,}" if found.size < sent.size else "more"
-        raise TargetError(f"{name} was sent with {sent.size:,} bytes, but the target gives {how}", "damaged")
-    if found != sent:
+def _require_as_sent(name: str, actual: SizeAndHash, sent: SizeAndHash) -> None:
+    if actual.size != sent.size:
+        amount = f"only {actual.size:,}" if actual.size < sent.size else "more"
+        raise TargetError(
+            f"{name} was sent with {sent.size:,} bytes, but the target gives {amount}", "damaged"
+        )
+    if actual != sent:
         raise TargetError(
             f"{name} is damaged at the target: its bytes are not those that were sent", "damaged"
         )
 
 
-def _named(record: Record) -> list[str]:
-    """The fields of a record's name that its bytes repeat."""
+def _name_fields(record: Record) -> list[str]:
+    """Return the parts of a record's file name that are repeated inside the file."""
     fields = [time_to_name(record.time_us), record.digest]
     if record.content and record.content_sent:
         fields += [record.content.name.removeprefix(record.folder), record.content_sent.hash]
     return fields
 
 
-def _encode(described: VersionDescription, named: list[str]) -> bytes:
-    area, key, version, null, state, digest, size = described
-    found = _Json(
+def _encode(description: VersionDescription, name_fields: list[str]) -> bytes:
+    area, key, version, null, state, content_hash, size = description
+    document = _RecordJson(
         format=FORMAT,
         area=area,
         version=version,
         null=null,
         state=state,
-        blake3=digest,
+        blake3=content_hash,
         size=size,
-        name=named,
+        name=name_fields,
     )
     try:
-        found.key = key.decode()
+        document.key = key.decode()
     except UnicodeDecodeError:
-        found.key_base64 = base64.b64encode(key).decode()
-    return msgspec.json.encode(found)
+        document.key_base64 = base64.b64encode(key).decode()
+    return msgspec.json.encode(document)
 
 
 def _decode(data: bytes) -> tuple[VersionDescription, list[str]]:
     try:
         check_format(data, "a record of the backup")
-        found = msgspec.json.decode(data, type=_Json)
-        key = base64.b64decode(found.key_base64, validate=True) or found.key.encode()
+        document = msgspec.json.decode(data, type=_RecordJson)
+        key = base64.b64decode(document.key_base64, validate=True) or document.key.encode()
     except (msgspec.DecodeError, ValueError, RecursionError) as error:
         raise invalid_argument(f"this is no record of a backup: {error}") from None
-    described = VersionDescription(
-        found.area, key, found.version, found.null, found.state, found.blake3, found.size
+    description = VersionDescription(
+        document.area, key, document.version, document.null, document.state, document.blake3, document.size
     )
-    return described, found.name
+    return description, document.name

@@ -1,6 +1,8 @@
-"""An S3 target as it was at an earlier time, read from the versions that its store keeps.
+"""A read-only view of a backup in an S3 bucket as it was at an earlier time, built from the bucket's object versions.
 
-ASITWAS-1  Only the store's own times of versions count. The times in names are chosen by whoever writes them.
+This lets a restore recover a backup that was overwritten or deleted, for example with a stolen key (`--target-at`).
+
+ASITWAS-1  Only the times that the store itself gives to versions count. The times in file names are chosen by the writer.
 """
 
 from __future__ import annotations
@@ -18,7 +20,7 @@ from peer.backup.target.s3_store import S3Store
 from peer.backup.target.store import Entry, TargetError
 
 MAX_CACHED_IDS: Final = 50_000
-"""The versions of so many listed files are remembered. Reading another one costs a listing."""
+"""The version ids of this many listed files are cached. Reading any other file costs an extra listing."""
 
 
 class _Version(NamedTuple):
@@ -30,92 +32,107 @@ class _Version(NamedTuple):
 
 
 class PastStore(S3Store):
-    """A `Store` that only reads. It has the files whose latest version up to `at_us` is no delete marker."""
+    """A read-only `Store`. It has each file whose latest version up to `at_us` is not a delete marker."""
 
     def __init__(self, bucket: BucketClient, prefix: str, at_us: int) -> None:
         super().__init__(bucket, prefix, None)
         self._at_us = at_us
-        self._ids: dict[str, str] = {}
+        self._version_ids: dict[str, str] = {}
 
     async def list(self, prefix: str) -> AsyncIterator[builtins.list[Entry]]:
-        with self._doing("list", prefix):
-            async for page in self._then(prefix):
+        with self._operation("list", prefix):
+            async for page in self._list_past(prefix):
                 yield page
 
     async def folders(self, prefix: str) -> builtins.list[str]:
-        with self._doing("list", prefix):
+        with self._operation("list", prefix):
             pages = self._version_pages(prefix, delimiter="/")
-            ever = sorted({one async for _, folders in pages for one in folders})
-            return [folder for folder in ever if await self._first(folder)]
+            all_folders = sorted({folder async for _, folders in pages for folder in folders})
+            return [folder for folder in all_folders if await self._first_page(folder)]
 
     async def now_us(self) -> int:
         return self._at_us
 
     async def put(self, name: str, data: bytes) -> None:
-        _refuse()
+        _refuse_write()
 
     async def put_stream(self, name: str, blocks: AsyncIterator[bytes], size_hint: int) -> None:
-        _refuse()
+        _refuse_write()
 
     async def duplicate(self, source: str, name: str, size: int) -> None:
-        _refuse()
+        _refuse_write()
 
     async def delete(self, name: str) -> None:
-        _refuse()
+        _refuse_write()
 
     async def has_versions(self, name: str) -> bool:
-        """Whether the store keeps a file, of any time, so that a put or a delete leaves it there."""
-        with self._doing("list", name):
+        """Whether the store keeps versions of this file, from any time, so that a put or a delete does not destroy it."""
+        with self._operation("list", name):
             pages = self._version_pages(name)
-            ids = [one.id async for page, _ in pages for one in page if one.name == name]
-        return len(ids) > 1 or any(one != "null" for one in ids)
+            ids = [version.id async for page, _ in pages for version in page if version.name == name]
+        return len(ids) > 1 or any(version_id != "null" for version_id in ids)
 
-    async def _reading(self, name: str) -> Request:
-        if name not in self._ids:
-            await self._first(name)  # of all names that begin so, it is listed first
-        if name not in self._ids:
+    async def _get_request(self, name: str) -> Request:
+        if name not in self._version_ids:
+            await self._first_page(name)  # a name sorts first among those that it is a prefix of
+        if name not in self._version_ids:
             raise Fault("it was not there at that time", "missing")
-        return Request("GET", name, {"versionId": self._ids[name]})
+        return Request("GET", name, {"versionId": self._version_ids[name]})
 
-    async def _first(self, prefix: str) -> builtins.list[Entry]:
-        async with aclosing(self._then(prefix)) as pages:
+    async def _first_page(self, prefix: str) -> builtins.list[Entry]:
+        async with aclosing(self._list_past(prefix)) as pages:
             return await anext(pages, [])
 
-    async def _then(self, prefix: str) -> AsyncGenerator[builtins.list[Entry], None]:
-        """ASITWAS-1. The versions of a name are listed newest first, and may go on in the next page."""
+    async def _list_past(self, prefix: str) -> AsyncGenerator[builtins.list[Entry], None]:
+        """List the files as they were at `at_us` (ASITWAS-1).
+
+        S3 lists the versions of a name newest first, and they may continue on the next page.
+        """
         latest: dict[str, _Version] = {}
         async for page, _ in self._version_pages(prefix):
-            for one in page:
-                known = latest.get(one.name)
-                if one.modified_us <= self._at_us and (known is None or one.modified_us > known.modified_us):
-                    latest[one.name] = one
-            if entries := self._entries(latest):
+            for version in page:
+                known = latest.get(version.name)
+                if version.modified_us <= self._at_us and (
+                    known is None or version.modified_us > known.modified_us
+                ):
+                    latest[version.name] = version
+            if entries := self._cache_entries(latest):
                 yield entries
-            # Later pages have only older versions of a name that is decided, so it stands as deleted for them.
-            going_on = {one.name for one in page} or latest.keys()
-            latest = {name: one._replace(size=None) for name, one in latest.items() if name in going_on}
+            # A name in `latest` is settled, but its older versions may follow. Carry it over as a delete marker, so
+            # that it is not yielded again.
+            may_continue = {version.name for version in page} or latest.keys()
+            latest = {
+                name: version._replace(size=None) for name, version in latest.items() if name in may_continue
+            }
 
-    def _entries(self, latest: dict[str, _Version]) -> builtins.list[Entry]:
+    def _cache_entries(self, latest: dict[str, _Version]) -> builtins.list[Entry]:
+        """Return the entries of the files that existed, and cache their version ids."""
         entries = []
-        for name, modified_us, version, size in latest.values():
+        for name, modified_us, version_id, size in latest.values():
             if size is not None and not name.endswith("/"):
-                self._ids.pop(name, None)
-                self._ids[name] = version
+                self._version_ids.pop(name, None)
+                self._version_ids[name] = version_id
                 entries.append(Entry(name, size, modified_us))
-        while len(self._ids) > MAX_CACHED_IDS:
-            del self._ids[next(iter(self._ids))]
+        while len(self._version_ids) > MAX_CACHED_IDS:
+            del self._version_ids[next(iter(self._version_ids))]
         return entries
 
     async def _version_pages(
-        self, prefix: str, **more: str
+        self, prefix: str, **extra_query: str
     ) -> AsyncIterator[tuple[builtins.list[_Version], builtins.list[str]]]:
+        """Yield the versions and the folders of each page."""
         markers = {"key-marker": "NextKeyMarker", "version-id-marker": "NextVersionIdMarker"}
-        async for page in self._listing("ListVersionsResult", prefix, {"versions": "", **more}, markers):
-            versions = [_version(page.name(one, "Key"), one) for one in page.all("Version", "DeleteMarker")]
-            yield versions, [page.name(one, "Prefix") for one in page.all("CommonPrefixes")]
+        async for page in self._list_pages(
+            "ListVersionsResult", prefix, {"versions": "", **extra_query}, markers
+        ):
+            versions = [
+                _parse_version(page.name(item, "Key"), item)
+                for item in page.elements("Version", "DeleteMarker")
+            ]
+            yield versions, [page.name(item, "Prefix") for item in page.elements("CommonPrefixes")]
 
 
-def _version(name: str, element: Element) -> _Version:
+def _parse_version(name: str, element: Element) -> _Version:
     try:
         modified = datetime.fromisoformat(element.findtext("{*}LastModified", ""))
         size = None if element.tag.endswith("DeleteMarker") else int(element.findtext("{*}Size", ""))
@@ -124,5 +141,5 @@ def _version(name: str, element: Element) -> _Version:
     return _Version(name, round(modified.timestamp() * 1e6), element.findtext("{*}VersionId") or "null", size)
 
 
-def _refuse() -> NoReturn:
+def _refuse_write() -> NoReturn:
     raise TargetError("the past of a target cannot be changed", "forbidden")

@@ -1,6 +1,7 @@
-"""Signed requests to one bucket of an S3 store, with deadlines and retries.
+"""The HTTP client for a backup in an S3 bucket: it signs requests, enforces deadlines, and retries.
 
-Only the given keys are used. No redirect is followed and no proxy asked, so that the caller's guard sees every address.
+It uses only the credentials that it is given, never those of the environment. It follows no redirect and uses no proxy,
+so that the caller's `Sockets` function can check every address that it connects to.
 """
 
 from __future__ import annotations
@@ -36,75 +37,78 @@ from peer.base.system import TCP_USER_TIMEOUT
 from peer.errors import invalid_argument
 
 Sockets = Callable[[Any], socket.socket]
-"""Makes the socket for an entry of getaddrinfo, or refuses it with EACCES."""
+"""Creates the socket for a result of getaddrinfo, or refuses the address with EACCES."""
 CONNECT_S: Final = 10.0
 STALL_S: Final = 60.0
-"""In this time a slice must move, or an answer come."""
+"""A request fails if, for this long, neither SLICE_BYTES were transferred nor the response arrived."""
 SLICE_BYTES: Final = 128 << 10
 RETRY_DELAYS_S: Final = (0.1, 0.5, 2.0)
-"""Before each further attempt; a store that throttles gets four times as much."""
+"""The longest pause before each retry. The pauses are four times as long if the store throttles."""
 MAX_MEMORY_BYTES: Final = 16 << 20
-"""A larger body waits in a file."""
-ANSWER_BYTES: Final = 16 << 20
-ERROR_BYTES: Final = 64 << 10
+"""A larger request body is buffered in a temporary file."""
+MAX_RESPONSE_BYTES: Final = 16 << 20
+MAX_ERROR_BYTES: Final = 64 << 10
 COPY_SOURCE: Final = "x-amz-copy-source"
-_SIGNED: Final = ("content-md5", "x-amz-")
+_SIGNED_HEADERS: Final = ("content-md5", "x-amz-")
 
 
 class Body:
-    """What a request sends. It is gathered first, because its MD5 goes ahead of it (buckets with object lock insist), and
-    because it may be sent again."""
+    """A buffered request body, in memory or in a temporary file in `spool`.
+
+    It cannot be streamed, because its MD5 is sent ahead of it (buckets with object lock require that), and because a
+    retry sends it again.
+    """
 
     def __init__(self, spool: Path | None = None) -> None:
         self.size = 0
         self._md5 = hashlib.md5(usedforsecurity=False)
         self._spool = spool
-        self._held: list[memoryview] = []
-        self._spooled = 0
+        self._in_memory: list[memoryview] = []
+        self._spilled_bytes = 0
         self._file: IO[bytes] | None = None
 
     async def add(self, data: bytes | memoryview) -> None:
-        self._held.append(memoryview(data))
+        self._in_memory.append(memoryview(data))
         self.size += len(data)
-        if self.size - self._spooled > MAX_MEMORY_BYTES:
-            with self._spooling():
+        if self.size - self._spilled_bytes > MAX_MEMORY_BYTES:
+            with self._translate_spool_errors():
                 await asyncio.to_thread(self._spill)
 
     async def finish(self) -> str:
         """Return the value of Content-MD5. Call it once."""
         if self.size > SLICE_BYTES:
-            await asyncio.to_thread(self._hash)
+            await asyncio.to_thread(self._update_md5)
         else:
-            self._hash()
+            self._update_md5()
         return base64.b64encode(self._md5.digest()).decode()
 
     async def slices(self) -> AsyncIterator[bytes | memoryview]:
         if self._file is not None:
-            for at in range(0, self._spooled, SLICE_BYTES):
-                yield await asyncio.to_thread(os.pread, self._file.fileno(), SLICE_BYTES, at)
-        for block in self._held:
-            for at in range(0, len(block), SLICE_BYTES):
-                yield block[at : at + SLICE_BYTES]
+            for offset in range(0, self._spilled_bytes, SLICE_BYTES):
+                yield await asyncio.to_thread(os.pread, self._file.fileno(), SLICE_BYTES, offset)
+        for block in self._in_memory:
+            for offset in range(0, len(block), SLICE_BYTES):
+                yield block[offset : offset + SLICE_BYTES]
 
     def close(self) -> None:
-        self._held = []
+        self._in_memory = []
         if self._file is not None:
             with suppress(OSError):
                 self._file.close()
 
-    def _hash(self) -> None:
-        for block in self._held:
+    def _update_md5(self) -> None:
+        for block in self._in_memory:
             self._md5.update(block)
 
     def _spill(self) -> None:
         self._file = self._file or tempfile.TemporaryFile(dir=self._spool)  # noqa: SIM115
-        self._hash()
-        self._file.writelines(self._held)
+        self._update_md5()
+        self._file.writelines(self._in_memory)
         self._file.flush()
-        self._held, self._spooled = [], self.size
+        self._in_memory, self._spilled_bytes = [], self.size
 
     @contextmanager
-    def _spooling(self) -> Iterator[None]:
+    def _translate_spool_errors(self) -> Iterator[None]:
         try:
             yield
         except OSError as error:
@@ -114,12 +118,12 @@ class Body:
             ) from None
 
 
-class _Sending(aiohttp.Payload):
-    """A body as aiohttp takes it. aiohttp may write it twice, if a kept connection turns out to be closed."""
+class _BodyPayload(aiohttp.Payload):
+    """Adapts a `Body` to aiohttp, which may write it twice if a reused connection turns out to be closed."""
 
-    def __init__(self, body: Body, moved: Callable[[], None]) -> None:
+    def __init__(self, body: Body, on_progress: Callable[[], None]) -> None:
         super().__init__(body, content_type="application/octet-stream")
-        self._body, self._moved = body, moved
+        self._body, self._on_progress = body, on_progress
 
     @property
     def size(self) -> int:
@@ -129,12 +133,11 @@ class _Sending(aiohttp.Payload):
         try:
             async for data in self._body.slices():
                 await writer.write(data)
-                self._moved()
+                self._on_progress()
                 if len(data) == SLICE_BYTES:
                     await asyncio.sleep(0)  # a write to a fast store never waits
-        except (
-            asyncio.CancelledError
-        ):  # the store has refused, and a close would wait until it reads the rest
+        except asyncio.CancelledError:
+            # The store has refused the request. A normal close would wait until it has read the rest.
             if transport := getattr(writer, "transport", None):
                 transport.abort()
             raise
@@ -150,17 +153,18 @@ class Request:
     query: Mapping[str, str] = field(default_factory=dict)
     body: Body | None = None
     headers: dict[str, str] = field(default_factory=dict)
-    patience: float = 1
+    timeout_factor: float = 1
     """Multiplies STALL_S."""
 
 
-class Answer(NamedTuple):
+class Response(NamedTuple):
     headers: Mapping[str, str]
     body: bytes
 
 
 class _Connector(aiohttp.TCPConnector):
-    """Shows the certificate of each connection that it hands out. A short answer has given its own back at once."""
+    """Reports the TLS certificate of each connection that it hands out. The response is no place to read it, since a
+    short one releases its connection at once."""
 
     on_certificate: Callable[[Mapping[str, Any]], None]
 
@@ -171,7 +175,7 @@ class _Connector(aiohttp.TCPConnector):
         return connection
 
 
-_seconds_of = lru_cache(16)(ssl.cert_time_to_seconds)
+_cert_time_s = lru_cache(16)(ssl.cert_time_to_seconds)
 
 
 class BucketClient:
@@ -183,7 +187,7 @@ class BucketClient:
         resolver: Callable[[], AbstractResolver] | None,
         clock_us: Callable[[], int] | None = None,
     ) -> None:
-        """Raises Invalid for credentials that cannot be right."""
+        """Raises Invalid for malformed credentials."""
         if not credentials.access_key or not credentials.secret_key:
             raise invalid_argument(f"{address} needs a credentials file with access_key and secret_key")
         if not re.fullmatch(r"[!-~]+", credentials.access_key) or not credentials.secret_key.isprintable():
@@ -197,73 +201,80 @@ class BucketClient:
         self._credentials = credentials
         self._sockets, self._resolver = sockets, resolver
         self._host = address.endpoint.partition("://")[2]
-        named = re.match(r"s3[.-]([a-z]{2}-[a-z-]+-[0-9]+)\.", self._host)
-        self._region = credentials.region or (named[1] if named else "us-east-1")
-        self._trust = _trusting(credentials.ca) if credentials.ca else True
+        region_in_host = re.match(r"s3[.-]([a-z]{2}-[a-z-]+-[0-9]+)\.", self._host)
+        self._region = credentials.region or (region_in_host[1] if region_in_host else "us-east-1")
+        self._trust = _ssl_context_for(credentials.ca) if credentials.ca else True
         authorities = self._trust.get_ca_certs() if isinstance(self._trust, ssl.SSLContext) else []
-        self._trusted_until_s = max((_seconds_of(str(one["notAfter"])) for one in authorities), default=0)
+        self._trusted_until_s = max(
+            (_cert_time_s(str(authority["notAfter"])) for authority in authorities), default=0
+        )
         self._session: aiohttp.ClientSession | None = None
         self.expires_s = 0
-        """See `expiry_of`."""
+        """The Unix time at which the store's certificate or its authority expires, if that is soon; else 0."""
 
-    async def ask(self, request: Request) -> Answer:
-        """Send a request until it succeeds or its attempts are used up. Raises Fault."""
+    async def call(self, request: Request) -> Response:
+        """Send a request with retries, and return the complete response. Raises Fault."""
         if request.body is not None:
             request.headers["content-md5"] = await request.body.finish()
-        pauses = iter(RETRY_DELAYS_S)
+        delays = iter(RETRY_DELAYS_S)
         while True:
             try:
-                async with await self.begin(request) as answer:
-                    body = await self._all(request, answer, ANSWER_BYTES)
-                    if len(body) >= ANSWER_BYTES:
+                async with await self.begin(request) as response:
+                    body = await self._read_body(request, response, MAX_RESPONSE_BYTES)
+                    if len(body) >= MAX_RESPONSE_BYTES:
                         raise Fault("the store's answer has no end")
                     may_fail_late = request.method == "POST" or COPY_SOURCE in request.headers
-                    if may_fail_late and re.search(rb"<Error[ >]", body):  # after the status 200
-                        raise Refusal.read(answer.status, answer.headers, body).fault(self._now_s())
-                    return Answer(answer.headers, body)
+                    if may_fail_late and re.search(
+                        rb"<Error[ >]", body
+                    ):  # S3 can fail these after sending 200
+                        raise Refusal.parse(response.status, response.headers, body).to_fault(self._now_s())
+                    return Response(response.headers, body)
             except Fault as fault:
-                await pause(fault, pauses)
+                await wait_to_retry(fault, delays)
                 if request.body is not None and request.body.size > SLICE_BYTES:
                     # A store that refuses a large body may hang up before its reason is read.
                     request.headers |= {"expect": "100-continue", "connection": "close"}
 
     async def begin(self, request: Request) -> aiohttp.ClientResponse:
-        """One attempt, up to the headers of a successful answer. Raises Fault."""
-        for last in (False, True):
+        """Make one attempt, and return once the headers of a successful response have arrived. Raises Fault.
+
+        If the store asks for another region, the request is signed for that region and sent once more.
+        """
+        for is_last_try in (False, True):
             region = self._region
-            answer = await self._send(request, region)
-            if 200 <= answer.status < 300:
-                return answer
-            async with answer:
-                body = await self._all(request, answer, ERROR_BYTES)
-            refusal = Refusal.read(answer.status, answer.headers, body)
-            if last or refusal.status != 400 or refusal.region in ("", region):
+            response = await self._send(request, region)
+            if 200 <= response.status < 300:
+                return response
+            async with response:
+                body = await self._read_body(request, response, MAX_ERROR_BYTES)
+            refusal = Refusal.parse(response.status, response.headers, body)
+            if is_last_try or refusal.status != 400 or refusal.region in ("", region):
                 break
             self._region = refusal.region
-        raise refusal.fault(self._now_s())
+        raise refusal.to_fault(self._now_s())
 
-    async def block(self, request: Request, answer: aiohttp.ClientResponse) -> bytes:
-        """The next slice or more of an answer; less only at its end. Raises Fault."""
-        found, size = [], 0
-        with _attempt(request):
-            async with asyncio.timeout(STALL_S * request.patience):
-                while size < SLICE_BYTES and (data := await answer.content.readany()):
-                    found.append(data)
+    async def read_block(self, request: Request, response: aiohttp.ClientResponse) -> bytes:
+        """Read at least SLICE_BYTES of a response; fewer only at its end. Raises Fault."""
+        chunks, size = [], 0
+        with _translate_connection_errors(request):
+            async with asyncio.timeout(STALL_S * request.timeout_factor):
+                while size < SLICE_BYTES and (data := await response.content.readany()):
+                    chunks.append(data)
                     size += len(data)
-        return b"".join(found)
+        return b"".join(chunks)
 
     def path_of(self, name: str) -> str:
-        """The encoded path of a file, or for "" that of the bucket."""
+        """Return the URL path of a file, or of the bucket if `name` is empty."""
         return f"/{self._address.bucket}{name and quote(f'/{self._address.prefix}{name}')}"
 
-    def failed(self, verb: str, name: str, fault: Fault) -> TargetError:
-        """The error for a caller. A store may quote the request, so the keys are taken out of its words."""
-        theirs = fault.said
+    def to_target_error(self, verb: str, name: str, fault: Fault) -> TargetError:
+        """Build the error for the user. The store's text may quote the request, so the keys are removed from it."""
+        quoted = fault.store_text
         for key in (self._credentials.secret_key, self._credentials.access_key):
-            theirs = theirs.replace(key, "...")
-        theirs = "".join(one if one.isprintable() else " " for one in theirs[:300])
+            quoted = quoted.replace(key, "...")
+        quoted = "".join(char if char.isprintable() else " " for char in quoted[:300])
         where = f"{self._address}/{name}".removesuffix("/")
-        answered = f" (it answered {theirs})" if theirs else ""
+        answered = f" (it answered {quoted})" if quoted else ""
         return TargetError(f"cannot {verb} {where}: {fault}{answered}", fault.cause)
 
     async def close(self) -> None:
@@ -271,33 +282,33 @@ class BucketClient:
         if session is not None:
             await session.close()
 
-    async def _all(self, request: Request, answer: aiohttp.ClientResponse, most: int) -> bytes:
+    async def _read_body(self, request: Request, response: aiohttp.ClientResponse, max_bytes: int) -> bytes:
         body = bytearray()
-        while len(body) < most and (block := await self.block(request, answer)):
+        while len(body) < max_bytes and (block := await self.read_block(request, response)):
             body += block
         return bytes(body)
 
     async def _send(self, request: Request, region: str) -> aiohttp.ClientResponse:
-        url, headers = self._signed(request, region)
-        wait_s = STALL_S * request.patience
-        with _attempt(request):
+        url, headers = self._sign(request, region)
+        wait_s = STALL_S * request.timeout_factor
+        with _translate_connection_errors(request):
             async with asyncio.timeout(wait_s) as deadline:
 
-                def moved() -> None:
-                    with suppress(RuntimeError):  # the answer has come already
+                def on_progress() -> None:
+                    with suppress(RuntimeError):  # the response has already arrived
                         deadline.reschedule(asyncio.get_running_loop().time() + wait_s)
 
-                data = request.body and _Sending(request.body, moved)
-                return await self._connected().request(
+                data = request.body and _BodyPayload(request.body, on_progress)
+                return await self._get_session().request(
                     request.method, url, headers=headers, data=data, allow_redirects=False
                 )
 
-    def _signed(self, request: Request, region: str) -> tuple[URL, dict[str, str]]:
+    def _sign(self, request: Request, region: str) -> tuple[URL, dict[str, str]]:
         path = self.path_of(request.name)
         query = "&".join(f"{name}={quote(value, safe='')}" for name, value in sorted(request.query.items()))
         date = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime(self._now_s()))
         signed = {"host": self._host, "x-amz-content-sha256": UNSIGNED, "x-amz-date": date}
-        signed |= {name: value for name, value in request.headers.items() if name.startswith(_SIGNED)}
+        signed |= {name: value for name, value in request.headers.items() if name.startswith(_SIGNED_HEADERS)}
         signed = dict(sorted(signed.items()))
         names, lines = ";".join(signed), "".join(f"{name}:{value}\n" for name, value in signed.items())
         scope = f"{date[:8]}/{region}/s3/aws4_request"
@@ -309,30 +320,30 @@ class BucketClient:
         url = URL(f"{self._address.endpoint}{path}{query and '?'}{query}", encoded=True)
         return url, request.headers | signed
 
-    def _socket(self, info: Any) -> socket.socket:
-        """The kernel ends a connection whose bytes nobody takes. Otherwise it would outlive its request."""
-        made = self._sockets(info) if self._sockets else socket.socket(*info[:3])
+    def _create_socket(self, info: Any) -> socket.socket:
+        """Create a socket that the kernel closes if the store stops reading. Otherwise it would outlive its request."""
+        sock = self._sockets(info) if self._sockets else socket.socket(*info[:3])
         with suppress(OSError):
-            made.setsockopt(socket.IPPROTO_TCP, TCP_USER_TIMEOUT, int(2000 * STALL_S))
-        return made
+            sock.setsockopt(socket.IPPROTO_TCP, TCP_USER_TIMEOUT, int(2000 * STALL_S))
+        return sock
 
     def _note_expiry(self, certificate: Mapping[str, Any]) -> None:
-        """Requests fail once the certificate has expired, or the last authority of the CA file."""
-        ends_s, now_s = _seconds_of(certificate["notAfter"]), self._now_s()
-        if expires_soon(ends_s - now_s, ends_s - _seconds_of(certificate["notBefore"])):
+        """Update `expires_s`. Requests will fail once the certificate expires, or the last authority in the CA file."""
+        ends_s, now_s = _cert_time_s(certificate["notAfter"]), self._now_s()
+        if expires_soon(ends_s - now_s, ends_s - _cert_time_s(certificate["notBefore"])):
             self.expires_s = ends_s
         elif self._trusted_until_s and expires_soon(self._trusted_until_s - now_s):
             self.expires_s = self._trusted_until_s
         else:
             self.expires_s = 0
 
-    def _connected(self) -> aiohttp.ClientSession:
+    def _get_session(self) -> aiohttp.ClientSession:
         if self._session is None:
             connector = _Connector(
                 ssl=self._trust,
-                limit=0,  # callers bound their requests, and a wait for a connection would look like a slow store
+                limit=0,  # callers limit their requests, and a wait for a connection would look like a slow store
                 resolver=self._resolver() if self._resolver else None,
-                socket_factory=self._socket,
+                socket_factory=self._create_socket,
             )
             connector.on_certificate = self._note_expiry
             self._session = aiohttp.ClientSession(
@@ -346,22 +357,22 @@ class BucketClient:
         return self._session
 
 
-async def pause(fault: Fault, pauses: Iterator[float]) -> None:
-    """Wait before the next attempt, or raise the fault if there is none."""
-    if not fault.passing or (pause_s := next(pauses, None)) is None:
+async def wait_to_retry(fault: Fault, delays: Iterator[float]) -> None:
+    """Sleep before the next attempt. Raise the fault if it is permanent or no attempts are left."""
+    if not fault.is_transient or (delay_s := next(delays, None)) is None:
         raise fault
-    await asyncio.sleep(pause_s * random.uniform(0.5, 1) * (4 if fault.cause == "throttled" else 1))
+    await asyncio.sleep(delay_s * random.uniform(0.5, 1) * (4 if fault.cause == "throttled" else 1))
 
 
 @contextmanager
-def _attempt(request: Request) -> Iterator[None]:
+def _translate_connection_errors(request: Request) -> Iterator[None]:
     try:
         yield
     except (OSError, aiohttp.ClientError) as error:
-        raise fault_of(error, STALL_S * request.patience) from None
+        raise fault_of(error, STALL_S * request.timeout_factor) from None
 
 
-def _trusting(ca: str) -> ssl.SSLContext:
+def _ssl_context_for(ca: str) -> ssl.SSLContext:
     certificates = re.findall(r"-----BEGIN CERTIFICATE-----[ -~\s]+?-----END CERTIFICATE-----", ca, re.ASCII)
     if certificates:
         with suppress(ssl.SSLError):

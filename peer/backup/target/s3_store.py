@@ -1,4 +1,8 @@
-"""A target in a bucket of any S3 store. It needs put, get, list (version 2), delete and uploads in parts."""
+"""Implements `Store`, the storage interface of a backup, on a bucket of any S3-compatible service.
+
+The service must support put, get, delete, ListObjectsV2 and multipart uploads. `s3_requests` signs and retries the
+requests. They fail with `Fault`, which each public method turns into a TargetError.
+"""
 
 from __future__ import annotations
 
@@ -16,40 +20,40 @@ from xml.etree import ElementTree
 from xml.etree.ElementTree import Element
 
 from peer.backup.target import s3_requests
-from peer.backup.target.s3_faults import NOT_S3, Fault, time_of
+from peer.backup.target.s3_faults import NOT_S3, Fault, server_time_s
 from peer.backup.target.s3_requests import (
     COPY_SOURCE,
     SLICE_BYTES,
-    Answer,
     Body,
     BucketClient,
     Request,
-    pause,
+    Response,
+    wait_to_retry,
 )
 from peer.backup.target.store import Entry, read_all, split_name
 
 PART_BYTES: Final = 8 << 20
-PARTS: Final = 9000
-"""How many parts an object of the announced size has at most. S3 allows 10,000."""
+PLANNED_PARTS: Final = 9000
+"""An object of the announced size is split into at most this many parts. S3 allows 10,000."""
 MAX_COPY_BYTES: Final = 5 * 10**9
-"""S3 copies no more in one request."""
+"""S3's limit for a copy in one request."""
 COPY_PART_BYTES: Final = 1 << 30
 SLOW_COPY_BYTES: Final = 256 << 20
-"""What a slow store copies in STALL_S. It may be silent meanwhile."""
+"""What a slow store copies within one request timeout. It may be silent while it copies, so large copies get longer."""
 ABORT_S: Final = 5.0
 PAGE: Final = 1000
 MAX_EMPTY_PAGES: Final = 10_000
-"""In a row. A store may give empty pages while it passes over deleted keys."""
+"""The limit of consecutive empty pages in a listing. A store may return some while it skips deleted keys."""
 MAX_UPLOADS: Final = 10_000
-"""One `abort_uploads` looks at about so many."""
-_ITEMS: Final = ("Contents", "CommonPrefixes", "Version", "DeleteMarker", "Upload")
-_ENCODED: Final = ("Key", "Prefix", "NextKeyMarker")
+"""`abort_uploads` stops listing after this many."""
+_ITEM_TAGS: Final = ("Contents", "CommonPrefixes", "Version", "DeleteMarker", "Upload")
+_URL_ENCODED_TAGS: Final = ("Key", "Prefix", "NextKeyMarker")
 
 
 def part_bytes(size_hint: int, number: int) -> int:
-    """The size of a part. Parts beyond PARTS grow, in case the object is larger than announced."""
-    usual = max(PART_BYTES, -(-size_hint // PARTS))
-    return min(usual << max(0, (number - PARTS) // 100), 5 << 30)
+    """Return the size of part `number`. Parts beyond PLANNED_PARTS grow, in case the object is larger than announced."""
+    usual = max(PART_BYTES, -(-size_hint // PLANNED_PARTS))
+    return min(usual << max(0, (number - PLANNED_PARTS) // 100), 5 << 30)
 
 
 class S3Store:
@@ -63,36 +67,38 @@ class S3Store:
         return self._bucket.expires_s
 
     async def put(self, name: str, data: bytes) -> None:
-        with self._doing("write", name), closing(Body(self._spool)) as body:
+        with self._operation("write", name), closing(Body(self._spool)) as body:
             await body.add(data)
-            await self._send(name, body)
+            await self._put_body(name, body)
 
     async def put_stream(self, name: str, blocks: AsyncIterator[bytes], size_hint: int) -> None:
-        upload = ""
+        upload_id = ""
         etags: builtins.list[str] = []
         size = 0
-        with self._doing("write", name):
+        with self._operation("write", name):
             try:
-                async with aclosing(self._parts(blocks, size_hint)) as parts:
+                async with aclosing(self._split_into_parts(blocks, size_hint)) as parts:
                     async for body, is_last in parts:
-                        if is_last and not upload:
-                            await self._send(name, body)
+                        if is_last and not upload_id:
+                            await self._put_body(name, body)
                             return
-                        upload = upload or await self._begin_upload(name)
+                        upload_id = upload_id or await self._begin_upload(name)
                         size += body.size
                         etags.append(
-                            await self._send(name, body, partNumber=str(len(etags) + 1), uploadId=upload)
+                            await self._put_body(
+                                name, body, partNumber=str(len(etags) + 1), uploadId=upload_id
+                            )
                         )
-                await self._complete(name, upload, etags, size)
+                await self._complete_upload(name, upload_id, etags, size)
             except BaseException:
-                if upload:
-                    await self._discard(name, uploadId=upload)
+                if upload_id:
+                    await self._discard(name, uploadId=upload_id)
                 raise
 
     async def duplicate(self, source: str, name: str, size: int) -> None:
         split_name(source)
         headers = {COPY_SOURCE: self._bucket.path_of(source)}
-        with self._doing("copy to", name):
+        with self._operation("copy to", name):
             try:
                 if size <= MAX_COPY_BYTES:
                     await self._copy(name, headers, size)
@@ -101,100 +107,111 @@ class S3Store:
                 if not await self._is_listed(name, size):
                     raise Fault("the store's copy does not have the size of its source", "damaged")
             except Fault:
-                await self._discard(name)  # a store that ignores the headers has made an empty file
+                await self._discard(name)  # a store that ignores the copy header has created an empty file
                 raise
 
     async def get(self, name: str) -> AsyncGenerator[bytes, None]:
-        """A download that breaks goes on where it was."""
-        got, size, pauses = 0, None, iter(s3_requests.RETRY_DELAYS_S)
-        with self._doing("read", name):
-            request = await self._reading(name)
+        """Stream a file. A broken download is resumed with a range request, provided that the file is still the same."""
+        received, size, delays = 0, None, iter(s3_requests.RETRY_DELAYS_S)
+        with self._operation("read", name):
+            request = await self._get_request(name)
             while True:
-                before = got
+                received_before = received
                 try:
-                    async with await self._bucket.begin(request) as answer:
-                        if not got:
-                            size, etag = answer.content_length, answer.headers.get("ETag")
-                        elif answer.headers.get("ETag") != etag or not answer.headers.get(
+                    async with await self._bucket.begin(request) as response:
+                        if not received:
+                            size, etag = response.content_length, response.headers.get("ETag")
+                        elif response.headers.get("ETag") != etag or not response.headers.get(
                             "Content-Range", ""
-                        ).startswith(f"bytes {got}-"):
+                        ).startswith(f"bytes {received}-"):
                             raise Fault(
                                 "the store's answer ended early, and it does not send the rest", "damaged"
                             )
-                        while block := await self._bucket.block(request, answer):
-                            got += len(block)
+                        while block := await self._bucket.read_block(request, response):
+                            received += len(block)
                             yield block
-                    if size in (None, got):
+                    if size in (None, received):
                         return
-                    raise Fault(f"the store sent {got:,} of {size:,} bytes", "damaged")
+                    raise Fault(f"the store sent {received:,} of {size:,} bytes", "damaged")
                 except Fault as fault:
-                    if got - before >= PART_BYTES:
-                        pauses = iter(s3_requests.RETRY_DELAYS_S)
-                    await pause(fault, pauses)
-                    if got:
-                        request.headers["range"] = f"bytes={got}-"
+                    # An attempt that made good progress resets the retries.
+                    if received - received_before >= PART_BYTES:
+                        delays = iter(s3_requests.RETRY_DELAYS_S)
+                    await wait_to_retry(fault, delays)
+                    if received:
+                        request.headers["range"] = f"bytes={received}-"
 
     async def read(self, name: str, max_bytes: int) -> bytes:
         return await read_all(self.get(name), max_bytes, name)
 
     async def list(self, prefix: str) -> AsyncIterator[builtins.list[Entry]]:
-        with self._doing("list", prefix):
-            async for files, _ in self._pages(prefix):
+        with self._operation("list", prefix):
+            async for files, _ in self._list_objects(prefix):
                 if files:
                     yield files
 
     async def folders(self, prefix: str) -> builtins.list[str]:
-        with self._doing("list", prefix):
-            return sorted({one async for _, folders in self._pages(prefix, delimiter="/") for one in folders})
+        with self._operation("list", prefix):
+            return sorted(
+                {
+                    folder
+                    async for _, folders in self._list_objects(prefix, delimiter="/")
+                    for folder in folders
+                }
+            )
 
     async def delete(self, name: str) -> None:
-        with self._doing("delete", name):
+        with self._operation("delete", name):
             try:
-                await self._bucket.ask(Request("DELETE", name))
+                await self._bucket.call(Request("DELETE", name))
             except Fault as fault:
                 if fault.cause != "missing":
                     raise
 
     async def abort_uploads(self, is_dead: Callable[[str], bool]) -> int:
         markers = {"key-marker": "NextKeyMarker", "upload-id-marker": "NextUploadIdMarker"}
-        query = {"uploads": "", "max-uploads": str(PAGE)}  # SeaweedFS would only pretend to encode the keys
-        found: builtins.list[tuple[str, str]] = []
-        with self._doing("list", ""):
-            async for page in self._listing("ListMultipartUploadsResult", "", query, markers):
-                found += [(page.name(one, "Key"), page.text(one, "UploadId")) for one in page.all("Upload")]
-                if len(found) >= MAX_UPLOADS:
+        # This listing asks for no URL encoding, because SeaweedFS would confirm it without encoding the keys.
+        query = {"uploads": "", "max-uploads": str(PAGE)}
+        uploads: builtins.list[tuple[str, str]] = []
+        with self._operation("list", ""):
+            async for page in self._list_pages("ListMultipartUploadsResult", "", query, markers):
+                uploads += [
+                    (page.name(item, "Key"), page.text(item, "UploadId")) for item in page.elements("Upload")
+                ]
+                if len(uploads) >= MAX_UPLOADS:
                     break
-        dead = [(name, upload) for name, upload in found if upload and is_dead(name)]
-        for name, upload in dead:
-            with self._doing("delete", name):
+        dead = [(name, upload_id) for name, upload_id in uploads if upload_id and is_dead(name)]
+        for name, upload_id in dead:
+            with self._operation("delete", name):
                 try:
-                    await self._bucket.ask(Request("DELETE", name, {"uploadId": upload}))
+                    await self._bucket.call(Request("DELETE", name, {"uploadId": upload_id}))
                 except Fault as fault:
                     if fault.code != "NoSuchUpload":
                         raise
         return len(dead)
 
     async def has_versions(self, name: str) -> bool:
-        with self._doing("read", name):
-            answer = await self._bucket.ask(Request("GET", name))
-        return answer.headers.get("x-amz-version-id", "null") != "null"
+        with self._operation("read", name):
+            response = await self._bucket.call(Request("GET", name))
+        return response.headers.get("x-amz-version-id", "null") != "null"
 
     async def now_us(self) -> int:
-        with self._doing("list", ""):
-            if (time_s := time_of((await self._look()).headers)) is None:
+        with self._operation("list", ""):
+            if (time_s := server_time_s((await self._list_one_key()).headers)) is None:
                 raise Fault("the store does not tell its time in the header Date")
             return int(time_s * 1e6)
 
     async def probe(self) -> None:
-        """It writes nothing, since a bucket with object lock would keep that."""
-        with self._doing("list", ""):
-            await self._look()
+        """Only lists, because a bucket with object lock would keep a test file."""
+        with self._operation("list", ""):
+            await self._list_one_key()
 
     async def close(self) -> None:
         await self._bucket.close()
 
     @contextmanager
-    def _doing(self, verb: str, name: str) -> Iterator[None]:
+    def _operation(self, verb: str, name: str) -> Iterator[None]:
+        """Validate the name, and turn a Fault into a TargetError that names the operation."""
         if verb != "list":
             split_name(name)
         elif name:
@@ -202,46 +219,52 @@ class S3Store:
         try:
             yield
         except Fault as fault:
-            raise self._bucket.failed(verb, name, fault) from None
+            raise self._bucket.to_target_error(verb, name, fault) from None
 
-    async def _reading(self, name: str) -> Request:
+    async def _get_request(self, name: str) -> Request:
+        """`PastStore` overrides this to request an older version."""
         return Request("GET", name)
 
-    async def _send(self, name: str, body: Body, **query: str) -> str:
+    async def _put_body(self, name: str, body: Body, **query: str) -> str:
         """Return the ETag."""
-        answer = await self._bucket.ask(Request("PUT", name, query, body))
-        if not (etag := answer.headers.get("ETag")):
+        response = await self._bucket.call(Request("PUT", name, query, body))
+        if not (etag := response.headers.get("ETag")):
             raise Fault(NOT_S3)
         return etag
 
     async def _copy(self, name: str, headers: dict[str, str], size: int, **query: str) -> str:
         """Return the ETag."""
-        request = Request("PUT", name, query, headers=headers, patience=1 + size // SLOW_COPY_BYTES)
-        answer = await self._bucket.ask(request)
-        root, space = await _xml(answer, "CopyPartResult" if query else "CopyObjectResult")
-        return root.findtext(f"{space}ETag", "")
+        request = Request("PUT", name, query, headers=headers, timeout_factor=1 + size // SLOW_COPY_BYTES)
+        response = await self._bucket.call(request)
+        root, namespace = await _parse_xml(response, "CopyPartResult" if query else "CopyObjectResult")
+        return root.findtext(f"{namespace}ETag", "")
 
     async def _copy_in_parts(self, name: str, headers: dict[str, str], size: int) -> None:
-        step = max(COPY_PART_BYTES, part_bytes(size, 1))
-        upload, etags = await self._begin_upload(name), []
+        part_size = max(COPY_PART_BYTES, part_bytes(size, 1))
+        upload_id, etags = await self._begin_upload(name), []
         try:
-            for number, start in enumerate(range(0, size, step), 1):
-                ranged = headers | {f"{COPY_SOURCE}-range": f"bytes={start}-{min(start + step, size) - 1}"}
-                etags.append(await self._copy(name, ranged, step, partNumber=str(number), uploadId=upload))
-            await self._complete(name, upload, etags, size)
+            for number, start in enumerate(range(0, size, part_size), 1):
+                ranged = headers | {
+                    f"{COPY_SOURCE}-range": f"bytes={start}-{min(start + part_size, size) - 1}"
+                }
+                etags.append(
+                    await self._copy(name, ranged, part_size, partNumber=str(number), uploadId=upload_id)
+                )
+            await self._complete_upload(name, upload_id, etags, size)
         except BaseException:
-            await self._discard(name, uploadId=upload)
+            await self._discard(name, uploadId=upload_id)
             raise
 
     async def _discard(self, name: str, **query: str) -> None:
+        """Try to delete a file or, with an `uploadId`, to abort an upload. Failures are ignored."""
         with suppress(Fault, TimeoutError):
             async with asyncio.timeout(ABORT_S):
-                await self._bucket.ask(Request("DELETE", name, query))
+                await self._bucket.call(Request("DELETE", name, query))
 
     async def _is_listed(self, name: str, size: int) -> bool:
-        return (name, size) in [one[:2] async for files, _ in self._pages(name) for one in files]
+        return (name, size) in [entry[:2] async for files, _ in self._list_objects(name) for entry in files]
 
-    async def _parts(
+    async def _split_into_parts(
         self, blocks: AsyncIterator[bytes], size_hint: int
     ) -> AsyncGenerator[tuple[Body, bool], None]:
         """Yield each part, and whether it is the last."""
@@ -250,9 +273,9 @@ class S3Store:
             async for block in blocks:
                 rest = memoryview(block)
                 while rest:
-                    if room := part_bytes(size_hint, number) - body.size:
-                        await body.add(rest[:room])
-                        rest = rest[room:]
+                    if free_bytes := part_bytes(size_hint, number) - body.size:
+                        await body.add(rest[:free_bytes])
+                        rest = rest[free_bytes:]
                     else:
                         yield body, False
                         body.close()
@@ -262,13 +285,13 @@ class S3Store:
             body.close()
 
     async def _begin_upload(self, name: str) -> str:
-        answer = await self._bucket.ask(Request("POST", name, {"uploads": ""}))
-        root, space = await _xml(answer, "InitiateMultipartUploadResult")
-        if not (upload := root.findtext(f"{space}UploadId")):
+        response = await self._bucket.call(Request("POST", name, {"uploads": ""}))
+        root, namespace = await _parse_xml(response, "InitiateMultipartUploadResult")
+        if not (upload_id := root.findtext(f"{namespace}UploadId")):
             raise Fault(NOT_S3)
-        return upload
+        return upload_id
 
-    async def _complete(self, name: str, upload: str, etags: builtins.list[str], size: int) -> None:
+    async def _complete_upload(self, name: str, upload_id: str, etags: builtins.list[str], size: int) -> None:
         parts = "".join(
             f"<Part><PartNumber>{number}</PartNumber><ETag>{escape(etag, quote=False)}</ETag></Part>"
             for number, etag in enumerate(etags, 1)
@@ -276,10 +299,10 @@ class S3Store:
         with closing(Body()) as body:
             await body.add(f"<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>".encode())
             try:
-                answer = await self._bucket.ask(
-                    Request("POST", name, {"uploadId": upload}, body, patience=15)
+                response = await self._bucket.call(
+                    Request("POST", name, {"uploadId": upload_id}, body, timeout_factor=15)
                 )
-                await _xml(answer, "CompleteMultipartUploadResult")
+                await _parse_xml(response, "CompleteMultipartUploadResult")
             except Fault as fault:
                 if fault.code != "NoSuchUpload":
                     raise
@@ -287,96 +310,107 @@ class S3Store:
                 if not await self._is_listed(name, size):
                     raise
 
-    async def _look(self) -> Answer:
+    async def _list_one_key(self) -> Response:
+        """Make the cheapest request that shows that the bucket can be listed."""
         query = {
             "list-type": "2",
             "encoding-type": "url",
             "max-keys": "1",
             "prefix": f"{self._prefix}.atoll/",
         }
-        answer = await self._bucket.ask(Request("GET", query=query))
-        await _xml(answer, "ListBucketResult")
-        return answer
+        response = await self._bucket.call(Request("GET", query=query))
+        await _parse_xml(response, "ListBucketResult")
+        return response
 
-    async def _pages(
-        self, prefix: str, **more: str
+    async def _list_objects(
+        self, prefix: str, **extra_query: str
     ) -> AsyncIterator[tuple[builtins.list[Entry], builtins.list[str]]]:
         """Yield the files and the folders of each page."""
         markers = {"continuation-token": "NextContinuationToken"}
-        async for page in self._listing("ListBucketResult", prefix, {"list-type": "2", **more}, markers):
-            yield page.files(), [page.name(one, "Prefix") for one in page.all("CommonPrefixes")]
+        async for page in self._list_pages(
+            "ListBucketResult", prefix, {"list-type": "2", **extra_query}, markers
+        ):
+            yield page.files(), [page.name(item, "Prefix") for item in page.elements("CommonPrefixes")]
 
-    async def _listing(
+    async def _list_pages(
         self, tag: str, prefix: str, query: dict[str, str], markers: dict[str, str]
-    ) -> AsyncIterator[Page]:
-        """`markers`: the parameters that ask for the next page, and the elements that give them."""
+    ) -> AsyncIterator[_ListingPage]:
+        """Yield the pages of any kind of S3 listing, and fail if the store's listing never ends.
+
+        `markers` maps each query parameter that requests the next page to the XML element that supplies its value.
+        """
         query = query | {"prefix": self._prefix + prefix}
         if "uploads" not in query:
             query |= {"encoding-type": "url", "max-keys": str(PAGE)}
-        empty = 0
-        landmark = None
+        empty_pages = 0
+        checkpoint = None
         for number in itertools.count(1):
-            root, space = await _xml(await self._bucket.ask(Request("GET", query=query)), tag)
-            yield (page := Page(root, space, self._prefix, prefix))
-            if root.findtext(f"{space}IsTruncated") != "true":
+            root, namespace = await _parse_xml(await self._bucket.call(Request("GET", query=query)), tag)
+            yield (page := _ListingPage(root, namespace, self._prefix, prefix))
+            if root.findtext(f"{namespace}IsTruncated") != "true":
                 return
-            items = [tuple(one.itertext()) for one in page.all(*_ITEMS)]
-            empty = 0 if items else empty + 1
-            if (items and items == landmark) or empty > MAX_EMPTY_PAGES:
+            items = [tuple(item.itertext()) for item in page.elements(*_ITEM_TAGS)]
+            empty_pages = 0 if items else empty_pages + 1
+            if (items and items == checkpoint) or empty_pages > MAX_EMPTY_PAGES:
                 raise Fault("the store's listing goes round in a circle")
-            if number.bit_count() == 1:  # Brent's way to find a cycle of any length
-                landmark = items
-            following = {name: page.text(root, element) for name, element in markers.items()}
-            if not any(following.values()):
+            if number.bit_count() == 1:  # Brent's algorithm finds a cycle of any length
+                checkpoint = items
+            next_markers = {name: page.text(root, element) for name, element in markers.items()}
+            if not any(next_markers.values()):
                 raise Fault("the store does not say where its listing goes on; it must have ListObjectsV2")
-            query = {name: text for name, text in (query | following).items() if text or name not in markers}
+            query = {
+                name: text for name, text in (query | next_markers).items() if text or name not in markers
+            }
 
 
-class Page(NamedTuple):
-    """One answer to a listing of `prefix` below `above`, the prefix of the address."""
+class _ListingPage(NamedTuple):
+    """One page of a listing of `prefix`, which is relative to `address_prefix`."""
 
     root: Element
-    space: str
-    above: str
+    namespace: str
+    address_prefix: str
     prefix: str
 
-    def all(self, *tags: str) -> list[Element]:
-        return [one for one in self.root if one.tag.removeprefix(self.space) in tags]
+    def elements(self, *tags: str) -> list[Element]:
+        return [item for item in self.root if item.tag.removeprefix(self.namespace) in tags]
 
     def text(self, element: Element, tag: str) -> str:
-        text = element.findtext(self.space + tag, "")
+        text = element.findtext(self.namespace + tag, "")
         return (
             unquote_plus(text)
-            if tag in _ENCODED and self.root.findtext(f"{self.space}EncodingType") == "url"
+            if tag in _URL_ENCODED_TAGS and self.root.findtext(f"{self.namespace}EncodingType") == "url"
             else text
         )
 
     def name(self, element: Element, tag: str) -> str:
-        if not (key := self.text(element, tag)).startswith(self.above + self.prefix):
+        """Return the key in an element, relative to the target's address."""
+        if not (key := self.text(element, tag)).startswith(self.address_prefix + self.prefix):
             raise Fault("the store lists keys that were not asked for")
-        return key[len(self.above) :]
+        return key[len(self.address_prefix) :]
 
     def files(self) -> list[Entry]:
         files = []
         try:
-            for one in self.root.findall(f"{self.space}Contents"):
-                if (name := self.name(one, "Key")) and name[-1] != "/":  # not the marker of a folder
-                    modified = datetime.fromisoformat(self.text(one, "LastModified"))
-                    files.append(Entry(name, int(self.text(one, "Size")), round(modified.timestamp() * 1e6)))
+            for item in self.root.findall(f"{self.namespace}Contents"):
+                if (name := self.name(item, "Key")) and name[
+                    -1
+                ] != "/":  # skips the placeholder objects of folders
+                    modified = datetime.fromisoformat(self.text(item, "LastModified"))
+                    files.append(Entry(name, int(self.text(item, "Size")), round(modified.timestamp() * 1e6)))
         except ValueError:
             raise Fault(NOT_S3) from None
         return files
 
 
-async def _xml(answer: Answer, tag: str) -> tuple[Element, str]:
-    """The root of an answer, which must have this tag, and its namespace in braces."""
+async def _parse_xml(response: Response, tag: str) -> tuple[Element, str]:
+    """Parse a response whose root must have this tag. Return the root, and its namespace in braces."""
     parser = ElementTree.XMLParser()
-    body = answer.body.lstrip()  # a store may send blanks while it works
+    body = response.body.lstrip()  # a store may send blanks while it works
     try:
-        for at in range(0, len(body), SLICE_BYTES):
-            if at:
+        for offset in range(0, len(body), SLICE_BYTES):
+            if offset:
                 await asyncio.sleep(0)
-            parser.feed(body[at : at + SLICE_BYTES])
+            parser.feed(body[offset : offset + SLICE_BYTES])
         root: Element = parser.close()
     except (ElementTree.ParseError, LookupError, ValueError):
         raise Fault(NOT_S3) from None

@@ -1,7 +1,10 @@
-"""The empty files by which a target shows how far a cluster has written it (`peer.backup.lineage`).
+"""Names and lists serials: numbered empty files that show how far a cluster has written its backup.
 
-They lie in folders of BLOCK numbers. A store with versions keeps a delete marker for each, and would list one folder ever
-more slowly.
+A cluster writes a serial before each claim, the statement that the backup is complete up to a time. A serial that the
+cluster does not remember reveals that the cluster was rolled back or cloned (`peer.backup.lineage`).
+
+Serials are spread over folders by number. Old ones are deleted, and a store with versioning keeps a delete marker for
+each, so listing a single folder would become slower and slower.
 """
 
 from __future__ import annotations
@@ -16,13 +19,13 @@ from peer.backup.target.store import Store
 
 SERIALS: Final = f"{ROOT}serials/"
 SERIALS_PER_FOLDER: Final = 100
-_FILE: Final = re.compile(rf"/(\d{{12}})_({TIME_PATTERN})_([0-9a-f]{{16}})\Z", re.ASCII)
+_FILE_NAME: Final = re.compile(rf"/(\d{{12}})_({TIME_PATTERN})_([0-9a-f]{{16}})\Z", re.ASCII)
 
 
 class Serial(NamedTuple):
     number: int
     time_us: int
-    """That of the cluster's last claim, or of a confirmation."""
+    """The time of the cluster's last claim, or of an operator's confirmation."""
     nonce: int
 
     def name(self, cluster: str) -> str:
@@ -30,13 +33,15 @@ class Serial(NamedTuple):
 
 
 async def read_serials(store: Store, cluster: str, near: Iterable[int] = ()) -> list[Serial]:
-    """A cluster's serials in their order: those in the folders of the numbers `near`, or else all."""
+    """Return a cluster's serials, sorted. With `near`, list only the folders that hold those numbers."""
     serials = []
     for folder in sorted({_folder(cluster, number) for number in near}) or [f"{SERIALS}{cluster}/"]:
         async for page in store.list(folder):
             for entry in page:
-                if (name := _FILE.search(entry.name)) and (time_us := time_from_name(name[2])) is not None:
-                    serials.append(Serial(int(name[1]), time_us, int(name[3], 16)))
+                if (match := _FILE_NAME.search(entry.name)) and (
+                    time_us := time_from_name(match[2])
+                ) is not None:
+                    serials.append(Serial(int(match[1]), time_us, int(match[3], 16)))
     return sorted(serials)
 
 

@@ -1,6 +1,9 @@
-"""Digests of the names at a target, which show later whether and how the backup has changed (`peer.backup.takeover`).
+"""Summarises the file names in a backup as a few digests, to detect later whether and how the backup has changed.
 
-The serial alone cannot: an idle cluster renews it daily, and a busy one copies files for up to a minute before it does.
+A full restore takes a snapshot. Before the restored cluster takes the backup over, a second snapshot shows whether the
+old cluster has written to it since (`peer.backup.takeover`). The serial, the numbered file that a cluster writes
+whenever it declares the backup complete (a claim), is not enough for that: an idle cluster writes a new serial daily,
+and a busy one copies files for up to a minute before it does.
 """
 
 from __future__ import annotations
@@ -40,7 +43,7 @@ class Snapshot(Struct, frozen=True):
 
 
 async def read_serial(store: Store) -> tuple[str, int]:
-    """`Snapshot.serial`, and the time of its claim. Serials are per cluster, so the name says whose it is."""
+    """Return the name of the writing cluster's last serial, which includes the cluster's id, and the time of its claim."""
     writer = await read_writer(store)
     if writer and (serials := await read_serials(store, writer.cluster)):
         return serials[-1].name(writer.cluster), serials[-1].time_us
@@ -48,7 +51,10 @@ async def read_serial(store: Store) -> tuple[str, int]:
 
 
 async def take_snapshot(store: Store, spool: Path | None, earlier: Snapshot | None = None) -> Snapshot:
-    """List the whole target. The result can be compared with `earlier`. `spool`: as for `Lister`."""
+    """List the entire target. Pass `earlier` to get a result that can be compared with it.
+
+    `spool` is a directory for listings that are too long for memory.
+    """
     serial, claimed_us = await read_serial(store)
     since_us = earlier.since_us if earlier else claimed_us
     latest = base = removals = access = 0
@@ -58,6 +64,8 @@ async def take_snapshot(store: Store, spool: Path | None, earlier: Snapshot | No
             for span in page:
                 if not isinstance(record := span.file, Record):
                     continue
+                # Each digest is the sum of the hashes of the records that it covers, so the listing's order does not
+                # matter.
                 summand = summand_of(listing.name, record.digest)
                 latest += summand * span.covers(None)
                 base += summand * span.covers(since_us)
@@ -71,7 +79,8 @@ async def take_snapshot(store: Store, spool: Path | None, earlier: Snapshot | No
 
 
 def _is_withdrawn(record: Record, span: Span) -> bool:
-    """Whether the version was removed or changed in place. A repeated restore does neither; it only overwrites."""
+    """Whether the version was removed, or its metadata changed. A repeated restore only overwrites, so it cannot apply
+    that."""
     following = span.following
     if isinstance(following, Record):
         return following.version == record.version and following.digest != record.digest

@@ -1,4 +1,7 @@
-"""What a backup needs of its target, where that is, and how it fails."""
+"""The storage interface of a backup's target, the folder or S3 bucket in which the backup is stored.
+
+`Store` is the interface, `Address` says where a target is, and `TargetError` reports every failure.
+"""
 
 from __future__ import annotations
 
@@ -17,13 +20,17 @@ Cause = Literal[
     "damaged", "archived", "other",
 ]  # fmt: skip
 MAX_PREFIX_BYTES: Final = 64
-"""The longest prefix of an address. S3 allows 1,024 bytes for it and a name together."""
-_PORTS: Final = {"http": 80, "https": 443}
+"""Limits the prefix of an address, because S3 allows only 1,024 bytes for prefix and file name together."""
+_DEFAULT_PORTS: Final = {"http": 80, "https": 443}
 
 
 class TargetError(AtollError):
-    """The target did not do what it was asked. `unavailable` is an answer of 502 to 504, `no-bucket` also a folder that is
-    not there, `missing` one name, and `damaged` bytes that are not those that were written."""
+    """An operation on the target failed.
+
+    Of the causes, `unavailable` means HTTP 502 to 504, `keys` a rejected credential or the wrong private key,
+    `no-bucket` an absent bucket or root folder, `missing` an absent file, and `damaged` that the bytes read differ from
+    those written.
+    """
 
     code = "BackupTargetFailed"
     status = 424
@@ -43,87 +50,92 @@ class Entry(NamedTuple):
 
 
 class Store(Protocol):
-    """Files at a target, by names that are relative to its address. A name has no empty part, and no part `.` or `..`;
-    a `prefix` is "" or ends with a slash. Failures are TargetError, and every wait has a deadline."""
+    """The files at a target. Every failure is a TargetError, and every wait has a deadline.
+
+    Names are relative to the target's address, and have no empty, `.` or `..` part. A `prefix` is "" or ends with a slash.
+    """
 
     async def put(self, name: str, data: bytes) -> None:
-        """Store a file durably, in place of any of that name. Nobody sees a part of it."""
+        """Store a file durably and atomically, replacing any file of that name."""
 
     async def put_stream(self, name: str, blocks: AsyncIterator[bytes], size_hint: int) -> None:
-        """As `put`, in flat memory. What `blocks` raises is passed on, and nothing is left behind."""
+        """Like `put`, in bounded memory. If `blocks` raises, the error propagates and no file is left behind."""
 
     async def duplicate(self, source: str, name: str, size: int) -> None:
-        """As `put`, with the `size` bytes of the file `source`, which are not sent. The new file is listed with the present
-        time, and outlasts the deletion of its source. Not every target can do this."""
+        """Copy a file within the target, without sending its bytes. Not every target supports this.
+
+        The copy is listed with the current time, and survives the deletion of `source`.
+        """
 
     def get(self, name: str) -> AsyncIterator[bytes]:
-        """The bytes of a file. It raises if they end early."""
+        """Stream a file. Raises if the stream ends early."""
 
     async def read(self, name: str, max_bytes: int) -> bytes:
-        """A whole file. One of more than `most` bytes is `damaged`."""
+        """Return a complete file. A file larger than `max_bytes` is reported as `damaged`."""
 
     def list(self, prefix: str) -> AsyncIterator[builtins.list[Entry]]:
-        """All files below `prefix`, in no promised order, but the files of a folder without subfolders are adjacent."""
+        """Yield pages of all files below `prefix`, in any order, but with the files of each leaf folder adjacent."""
 
     async def folders(self, prefix: str) -> builtins.list[str]:
-        """The folders directly below `prefix`, sorted, each with `prefix` and a final slash."""
+        """Return the folders directly below `prefix`, sorted, each with `prefix` and a final slash."""
 
     async def delete(self, name: str) -> None:
-        """A file that is not there is no error."""
+        """Deleting an absent file is not an error."""
 
     async def abort_uploads(self, is_dead: Callable[[str], bool]) -> int:
-        """Remove what killed writers have left of the files for which `is_dead` holds, and return how many. It is asked
-        after they were listed."""
+        """Remove the unfinished uploads of killed writers, and return their number.
+
+        `is_dead` selects them by file name. It is called only after the uploads have been listed.
+        """
 
     async def has_versions(self, name: str) -> bool:
-        """Whether the target would keep this small file if it were replaced or deleted."""
+        """Whether the target would keep an old version of this small file if it were replaced or deleted."""
 
     async def now_us(self) -> int:
-        """The time by the clock that `Entry.modified_us` comes from."""
+        """Return the time by the target's clock, from which `Entry.modified_us` also comes."""
 
     async def probe(self) -> None:
-        """Make a new target ready, or raise why it cannot hold a backup. Nothing else creates a folder's root."""
+        """Prepare a new target, or raise if it cannot hold a backup. Only this method creates a root folder."""
 
     async def close(self) -> None: ...
 
 
 def certificate_expiry_s(store: Store) -> int:
-    """When its certificate expires, in seconds since 1970, if that was soon at the last request; else 0. Only stores
-    that may speak TLS have this attribute."""
+    """Return the Unix time at which the store's TLS certificate expires, if the last request found it near; else 0."""
     return getattr(store, "expires_s", 0)
 
 
 def split_name(name: str) -> list[str]:
-    """The parts of a name. One that could lead out of the target is refused."""
+    """Split a name at its slashes, and reject one that could lead out of the target."""
     parts = name.split("/")
     if not {"", ".", ".."}.isdisjoint(parts) or "\0" in name:
         raise TargetError(f"{name[:200]!r} is not a name that a backup can have")
     return parts
 
 
-async def read_at_least(blocks: AsyncIterator[bytes], enough: int) -> tuple[bytes, bool]:
-    """Read on until there are `enough` bytes. Return them, and whether the stream has ended before."""
-    found, size = [], 0
+async def read_at_least(blocks: AsyncIterator[bytes], min_bytes: int) -> tuple[bytes, bool]:
+    """Read at least `min_bytes` from a stream. Return the bytes, and whether the stream ended before that."""
+    chunks, size = [], 0
     async for block in blocks:
-        found.append(block)
-        if (size := size + len(block)) >= enough:
+        chunks.append(block)
+        if (size := size + len(block)) >= min_bytes:
             break
-    return b"".join(found), size < enough
+    return b"".join(chunks), size < min_bytes
 
 
 async def read_all(blocks: AsyncGenerator[bytes, None], max_bytes: int, name: str) -> bytes:
-    """`Store.read` by means of `get`."""
-    found, size = [], 0
+    """Implements `Store.read` on top of `Store.get`."""
+    chunks, size = [], 0
     try:
         async for block in blocks:
-            found.append(block)
+            chunks.append(block)
             if (size := size + len(block)) > max_bytes:
                 raise TargetError(
                     f"{name} has more than {max_bytes:,} bytes; Atoll did not write that", "damaged"
                 )
     finally:
         await blocks.aclose()
-    return b"".join(found)
+    return b"".join(chunks)
 
 
 @dataclass(frozen=True, slots=True)
@@ -131,50 +143,56 @@ class Credentials:
     access_key: str = ""
     secret_key: str = field(default="", repr=False)
     region: str = ""
-    """If it is empty, the store is asked."""
+    """If empty, the region is learned from the store."""
     ca: str = field(default="", repr=False)
     """Certificate authorities as PEM, trusted in place of the system's."""
 
 
 @dataclass(frozen=True, slots=True)
 class Address:
-    """A folder, or a place in a bucket of an S3 store. `str` gives the same text for all ways to write it."""
+    """The location of a target: either `folder`, or a place in an S3 bucket. `str` gives its canonical form."""
 
     folder: str = ""
     endpoint: str = ""
-    """Scheme, host, and the port unless it is the usual one."""
+    """Scheme and host, and the port unless it is the default."""
     bucket: str = ""
     prefix: str = ""
     """Empty, or with a final slash."""
 
     @staticmethod
     def parse(text: str) -> Address:
-        """Read `https://host/bucket[/prefix]` or `/folder`. Raises Invalid."""
+        """Parse `https://host/bucket[/prefix]` or `/folder`."""
         text = text.strip()
         if not text.isprintable() or len(text) > 2048:
-            raise _wrong("the address is too long, or has characters that cannot be printed")
+            raise _invalid_address("the address is too long, or has characters that cannot be printed")
         if text.startswith("/"):
             if (folder := posixpath.normpath("/" + text.lstrip("/"))).endswith(" "):
-                raise _wrong("the folder's name ends with a blank")
+                raise _invalid_address("the folder's name ends with a blank")
             return Address(folder=folder)
         try:
             parts = urlsplit(text)
             host, port = (parts.hostname or "").encode("idna").decode(), parts.port
             path = unquote(parts.path, errors="strict")
         except ValueError:
-            raise _wrong("the address is malformed") from None  # it may hold a password
+            raise _invalid_address("the address is malformed") from None  # the cause may quote a password
         if "@" in parts.netloc or parts.query or parts.fragment:
-            raise _wrong("an address has no keys, no ? and no # in it; the keys go into a credentials file")
-        if parts.scheme not in _PORTS or not re.fullmatch(r"[a-z0-9._:-]+", host) or port == 0:
-            raise _wrong("the address is neither a URL with http or https nor an absolute path")
+            raise _invalid_address(
+                "an address has no keys, no ? and no # in it; the keys go into a credentials file"
+            )
+        if parts.scheme not in _DEFAULT_PORTS or not re.fullmatch(r"[a-z0-9._:-]+", host) or port == 0:
+            raise _invalid_address("the address is neither a URL with http or https nor an absolute path")
         endpoint = f"{parts.scheme}://{f'[{host}]' if ':' in host else host}"
-        endpoint += "" if port in (None, _PORTS[parts.scheme]) else f":{port}"
-        bucket, *below = [part for part in path.split("/") if part] or [""]
+        endpoint += "" if port in (None, _DEFAULT_PORTS[parts.scheme]) else f":{port}"
+        bucket, *prefix_parts = [part for part in path.split("/") if part] or [""]
         if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._-]{0,254}", bucket):
-            raise _wrong(f"{endpoint} must be followed by the name of a bucket")
-        prefix = "".join(f"{part}/" for part in below)
-        if {".", ".."} & set(below) or not prefix.isprintable() or len(prefix.encode()) > MAX_PREFIX_BYTES:
-            raise _wrong(
+            raise _invalid_address(f"{endpoint} must be followed by the name of a bucket")
+        prefix = "".join(f"{part}/" for part in prefix_parts)
+        if (
+            {".", ".."} & set(prefix_parts)
+            or not prefix.isprintable()
+            or len(prefix.encode()) > MAX_PREFIX_BYTES
+        ):
+            raise _invalid_address(
                 f"what follows the bucket must be at most {MAX_PREFIX_BYTES} bytes of text, without . or .."
             )
         return Address(endpoint=endpoint, bucket=bucket, prefix=prefix)
@@ -183,7 +201,7 @@ class Address:
         return self.folder or f"{self.endpoint}/{self.bucket}/{quote(self.prefix)}".removesuffix("/")
 
 
-def _wrong(why: str) -> Invalid:
+def _invalid_address(problem: str) -> Invalid:
     return invalid_argument(
-        f"{why}; write the target like https://s3.example.org/BUCKET[/PREFIX] or /mnt/disk/FOLDER"
+        f"{problem}; write the target like https://s3.example.org/BUCKET[/PREFIX] or /mnt/disk/FOLDER"
     )
