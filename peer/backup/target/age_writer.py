@@ -36,8 +36,7 @@ class AgeWriter:
         self._sealed = [_header(recipient, file_key), nonce]
         self._chunk_count = 0
         self._pending = b""
-        """Input that is held back, up to a full chunk: the last chunk is flagged, and may be empty only in an empty
-        file."""
+        """Up to a full chunk is held back: the last chunk is flagged, and may be empty only in an empty file."""
 
     def write(self, data: bytes | memoryview) -> bytes:
         free_bytes = CHUNK_BYTES - len(self._pending)

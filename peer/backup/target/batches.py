@@ -74,16 +74,13 @@ class Batches(Generic[File]):
             self._batch_taken = asyncio.Event()
             await self._commit(files)
             self._resize(size, now() - began_s)
-            await asyncio.sleep(
-                0
-            )  # lets the batch's writers resume, so that `expects_more` counts them again
+            await asyncio.sleep(0)  # let the writers resume, so that `expects_more` counts them again
 
     def _resize(self, size: int, took_s: float) -> None:
         """Adapt the size limit to the measured speed. Only a slow commit lowers it: a small, quick one proves nothing."""
         fitting_bytes = int(size * COMMIT_S / max(took_s, POLL_S))
-        self._limit_bytes = min(
-            MAX_BYTES, max(fitting_bytes, MIN_BYTES if took_s > COMMIT_S else self._limit_bytes)
-        )
+        lowest_bytes = MIN_BYTES if took_s > COMMIT_S else self._limit_bytes
+        self._limit_bytes = min(MAX_BYTES, max(fitting_bytes, lowest_bytes))
 
     async def _wait_for_more_files(self) -> None:
         with suppress(TimeoutError):
@@ -92,7 +89,5 @@ class Batches(Generic[File]):
                     await asyncio.sleep(POLL_S)
 
     def _may_grow(self) -> bool:
-        """BATCH-2"""
-        return self._pending_bytes < self._limit_bytes and all(
-            writer.expects_more() for writer in self._pending.values()
-        )
+        has_space = self._pending_bytes < self._limit_bytes
+        return has_space and all(writer.expects_more() for writer in self._pending.values())  # BATCH-2

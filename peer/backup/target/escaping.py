@@ -53,12 +53,9 @@ class EscapingStore:
 
     async def put(self, name: str, data: bytes) -> None:
         if name.startswith(CLAIMS) and await self._renew_mark():
-            # ESCAPE-2
             claim, padding = msgspec.json.decode(data), data[len(data.rstrip()) :]
-            data = (
-                msgspec.json.encode(claim | {"buckets": [_UPGRADE_NOTICE], "covered": claim["buckets"]})
-                + padding
-            )
+            claim = claim | {"buckets": [_UPGRADE_NOTICE], "covered": claim["buckets"]}  # ESCAPE-2
+            data = msgspec.json.encode(claim) + padding
         await self._store.put(await self._to_stored(name), data)
 
     async def put_stream(self, name: str, blocks: AsyncIterator[bytes], size_hint: int) -> None:
@@ -78,9 +75,8 @@ class EscapingStore:
     async def read(self, name: str, max_bytes: int) -> bytes:
         data = await self._store.read(await self._to_stored(name), max_bytes)
         if name.startswith(CLAIMS):
-            with suppress(
-                ValueError, KeyError, TypeError
-            ):  # not rewritten, or damaged, which the caller detects
+            # Undo ESCAPE-2. A claim that lacks `covered` or is damaged is returned unchanged.
+            with suppress(ValueError, KeyError, TypeError):
                 claim = msgspec.json.decode(data)
                 return msgspec.json.encode(claim | {"buckets": claim["covered"]})
         return data

@@ -64,6 +64,7 @@ WINDOWS_NAME: Final = "aux"
 _NTFS_HINT: Final = "if it is NTFS, mount it without the option windows_names"
 _FOLDER_FLAGS: Final = os.O_RDONLY | getattr(os, "O_DIRECTORY", 0)
 _ABSENT: Final = (FileNotFoundError, NotADirectoryError)
+_DISK_FULL: Final = (errno.ENOSPC, errno.EDQUOT)
 
 
 class _Operation:
@@ -99,6 +100,11 @@ class _Operation:
                 self.needs_cleanup = False
 
         return await self.run(step_and_cleanup)
+
+    def hand_over_cleanup(self) -> ExitStack:
+        """Make the caller responsible for closing what the operation has opened."""
+        self.needs_cleanup = False
+        return self.cleanup.pop_all()
 
     async def end(self) -> None:
         """Run the cleanup. The thread is then reused, unless it has missed a deadline and may be stuck."""
@@ -240,10 +246,8 @@ class FolderStore:
                     lambda cleanup: self._commit(self._begin_draft(cleanup, name, block))
                 )
                 return
-            draft, unsynced = (
-                await operation.run(self._begin_draft, operation.cleanup, name, block),
-                len(block),
-            )
+            draft = await operation.run(self._begin_draft, operation.cleanup, name, block)
+            unsynced = len(block)
             while block := (await read_at_least(blocks, BLOCK_BYTES))[0]:
                 await operation.run(_append, draft, block)
                 if (unsynced := unsynced + len(block)) >= MAX_UNSYNCED_BYTES:
@@ -253,10 +257,7 @@ class FolderStore:
                 await operation.run(self._commit, draft)
                 return
             await self._batches.wait_for_room()
-            draft.cleanup, operation.needs_cleanup = (
-                operation.cleanup.pop_all(),
-                False,
-            )  # the batch cleans up now
+            draft.cleanup = operation.hand_over_cleanup()
             self._batches.add(draft, unsynced, writer)
         await self._wait_for_batch(draft, name, writer)
 
@@ -268,7 +269,7 @@ class FolderStore:
             if writer is None:
                 await operation.run(self._commit, draft)
                 return
-            draft.cleanup, operation.needs_cleanup = operation.cleanup.pop_all(), False
+            draft.cleanup = operation.hand_over_cleanup()
             self._batches.add(draft, 0, writer)
         await self._wait_for_batch(draft, name, writer)
 
@@ -412,8 +413,8 @@ class FolderStore:
             await self._end(operation)
 
     async def _end(self, operation: _Operation, threads: int = 1) -> None:
-        """End an operation, and count its `threads` as stuck if it timed out. Its own thread exits last, so it
-        represents all."""
+        """If the operation timed out, count its `threads` as stuck. Its own thread exits last, so it represents them
+        all."""
         await operation.end()
         if operation.timed_out:
             self._stuck += [operation.thread] * threads
@@ -425,7 +426,7 @@ class FolderStore:
                 f"{problem}: the disk gave no answer within {DEADLINE_S:g} s; check it", "slow"
             )
         problem = f"{problem}: {error.strerror}"
-        if error.errno in (errno.ENOSPC, errno.EDQUOT):
+        if error.errno in _DISK_FULL:
             return TargetError(f"{problem}; the disk is full, so enlarge it or use a larger one", "full")
         if error.errno in (errno.EACCES, errno.EPERM):
             user = "your user" if sys.platform == "win32" else f"the user with the id {os.getuid()}"
@@ -460,8 +461,7 @@ class FolderStore:
         return folder
 
     def _mode_by_path(self, parts: builtins.list[bytes]) -> int:
-        """Return a path's mode on Windows, which cannot open folders. Return 0 if the path leads through a link or a
-        file."""
+        """For Windows, which cannot open folders. Return a path's mode, or 0 if it leads through a link or a file."""
         if not os.path.isdir(path := self._root):
             raise self._absent_error()
         mode = stat.S_IFDIR
@@ -567,11 +567,8 @@ class FolderStore:
                 if not attempts_left:
                     raise
             except OSError as error:
-                if (
-                    error.errno not in (errno.ENOSPC, errno.EDQUOT)
-                    or parents != [CONTROL_FOLDER, PRUNED]
-                    or not attempts_left
-                ):
+                is_pruned_mark = parents == [CONTROL_FOLDER, PRUNED]
+                if not (error.errno in _DISK_FULL and is_pruned_mark and attempts_left):
                     raise
                 self._turn_incoming_into_pruned(draft.cleanup, error)
 
@@ -751,8 +748,7 @@ def _open_folder(folder: int, name: bytes, *, create: bool) -> int:
 
 
 def _change_folder(folder: int, name: bytes, *, create: bool = False) -> None:
-    """Point the descriptor at a subfolder or at `..`. A descriptor for each level would add up to hundreds for a deep
-    key."""
+    """Point the descriptor at a subfolder or at `..`. One descriptor per level would mean hundreds for a deep key."""
     other = _open_folder(folder, name, create=create)
     try:
         os.dup2(other, folder, inheritable=False)
@@ -799,8 +795,7 @@ def _preallocate(drafts: Sequence[_Draft]) -> None:
 
 
 def _start_writeback(drafts: Sequence[_Draft]) -> None:
-    """Ask Linux to write the files now, in this order, so that one journal commit covers all. This is only an
-    optimisation."""
+    """An optimisation: Linux then writes the files now and in this order, so that one journal commit covers them all."""
     for draft in drafts:
         with suppress(OSError):
             os.posix_fadvise(draft.file_fd, 0, 0, os.POSIX_FADV_DONTNEED)

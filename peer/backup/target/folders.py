@@ -11,6 +11,7 @@ FOLDER-2  Pruning may stop anywhere in a list from `Folder.prunable`. That chang
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterable
+from itertools import chain
 from typing import NamedTuple
 
 from blake3 import blake3
@@ -97,23 +98,24 @@ class Folder:
 
         For each of them, either a copy was interrupted or the target has lost the record.
         """
-        recorded = {
-            one.content.modified_us for one in self.entries if isinstance(one, Record) and one.content
-        }
-        found = [content for content in self.contents if content.modified_us not in recorded]
-        if not found:
+        records = (file for file in self.entries if isinstance(file, Record))
+        recorded_times = {record.content.modified_us for record in records if record.content}
+        candidates = [content for content in self.contents if content.modified_us not in recorded_times]
+        if not candidates:
             return []
-        files = [
-            one for slot in self.slots.values() for one in slot if time_us is None or one.time_us <= time_us
-        ]
-        own = {unrecorded_slot_of(content) for content in self.contents}
-        ends = (
-            one for one in files if one.slot == NULL or (isinstance(one, Removal) and one.slot not in own)
-        )
-        replaced_us = max((one.time_us for one in ends), default=0)
-        given_up = {one.slot for one in files}
+        # The writer can say that it gave a content up, with a removal in a special slot (`unrecorded_slot_of`). Any other
+        # removal, and any file of the null slot, may have ended the versions that are older than it.
+        special_slots = {unrecorded_slot_of(content) for content in self.contents}
+        used_slots, ended_us = set(), 0
+        for file in chain.from_iterable(self.slots.values()):
+            if time_us is None or file.time_us <= time_us:
+                used_slots.add(file.slot)
+                if file.slot == NULL or (isinstance(file, Removal) and file.slot not in special_slots):
+                    ended_us = max(ended_us, file.time_us)
         return [
-            one for one in found if one.modified_us > replaced_us and unrecorded_slot_of(one) not in given_up
+            content
+            for content in candidates
+            if content.modified_us > ended_us and unrecorded_slot_of(content) not in used_slots
         ]
 
     def prunable(self, horizon: Horizon) -> list[list[str]]:
@@ -170,8 +172,7 @@ class Folder:
         return file.time_us > horizon.named_us or self.entries[file].modified_us > horizon.listed_us
 
     def _superseded(self, files: list[Record | Removal], horizon: Horizon) -> list[Record | Removal]:
-        """Return the oldest files of a slot, which no state since the horizon needs. A damaged record supersedes
-        nothing."""
+        """Return a slot's oldest files, which no state since the horizon needs. A damaged record supersedes nothing."""
         count = 0
         for index, file in enumerate(files):
             if self._is_recent(file, horizon):
@@ -188,14 +189,10 @@ def summand_of(folder: str, digest: str) -> int:
     return int.from_bytes(blake3(f"{folder}{digest}".encode()).digest(16))
 
 
-def folders_in(store: Store, prefix: str = "") -> AsyncIterator[Folder]:
+async def folders_in(store: Store, prefix: str = "") -> AsyncIterator[Folder]:
     """Yield the folders of the keys below a prefix, in listing order. Other files are skipped."""
-    return folders_of(store.list(prefix))
-
-
-async def folders_of(pages: AsyncIterator[list[Entry]]) -> AsyncIterator[Folder]:
     entries: list[Entry] = []
-    async for name, part, is_last in split_by_folder(pages):
+    async for name, part, is_last in split_by_folder(store.list(prefix)):
         entries += part
         if is_last:
             if (folder := Folder(name, entries)).entries:

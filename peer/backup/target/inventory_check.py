@@ -252,13 +252,11 @@ class InventoryCheck:
         until_us = min(filter(None, (line.until_us, following and following.time_us)), default=0)
         if state_of(previous) == line.state or 0 < until_us <= self.pruned_us:  # INVENTORY-1
             return None
-        if (self.is_stale or line.state == REMOVED) and self._may_be_pruned(
-            line, previous and folder.entries[previous]
-        ):
+        previous_entry = previous and folder.entries[previous]
+        if (self.is_stale or line.state == REMOVED) and self._may_be_pruned(line, previous_entry):
             return None  # INVENTORY-2
-        repeated = following is not None and (following.time_us, state_of(following)) == (
-            until_us,
-            line.state,
+        repeated = (
+            following is not None and following.time_us == until_us and state_of(following) == line.state
         )
         return Loss(line, until_us, state_of(previous) == REMOVED, repeated)
 

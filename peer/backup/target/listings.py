@@ -154,8 +154,7 @@ class Listing:
         return bool(self._folder.unused())
 
     async def last_content_us(self, version: str, modified_us: int) -> int:
-        """Return the time of the newest content that belongs neither to this version nor to an interrupted copy of it,
-        or -1."""
+        """Return the newest time among the contents that are not this version's or an interrupted copy of it; else -1."""
         versions = {file.content: file.version for file in self._folder.entries if isinstance(file, Record)}
         others = (
             content.modified_us
@@ -277,14 +276,11 @@ class _SpilledListing(Listing):
         # This mirrors `Folder.orphans`: the folder has no removal, the content is old and unused, and the file that
         # follows it is not newer than the horizon.
         following = "select min(time_us) from changes where time_us > contents.time_us"
-        where = f"""not exists (select 1 from changes where version is null) and listed_us <= ? and not exists ({_OWN_RECORDS})
+        where = f"""not exists (select 1 from changes where version is null)
+            and listed_us <= ? and not exists ({_OWN_RECORDS})
             and not exists (select 1 from changes where time_us = ({following}) and (time_us > ? or listed_us > ?))"""
-        return [
-            content.name
-            for content in await self._query_contents(
-                after, where, horizon.listed_us - MIN_ORPHAN_AGE_US, *horizon
-            )
-        ]
+        contents = await self._query_contents(after, where, horizon.listed_us - MIN_ORPHAN_AGE_US, *horizon)
+        return [content.name for content in contents]
 
     async def has_unused(self) -> bool:
         return bool(await self._query_contents("", f"not exists ({_OWN_RECORDS})"))

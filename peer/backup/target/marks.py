@@ -195,8 +195,12 @@ class Marks(NamedTuple):
 
     def require_cipher(self, cipher: Cipher) -> None:
         if cipher.fingerprint != self.marker.fingerprint:
-            kind = "plain" if self.marker.fingerprint == "plain" else "encrypted to another recipient"
-            kind = "encrypted" if not cipher.suffix else kind
+            if not cipher.suffix:
+                kind = "encrypted"
+            elif self.marker.fingerprint == "plain":
+                kind = "plain"
+            else:
+                kind = "encrypted to another recipient"
             raise Conflict(
                 f"the backup at the target is {kind}, and that never changes; use an empty place for a new one",
                 code="OtherRecipient",
@@ -474,7 +478,8 @@ async def _read_claims(store: Store, at_us: int | None) -> tuple[ClaimHistory | 
     for attempts_left in (2, 1, 0):
         first_us, last_us, selected_us = -1, -1, -1
         async for time_us, _, _ in _list_timed(store, CLAIMS, r"\.json"):
-            first_us, last_us = time_us if first_us < 0 else min(first_us, time_us), max(last_us, time_us)
+            first_us = time_us if first_us < 0 else min(first_us, time_us)
+            last_us = max(last_us, time_us)
             if at_us is None or time_us <= at_us:
                 selected_us = max(selected_us, time_us)
         if first_us < 0:
@@ -488,9 +493,8 @@ async def _read_claims(store: Store, at_us: int | None) -> tuple[ClaimHistory | 
                 raise
         else:
             cover = stored.cover if isinstance(stored.cover, Cover) else Cover(selected_us)
-            return ClaimHistory(
-                first_us, last_us, BackupClaim(selected_us, stored.buckets, stored.left_out)
-            ), cover
+            claim = BackupClaim(selected_us, stored.buckets, stored.left_out)
+            return ClaimHistory(first_us, last_us, claim), cover
     return None, Cover()
 
 
@@ -526,16 +530,16 @@ async def _suspect_time_us(store: Store, now_us: int, keep_us: int, ran_us: Sequ
     A running backup writes a claim every day, so a longer gap between claims may be a jump. Going back from now, each
     gap counts towards the keep with at most two days, or a quarter of the keep if that is more.
     """
-    max_gap_us, skipped_us, later_us = max(2 * DAY_US, keep_us // 4), 0, now_us
+    max_gap_us, uncounted_us, later_us = max(2 * DAY_US, keep_us // 4), 0, now_us
     claimed_us = [time_us async for time_us, _, _ in _list_timed(store, CLAIMS, r"\.json")]
     for time_us in sorted([*claimed_us, *ran_us], reverse=True):
         if time_us < later_us:
-            counted_us = now_us - later_us - skipped_us
+            counted_us = now_us - later_us - uncounted_us
             if counted_us + min(max_gap_us, later_us - time_us) >= keep_us:
                 break
-            skipped_us += max(0, later_us - time_us - max_gap_us)
+            uncounted_us += max(0, later_us - time_us - max_gap_us)
             later_us = time_us
-    return skipped_us
+    return uncounted_us
 
 
 async def _read_marker(store: Store) -> Marker | None:

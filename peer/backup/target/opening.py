@@ -42,8 +42,7 @@ def open_store(
 
 
 def open_to_read(address: Address, credentials: Credentials | None, at_us: int | None = None) -> Store:
-    """Create the store for a restore or a check. With `at_us`, it shows an S3 target as it was then, by the target's
-    clock."""
+    """Create the store for a restore or a check. With `at_us`, by the target's clock, it shows an S3 target's past."""
     from peer.backup.target.escaping import EscapingStore
 
     if at_us is None:

@@ -31,25 +31,14 @@ NOT_S3: Final = "its answer is not that of an S3 store; check that the address h
 
 
 class Fault(Exception):
-    """One attempt at a request failed.
+    """One attempt at a request failed. If it `is_transient`, a retry may succeed."""
 
-    `is_transient` means that a retry may succeed. `code` is the S3 error code, and `store_text` quotes the store's answer.
-    """
-
-    def __init__(
-        self,
-        message: str,
-        cause: Cause = "other",
-        *,
-        is_transient: bool = False,
-        code: str = "",
-        store_text: str = "",
-    ) -> None:
+    def __init__(self, message: str, cause: Cause = "other", *, is_transient: bool = False) -> None:
         super().__init__(message)
         self.cause: Cause = cause
         self.is_transient = is_transient
-        self.code = code
-        self.store_text = store_text
+        self.code = self.store_text = ""
+        """The S3 error code and a quotation of the store's error response, if there was one."""
 
 
 class Refusal(NamedTuple):
@@ -77,55 +66,55 @@ class Refusal(NamedTuple):
         )
 
     def to_fault(self, now_s: float) -> Fault:
-        cause, message, is_transient = self._classify(now_s)
-        store_text = ": ".join(part for part in (f"{self.status} {self.code}".strip(), self.message) if part)
-        return Fault(message, cause, is_transient=is_transient, code=self.code, store_text=store_text)
+        fault = self._classify(now_s)
+        fault.code = self.code
+        fault.store_text = ": ".join(filter(None, (f"{self.status} {self.code}".strip(), self.message)))
+        return fault
 
-    def _classify(self, now_s: float) -> tuple[Cause, str, bool]:
-        def matches(pattern: re.Pattern[str]) -> bool:
-            return bool(pattern.search(self.code) or pattern.match(self.message))
-
+    def _classify(self, now_s: float) -> Fault:
+        """The first rule that matches wins, so specific codes come before general statuses."""
         if self.code == "NoSuchBucket":
-            return "no-bucket", "the store has no such bucket; create it there, or correct the address", False
+            return Fault("the store has no such bucket; create it there, or correct the address", "no-bucket")
         if self.code == "NoSuchKey":
-            return "missing", "it is missing", False
+            return Fault("it is missing", "missing")
         if 300 <= self.status < 400:
             where = (
                 f"the endpoint of the region {self.region}" if self.region else "the store's final address"
             )
-            return "other", f"the store redirects, which is not followed; give {where}", False
-        if matches(STORE_SKEWED):
+            return Fault(f"the store redirects, which is not followed; give {where}")
+        if self._matches(STORE_SKEWED):
             difference = f" by {abs(now_s - self.time_s) / 60:,.0f} minutes" if self.time_s else ""
-            return "other", f"the clocks of this machine and of the store differ{difference}; set them", False
-        if matches(STORE_KEYS) or self.status == 401:
-            return (
-                "keys",
-                "the store does not accept the access key or its secret; check the credentials",
-                False,
+            return Fault(f"the clocks of this machine and of the store differ{difference}; set them")
+        if self._matches(STORE_KEYS) or self.status == 401:
+            return Fault(
+                "the store does not accept the access key or its secret; check the credentials", "keys"
             )
-        if matches(STORE_THROTTLES) or self.status == 429:
-            return "throttled", "the store asks for fewer requests; if that lasts, set a lower --limit", True
-        if matches(STORE_FULL) or self.status == 507:
-            return "full", "the store is full or its quota is reached; make room, or raise the quota", False
+        if self._matches(STORE_THROTTLES) or self.status == 429:
+            message = "the store asks for fewer requests; if that lasts, set a lower --limit"
+            return Fault(message, "throttled", is_transient=True)
+        if self._matches(STORE_FULL) or self.status == 507:
+            return Fault("the store is full or its quota is reached; make room, or raise the quota", "full")
         if self.code == "InvalidObjectState":
-            return "archived", "it is in an archive class; have the store bring it back first", False
-        if self.status == 403 or matches(STORE_LOCKED):
-            return (
-                "forbidden",
-                "the store does not allow it; check the key's rights and the bucket's locks",
-                False,
+            return Fault("it is in an archive class; have the store bring it back first", "archived")
+        if self.status == 403 or self._matches(STORE_LOCKED):
+            return Fault(
+                "the store does not allow it; check the key's rights and the bucket's locks", "forbidden"
             )
+        return self._classify_general_failure()
+
+    def _classify_general_failure(self) -> Fault:
         if self.status in (502, 503, 504):
-            return "unavailable", "the store cannot do this, or is out of service; see its log", True
+            message = "the store cannot do this, or is out of service; see its log"
+            return Fault(message, "unavailable", is_transient=True)
         if self.code in _TRANSIENT_CODES or self.status in (408, 500):
-            return "other", "the store failed; see its log", True
+            return Fault("the store failed; see its log", is_transient=True)
         if self.status == 413:
-            return (
-                "other",
-                "the store or a proxy before it refuses requests of this size; raise its limit",
-                False,
-            )
-        return "other", "the store refuses the request" if self.code else NOT_S3, False
+            return Fault("the store or a proxy before it refuses requests of this size; raise its limit")
+        return Fault("the store refuses the request" if self.code else NOT_S3)
+
+    def _matches(self, pattern: re.Pattern[str]) -> bool:
+        """Only the start of the message counts, since the rest may quote a user's file name."""
+        return bool(pattern.search(self.code) or pattern.match(self.message))
 
 
 def server_time_s(headers: Mapping[str, str]) -> float | None:

@@ -92,9 +92,8 @@ class PastStore(S3Store):
         async for page, _ in self._version_pages(prefix):
             for version in page:
                 known = latest.get(version.name)
-                if version.modified_us <= self._at_us and (
-                    known is None or version.modified_us > known.modified_us
-                ):
+                is_newer = known is None or version.modified_us > known.modified_us
+                if is_newer and version.modified_us <= self._at_us:
                     latest[version.name] = version
             if entries := self._cache_entries(latest):
                 yield entries
@@ -122,13 +121,10 @@ class PastStore(S3Store):
     ) -> AsyncIterator[tuple[builtins.list[_Version], builtins.list[str]]]:
         """Yield the versions and the folders of each page."""
         markers = {"key-marker": "NextKeyMarker", "version-id-marker": "NextVersionIdMarker"}
-        async for page in self._list_pages(
-            "ListVersionsResult", prefix, {"versions": "", **extra_query}, markers
-        ):
-            versions = [
-                _parse_version(page.name(item, "Key"), item)
-                for item in page.elements("Version", "DeleteMarker")
-            ]
+        query = {"versions": "", **extra_query}
+        async for page in self._list_pages("ListVersionsResult", prefix, query, markers):
+            items = page.elements("Version", "DeleteMarker")
+            versions = [_parse_version(page.name(item, "Key"), item) for item in items]
             yield versions, [page.name(item, "Prefix") for item in page.elements("CommonPrefixes")]
 
 

@@ -163,8 +163,7 @@ class Response(NamedTuple):
 
 
 class _Connector(aiohttp.TCPConnector):
-    """Reports the TLS certificate of each connection that it hands out. The response is no place to read it, since a
-    short one releases its connection at once."""
+    """Reports the TLS certificate of each connection. A short response has released its connection too early for that."""
 
     on_certificate: Callable[[Mapping[str, Any]], None]
 
@@ -223,10 +222,9 @@ class BucketClient:
                     body = await self._read_body(request, response, MAX_RESPONSE_BYTES)
                     if len(body) >= MAX_RESPONSE_BYTES:
                         raise Fault("the store's answer has no end")
+                    # For these requests, S3 can report an error in the body of a 200 response.
                     may_fail_late = request.method == "POST" or COPY_SOURCE in request.headers
-                    if may_fail_late and re.search(
-                        rb"<Error[ >]", body
-                    ):  # S3 can fail these after sending 200
+                    if may_fail_late and re.search(rb"<Error[ >]", body):
                         raise Refusal.parse(response.status, response.headers, body).to_fault(self._now_s())
                     return Response(response.headers, body)
             except Fault as fault:
@@ -304,6 +302,7 @@ class BucketClient:
                 )
 
     def _sign(self, request: Request, region: str) -> tuple[URL, dict[str, str]]:
+        """Return the URL and the headers, signed with AWS Signature Version 4."""
         path = self.path_of(request.name)
         query = "&".join(f"{name}={quote(value, safe='')}" for name, value in sorted(request.query.items()))
         date = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime(self._now_s()))

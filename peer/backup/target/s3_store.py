@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import builtins
 import itertools
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Mapping
 from contextlib import aclosing, closing, contextmanager, suppress
 from datetime import datetime
 from html import escape
@@ -84,11 +84,8 @@ class S3Store:
                             return
                         upload_id = upload_id or await self._begin_upload(name)
                         size += body.size
-                        etags.append(
-                            await self._put_body(
-                                name, body, partNumber=str(len(etags) + 1), uploadId=upload_id
-                            )
-                        )
+                        number = str(len(etags) + 1)
+                        etags.append(await self._put_body(name, body, partNumber=number, uploadId=upload_id))
                 await self._complete_upload(name, upload_id, etags, size)
             except BaseException:
                 if upload_id:
@@ -121,9 +118,7 @@ class S3Store:
                     async with await self._bucket.begin(request) as response:
                         if not received:
                             size, etag = response.content_length, response.headers.get("ETag")
-                        elif response.headers.get("ETag") != etag or not response.headers.get(
-                            "Content-Range", ""
-                        ).startswith(f"bytes {received}-"):
+                        elif not _is_continuation(response.headers, etag, received):
                             raise Fault(
                                 "the store's answer ended early, and it does not send the rest", "damaged"
                             )
@@ -152,13 +147,8 @@ class S3Store:
 
     async def folders(self, prefix: str) -> builtins.list[str]:
         with self._operation("list", prefix):
-            return sorted(
-                {
-                    folder
-                    async for _, folders in self._list_objects(prefix, delimiter="/")
-                    for folder in folders
-                }
-            )
+            pages = self._list_objects(prefix, delimiter="/")
+            return sorted({folder async for _, folders in pages for folder in folders})
 
     async def delete(self, name: str) -> None:
         with self._operation("delete", name):
@@ -376,11 +366,9 @@ class _ListingPage(NamedTuple):
 
     def text(self, element: Element, tag: str) -> str:
         text = element.findtext(self.namespace + tag, "")
-        return (
-            unquote_plus(text)
-            if tag in _URL_ENCODED_TAGS and self.root.findtext(f"{self.namespace}EncodingType") == "url"
-            else text
-        )
+        if tag in _URL_ENCODED_TAGS and self.root.findtext(f"{self.namespace}EncodingType") == "url":
+            return unquote_plus(text)
+        return text
 
     def name(self, element: Element, tag: str) -> str:
         """Return the key in an element, relative to the target's address."""
@@ -400,6 +388,11 @@ class _ListingPage(NamedTuple):
         except ValueError:
             raise Fault(NOT_S3) from None
         return files
+
+
+def _is_continuation(headers: Mapping[str, str], etag: str | None, offset: int) -> bool:
+    """Whether a response has the same file, from `offset` on."""
+    return headers.get("ETag") == etag and headers.get("Content-Range", "").startswith(f"bytes {offset}-")
 
 
 async def _parse_xml(response: Response, tag: str) -> tuple[Element, str]:

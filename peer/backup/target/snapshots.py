@@ -79,8 +79,7 @@ async def take_snapshot(store: Store, spool: Path | None, earlier: Snapshot | No
 
 
 def _is_withdrawn(record: Record, span: Span) -> bool:
-    """Whether the version was removed, or its metadata changed. A repeated restore only overwrites, so it cannot apply
-    that."""
+    """Whether the version was removed or its metadata changed. A repeated restore cannot apply such a change."""
     following = span.following
     if isinstance(following, Record):
         return following.version == record.version and following.digest != record.digest

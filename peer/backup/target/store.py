@@ -165,40 +165,46 @@ class Address:
         text = text.strip()
         if not text.isprintable() or len(text) > 2048:
             raise _invalid_address("the address is too long, or has characters that cannot be printed")
-        if text.startswith("/"):
-            if (folder := posixpath.normpath("/" + text.lstrip("/"))).endswith(" "):
-                raise _invalid_address("the folder's name ends with a blank")
-            return Address(folder=folder)
-        try:
-            parts = urlsplit(text)
-            host, port = (parts.hostname or "").encode("idna").decode(), parts.port
-            path = unquote(parts.path, errors="strict")
-        except ValueError:
-            raise _invalid_address("the address is malformed") from None  # the cause may quote a password
-        if "@" in parts.netloc or parts.query or parts.fragment:
-            raise _invalid_address(
-                "an address has no keys, no ? and no # in it; the keys go into a credentials file"
-            )
-        if parts.scheme not in _DEFAULT_PORTS or not re.fullmatch(r"[a-z0-9._:-]+", host) or port == 0:
-            raise _invalid_address("the address is neither a URL with http or https nor an absolute path")
-        endpoint = f"{parts.scheme}://{f'[{host}]' if ':' in host else host}"
-        endpoint += "" if port in (None, _DEFAULT_PORTS[parts.scheme]) else f":{port}"
-        bucket, *prefix_parts = [part for part in path.split("/") if part] or [""]
-        if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._-]{0,254}", bucket):
-            raise _invalid_address(f"{endpoint} must be followed by the name of a bucket")
-        prefix = "".join(f"{part}/" for part in prefix_parts)
-        if (
-            {".", ".."} & set(prefix_parts)
-            or not prefix.isprintable()
-            or len(prefix.encode()) > MAX_PREFIX_BYTES
-        ):
-            raise _invalid_address(
-                f"what follows the bucket must be at most {MAX_PREFIX_BYTES} bytes of text, without . or .."
-            )
-        return Address(endpoint=endpoint, bucket=bucket, prefix=prefix)
+        if not text.startswith("/"):
+            return _parse_url(text)
+        folder = posixpath.normpath("/" + text.lstrip("/"))
+        if folder.endswith(" "):
+            raise _invalid_address("the folder's name ends with a blank")
+        return Address(folder=folder)
 
     def __str__(self) -> str:
         return self.folder or f"{self.endpoint}/{self.bucket}/{quote(self.prefix)}".removesuffix("/")
+
+
+def _parse_url(text: str) -> Address:
+    try:
+        url = urlsplit(text)
+        host, port = (url.hostname or "").encode("idna").decode(), url.port
+        path = unquote(url.path, errors="strict")
+    except ValueError:
+        raise _invalid_address("the address is malformed") from None  # the cause may quote a password
+    if "@" in url.netloc or url.query or url.fragment:
+        raise _invalid_address(
+            "an address has no keys, no ? and no # in it; the keys go into a credentials file"
+        )
+    if url.scheme not in _DEFAULT_PORTS or not re.fullmatch(r"[a-z0-9._:-]+", host) or port == 0:
+        raise _invalid_address("the address is neither a URL with http or https nor an absolute path")
+    endpoint = f"{url.scheme}://[{host}]" if ":" in host else f"{url.scheme}://{host}"
+    if port not in (None, _DEFAULT_PORTS[url.scheme]):
+        endpoint += f":{port}"
+    bucket, *prefix_parts = [part for part in path.split("/") if part] or [""]
+    if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._-]{0,254}", bucket):
+        raise _invalid_address(f"{endpoint} must be followed by the name of a bucket")
+    return Address(endpoint=endpoint, bucket=bucket, prefix=_join_prefix(prefix_parts))
+
+
+def _join_prefix(parts: list[str]) -> str:
+    prefix = "".join(f"{part}/" for part in parts)
+    if {".", ".."} & set(parts) or not prefix.isprintable() or len(prefix.encode()) > MAX_PREFIX_BYTES:
+        raise _invalid_address(
+            f"what follows the bucket must be at most {MAX_PREFIX_BYTES} bytes of text, without . or .."
+        )
+    return prefix
 
 
 def _invalid_address(problem: str) -> Invalid:
