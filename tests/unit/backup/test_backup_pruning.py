@@ -52,7 +52,7 @@ class World(CopierWorld):
             copier=self.copier,
             held=False,
             require_writable=AsyncMock(),
-            marks=lambda: Marks.read(self.store),
+            read_marks=lambda: Marks.read(self.store),
             area=lambda _: self,
             catalog=SimpleNamespace(areas=[], buckets=nothing, wants=bool),
             backup=SimpleNamespace(name="offsite", keep_s=0, machine="nas" * is_folder),
