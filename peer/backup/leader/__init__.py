@@ -1,25 +1,28 @@
-"""The leader of one backup: the peer that has changes copied, and says up to when the backup is complete. Start at `claims`.
+"""The leader of a backup: the one peer that has changed keys copied, and decides up to when the backup is complete.
 
-These decide:
+The statement "the backup is complete up to time T" is called a claim. The target is where the backup is stored. Every peer
+keeps a journal of the changes that it commits, and the leader reads all journals in rounds. Start at `claims`.
 
-claims        when the backup is complete: the state machine
-events        its events and actions
-continuity    whether the journals have missed a change
-coverage      which removals a claim covers, and which times are exact
-claim_schedule          how often a claim is written and stored
-rollback_witnesses     the files by which a target shows that it has not gone back
+These modules make the decisions:
 
-These act:
+claims              the state machine that decides when a claim is true
+events              the inputs and outputs of that state machine
+continuity          decides whether the journals have missed a change
+coverage            decides which deletions cannot be halves of unfinished renames
+claim_schedule      decides how often a claim is written
+rollback_witnesses  chooses the files whose absence reveals that the target was rolled back
 
-driver        runs the state machine
-rounds        reads the journals
-changes       turns their entries into keys
-backlog       the keys that wait, and who gets them
-target_monitor         writes claims to the target, and looks for the witnesses
-interruptions  marks at the target when the backup was interrupted or behind
-register      stores the claim for the next leader
-failures      why the claim does not advance
-comparison    compares both sides; prunes; checks
-inventory_writer   writes the target's inventory
-listing_check      whether the target lists what was copied
+These modules carry them out:
+
+driver              runs the state machine and all tasks of the leader
+rounds              reads the journals
+changes             turns journal entries into the keys to copy
+backlog             queues those keys, and distributes them among the peers
+target_monitor      writes claims to the target, and detects a missing or rolled-back target
+interruptions       records at the target when the backup was interrupted or behind
+register            stores the progress in the cluster, for the next leader
+failures            tracks why the backup is not advancing, for status
+comparison          compares cluster and target in full, prunes old files, and verifies files
+inventory_writer    writes the list of the files that the target should have
+listing_check       checks that the target lists the files that it has accepted
 """

@@ -1,10 +1,14 @@
-"""The keys that a leader wants synced, and the peers that it hands them to (`peer.backup.worker`).
+"""The backup leader's queue of keys to copy, and their distribution to the workers on all peers (`peer.backup.worker`).
 
-A key has one job at a time. A change that is noted while the job is out makes it run once more. A job is never given up:
-after a failure it waits, and goes to the next peer that can do it.
+An `Order` names a key, and a `Job` tracks that order until the key is copied. Each job belongs to a round, one pass of the
+leader over the peers' journals of changes. A round is open while it has unfinished jobs, and the backup cannot be declared
+complete up to an open round (BACKUP-1). Jobs are queued in lanes by size, so that large keys do not delay small ones.
 
-A key whose folder has grown **rests** after it was copied, which bounds the folder of one that is overwritten all the time.
-Its next job waits, and holds up the claim like any other (BACKUP-1).
+A key has at most one job. If the key changes while its job is running, the job runs once more. A job is never dropped:
+after a failure it waits, and then moves to the next peer that can run it.
+
+Each copy adds files to the key's folder at the target. So a key that has many files there gets a cooldown after each copy,
+which limits the growth if it is overwritten constantly. A job that waits for a cooldown keeps its round open like any other.
 """
 
 from __future__ import annotations
@@ -38,15 +42,14 @@ from peer.replication.record import Array
 from peer.replication.replica import Replica
 
 POLL_S: Final = 5.0
-SILENT_MOST: Final = 3
-"""After so many polls without an answer a peer's jobs go to others."""
+MAX_UNANSWERED_POLLS: Final = 3
+"""After this many, a peer's jobs move to other peers."""
 MAX_NOTED_ROWS: Final = 1000
-"""The most rows that go with one order. A key with more is synced several times."""
-DISTRUSTED_MOST: Final = 32
-"""How many names a job remembers from earlier failures."""
+"""Limits the rows of `Job.noted` that are sent with one order. A key with more is synced several times."""
+MAX_DISTRUSTED: Final = 32
 
 Watcher = Callable[[bool | None], None]
-"""Called once: with whether the job has written anything, or with None when it keeps failing for a reason of its own."""
+"""Called once, with whether the job wrote anything, or with None if this particular key keeps failing."""
 
 
 @dataclass(slots=True, eq=False)
@@ -54,25 +57,28 @@ class Job:
     order: Order
     partition: int | None
     round: int
-    """The first round that needs it."""
+    """The earliest round that waits for this job."""
     noted: dict[bytes, bytes] = field(default_factory=dict)
-    urgent: bool = False
-    out: bool = False
-    again: int | None = None
-    """The first round that needs it to run once more."""
-    tries: int = 0
-    """Decides which peer gets it."""
+    """For each changed row of the key, the highest ballot (consensus version) that a journal has reported."""
+    is_urgent: bool = False
+    is_running: bool = False
+    rerun_round: int | None = None
+    """If the job must run once more: the earliest round that waits for that run."""
+    peer_offset: int = 0
+    """Rotates the choice among the peers that can run the job."""
     failures: int = 0
     watchers: list[Watcher] = field(default_factory=list)
-    sent: Sequence[tuple[bytes, bytes]] = ()
+    sent_rows: Sequence[tuple[bytes, bytes]] = ()
+    """The part of `noted` that was sent with the current run."""
     sent_watchers: int = 0
-    """How much of `noted` and `watchers` the present run answers for."""
+    """How many of the watchers were added before the current run began. The others wait for the next run."""
     first_change_us: int = 0
-    """The time of the first change that needs it; 0 if that is not known."""
+    """When the earliest uncopied change was made; 0 if unknown."""
 
     def distrust(self, names: Sequence[str]) -> None:
-        before = [name for name in self.order.distrusted if name not in names][-DISTRUSTED_MOST:]
-        self.order = self.order._replace(distrusted=(*before, *names))
+        """Keep the worker from relying on these files at the target, which are damaged or may still be in transit."""
+        earlier = [name for name in self.order.distrusted if name not in names][-MAX_DISTRUSTED:]
+        self.order = self.order._replace(distrusted=(*earlier, *names))
 
 
 @dataclass(slots=True)
@@ -80,52 +86,66 @@ class Failure:
     cause: str
     message: str
     since_us: int
-    done: int = 0
-    """How many jobs had written something at its last occurrence."""
-    own: bool = True
-    """Whether it lies with the key: by its cause, or because other keys were copied between two of its failures."""
+    writes_seen: int = 0
+    """How many jobs had written something when this failure last occurred."""
+    is_key_specific: bool = True
+    """Whether the key is at fault rather than the target. The cause shows that, or the fact that other keys were copied
+    between two failures."""
 
 
-class _Peer:
-    """What waits for one member, by lane, and what it is working on, by ticket."""
+class _PeerJobs:
+    """The jobs that are assigned to one peer."""
 
     def __init__(self, lanes: int) -> None:
         self.queues: list[tuple[deque[Job], deque[Job]]] = [(deque(), deque()) for _ in range(lanes)]
-        self.out: dict[int, Job] = {}
+        """For each lane, the urgent jobs and the others."""
+        self.running: dict[int, Job] = {}
+        """By ticket, the number that identifies one run of a job in messages."""
         self.task: asyncio.Task[None] | None = None
         self.pause_s = self.resume_s = 0.0
+        """While the target fails for this peer: the length and the end of the current backoff."""
 
 
 class Backlog:
-    """The open jobs of one leader."""
-
     def __init__(
-        self, replica: Replica, options: Options, name: str, setting: bytes,
-        peers_for: Callable[[int | None], Sequence[str]], terms: Callable[[], tuple[int, int]],
-        ended: Callable[[bool, Sequence[str]], None], batched: Callable[[int], int] = lambda _: 0,
+        self,
+        replica: Replica,
+        options: Options,
+        backup_name: str,
+        settings_digest: bytes,
+        peers_for: Callable[[int | None], Sequence[str]],
+        limit_and_claim: Callable[[], tuple[int, int]],
+        on_done: Callable[[bool, Sequence[str]], None],
+        batch_size: Callable[[int], int] = lambda _: 0,
         on_copied: Callable[[Job, OrderDone], None] = lambda *_: None,
-    ) -> None:  # fmt: skip
-        """`peers_for(partition)`: who can sync its keys, the best first. `terms()`: the bytes a second that each busy
-        peer may send, and the claim. `ended(wrote, witnesses)` is called for each job that is done, and `copied` before
-        it. `batched`: as `BackupInstance.batched`."""
+    ) -> None:
+        """The callbacks are:
+
+        - `peers_for(partition)` returns the peers that can copy keys of the partition, the best first.
+        - `limit_and_claim()` returns each busy peer's limit in bytes per second, and the time up to which the backup
+          was last declared complete. Both are sent with every poll.
+        - `batch_size(lane)` returns how many extra jobs a peer gets in order to write them as a batch.
+        - `on_copied(job, outcome)` and then `on_done(wrote, witness_files)` are called after each successful run.
+        """
         self._replica = replica
         self._env = replica.env
         self._options = options
-        self._head = (name, setting, replica.env.rng.getrandbits(62))
+        self._session = (backup_name, settings_digest, replica.env.rng.getrandbits(62))
         self._peers_for = peers_for
-        self._terms = terms
-        self._ended = ended
-        self._batched = batched
-        self._copied = on_copied
+        self._limit_and_claim = limit_and_claim
+        self._on_done = on_done
+        self._batch_size = batch_size
+        self._on_copied = on_copied
         self._jobs: dict[tuple[str, bytes, bool], Job] = {}
-        self._resting: set[tuple[str, bytes, bool]] = set()
-        self._peers: dict[str, _Peer] = {}
-        self._needs: Counter[int] = Counter()
+        """By `order[:3]`, the fields that identify the key. The oldest job comes first."""
+        self._cooling_down: set[tuple[str, bytes, bool]] = set()
+        self._peers: dict[str, _PeerJobs] = {}
+        self._holds_by_round: Counter[int] = Counter()
         self._failures: dict[Job, Failure] = {}
-        self._delayed: dict[Job, Cancellable] = {}
-        """The jobs that wait after a failure of the target."""
-        self._ticket = self._latest = self._count = 0
-        self._closed = False
+        self._retry_timers: dict[Job, Cancellable] = {}
+        """Only for jobs that wait after a failure of the whole target."""
+        self._last_ticket = self._latest_round = self._writes = 0
+        self._is_closed = False
 
     def __len__(self) -> int:
         return len(self._jobs)
@@ -133,52 +153,57 @@ class Backlog:
     def orders(self) -> list[Order]:
         return [job.order for job in self._jobs.values()]
 
-    def busy(self) -> set[str]:
-        """The members that have work."""
+    def busy_members(self) -> set[str]:
         return {member for member, peer in self._peers.items() if peer.task is not None}
 
     def first_open_round(self) -> int | None:
-        """The earliest round that is not done."""
-        return min(self._needs, default=None)
+        return min(self._holds_by_round, default=None)
 
     def oldest_order(self) -> Order | None:
         return next((job.order for job in self._jobs.values()), None)
 
     def oldest_failure(self) -> tuple[Order, Failure] | None:
-        """The job that has been failing for the longest time. A failure of the target is over once any key is written."""
+        """A failure of the whole target no longer counts once any key has been written."""
         failing = (
-            (job.order, one) for job, one in self._failures.items() if one.own or one.done == self._count
+            (job.order, failure)
+            for job, failure in self._failures.items()
+            if failure.is_key_specific or failure.writes_seen == self._writes
         )
         return next(failing, None)
 
     def hold(self, round: int) -> None:
-        """Count a round as not done until `release`."""
-        self._needs[round] += 1
+        """Keep a round open until the matching `release`."""
+        self._holds_by_round[round] += 1
 
     def release(self, round: int) -> None:
-        self._needs[round] -= 1
-        if not self._needs[round]:
-            del self._needs[round]
+        self._holds_by_round[round] -= 1
+        if not self._holds_by_round[round]:
+            del self._holds_by_round[round]
 
     def add(
-        self, order: Order, partition: int | None, round: int, noted: Mapping[bytes, bytes] | None = None,
+        self,
+        order: Order,
+        partition: int | None,
+        round: int,
+        noted: Mapping[bytes, bytes] | None = None,
         watcher: Watcher | None = None,
-    ) -> bool:  # fmt: skip
-        """Have a key synced by a reading that begins from now on. Keys with `noted` rows go first. Return False if there
-        is no room."""
-        job, self._latest = self._jobs.get(order[:3]), max(self._latest, round)
-        first_change_us = counter_of(min(noted.values())) if noted else 0
+    ) -> bool:
+        """Have a key copied as it is now or later. Return False if the backlog is full.
+
+        An order with `noted` rows comes from a journal, and is urgent. An order with a `watcher` is never refused."""
+        job, self._latest_round = self._jobs.get(order[:3]), max(self._latest_round, round)
+        first_change_us = counter_of(min(noted.values())) if noted else 0  # a ballot's counter is a timestamp
         first_change_us = first_change_us if first_change_us <= self._env.wall_us() else 0
         if job is None:
             if len(self._jobs) >= self._options.backlog and watcher is None:
                 return False
             job = self._jobs[order[:3]] = Job(
-                order, partition, round, urgent=bool(noted), first_change_us=first_change_us
+                order, partition, round, is_urgent=bool(noted), first_change_us=first_change_us
             )
             self.hold(round)
-            self._queue(job)
+            self._enqueue(job)
         else:
-            self._once_more(job, round)
+            self._add_round(job, round)
             job.first_change_us = min(job.first_change_us, first_change_us)
             job.distrust(order.distrusted)
         for row, ballot in (noted or {}).items():
@@ -187,198 +212,214 @@ class Backlog:
             job.watchers.append(watcher)
         return True
 
-    def _once_more(self, job: Job, round: int) -> None:
+    def _add_round(self, job: Job, round: int) -> None:
+        """Make another round wait for an existing job."""
         if round < job.round:
             self.hold(round)
             self.release(job.round)
             job.round = round
-        if job.out:
-            job.again = round if job.again is None else min(job.again, round)
+        if job.is_running:  # it may have read the key already
+            job.rerun_round = round if job.rerun_round is None else min(job.rerun_round, round)
 
     def retry_now(self) -> None:
-        """End the pauses that follow failures of the target."""
+        """End all backoffs that follow failures of the whole target."""
         for peer in self._peers.values():
             peer.resume_s = 0.0
-        for job, timer in list(self._delayed.items()):
+        for job, timer in list(self._retry_timers.items()):
             timer.cancel()
             self._retry(job)
 
     def _retry(self, job: Job) -> None:
-        self._delayed.pop(job, None)
-        self._queue(job)
+        self._retry_timers.pop(job, None)
+        self._enqueue(job)
 
     def close(self) -> None:
-        """Stop. The peers drop their jobs when they are not polled any more."""
-        self._closed = True
+        """Stop polling. The peers then drop their jobs by themselves."""
+        self._is_closed = True
         for peer in self._peers.values():
             if peer.task is not None:
                 peer.task.cancel()
 
-    def _queue(self, job: Job) -> None:
-        if self._closed or job.order[:3] in self._resting:
-            return
-        able = self._peers_for(job.partition)
-        first, now_s = job.tries % len(able), self._env.now()
-        turn = (*able[first:], *able[:first])
-        member = next(
-            (one for one in turn if one not in self._peers or self._peers[one].resume_s <= now_s), turn[0]
-        )
-        peer = self._peers.get(member) or self._peers.setdefault(member, _Peer(len(self._options.lanes)))
-        peer.queues[job.order.lane][not job.urgent].append(job)
-        if peer.task is None:
-            peer.task = self._env.spawn(self._feed(member, peer), "backup jobs")
+    # --- sending jobs
 
-    async def _feed(self, member: str, peer: _Peer) -> None:
-        """Send a member its jobs and ask for their outcomes, until none is left or it is silent."""
-        silent = 0
+    def _enqueue(self, job: Job) -> None:
+        """Assign the job to a peer, if possible to one that is not backing off."""
+        if self._is_closed or job.order[:3] in self._cooling_down:
+            return
+        capable = self._peers_for(job.partition)
+        start, now_s = job.peer_offset % len(capable), self._env.now()
+        candidates = (*capable[start:], *capable[:start])
+        member = next(
+            (id for id in candidates if id not in self._peers or self._peers[id].resume_s <= now_s),
+            candidates[0],
+        )
+        peer = self._peers.get(member) or self._peers.setdefault(member, _PeerJobs(len(self._options.lanes)))
+        peer.queues[job.order.lane][not job.is_urgent].append(job)
+        if peer.task is None:
+            peer.task = self._env.spawn(self._poll_peer(member, peer), "backup jobs")
+
+    async def _poll_peer(self, member: str, peer: _PeerJobs) -> None:
+        """Send a peer its jobs and poll for their outcomes, until none is left or the peer stops answering."""
+        unanswered = 0
         try:
-            while (peer.out or any(map(any, peer.queues))) and silent < SILENT_MOST:
-                new = self._take(peer)
-                if not peer.out:
+            while (peer.running or any(map(any, peer.queues))) and unanswered < MAX_UNANSWERED_POLLS:
+                new_orders = self._start_jobs(peer)
+                if not peer.running:  # the peer is backing off
                     await self._env.sleep(min(POLL_S, max(0.0, peer.resume_s - self._env.now())))
-                    silent = SILENT_MOST if member not in self._peers_for(None) else silent
+                    unanswered = MAX_UNANSWERED_POLLS if member not in self._peers_for(None) else unanswered
                     continue
-                tickets = tuple(peer.out)
-                message = messages.BackupSync(self._replica.tag, *self._head, *self._terms(), new, tickets)
+                tickets = tuple(peer.running)
+                message = messages.BackupSync(
+                    self._replica.tag, *self._session, *self._limit_and_claim(), new_orders, tickets
+                )
                 try:
                     reply = await ask(self._env, self._replica.send, member, message, POLL_S)
                 except AtollError:
-                    silent += 1 if self._replica.may_be_alive(member) else SILENT_MOST
+                    unanswered += 1 if self._replica.may_be_alive(member) else MAX_UNANSWERED_POLLS
                     await self._env.sleep(self._options.retry_s / 2)
                     continue
-                silent = 0
+                unanswered = 0
                 self._handle_outcomes(peer, tickets, reply.items)
-        except Exception as error:  # noqa: BLE001 - its jobs must go on, as after silence
+        except Exception as error:  # noqa: BLE001 - the jobs must be reassigned, as if the peer had stopped answering
             self._env.failed("the handing out of a backup's keys", error)
             await self._env.sleep(self._options.retry_s)
         finally:
             peer.task = None
-        out, peer.out = peer.out, {}
-        for job in out.values():
-            job.tries, job.out, job.again = job.tries + 1, False, None
-        self._pass_on(peer, *out.values())
+        abandoned, peer.running = peer.running, {}
+        for job in abandoned.values():
+            job.peer_offset, job.is_running, job.rerun_round = job.peer_offset + 1, False, None
+        self._reassign(peer, *abandoned.values())
 
-    def _take(self, peer: _Peer) -> list[Any]:
-        """Move jobs from a peer's queues to `out`; only one at a time while its target fails. Return them as sent."""
+    def _start_jobs(self, peer: _PeerJobs) -> list[Any]:
+        """Move jobs from the peer's queues to `running`, and return them in their wire format."""
         if self._env.now() < peer.resume_s:
             return []
-        new: list[Any] = []
+        new_orders: list[Any] = []
         rows = 0
-        out = Counter(job.order.lane for job in peer.out.values())
+        running_by_lane = Counter(job.order.lane for job in peer.running.values())
         for lane, (urgent, others) in enumerate(peer.queues):
-            most = self._options.lanes[lane][1] * (2 if lane == 0 else 1) + self._batched(lane)
-            most = 1 if peer.pause_s else most
-            while out[lane] < most and rows < MAX_NOTED_ROWS and (urgent or others):
-                # Each eighth job is one of a comparison, so that changes cannot starve it.
-                job = (urgent if urgent and (self._ticket % 8 or not others) else others).popleft()
-                self._ticket += 1
-                out[lane] += 1
-                peer.out[self._ticket] = job
-                job.out, job.sent_watchers = True, len(job.watchers)
-                noted = self._ballots_to_send(job)
-                rows += len(noted)
-                new.append((self._ticket, *job.order, noted))
-        return new
+            limit = self._options.lanes[lane][1] * (2 if lane == 0 else 1) + self._batch_size(lane)
+            limit = 1 if peer.pause_s else limit  # one job is enough to probe a failing target
+            while running_by_lane[lane] < limit and rows < MAX_NOTED_ROWS and (urgent or others):
+                # Every eighth job is a non-urgent one, so that a stream of changes cannot starve a full comparison.
+                job = (urgent if urgent and (self._last_ticket % 8 or not others) else others).popleft()
+                self._last_ticket += 1
+                running_by_lane[lane] += 1
+                peer.running[self._last_ticket] = job
+                job.is_running, job.sent_watchers = True, len(job.watchers)
+                ballots = self._ballots_to_send(job)
+                rows += len(ballots)
+                new_orders.append((self._last_ticket, *job.order, ballots))
+        return new_orders
 
     def _ballots_to_send(self, job: Job) -> Sequence[tuple[bytes, bytes]]:
-        """The ballots that the reading must reach: a journal may note a value before it is chosen."""
-        job.sent = list(job.noted.items())[:MAX_NOTED_ROWS]
-        if len(job.sent) < len(job.noted):
-            job.again = job.round
-        return job.sent
+        """The worker must read each row at this ballot or later: a journal may report a value before it is chosen."""
+        job.sent_rows = list(job.noted.items())[:MAX_NOTED_ROWS]
+        if len(job.sent_rows) < len(job.noted):
+            job.rerun_round = job.round
+        return job.sent_rows
 
-    def _handle_outcomes(self, peer: _Peer, tickets: Sequence[int], outcomes: Sequence[Array]) -> None:
-        worked = failed = False
+    # --- outcomes
+
+    def _handle_outcomes(self, peer: _PeerJobs, tickets: Sequence[int], outcomes: Sequence[Array]) -> None:
+        any_succeeded = target_failed = False
         for ticket, outcome in zip(tickets, outcomes, strict=True):
             status = outcome[0]
             if status == RUNNING:
                 continue
-            job = peer.out.pop(ticket)
-            job.out = False
+            job = peer.running.pop(ticket)
+            job.is_running = False
             if status == DONE:
-                worked = True
+                any_succeeded = True
                 done = OrderDone.of(outcome)
-                if not done.settled and job.again is None:
-                    job.again = self._latest + 1
+                if not done.settled and job.rerun_round is None:  # the key kept changing during the copy
+                    job.rerun_round = self._latest_round + 1
                 if done.wrote and done.listed is not None:
-                    self._rest(job.order[:3], done.listed)
-                self._copied(job, done)
-                self._done(job, done.wrote, done.witnesses or ())
+                    self._start_cooldown(job.order[:3], done.listed)
+                self._on_copied(job, done)
+                self._finish(job, done.wrote, done.witnesses or ())
                 continue
-            job.again = None
+            job.rerun_round = None  # the job runs again in any case
             if status == FAILED:
                 failure = OrderFailed.of(outcome)
-                failed |= failure.cause in GLOBAL_CAUSES
+                target_failed |= failure.cause in GLOBAL_CAUSES
                 job.distrust([] if failure.in_doubt is None else [failure.in_doubt])
-                self._failed(job, failure.cause, failure.text)
+                self._record_failure(job, failure.cause, failure.text)
                 continue
-            if status == LARGER:
+            if status == LARGER:  # the key is too large for its lane
                 job.order = job.order._replace(lane=min(OrderLarger.of(outcome).lane, len(peer.queues) - 1))
-            self._queue(job)
-        if worked:
+            self._enqueue(job)
+        if any_succeeded:
             peer.pause_s = peer.resume_s = 0.0
-        elif failed:
+        elif target_failed:
             peer.pause_s = Backoff(self._options.retry_s, self._options.max_retry_s).after(peer.pause_s)
             peer.resume_s = self._env.now() + peer.pause_s
-            self._pass_on(peer)
+            self._reassign(peer)
 
-    def _pass_on(self, peer: _Peer, *more: Job) -> None:
-        """Choose a peer anew for all that waits for this one."""
+    def _reassign(self, peer: _PeerJobs, *abandoned: Job) -> None:
+        """Choose a peer again for the abandoned jobs, and for all that are queued for this peer."""
         waiting = [job for lane in peer.queues for queue in lane for job in queue]
         peer.queues = [(deque(), deque()) for _ in peer.queues]
-        for job in (*more, *waiting):
-            self._queue(job)
+        for job in (*abandoned, *waiting):
+            self._enqueue(job)
 
-    def _rest(self, key: tuple[str, bytes, bool], files: int) -> None:
-        def wake() -> None:
-            self._resting.remove(key)
+    def _start_cooldown(self, key: tuple[str, bytes, bool], file_count: int) -> None:
+        def end_cooldown() -> None:
+            self._cooling_down.remove(key)
             if key in self._jobs:
-                self._queue(self._jobs[key])
+                self._enqueue(self._jobs[key])
 
         options = self._options
-        rest_s = min(options.max_rest_s, files / options.rest_files)
-        if rest_s > options.round_s and len(self._resting) < options.backlog:
-            self._resting.add(key)
-            self._env.call_later(rest_s, wake)
+        cooldown_s = min(options.max_rest_s, file_count / options.rest_files)
+        if cooldown_s > options.round_s and len(self._cooling_down) < options.backlog:
+            self._cooling_down.add(key)
+            self._env.call_later(cooldown_s, end_cooldown)
 
-    def _done(self, job: Job, wrote: bool, witnesses: Sequence[str]) -> None:
+    def _finish(self, job: Job, wrote: bool, witnesses: Sequence[str]) -> None:
+        """Remove a job that has succeeded. If it must run again, a new job inherits what this run did not cover."""
         self._failures.pop(job, None)
-        self._count += wrote
+        self._writes += wrote
         watchers, job.watchers = job.watchers[: job.sent_watchers], job.watchers[job.sent_watchers :]
         del self._jobs[job.order[:3]]
-        if job.again is not None:
-            for row, ballot in job.sent:
+        if job.rerun_round is not None:
+            for row, ballot in job.sent_rows:
                 if job.noted[row] == ballot:
                     del job.noted[row]
             order = job.order._replace(lane=0, distrusted=job.order.distrusted if job.watchers else ())
-            again = Job(order, job.partition, job.again, job.noted, True, watchers=job.watchers)
-            again.first_change_us = job.first_change_us
-            self._jobs[order[:3]] = again
-            self.hold(again.round)
-            self._queue(again)
+            rerun = Job(order, job.partition, job.rerun_round, job.noted, True, watchers=job.watchers)
+            rerun.first_change_us = job.first_change_us
+            self._jobs[order[:3]] = rerun
+            self.hold(rerun.round)
+            self._enqueue(rerun)
         self.release(job.round)
         for watcher in watchers:
             watcher(wrote)
-        self._ended(wrote, witnesses)
+        self._on_done(wrote, witnesses)
 
-    def _failed(self, job: Job, cause: str, message: str) -> None:
-        before = self._failures.get(job)
-        own = cause not in GLOBAL_CAUSES or (
-            before is not None and (before.own or before.done != self._count) and before.cause == cause
+    def _record_failure(self, job: Job, cause: str, message: str) -> None:
+        """Record the failure, and schedule a retry."""
+        previous = self._failures.get(job)
+        # Even a cause that points at the target is blamed on the key if it repeats while other keys are being written.
+        is_key_specific = cause not in GLOBAL_CAUSES or (
+            previous is not None
+            and (previous.is_key_specific or previous.writes_seen != self._writes)
+            and previous.cause == cause
         )
-        since_us = before.since_us if before else self._env.wall_us()
-        self._failures[job] = Failure(cause, message, since_us, self._count, own)
-        job.tries += 1
+        since_us = previous.since_us if previous else self._env.wall_us()
+        self._failures[job] = Failure(cause, message, since_us, self._writes, is_key_specific)
+        job.peer_offset += 1
         job.failures += 1
-        most_s = self._options.max_retry_s
-        if own and job.failures >= 3:
-            most_s *= 1 if cause in GLOBAL_CAUSES else 5
+        max_delay_s = self._options.max_retry_s
+        if is_key_specific and job.failures >= 3:  # the job stays, but its watchers stop waiting for it
+            max_delay_s *= 1 if cause in GLOBAL_CAUSES else 5
             watchers, job.watchers = job.watchers, []
             for watcher in watchers:
                 watcher(None)
-        delay_s = Backoff(self._options.retry_s, most_s).pause_s(job.failures - 1)
-        if cause == "outrun":  # each try sends for minutes
+        delay_s = Backoff(self._options.retry_s, max_delay_s).pause_s(job.failures - 1)
+        if (
+            cause == "outrun"
+        ):  # the object is replaced faster than it is copied, and each try uploads for minutes
             delay_s = self._options.max_retry_s * min(5 * job.failures, 15)
         timer = self._env.call_later(delay_s, partial(self._retry, job))
         if cause in GLOBAL_CAUSES:
-            self._delayed[job] = timer
+            self._retry_timers[job] = timer

@@ -1,4 +1,8 @@
-"""Turns the entries of journals into the keys that must be synced."""
+"""Turns journal entries, the rows that a peer has committed, into the keys that the backup must copy.
+
+A backup addresses a key by its area, which is a bucket's name, `.buckets` (bucket settings) or `.accounts`. An object's row
+has only the id of its bucket, so this module keeps a map from bucket ids to names.
+"""
 
 from __future__ import annotations
 
@@ -15,64 +19,73 @@ from peer.backup.worker import Order
 from peer.objects.heads import Bucket
 from peer.replication.keys import SYSTEM
 
-FORMER_MOST: Final = 10_000
-"""How many ids of deleted buckets are remembered."""
+MAX_DELETED_BUCKETS: Final = 10_000
 
 
-class Change(NamedTuple):
+class KeyChange(NamedTuple):
+    """The order to copy a key, with the journal entry that caused it."""
+
     order: Order
     row: bytes
     ballot: bytes
 
 
 class ChangeResolver:
-    """Rows name a bucket by its id, and the target by its name. Call `list_buckets` first."""
+    """Call `list_buckets` before the first `resolve`."""
 
     def __init__(self, catalog: areas.Catalog) -> None:
         self._catalog = catalog
         self.left_out: list[str] = []
+        """Describes for users what the backup does not copy."""
         self._buckets: dict[bytes, Bucket] = {}
-        self._former: dict[bytes, Bucket | None] = {}
-        self._listing = asyncio.Lock()
+        self._deleted_buckets: dict[bytes, Bucket | None] = {}
+        """None for a bucket that was deleted before any listing showed it."""
+        self._listing_lock = asyncio.Lock()
 
-    async def resolve(self, entries: Sequence[bytes]) -> tuple[list[Change], Areas | None]:
-        """The changed keys, and the areas in which further ones cannot be named."""
+    async def resolve(self, entries: Sequence[bytes]) -> tuple[list[KeyChange], Areas | None]:
+        """Return the changed keys, and the areas, if any, with further changes whose keys cannot be determined."""
+        # (location, key, row, ballot), where the location is the name of an area or the id of a bucket
         touched: list[tuple[str | bytes, bytes, bytes, bytes]] = []
         for row, ballot in map(split_entry, entries):
             if row[0] != SYSTEM:
-                touched += [(*of_object, row, ballot)] if (of_object := objects.key_of_row(row)) else []
-            elif (found := areas.key_of_row(row)) and (key := await self._catalog.key_of(*found)):
-                touched.append((found[0], key, row, ballot))
-        ids = {at for at, *_ in touched if isinstance(at, bytes)}
-        unknown = ids - self._buckets.keys() - self._former.keys()
-        changed = {key.decode(errors="replace") for at, key, *_ in touched if at == BUCKETS}
+                touched += [(*id_and_key, row, ballot)] if (id_and_key := objects.key_of_row(row)) else []
+            elif (catalog_row := areas.key_of_row(row)) and (key := await self._catalog.key_of(*catalog_row)):
+                touched.append((catalog_row[0], key, row, ballot))
+        bucket_ids = {location for location, *_ in touched if isinstance(location, bytes)}
+        unknown_ids = bucket_ids - self._buckets.keys() - self._deleted_buckets.keys()
+        changed_buckets = {
+            key.decode(errors="replace") for location, key, *_ in touched if location == BUCKETS
+        }
         missed = None
-        if unknown or changed:
-            deleted = await self.list_buckets()
-            if deleted or changed - {bucket.name for bucket in self._buckets.values()}:
-                missed = frozenset([ACCOUNTS])  # the links into a deleted bucket
-        for bucket_id in sorted(unknown - self._buckets.keys()):
-            self._former[bucket_id] = None  # it is gone, and so is its name
-            missed = EVERYTHING
-        named = ((self._area(at), key, row, ballot) for at, key, row, ballot in touched)
-        return [Change(Order(area, key), row, ballot) for area, key, row, ballot in named if area], missed
+        if unknown_ids or changed_buckets:
+            any_deleted = await self.list_buckets()
+            if any_deleted or changed_buckets - {bucket.name for bucket in self._buckets.values()}:
+                missed = frozenset(
+                    [ACCOUNTS]
+                )  # share links into a deleted bucket end without a journal entry
+        for bucket_id in sorted(unknown_ids - self._buckets.keys()):
+            self._deleted_buckets[bucket_id] = None
+            missed = EVERYTHING  # the bucket's name is unknown
+        named = ((self._area_of(location), key, row, ballot) for location, key, row, ballot in touched)
+        return [KeyChange(Order(area, key), row, ballot) for area, key, row, ballot in named if area], missed
 
-    def _area(self, at: str | bytes) -> str | None:
-        if isinstance(at, str):
-            return at
-        bucket = self._buckets.get(at) or self._former.get(at)
+    def _area_of(self, location: str | bytes) -> str | None:
+        """Return None for a bucket that is unknown, or is not backed up."""
+        if isinstance(location, str):
+            return location
+        bucket = self._buckets.get(location) or self._deleted_buckets.get(location)
         return bucket.name if bucket is not None and self._catalog.covers(bucket) else None
 
     async def list_buckets(self) -> bool:
-        """Return whether one was deleted since the last call."""
-        async with self._listing:
-            found = {bucket.id: bucket async for bucket in self._catalog.buckets()}
+        """Refresh the map of buckets. Return whether any was deleted since the last call."""
+        async with self._listing_lock:
+            current = {bucket.id: bucket async for bucket in self._catalog.buckets()}
             self.left_out = await self._catalog.left_out()
             deleted = {
-                bucket_id: bucket for bucket_id, bucket in self._buckets.items() if bucket_id not in found
+                bucket_id: bucket for bucket_id, bucket in self._buckets.items() if bucket_id not in current
             }
-            self._former |= deleted
-            while len(self._former) > FORMER_MOST:
-                del self._former[next(iter(self._former))]
-            self._buckets = found
+            self._deleted_buckets |= deleted
+            while len(self._deleted_buckets) > MAX_DELETED_BUCKETS:
+                del self._deleted_buckets[next(iter(self._deleted_buckets))]
+            self._buckets = current
             return bool(deleted)

@@ -1,5 +1,9 @@
-"""How often a claim is written to the target and stored in the register. Pure. It decides what a backup costs, not what is
-true: a claim that stays where it is still holds."""
+"""Decides how often a backup's leader saves its claim, the statement that the backup is complete up to a time.
+
+Every round of the leader, a pass over the peers' journals of changes, can yield a new claim. Saving each would be wasteful.
+A claim is **written** to the target, where restores read it, and **stored** in the cluster, for the next leader. This
+module does no I/O, and affects only cost: an older claim remains true.
+"""
 
 from __future__ import annotations
 
@@ -11,75 +15,81 @@ from peer.backup.options import Options
 from peer.backup.records import Progress
 
 CLAIM_INTERVAL_S: Final = 60.0
+"""The time between two writes while keys keep changing."""
 QUIET_CLAIM_INTERVAL_S: Final = 5.0
-"""A claim is written to the target at most this often: while keys keep changing, and when they have come to rest."""
-QUIET_CLAIMS: Final = 5
-"""So many claims in a row may come sooner than CLAIM_INTERVAL_S. Each costs about ten requests."""
+"""The shorter time that applies once the changes have stopped."""
+MAX_EARLY_CLAIMS: Final = 5
+"""How many writes in a row may use the shorter time. Each write costs about ten requests."""
 
 
 class ClaimSchedule:
-    """Attributes that end in `_in` are numbers of rounds. `rounds` and `driver` set the public ones, and call
-    `want` and `owe`, without an event."""
+    """The leader updates the public attributes directly, not through events of its state machine."""
 
     def __init__(self, options: Options, stored: Progress) -> None:
         self.changed_round = 0
-        """The last round in which a journal had an entry, or a file was written."""
+        """The last round in which a journal had an entry, or a file was copied."""
         self.copied_round = 0
-        """The last in which a file was written. The leader before this one may have owed the target a claim."""
+        """The last round in which a file was copied. It starts above `written_round`, because the previous leader may
+        have copied files after its last write."""
         self.written_us = 0
-        """This leader's last claim at the target."""
-        self.catalog_us = 1
-        """The last change of an account or a bucket. A restore withholds grants until they are claimed and covered, so
-        the first claim that does either is written at once."""
+        """The last claim that this leader has written."""
+        self.catalog_changed_us = 1
+        """When an account or a bucket's settings last changed. A restore withholds new permissions until both the
+        claim and `covered_us` have passed that time, so a claim that achieves either is written at once."""
         self.covered_us = self._written_covered_us = 0
-        self._idle_s = options.compare_s
-        self._stored_in, self._stored = 0, _trust(stored._asdict())
-        self.written_in = self._wanted_in = self._owed_in = -1
+        """Up to when deletions are known not to be halves of unfinished renames: now, and as last written."""
+        self._idle_interval_s = options.compare_s
+        self._stored_round, self._stored_journals = 0, _journal_identities(stored._asdict())
+        self.written_round = self._requested_round = self._required_round = -1
         self._written_s = -math.inf
         self._early_s = 0.0
-        """By how much the latest claims together came sooner than one in CLAIM_INTERVAL_S."""
+        """A leaky bucket: by how much, in total, the recent writes were ahead of one per CLAIM_INTERVAL_S."""
 
     @property
-    def is_wanted(self) -> bool:
-        return self.written_in < self._wanted_in
+    def is_requested(self) -> bool:
+        return self.written_round < self._requested_round
 
     def request(self, round: int) -> None:
-        """Have this round written even if nothing changes, unless an earlier one is still wanted."""
-        if not self.is_wanted:
-            self._wanted_in = round
+        """Have this round written without delay, even if nothing changes. An earlier open request takes precedence."""
+        if not self.is_requested:
+            self._requested_round = round
 
-    def owe(self, round: int) -> None:
-        """Have this round or a later one written, as if a file had been copied in it."""
-        self._owed_in = max(self._owed_in, round)
+    def require_eventually(self, round: int) -> None:
+        """Have this round or a later one written at the usual interval, as if a file had been copied in it."""
+        self._required_round = max(self._required_round, round)
 
-    def wants_written(self, round: Round, now_s: float) -> bool:
-        if self.written_in < self._wanted_in <= round.number:
+    def is_write_due(self, round: Round, now_s: float) -> bool:
+        if self.written_round < self._requested_round <= round.number:
             return True
         if (
-            self.written_us < self.catalog_us <= round.time_us
-            or self._written_covered_us < self.catalog_us <= self.covered_us
+            self.written_us < self.catalog_changed_us <= round.time_us
+            or self._written_covered_us < self.catalog_changed_us <= self.covered_us
         ):
             return True
         age_s = now_s - self._written_s
-        is_quiet = round.number > self.changed_round and self._early_s < (QUIET_CLAIMS - 1) * CLAIM_INTERVAL_S
-        is_owed = self.written_in < max(self.copied_round, self._owed_in) and age_s >= (
-            QUIET_CLAIM_INTERVAL_S if is_quiet else CLAIM_INTERVAL_S
+        may_be_early = (
+            round.number > self.changed_round and self._early_s < (MAX_EARLY_CLAIMS - 1) * CLAIM_INTERVAL_S
         )
-        return is_owed or age_s >= self._idle_s
+        is_due = self.written_round < max(self.copied_round, self._required_round) and age_s >= (
+            QUIET_CLAIM_INTERVAL_S if may_be_early else CLAIM_INTERVAL_S
+        )
+        return is_due or age_s >= self._idle_interval_s
 
-    def written(self, round: Round, now_s: float) -> None:
+    def record_write(self, round: Round, now_s: float) -> None:
         early_s = self._early_s + CLAIM_INTERVAL_S - (now_s - self._written_s)
-        self._early_s = min(QUIET_CLAIMS * CLAIM_INTERVAL_S, max(0.0, early_s))
-        self.written_in, self._written_s, self.written_us = round.number, now_s, round.time_us
+        self._early_s = min(MAX_EARLY_CLAIMS * CLAIM_INTERVAL_S, max(0.0, early_s))
+        self.written_round, self._written_s, self.written_us = round.number, now_s, round.time_us
         self._written_covered_us = self.covered_us
 
-    def wants_stored(self, round: Round) -> bool:
-        return self._stored_in < self.changed_round or self._stored != _trust(round.journals)
+    def is_store_due(self, round: Round) -> bool:
+        return self._stored_round < self.changed_round or self._stored_journals != _journal_identities(
+            round.journals
+        )
 
-    def stored(self, round: Round) -> None:
-        self._stored_in, self._stored = round.number, _trust(round.journals)
+    def record_store(self, round: Round) -> None:
+        self._stored_round, self._stored_journals = round.number, _journal_identities(round.journals)
 
 
-def _trust(journals: dict[str, Any]) -> Any:
-    """What a later leader needs anew even if no key has changed: the epoch, and which journals are trusted."""
-    return journals["tag"], [tuple(cursor[:2]) for cursor in journals["cursors"]]
+def _journal_identities(progress_fields: dict[str, Any]) -> Any:
+    """Return the ring's epoch and each (member, journal id). The next leader needs these even if no key has changed."""
+    return progress_fields["tag"], [tuple(cursor[:2]) for cursor in progress_fields["cursors"]]

@@ -1,10 +1,14 @@
-"""Decides whether the journals that a leader has read hold every acknowledged change.
+"""Decides whether the journals that a backup's leader has read contain every acknowledged change.
 
-JOURNAL-1  An acknowledged change was committed by a majority of its row's owners. So nothing is missed if, in every
-    epoch since the last such round and for every partition, the journals that were read without a break include one of
-    each majority.
-JOURNAL-2  A new journal lacks what its peer committed just before, and such a change may be acknowledged up to a round
-    of accepts later. So it is **trusted** only from a moment at least that much later, at which nothing was missing.
+Each peer keeps a journal of the changes that it commits, in memory. A restart or an overflow breaks the journal. The leader
+reads all journals in rounds, and needs an expensive full comparison only if the intact ones may have missed a change.
+
+JOURNAL-1  An acknowledged change was committed by a majority of the owners of its row. So nothing is missed if the
+    journals that were read without a break overlap every majority. That must hold for every partition, in every epoch
+    (version of the ring) since the last round that missed nothing.
+JOURNAL-2  A new journal lacks what its peer committed just before, and such a change may be acknowledged up to one
+    consensus round later. So a new journal is **trusted** only from a moment that is at least that much later, and at
+    which nothing was missing.
 """
 
 from __future__ import annotations
@@ -23,81 +27,89 @@ TRUST_AFTER_S: Final = ROUND_S + 0.5
 
 
 def unobserved_partitions(epoch: Epoch, members: Collection[str]) -> list[int]:
-    """The partitions in which a write can succeed without any of these members. In a joint epoch it needs a majority of
-    both sets of owners, so it is enough to meet one of them."""
-    absent = {one.id for one in epoch.everybody}.difference(members)
+    """Return the partitions in which a write can succeed without any of these members.
+
+    While owners change, a write needs a majority of both the old and the new owners, so overlapping either is enough."""
+    absent = {member.id for member in epoch.everybody}.difference(members)
     tables = [epoch.table] if epoch.previous is None else [epoch.table, epoch.previous]
+    # Shortcut: too few members are absent to form a majority anywhere.
     if any(2 * len(absent.intersection(table.member_ids)) <= len(table.owners(0)) for table in tables):
         return []
     return [
         partition
-        for partition, sets in enumerate(zip(*(table.all_owners for table in tables), strict=True))
-        if all(2 * len(absent.intersection(owners)) > len(owners) for owners in sets)
+        for partition, owner_sets in enumerate(zip(*(table.all_owners for table in tables), strict=True))
+        if all(2 * len(absent.intersection(owners)) > len(owners) for owners in owner_sets)
     ]
 
 
 def may_be_far_apart(
     members: Collection[str], answered: Collection[str], round_trip_s: Callable[[str], float]
 ) -> bool:
-    """Whether any two members may be far from each other. Two that are both within half that distance of this peer
-    are not. A member that has not answered may have moved, or was never measured."""
-    return any(one not in answered or round_trip_s(one) > FAR_S / 2 for one in members)
+    """Whether the round trip between some two members may exceed FAR_S.
+
+    It cannot if all are within half of that from this peer. For a member that has not answered, the distance is unknown."""
+    return any(member not in answered or round_trip_s(member) > FAR_S / 2 for member in members)
 
 
 class Continuity:
-    """A leader's place in each journal."""
+    """Tracks the leader's position in each journal, and the ring as it was at the last round that missed nothing."""
 
     def __init__(self, stored: Progress) -> None:
-        """Go on from the stored claim."""
         self.cursors = {member: Cursor(journal, number) for member, journal, number in stored.cursors}
-        self._young_s: dict[str, float] = {}
-        """When the journals that are not trusted were first seen."""
-        self._tag, self._replicas, self._members = stored.tag, stored.replicas, stored.members
+        self._untrusted_since_s: dict[str, float] = {}
+        self._epoch_tag, self._replicas, self._members = stored.tag, stored.replicas, stored.members
         self._epoch: Epoch | None = None
+        """None until the first `advance`: the previous leader has stored only the summary above."""
 
     def record_break(self, member: str, cursor: Cursor, now_s: float) -> None:
         self.cursors[member] = cursor
-        self._young_s[member] = now_s
+        self._untrusted_since_s[member] = now_s
 
     def trusted(self) -> set[str]:
-        return self.cursors.keys() - self._young_s.keys()
+        return self.cursors.keys() - self._untrusted_since_s.keys()
 
-    def grown(self, began_s: float) -> set[str]:
-        """The members whose journals are trusted, or may be from a round that began at this time."""
+    def old_enough(self, began_s: float) -> set[str]:
+        """Return the members whose journals are trusted, or can be trusted from a round that began at `began_s`."""
         return {
-            one
-            for one in self.cursors
-            if self._young_s.get(one, began_s - TRUST_AFTER_S) + TRUST_AFTER_S <= began_s
+            member
+            for member in self.cursors
+            if self._untrusted_since_s.get(member, began_s - TRUST_AFTER_S) + TRUST_AFTER_S <= began_s
         }
 
     def has_all_changes(self, epoch: Epoch, members: Collection[str]) -> bool:
-        """Whether the journals of these members hold all that was acknowledged since the last `advance` (JOURNAL-1)."""
-        steps = tag_of(epoch) - self._tag
+        """Whether these members' journals have every change that was acknowledged since the last `advance` (JOURNAL-1)."""
+        epochs_passed = tag_of(epoch) - self._epoch_tag
         if not self._members or unobserved_partitions(epoch, members):
             return False
-        if steps == 0:
+        if epochs_passed == 0:
             return True
-        if steps == 1 and self._epoch is not None:
+        if epochs_passed == 1 and self._epoch is not None:
             return not unobserved_partitions(self._epoch, members)
-        # The tables in between are not known. Up to two epochs have no members but those before and after.
-        absent = {*self._members, *(one.id for one in epoch.everybody)}.difference(members)
-        return 0 < steps <= 2 and 2 * len(absent) <= min(self._replicas, _replicas(epoch))
+        # The owners in the earlier epochs are unknown. But within two epochs, every member belongs to the first or the
+        # last one. So it is enough that the absent members of those two cannot form a majority.
+        absent = {*self._members, *(member.id for member in epoch.everybody)}.difference(members)
+        return 0 < epochs_passed <= 2 and 2 * len(absent) <= min(self._replicas, _replica_count(epoch))
 
     def advance(self, epoch: Epoch, began_s: float) -> None:
-        """Nothing before the round that began at `began_s` is missing, or a comparison begins that will find it."""
-        for member in self.grown(began_s):
-            self._young_s.pop(member, None)
-        self._epoch, self._tag, self._replicas = epoch, tag_of(epoch), _replicas(epoch)
-        self._members = tuple(one.id for one in epoch.everybody)
+        """Record that no change before `began_s` is missing, or that a comparison is starting that will find it."""
+        for member in self.old_enough(began_s):
+            self._untrusted_since_s.pop(member, None)
+        self._epoch, self._epoch_tag, self._replicas = epoch, tag_of(epoch), _replica_count(epoch)
+        self._members = tuple(member.id for member in epoch.everybody)
         for member in self.cursors.keys() - self._members:
             del self.cursors[member]
-            self._young_s.pop(member, None)
+            self._untrusted_since_s.pop(member, None)
 
     def progress_fields(self) -> dict[str, Any]:
-        """The fields of `Progress` from which another leader goes on."""
+        """Return the fields of `Progress` that let the next leader continue from here."""
         cursors = tuple([member, *self.cursors[member]] for member in sorted(self.trusted()))
-        return {"tag": self._tag, "replicas": self._replicas, "members": self._members, "cursors": cursors}
+        return {
+            "tag": self._epoch_tag,
+            "replicas": self._replicas,
+            "members": self._members,
+            "cursors": cursors,
+        }
 
 
-def _replicas(epoch: Epoch) -> int:
+def _replica_count(epoch: Epoch) -> int:
     return min(len(table.owners(0)) for table in (epoch.table, epoch.previous or epoch.table))

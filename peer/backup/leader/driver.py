@@ -1,6 +1,12 @@
-"""Runs `ClaimTracker` on a peer: tells it what happens, and carries out its actions.
-It has a task for rounds, one for claims, and
-one for each comparison. Each tries again after a failure."""
+"""Runs the leader of one backup: feeds events to the `ClaimTracker` state machine, and performs the actions that it returns.
+
+A claim is the statement that the backup is complete up to a time. The target is where the backup is stored. The leader has
+three kinds of tasks, and each retries after a failure:
+
+- The round task reads the peers' journals of changes every few seconds, and puts the changed keys into the backlog.
+- The claim task writes a claim to the target, and stores it in the cluster, once the keys of a round are copied.
+- A comparison task compares cluster and target in full: daily, for a check, or to fill a gap in the journals.
+"""
 
 from __future__ import annotations
 
@@ -14,15 +20,15 @@ from typing import Any, Final, Self, assert_never
 from peer.backup.instance import BackupInstance
 from peer.backup.leader import events
 from peer.backup.leader.backlog import Backlog, Job
-from peer.backup.leader.changes import Change, ChangeResolver
+from peer.backup.leader.changes import ChangeResolver, KeyChange
 from peer.backup.leader.claims import ClaimPhase, ClaimTracker
 from peer.backup.leader.comparison import Comparison, ComparisonPlan, plan_due
 from peer.backup.leader.coverage import ALL_BUCKETS, Coverage
 from peer.backup.leader.failures import FailureTracker
-from peer.backup.leader.interruptions import Interruptions
+from peer.backup.leader.interruptions import InterruptionRecorder
 from peer.backup.leader.listing_check import UnlistedKeys
 from peer.backup.leader.register import LeadershipLost, ProgressRegister, begin_term
-from peer.backup.leader.rounds import JournalReader, LeaderHost, lacking
+from peer.backup.leader.rounds import JournalReader, LeaderHost, describe_missing_peers
 from peer.backup.leader.target_monitor import TargetMonitor
 from peer.backup.records import Progress
 from peer.backup.target import marks
@@ -35,15 +41,14 @@ from peer.replication.keys import partition_in
 
 log = logging.getLogger(__name__)
 
-THIN_S: Final = 3600.0
-HURRY_S: Final = 5.0
-"""Whoever waits for a failing backup ends its pauses, but at most this often."""
-UNLISTED_S: Final = 3600.0
-"""The longest pause between comparisons that find keys which the target does not list. Each lists everything."""
+CLAIM_CLEANUP_INTERVAL_S: Final = 3600.0
+MIN_FORCED_RETRY_INTERVAL_S: Final = 5.0
+MAX_UNLISTED_BACKOFF_S: Final = 3600.0
+"""Applies when the target does not list files that it has accepted. It is long because each retry lists everything."""
 
 
 class Leader:
-    """After `take`, `run` leads until it is cancelled or another peer has taken the lead."""
+    """Create one with `take_lead`. Then `run` leads until it is cancelled, or another peer takes over."""
 
     def __init__(
         self,
@@ -51,72 +56,76 @@ class Leader:
         target: BackupInstance,
         changes: ChangeResolver,
         stored: Progress,
-        told_us: int,
+        reported_us: int,
     ) -> None:
         self._host = host
         self._replica, self._env, self._options = host.replica, host.replica.env, host.options
         self._target = target
         self.changes = changes
-        self.claims = ClaimTracker(host.options, stored, told_us)
-        self.register = ProgressRegister(host, stored, self._hurry)
+        self.claims = ClaimTracker(host.options, stored, reported_us)
+        self.register = ProgressRegister(host, stored, self._retry_now)
         self.backlog = Backlog(
             host.replica,
             host.options,
             target.backup.name,
             target.settings_digest,
             self._peers_for,
-            self._terms,
-            self._synced,
+            self._limit_and_claim,
+            self._on_job_done,
             target.batched,
-            self._copied,
+            self._on_copied,
         )
         self._coverage = Coverage(host.options)
-        self._has_cover = False
-        self._round_us = 0
+        self._has_loaded_cover = False
+        self._round_began_us = 0
         self.failures = FailureTracker(self._env, self.backlog, stored.failing)
-        self._reader = JournalReader(host, target.scope, self.claims, changes, self._dispatch, self._order)
-        self._watch = TargetMonitor(host.replica, host.options, target, stored.witnesses, self._dispatch)
-        self._interruptions = Interruptions(target, self.claims, host.options.guard_s)
+        self._reader = JournalReader(
+            host, target.scope, self.claims, changes, self._dispatch, self._enqueue_change
+        )
+        self._monitor = TargetMonitor(host.replica, host.options, target, stored.witnesses, self._dispatch)
+        self._interruptions = InterruptionRecorder(target, self.claims, host.options.guard_s)
         self.comparisons: dict[Comparison, asyncio.Task[None]] = {}
-        """At most one that fills a gap, and one other."""
+        """Holds at most one that fills a gap, and one other."""
         self.pruning_refused = ""
-        self._thinned_s = self._hurried_s = -math.inf
-        self._pauses: list[asyncio.Event] = []
-        self._nudged, self._caught_up = asyncio.Event(), asyncio.Event()
-        self._caught_up_in = 0
-        for folder, names in stored.damaged:
+        self._claims_cleaned_s = self._forced_retry_s = -math.inf
+        self._backoffs: list[asyncio.Event] = []
+        self._wake_claim_task, self._caught_up = asyncio.Event(), asyncio.Event()
+        self._caught_up_round = 0
+        for folder, names in stored.damaged:  # the previous leader may not have repaired these files
             self.backlog.add(Order(key_of(folder)[0], folder.encode(), True, 0, tuple(names)), None, 0)
 
     @classmethod
-    async def take_lead(cls, host: LeaderHost, target: BackupInstance, told_us: int) -> Self:
-        """`told_us`: the last claim that this peer has heard."""
+    async def take_lead(cls, host: LeaderHost, target: BackupInstance, reported_us: int) -> Self:
+        """`reported_us` is the last claim that this peer has received from the previous leader."""
         changes = ChangeResolver(target.catalog)
         await changes.list_buckets()
         stored = await begin_term(host, target)
         log.info("backup %s: this peer leads it", target.backup.name)
-        return cls(host, target, changes, stored, told_us)
+        return cls(host, target, changes, stored, reported_us)
 
     async def run(self) -> None:
-        claims = self._env.spawn(self._repeat("claim", self._claim, self._nudged), "backup claims")
-        rounds = self._env.spawn(self._repeat("round", self._round, None), "backup rounds")
+        claim_task = self._env.spawn(
+            self._repeat("claim", self._claim_step, self._wake_claim_task), "backup claims"
+        )
+        round_task = self._env.spawn(self._repeat("round", self._run_round, None), "backup rounds")
         try:
-            await self.register.deposed.wait()
+            await self.register.leadership_lost.wait()
         finally:
             self.backlog.close()
-            for one in (claims, rounds, *self.comparisons.values()):
-                one.cancel()
+            for task in (claim_task, round_task, *self.comparisons.values()):
+                task.cancel()
 
     def want_claim(self) -> None:
-        """Have the next round claimed at the target, even if nothing changes."""
+        """Have a claim for the next round written to the target, even if nothing changes."""
         self.claims.schedule.request(self.claims.round + 1)
-        self._hurry()
+        self._retry_now()
 
     async def _dispatch(self, event: events.Event) -> None:
-        """Only the actions that write or store can wait."""
+        """Pass an event to the state machine, and perform its actions. Only those that write or store can suspend."""
         for action in self.claims.on(event):
             match action:
                 case events.FillGap(areas):
-                    self._begin(
+                    self._start_comparison(
                         ComparisonPlan(
                             "gap" if self.register.progress.compared_us or areas else "first", areas
                         )
@@ -124,9 +133,9 @@ class Leader:
                 case events.CompareIfDue(time_us):
                     plan = plan_due(self._options, self._target.backup, self.register.progress, time_us)
                     if plan is not None and not self.comparisons:
-                        self._begin(plan)
+                        self._start_comparison(plan)
                 case events.CaughtUp():
-                    self._caught_up_in = self.round_number
+                    self._caught_up_round = self.round_number
                     self._caught_up.set()
                 case events.ExpectDifferences(areas):
                     for comparison in self.comparisons:
@@ -137,154 +146,165 @@ class Leader:
                 case events.StoreClaim(round):
                     await self._store_claim(round)
                 case events.StoreWithdrawal():
-                    self._has_cover = False
-                    with suppress(AtollError):  # `_claim` tries again
-                        await self._store_setbacks()
+                    self._has_loaded_cover = False
+                    with suppress(AtollError):  # `_claim_step` retries
+                        await self._store_withdrawal_or_failure()
                 case _:
                     assert_never(action)
 
-    # --- rounds, and the keys that they order
+    # --- the round task, and the callbacks of the backlog
 
-    async def _round(self) -> None:
-        self._nudged.set()
-        if self._host.paused():
-            self.failures.show("pause", "paused", paused_text(self._replica))
+    async def _run_round(self) -> None:
+        self._wake_claim_task.set()
+        if self._host.is_paused():
+            self.failures.record("pause", "paused", paused_text(self._replica))
             return
-        self.failures.ended("pause")
-        self._round_us = self._env.wall_us()
-        self._coverage.begin_round(self.round_number + 1, self._round_us, self.claims.claimable(None))
+        self.failures.clear("pause")
+        self._round_began_us = self._env.wall_us()
+        self._coverage.begin_round(self.round_number + 1, self._round_began_us, self.claims.claimable(None))
         if ended := await self._reader.read_round():
-            if why := lacking(ended):
-                self.failures.show("peers", "peers", why)
+            if message := describe_missing_peers(ended):
+                self.failures.record("peers", "peers", message)
             else:
-                self.failures.ended("peers")
+                self.failures.clear("peers")
             await self._dispatch(ended)
-        self._nudged.set()
+        self._wake_claim_task.set()
 
-    def _order(self, change: Change) -> bool:
+    def _enqueue_change(self, change: KeyChange) -> bool:
         for comparison in self.comparisons:
-            comparison.touch(change.order)
+            comparison.mark_changed(change.order)
         self._coverage.record_change(self.round_number, counter_of(change.ballot))
         return self.backlog.add(
             change.order, partition_in(change.row), self.round_number, {change.row: change.ballot}
         )
 
     def _peers_for(self, partition: int | None) -> Sequence[str]:
-        able = [member for member in self._reader.able if self._replica.may_be_alive(member)]
-        if machine := self._target.backup.machine:
-            here = self._replica.members_on(machine)
-            able = [member for member in able if member in here]
-        able = able or [self._replica.me]
+        """Return the peers that can copy keys. The partition's owners come first, because they store its rows."""
+        capable = [member for member in self._reader.responsive_members if self._replica.may_be_alive(member)]
+        if machine := self._target.backup.machine:  # the target is a folder on that machine
+            on_machine = self._replica.members_on(machine)
+            capable = [member for member in capable if member in on_machine]
+        capable = capable or [self._replica.me]
         if partition is None:
-            return able
-        owners = [member for member in self._replica.owners_of(partition).everyone if member in able]
-        first = partition % len(able)
-        return owners + [member for member in (*able[first:], *able[:first]) if member not in owners]
+            return capable
+        owners = [member for member in self._replica.owners_of(partition).everyone if member in capable]
+        start = partition % len(capable)
+        return owners + [member for member in (*capable[start:], *capable[:start]) if member not in owners]
 
-    def _terms(self) -> tuple[int, int]:
-        return self._share(), self.claims.announced_us
+    def _limit_and_claim(self) -> tuple[int, int]:
+        return self._bandwidth_per_peer(), self.claims.announced_us
 
-    def _share(self) -> int:
-        """The limit is divided among the peers that have work."""
-        reads = any(one.plan.why == "check" for one in self.comparisons)
-        busy = len(self.backlog.busy() | ({self._replica.me} if reads else set()))
+    def _bandwidth_per_peer(self) -> int:
+        """Divide the backup's limit among the peers that have work. 0 means no limit."""
+        is_reading_back = any(comparison.plan.why == "check" for comparison in self.comparisons)
+        busy_peers = len(self.backlog.busy_members() | ({self._replica.me} if is_reading_back else set()))
         limit = self._target.backup.bytes_per_s
-        return limit and max(1, limit // max(1, busy))
+        return limit and max(1, limit // max(1, busy_peers))
 
-    def _copied(self, job: Job, done: OrderDone) -> None:
+    def _on_copied(self, job: Job, done: OrderDone) -> None:
         area, changed_us = job.order.area, done.changed_us or self._env.wall_us()
         if area != ACCOUNTS:
+            # In the area of bucket settings, the key is the bucket's name.
             bucket = key_of(job.order.folders()[0])[1].decode(errors="replace") if area == BUCKETS else area
             self._coverage.record_copy(bucket, job.round, job.first_change_us, changed_us)
         if done.wrote and area in (ACCOUNTS, BUCKETS):
-            self.claims.schedule.catalog_us = max(self.claims.schedule.catalog_us, changed_us)
-        if done.wrote and changed_us > self._round_us:
-            self.claims.schedule.owe(self.round_number + 1)
+            self.claims.schedule.catalog_changed_us = max(self.claims.schedule.catalog_changed_us, changed_us)
+        if (
+            done.wrote and changed_us > self._round_began_us
+        ):  # only a later round's claim includes this change
+            self.claims.schedule.require_eventually(self.round_number + 1)
 
-    def _synced(self, wrote: bool, witnesses: Sequence[str]) -> None:
-        self._watch.note(witnesses)
+    def _on_job_done(self, wrote: bool, witnesses: Sequence[str]) -> None:
+        self._monitor.add_witnesses(witnesses)
         if wrote:
-            self.failures.wrote()
+            self.failures.on_write_succeeded()
         if wrote or witnesses:
             self.claims.schedule.copied_round = self.claims.schedule.changed_round = self.round_number
         if not self.backlog:
-            self._nudged.set()
+            self._wake_claim_task.set()
 
-    # --- claims
+    # --- the claim task
 
-    async def _claim(self) -> None:
-        if self._host.paused():
-            self._interruptions.has_stopped = True
+    async def _claim_step(self) -> None:
+        """Update the failure state, check the target, and claim the finished rounds."""
+        if self._host.is_paused():
+            self._interruptions.was_interrupted = True
             return
         failures = self.failures
-        failures.note_keys()
-        await self._store_setbacks()
+        failures.update_from_backlog()
+        await self._store_withdrawal_or_failure()
         failure = failures.current()
-        if failures.lasting or self._target.held:
-            self._interruptions.has_stopped = True
-        await self._watch.look(failure.cause if failure else "")
-        if failures.needs_trial():
+        if failures.persistent or self._target.held:
+            self._interruptions.was_interrupted = True
+        await self._monitor.poll(failure.cause if failure else "")
+        if failures.is_probe_due():
             await self._target.require_writable(self._options.guard_s)
             await marks.try_writing(self._target.store)
-            failures.wrote()
-        if not self._target.held:  # BACKUP-3
+            failures.on_write_succeeded()
+        if not self._target.held:  # a held backup waits for an operator's confirmation (BACKUP-3)
             await self._claim_copied()
 
     async def _claim_copied(self) -> None:
         claims, coverage = self.claims, self._coverage
         if claims.claimable(self.backlog.first_open_round()):
-            await self.cover()
-        await self._interruptions.mark(self.backlog.first_open_round())
+            await self.cover()  # load it before `advance` builds on it
+        await self._interruptions.record_before_claim(self.backlog.first_open_round())
         open_round = self.backlog.first_open_round()
-        done = claims.claimable(open_round)
+        finished = claims.claimable(open_round)
         if (
-            done
-            and claims.schedule.is_wanted
-            and coverage.should_wait_for_later_round(done[-1], self._env.now())
+            finished
+            and claims.schedule.is_requested
+            and coverage.should_wait_for_later_round(finished[-1], self._env.now())
         ):
             return
-        coverage.advance(done, self._env.wall_us())
+        coverage.advance(finished, self._env.wall_us())
         claims.schedule.covered_us = coverage.cover.covered_us
-        await self._dispatch(events.KeysCopied(open_round, self._env.now(), bool(self.failures.lasting)))
+        await self._dispatch(events.KeysCopied(open_round, self._env.now(), bool(self.failures.persistent)))
 
     async def _write_claim(self, round: events.Round) -> None:
         cover = self._coverage.cover
-        if not await self._watch.write_claim(round.time_us, self.changes.left_out, cover):
+        if not await self._monitor.write_claim(round.time_us, self.changes.left_out, cover):
             return
-        if cover.covered_us < round.time_us:
-            self.claims.schedule.owe(round.number + 1)
-        self.failures.wrote()
+        if cover.covered_us < round.time_us:  # a later claim must cover the remaining deletions
+            self.claims.schedule.require_eventually(round.number + 1)
+        self.failures.on_write_succeeded()
         await self._dispatch(events.ClaimWritten(round, now_s := self._env.now()))
-        if now_s - self._thinned_s >= THIN_S:
+        if now_s - self._claims_cleaned_s >= CLAIM_CLEANUP_INTERVAL_S:
             await marks.thin_claims(self._target.store, spared=self.witnesses)
-            self._thinned_s = now_s
+            self._claims_cleaned_s = now_s
 
     async def _store_claim(self, round: events.Round) -> None:
         async with self.register.lock:
-            if self.claims.phase is ClaimPhase.STORING:
+            if (
+                self.claims.phase is ClaimPhase.STORING
+            ):  # it may have been withdrawn during the wait for the lock
                 await self.register.store(
-                    complete_us=round.time_us, left_out=tuple(self.changes.left_out), damaged=(), more=self._more(0),
+                    complete_us=round.time_us,
+                    left_out=tuple(self.changes.left_out),
+                    damaged=(),
+                    more=self._optional_fields(0),
                     **round.journals,
-                )  # fmt: skip
+                )
                 await self._dispatch(events.ClaimStored(round))
 
-    async def _store_setbacks(self) -> None:
-        """Store a withdrawal, and the beginning or end of a failure."""
+    async def _store_withdrawal_or_failure(self) -> None:
+        """Store that the claim is withdrawn, or that a failure has begun or ended, unless that is stored already."""
         register = self.register
         async with register.lock:
-            more = self._more(self.claims.was_complete_us, self.is_repairing)
+            more = self._optional_fields(self.claims.was_complete_us, self.is_repairing)
             if register.lacks_withdrawal(self.claims):
                 await register.store(complete_us=0, cursors=(), damaged=self.claims.damaged, more=more)
-            elif bool(register.progress.failing) != bool(self.failures.lasting):
+            elif bool(register.progress.failing) != bool(self.failures.persistent):
                 await register.store(more=more)
 
-    def _more(self, was_complete_us: int, mending: bool = False) -> dict[str, Any] | None:
-        witnesses, failing = self._watch.witnesses.names(), self.failures.stored()
+    def _optional_fields(self, was_complete_us: int, is_repairing: bool = False) -> dict[str, Any] | None:
+        """Return the new value of `Progress.more`."""
+        witnesses, failing = self._monitor.witnesses.names(), self.failures.to_stored()
         return self.register.progress.more_with(
-            was_complete_us, witnesses=witnesses, failing=failing, mending=mending
+            was_complete_us, witnesses=witnesses, failing=failing, mending=is_repairing
         )
 
-    # --- comparisons; the public methods are their `LeaderView`
+    # --- the `LeaderView` protocol, through which comparisons use the leader
 
     @property
     def round_number(self) -> int:
@@ -292,17 +312,20 @@ class Leader:
 
     @property
     def is_repairing(self) -> bool:
-        return self.claims.mending
+        return self.claims.is_repairing
 
     async def cover(self) -> marks.Cover:
-        """It is read from the target at first, and after a withdrawal."""
-        if not self._has_cover:
+        """Return up to when deletions are known not to be halves of unfinished renames.
+
+        That is read from the target on the first call, and again after a withdrawal."""
+        if not self._has_loaded_cover:
             self._coverage.cover = await marks.read_cover(self._target.store, self._env.wall_us())
-            self._has_cover = True
+            self._has_loaded_cover = True
         return self._coverage.cover
 
     def witnesses(self) -> list[str]:
-        return self._watch.witnesses.names() + self.register.progress.witnesses
+        """Return the files by which this leader, or the next one, checks that the target was not rolled back."""
+        return self._monitor.witnesses.names() + self.register.progress.witnesses
 
     async def withdraw(self, folder: str = "", damaged: Sequence[str] = ()) -> None:
         await self._dispatch(events.FileLost(folder, damaged))
@@ -312,101 +335,109 @@ class Leader:
             stored = self.register.progress
             await self.register.store(more=stored.more_with(stored.was_complete_us, **more), **fields)
 
-    async def next_round(self) -> None:
-        number = self.round_number
-        while self.claims.gap != events.EVERYTHING and self._caught_up_in <= number:
+    async def wait_for_journals(self) -> None:
+        current_round = self.round_number
+        while self.claims.gap != events.EVERYTHING and self._caught_up_round <= current_round:
             self._caught_up.clear()
             await self._caught_up.wait()
 
-    async def may_read(self) -> None:
-        while self._host.paused():
+    async def wait_while_paused(self) -> None:
+        """Also refresh this peer's share of the bandwidth limit, since the caller is about to read."""
+        while self._host.is_paused():
             await self._env.sleep(self._options.round_s)
-        self._target.bytes_per_s = self._share()
+        self._target.bytes_per_s = self._bandwidth_per_peer()
 
-    def _begin(self, plan: ComparisonPlan) -> None:
+    # --- the comparison tasks
+
+    def _start_comparison(self, plan: ComparisonPlan) -> None:
         areas = ", ".join(sorted(plan.areas)) or "everything"
         log.info("backup %s: comparing %s with its target (%s)", self._target.backup.name, areas, plan.why)
-        more = self.register.progress.more
-        comparison = Comparison(self._replica, self._options, self._target, self, plan, more)
+        remembered = self.register.progress.more
+        comparison = Comparison(self._replica, self._options, self._target, self, plan, remembered)
         self.comparisons[comparison] = self._env.spawn(
-            self._compare(comparison, self.round_number), "backup comparison"
+            self._run_comparison(comparison, self.round_number), "backup comparison"
         )
 
-    async def _compare(self, comparison: Comparison, began_in: int) -> None:
-        """Run a comparison to its end; after a failure, from its start."""
-        what, pause_s = comparison.plan.why, 0.0
+    async def _run_comparison(self, comparison: Comparison, first_round: int) -> None:
+        """Run a comparison until it succeeds, restarting it after each failure."""
+        activity, backoff_s = comparison.plan.why, 0.0
         while True:
             try:
                 await self._target.require_writable(0)
-                if not pause_s or self.failures.of[what].cause in (*GLOBAL_CAUSES, "peers"):
-                    self.failures.ended(what)
-                if self.claims.was_complete_us:  # an older disk may have come back
-                    await self._watch.has_witnesses()
+                # The target answers again. Other failures stay in the status until the comparison succeeds.
+                if not backoff_s or self.failures.by_activity[activity].cause in (*GLOBAL_CAUSES, "peers"):
+                    self.failures.clear(activity)
+                if (
+                    self.claims.was_complete_us
+                ):  # the target was unplugged, and an older disk may have come back
+                    await self._monitor.check_witnesses()
                 await comparison.run()
                 if comparison.plan.fills_gap:
                     if comparison.plan.areas != {ACCOUNTS}:  # COVER-1
-                        self._coverage.record_copy(ALL_BUCKETS, began_in, 0, self._env.wall_us())
-                    # The claim is to lie after the deletions without a tombstone, which bear the present time.
-                    await self.next_round()
-                await comparison.abort_uploads(alone=lambda: len(self.comparisons) == 1)
-                await self.remember(comparison.to_remember(), **comparison.stored())
+                        self._coverage.record_copy(ALL_BUCKETS, first_round, 0, self._env.wall_us())
+                    # Deletions without a tombstone were dated with the current time. The next claim must be later.
+                    await self.wait_for_journals()
+                await comparison.abort_uploads(is_only_comparison=lambda: len(self.comparisons) == 1)
+                await self.remember(comparison.to_remember(), **comparison.progress_fields())
                 break
             except LeadershipLost:
                 return
             except Exception as error:  # noqa: BLE001 - WORK-2
-                self.failures.failed(what, error)
-                most_s = UNLISTED_S if isinstance(error, UnlistedKeys) else self._options.max_retry_s
-            pause_s = await self._pause(pause_s, most_s)
-        self.failures.ended(what)
+                self.failures.record_error(activity, error)
+                max_backoff_s = (
+                    MAX_UNLISTED_BACKOFF_S if isinstance(error, UnlistedKeys) else self._options.max_retry_s
+                )
+            backoff_s = await self._back_off(backoff_s, max_backoff_s)
+        self.failures.clear(activity)
         if not comparison.plan.areas:
             self.pruning_refused = comparison.pruning_refused
         comparison.close()
         del self.comparisons[comparison]
         if comparison.plan.fills_gap:
             await self._dispatch(events.GapFilled())
-        self._nudged.set()
+        self._wake_claim_task.set()
 
-    # --- trying again
+    # --- retries
 
     async def _repeat(
-        self, what: str, act: Callable[[], Awaitable[None]], nudged: asyncio.Event | None
+        self, activity: str, step: Callable[[], Awaitable[None]], wake: asyncio.Event | None
     ) -> None:
-        """Act whenever `nudged`, or else once a round, until another peer leads."""
-        pause_s, most_s = 0.0, self._options.max_retry_s if nudged else self._options.round_s
+        """Run `step` whenever `wake` is set, or periodically if it is None, until another peer takes over."""
+        backoff_s, max_backoff_s = 0.0, self._options.max_retry_s if wake else self._options.round_s
         while True:
             try:
-                await act()
+                await step()
             except LeadershipLost:
                 return
             except Exception as error:  # noqa: BLE001 - WORK-2
-                self.failures.failed(what, error)
+                self.failures.record_error(activity, error)
                 log.debug("backup %s: %s", self._target.backup.name, error)
-                pause_s = await self._pause(pause_s, most_s)
+                backoff_s = await self._back_off(backoff_s, max_backoff_s)
                 continue
-            self.failures.ended(what)
-            pause_s = 0.0
-            if nudged is None:
+            self.failures.clear(activity)
+            backoff_s = 0.0
+            if wake is None:
                 await self._env.sleep(self._env.until_tick_s(self._options.round_s))
             else:
-                await nudged.wait()
-                nudged.clear()
+                await wake.wait()
+                wake.clear()
 
-    async def _pause(self, last_s: float, most_s: float) -> float:
-        """Wait longer than the last time, unless `_hurry` ends it. Return the length of this pause."""
-        pause_s, ended = Backoff(self._options.retry_s, most_s).after(last_s), asyncio.Event()
-        timer = self._env.call_later(pause_s, ended.set)
-        self._pauses.append(ended)
+    async def _back_off(self, previous_s: float, max_s: float) -> float:
+        """Sleep for longer than last time, unless `_retry_now` interrupts. Return the planned length."""
+        backoff_s, ended = Backoff(self._options.retry_s, max_s).after(previous_s), asyncio.Event()
+        timer = self._env.call_later(backoff_s, ended.set)
+        self._backoffs.append(ended)
         try:
             await ended.wait()
         finally:
             timer.cancel()
-            self._pauses.remove(ended)
-        return pause_s
+            self._backoffs.remove(ended)
+        return backoff_s
 
-    def _hurry(self) -> None:
-        """Try a failed target again now. A disk may just have been plugged in."""
-        if self._env.now() - self._hurried_s >= HURRY_S:
-            self._hurried_s = self._env.now()
+    def _retry_now(self) -> None:
+        """End all backoffs, because a user is waiting and may just have plugged the disk in."""
+        if self._env.now() - self._forced_retry_s >= MIN_FORCED_RETRY_INTERVAL_S:
+            self._forced_retry_s = self._env.now()
             self.backlog.retry_now()
-            for ended in self._pauses:
+            for ended in self._backoffs:
                 ended.set()

@@ -1,4 +1,9 @@
-"""What `ClaimTracker` is told, and what it asks its driver to do."""
+"""The events that a backup's leader sends to the `ClaimTracker` state machine, and the actions that it gets back.
+
+The state machine decides on claims, statements that the backup is complete up to a time. In each round, the leader reads
+every peer's journal of changes, and queues the changed keys for copying to the target, where the backup is stored. If the
+journals have missed changes, there is a gap, which a full comparison of cluster and target fills.
+"""
 
 from __future__ import annotations
 
@@ -11,34 +16,35 @@ from peer.backup.journal import Cursor
 from ring.epoch import Epoch
 
 Areas: TypeAlias = frozenset[str]
+"""Names of parts of a backup: buckets, `.buckets` for their settings, and `.accounts`. The empty set means all."""
 EVERYTHING: Final[Areas] = frozenset()
 
 
 class Round(NamedTuple):
-    """A round that counts."""
+    """A round whose time can be claimed once its keys are copied."""
 
     number: int
     time_us: int
     journals: dict[str, Any]
-    """The fields of `Progress` with which a later leader goes on from this round."""
+    """The journal positions after this round, as fields of `Progress`. The next leader continues from them."""
 
 
 # --- events
 
 
 class RoundBegan(Struct):
-    """Keys that are ordered from now on belong to the next round."""
+    """Keys that are queued from now on belong to a new round."""
 
 
 class JournalRead(Struct):
-    """The keys in a member's journal up to `cursor` are ordered."""
+    """The keys in a member's journal up to `cursor` are queued."""
 
     member: str
     cursor: Cursor
 
 
 class JournalBroke(Struct):
-    """A member's journal does not reach back to where it was last read, as after a restart. It goes on at `cursor`."""
+    """A member's journal has lost unread entries, for example in a restart. It continues at `cursor`."""
 
     member: str
     cursor: Cursor
@@ -46,7 +52,9 @@ class JournalBroke(Struct):
 
 
 class RoundEnded(Struct):
-    """The journals of `answered` were read to their ends, all in one epoch. Both times are from before the first reading."""
+    """The journals of the members in `answered` were read to their ends, and the ring did not change during that.
+
+    `began_s` (monotonic clock) and `time_us` (wall clock) were both taken before the first read."""
 
     epoch: Epoch
     answered: set[str]
@@ -55,22 +63,22 @@ class RoundEnded(Struct):
 
 
 class ChangesMissed(Struct):
-    """Changes could not be ordered, as when the backlog is full."""
+    """Changes in these areas could not be queued, for example because the queue is full."""
 
     areas: Areas = EVERYTHING
 
 
 class GapFilled(Struct):
-    """The comparison of FillGap has ended."""
+    """The comparison that FillGap started has ended."""
 
 
 class KeysCopied(Struct):
-    """All keys of the rounds before `open_round` are copied; None: of all rounds. If the target was `failing`, the next
-    claim is written there as a test."""
+    """All keys of the rounds before `open_round` are copied. None means that the keys of all rounds are."""
 
     open_round: int | None
     now_s: float
-    failing: bool = False
+    is_failing: bool = False
+    """If the target has been failing, the next claim is written to it in any case, as a probe."""
 
 
 class ClaimWritten(Struct):
@@ -83,15 +91,15 @@ class ClaimStored(Struct):
 
 
 class TargetGone(Struct):
-    """The target is unplugged, emptied or another cluster's. It may come back unharmed."""
+    """The target is unplugged, was emptied, or belongs to another cluster. It may come back intact."""
 
 
 class TargetRolledBack(Struct):
-    """The target lacks a witness (WITNESS-1)."""
+    """The target lacks a file that it had recently, so it has probably reverted to an earlier state (WITNESS-1)."""
 
 
 class FileLost(Struct):
-    """A comparison has found a file missing, or these files of `folder` damaged. It holds the round open while it mends."""
+    """A comparison has found a file missing, or these files damaged. It blocks new claims while it repairs them."""
 
     folder: str = ""
     damaged: Sequence[str] = ()
@@ -106,41 +114,41 @@ Event: TypeAlias = (
 
 
 class FillGap(Struct):
-    """Begin to compare these areas, and hold the present round open until that has ended. Then tell GapFilled."""
+    """Compare these areas, and keep the current round unfinished until that ends. Then send GapFilled."""
 
     areas: Areas
 
 
 class CompareIfDue(Struct):
-    """There is no gap, so the daily comparison or a check may begin."""
+    """Start the daily comparison or a check if one is due. There is no gap that would prevent it."""
 
     time_us: int
 
 
 class CaughtUp(Struct):
-    """Tell running comparisons that the journals have told all changes up to the present round."""
+    """Notify running comparisons that all changes up to the current round have been read from the journals."""
 
 
 class ExpectDifferences(Struct):
-    """Tell running comparisons that a difference in these areas is no loss of the target."""
+    """Notify running comparisons that a difference in these areas does not mean that the target has lost a file."""
 
     areas: Areas
 
 
 class WriteClaim(Struct):
-    """Write the claim to the target, and tell ClaimWritten."""
+    """Write the claim to the target. Then send ClaimWritten."""
 
     round: Round
 
 
 class StoreClaim(Struct):
-    """Store the claim in the register, unless the state is no longer STORING by then, and tell ClaimStored."""
+    """Store the claim in the cluster, unless the phase is no longer STORING by then. Then send ClaimStored."""
 
     round: Round
 
 
 class StoreWithdrawal(Struct):
-    """Store that there is no claim, and no cursors: so a later leader compares everything."""
+    """Erase the stored claim and journal positions, so that a later leader would compare everything."""
 
 
 Action: TypeAlias = (

@@ -1,4 +1,9 @@
-"""Why a backup's claim does not advance, as `status` shows it. Nothing here decides a claim."""
+"""Tracks why a backup is not advancing, so that `atoll backup status` can show it.
+
+Failures come from the leader's activities, such as reading the journals or comparing, and from the keys in its backlog. A
+failure of the target (the backup's storage) or of a key is **persistent**: it is shown until a write succeeds, even by the
+next leader. Nothing here decides whether the backup is complete.
+"""
 
 from __future__ import annotations
 
@@ -14,73 +19,81 @@ from peer.errors import AtollError, Unavailable
 from peer.replication.env import Env
 
 PROBE_AFTER_S: Final = 10.0
-"""A failure that nothing has confirmed or ended for this long is put to the test by a write."""
-_OUT_OF_ORDER: Final = ("unreachable", "unavailable")
+"""If a persistent failure has been neither confirmed nor cleared for this long, the leader tries a test write."""
+_OUTAGE_CAUSES: Final = ("unreachable", "unavailable")
 
 
-def failure_from_error(env: Env, what: str, error: Exception, before: Failure | None) -> Failure:
-    """An unexpected error is also logged. The failure began with the one `before`."""
-    known = error if isinstance(error, AtollError) else env.failed(f"a backup's {what}", error)
+def failure_from_error(env: Env, activity: str, error: Exception, previous: Failure | None) -> Failure:
+    """The result keeps the start time of `previous`. An unexpected error is also logged."""
+    known = error if isinstance(error, AtollError) else env.failed(f"a backup's {activity}", error)
     cause = "peers" if isinstance(known, Unavailable) and cause_of(known) != "master-key" else cause_of(known)
-    return Failure(cause, str(known), before.since_us if before else env.wall_us())
+    return Failure(cause, str(known), previous.since_us if previous else env.wall_us())
 
 
 class FailureTracker:
     def __init__(self, env: Env, backlog: Backlog, stored: Sequence[Any]) -> None:
+        """`stored` is the previous leader's `to_stored()`."""
         self._env = env
         self._backlog = backlog
-        self.of: dict[str, Failure] = {}
-        """For each activity of the leader that is failing now."""
-        self.lasting = Failure(*stored) if stored else None
-        """The last failure of the target or of a key. It is shown until a write succeeds, also by the next leader."""
-        self._lasting_s = env.now()
+        self.by_activity: dict[str, Failure] = {}
+        self.persistent = Failure(*stored) if stored else None
+        self._confirmed_s = env.now()
 
     def current(self) -> Failure | None:
-        failure = next(iter(self.of.values()), None) or self._of_a_key()
-        if failure is None or self.lasting is None:
-            return failure or self.lasting
-        return replace(failure, since_us=min(failure.since_us, self.lasting.since_us))
+        """Return the failure to show. It dates from the start of the persistent failure, if that is earlier."""
+        failure = next(iter(self.by_activity.values()), None) or self._backlog_failure()
+        if failure is None or self.persistent is None:
+            return failure or self.persistent
+        return replace(failure, since_us=min(failure.since_us, self.persistent.since_us))
 
-    def show(self, what: str, cause: str, message: str) -> None:
-        before = self.of.get(what)
-        self.of[what] = Failure(cause, message, before.since_us if before else self._env.wall_us())
+    def record(self, activity: str, cause: str, message: str) -> None:
+        previous = self.by_activity.get(activity)
+        self.by_activity[activity] = Failure(
+            cause, message, previous.since_us if previous else self._env.wall_us()
+        )
 
-    def failed(self, what: str, error: Exception) -> None:
-        failure = self.of[what] = failure_from_error(self._env, what, error, self.of.get(what))
+    def record_error(self, activity: str, error: Exception) -> None:
+        failure = self.by_activity[activity] = failure_from_error(
+            self._env, activity, error, self.by_activity.get(activity)
+        )
         if failure.cause in GLOBAL_CAUSES:
-            self._remember(failure)
+            self._make_persistent(failure)
 
-    def ended(self, what: str) -> None:
-        self.of.pop(what, None)
+    def clear(self, activity: str) -> None:
+        self.by_activity.pop(activity, None)
 
-    def note_keys(self) -> None:
-        if (failure := self._of_a_key()) is not None and failure.cause != "paused":
-            self._remember(failure)
-            self._lasting_s = self._env.now()
+    def update_from_backlog(self) -> None:
+        if (failure := self._backlog_failure()) is not None and failure.cause != "paused":
+            self._make_persistent(failure)
+            self._confirmed_s = self._env.now()
 
-    def wrote(self) -> None:
-        """The target has taken a file."""
-        if self._of_a_key() is None:
-            self.lasting = None
+    def on_write_succeeded(self) -> None:
+        if self._backlog_failure() is None:
+            self.persistent = None
 
-    def needs_trial(self) -> bool:
-        return self.lasting is not None and self._env.now() - self._lasting_s >= PROBE_AFTER_S
+    def is_probe_due(self) -> bool:
+        return self.persistent is not None and self._env.now() - self._confirmed_s >= PROBE_AFTER_S
 
-    def stored(self) -> list[Any]:
-        """As `Progress.failing`."""
-        return [self.lasting.cause, self.lasting.message, self.lasting.since_us] if self.lasting else []
+    def to_stored(self) -> list[Any]:
+        return (
+            [self.persistent.cause, self.persistent.message, self.persistent.since_us]
+            if self.persistent
+            else []
+        )
 
-    def _remember(self, failure: Failure) -> None:
-        if self.lasting is None:
-            self.lasting, self._lasting_s = failure, self._env.now()
+    def _make_persistent(self, failure: Failure) -> None:
+        if self.persistent is None:
+            self.persistent, self._confirmed_s = failure, self._env.now()
         else:
-            self.lasting = replace(failure, since_us=min(failure.since_us, self.lasting.since_us))
+            self.persistent = replace(failure, since_us=min(failure.since_us, self.persistent.since_us))
 
-    def _of_a_key(self) -> Failure | None:
+    def _backlog_failure(self) -> Failure | None:
+        """Return the oldest failure in the backlog. If one key is at fault, the message names it."""
         if (failing := self._backlog.oldest_failure()) is None:
             return None
         order, failure = failing
-        if not failure.own or failure.cause == "master-key":
+        if not failure.is_key_specific or failure.cause == "master-key":
             return failure
-        cause = "one-key" if failure.cause in _OUT_OF_ORDER else failure.cause
+        # Other keys are being copied, so the status must not report an outage of the target.
+        cause = "one-key" if failure.cause in _OUTAGE_CAUSES else failure.cause
         return Failure(cause, f"{display_name(order)} is not copied: {failure.message}", failure.since_us)

@@ -1,4 +1,8 @@
-"""Notices keys whose files a target takes, but does not list. A restore finds files only by listing their whole area."""
+"""Detects keys whose files the backup's target (its storage) accepts, but then omits from listings.
+
+Some S3 stores hide certain names. A restore finds files only by listing a whole area, such as a bucket, so it would miss
+those keys. After a comparison has had keys copied, this check lists their areas again and looks for each key's folder.
+"""
 
 from __future__ import annotations
 
@@ -12,13 +16,13 @@ from peer.backup.target.listings import Listing
 from peer.backup.target.store import TargetError
 from peer.backup.worker import Order
 
-REMEMBERED_MOST: Final = 50_000
-"""An unlisted key beyond these differs again at the next comparison, which has fewer to copy."""
+MAX_TRACKED_KEYS: Final = 50_000
+"""An unlisted key beyond this limit is copied again by the next comparison, which has fewer keys to track."""
 
 
 class UnlistedKeys(TargetError):
-    def __init__(self, label: str, more: int) -> None:
-        keys = f"{label} and of {more:,} more" if more else label
+    def __init__(self, first_key: str, other_count: int) -> None:
+        keys = f"{first_key} and of {other_count:,} more" if other_count else first_key
         super().__init__(
             f"the target takes the files of {keys} but does not list them, so no restore would find them; rename the key,"
             " or back up to another store",
@@ -27,26 +31,26 @@ class UnlistedKeys(TargetError):
 
 
 class ListingCheck:
-    """The keys that one comparison has had copied."""
-
     def __init__(self, target: BackupInstance, began_us: int) -> None:
         self._target = target
         self._began_us = began_us
-        self._orders: dict[str, Order] = {}
+        self._orders_by_folder: dict[str, Order] = {}
 
     def add(self, order: Order) -> None:
-        if len(self._orders) < REMEMBERED_MOST:
-            self._orders[order.folders()[0]] = order
+        """Track a key that has been copied."""
+        if len(self._orders_by_folder) < MAX_TRACKED_KEYS:
+            self._orders_by_folder[order.folders()[0]] = order
 
-    async def find_unlisted(self, listing: Callable[[str], AsyncIterator[Listing]]) -> list[Order]:
-        """Those that the listing of their area lacks. One that has changed meanwhile may just be under way."""
-        for area in sorted({order.area for order in self._orders.values()}):
-            async for folder in listing(area):
-                if folder.name in self._orders and await _is_held(folder):
-                    self._orders.pop(folder.name, None)
-        return [order for order in list(self._orders.values()) if await self._is_unchanged(order)]
+    async def find_unlisted(self, list_area: Callable[[str], AsyncIterator[Listing]]) -> list[Order]:
+        """Keys that have changed since the comparison began are ignored, because their copy may be in progress."""
+        for area in sorted({order.area for order in self._orders_by_folder.values()}):
+            async for folder in list_area(area):
+                if folder.name in self._orders_by_folder and await _is_fully_listed(folder):
+                    self._orders_by_folder.pop(folder.name, None)
+        return [order for order in list(self._orders_by_folder.values()) if await self._is_unchanged(order)]
 
     async def _is_unchanged(self, order: Order) -> bool:
+        """Whether the key exists in the cluster, and all its versions are older than the comparison."""
         with suppress(BucketNotCovered):
             items = items_of(self._target.area(order.area), order.key)
             return {max(item.modified_us, item.restored_us) < self._began_us async for item in items} == {
@@ -55,8 +59,8 @@ class ListingCheck:
         return False
 
 
-async def _is_held(listing: Listing) -> bool:
-    """Whether it shows a version, and all of them completely."""
+async def _is_fully_listed(listing: Listing) -> bool:
+    """Whether the listing shows at least one version, and all files of each version that it shows."""
     return {window.is_intact(record) async for window in listing.windows() for record in window.at()} == {
         True
     }

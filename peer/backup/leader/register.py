@@ -1,4 +1,8 @@
-"""A backup's `Progress` as its leader stores it. Each store is refused once another peer has taken the lead."""
+"""Stores a backup's `Progress` in a consensus register of the cluster, so that the next leader can continue from it.
+
+Each new leader writes a random term into the record. A store with another term has no effect, which fences off the previous
+leader. The record's main field is the claim, the time up to which the backup is complete.
+"""
 
 from __future__ import annotations
 
@@ -14,58 +18,62 @@ from peer.errors import Unavailable
 
 
 class LeadershipLost(Unavailable):
-    """Another peer has taken the lead."""
+    pass
 
 
 async def begin_term(host: LeaderHost, target: BackupInstance) -> Progress:
-    """Store a new term. What was stored for an earlier backup of this name, or for other buckets, is dropped."""
+    """Store a new term, and discard any progress that does not apply to the backup as it is configured now."""
     scope, term = target.scope, host.replica.env.rng.getrandbits(62)
 
-    def take(now: Progress) -> Progress:
-        if not now.is_same_backup(scope):
-            is_asked = now.asked_us >= target.backup.created_us
-            now = Progress(asked_us=now.asked_us, asked_all=now.asked_all) if is_asked else Progress()
-        if now.scope != scope:
-            now = now._replace(scope=scope, complete_us=0, cursors=(), more=now.more_with(0))
-        return now._replace(term=term)
+    def with_new_term(stored: Progress) -> Progress:
+        if not stored.is_same_backup(scope):  # it belongs to an earlier backup with the same name
+            keeps_check_request = stored.asked_us >= target.backup.created_us
+            stored = (
+                Progress(asked_us=stored.asked_us, asked_all=stored.asked_all)
+                if keeps_check_request
+                else Progress()
+            )
+        if stored.scope != scope:  # for example, the list of buckets has changed
+            stored = stored._replace(scope=scope, complete_us=0, cursors=(), more=stored.more_with(0))
+        return stored._replace(term=term)
 
-    return await host.change_progress(take)
+    return await host.change_progress(with_new_term)
 
 
 class ProgressRegister:
-    def __init__(self, host: LeaderHost, progress: Progress, on_asked: Callable[[], None]) -> None:
-        """`on_asked` is called when somebody has asked for a check."""
+    def __init__(self, host: LeaderHost, progress: Progress, on_check_requested: Callable[[], None]) -> None:
         self._host = host
-        self._on_asked = on_asked
+        self._on_check_requested = on_check_requested
         self.progress = progress
-        self.deposed = asyncio.Event()
+        self.leadership_lost = asyncio.Event()
         self.lock = asyncio.Lock()
-        """Held from the decision to store until the end of `store`."""
-        self._unanswered = False
-        """Whether the last store has failed. It may have taken effect."""
+        """Callers hold it from their decision to store until `store` returns."""
+        self._is_last_store_uncertain = False
+        """A store that failed may still have taken effect."""
 
     def observe(self, stored: Progress) -> None:
-        """Learn of a request for a check, or of another leader, from a reading that began after `begin_term`."""
+        """Detect a new leader, or a user's request for a check. `stored` must have been read after `begin_term`."""
         if stored.term != self.progress.term:
-            self.deposed.set()
+            self.leadership_lost.set()
         if stored.asked_us > self.progress.asked_us:
             self.progress = self.progress._replace(asked_us=stored.asked_us, asked_all=stored.asked_all)
-            self._on_asked()
+            self._on_check_requested()
 
     async def store(self, **fields: Any) -> None:
-        term, self._unanswered = self.progress.term, True
-        stands = await self._host.change_progress(
-            lambda now: now._replace(**fields) if now.term == term else now
+        term, self._is_last_store_uncertain = self.progress.term, True
+        result = await self._host.change_progress(
+            lambda stored: stored._replace(**fields) if stored.term == term else stored
         )
-        if stands.term != term:
-            self.deposed.set()
+        if result.term != term:
+            self.leadership_lost.set()
             raise LeadershipLost("another peer leads the backup")
-        asked, self.progress, self._unanswered = self.progress, stands, False
-        self.observe(asked)
+        previous, self.progress, self._is_last_store_uncertain = self.progress, result, False
+        self.observe(previous)  # keep a request for a check that was observed during the store
 
     def lacks_withdrawal(self, claims: ClaimTracker) -> bool:
+        """Whether the leader has withdrawn its claim, and the stored record may not reflect that yet."""
         stored = self.progress
         differs = (stored.damaged, stored.was_complete_us) != (claims.damaged, claims.was_complete_us)
         return not claims.complete_us and bool(
-            stored.complete_us or stored.cursors or differs or self._unanswered
+            stored.complete_us or stored.cursors or differs or self._is_last_store_uncertain
         )

@@ -1,8 +1,9 @@
-"""Notices a target that has gone back to an earlier state, as after a snapshot was restored or a clone plugged in.
+"""Chooses the files whose absence reveals that a backup's storage was rolled back, as by a snapshot or a cloned disk.
 
-WITNESS-1  Such a target lacks all that was written during some span of time. So the leader remembers **witnesses**: its
-    last claim, and files from all over the time since. They are stored with the cursors, looked for before and after each
-    claim at the target, and forgotten only once a later file has been at the target together with them.
+WITNESS-1  Storage that was rolled back lacks everything that was written during some span of time. So the leader remembers
+    **witnesses**: its last claim (the file that says up to when the backup is complete), and files spread over the time
+    since. They are stored for the next leader, and checked before and after each claim is written. A witness is forgotten
+    only after it has been seen in the storage together with a later one.
 """
 
 from __future__ import annotations
@@ -13,34 +14,36 @@ from typing import Final
 from peer.backup.target.records import close_stream
 from peer.backup.target.store import Store, TargetError
 
-MOST: Final = 32
-NEWEST: Final = 8
-"""So many stand for all before them. One would do if peers told of their files in the order of writing."""
+MAX_WITNESSES: Final = 32
+NEWEST_KEPT: Final = 8
+"""The newest witnesses vouch for all earlier ones. One would be enough if peers reported files in the order of writing."""
 
 
 class WitnessSet:
     def __init__(self, names: Iterable[str]) -> None:
-        self._noted_s = dict.fromkeys(names, 0.0)
+        self._added_s = dict.fromkeys(names, 0.0)
 
     def names(self) -> list[str]:
-        """Oldest first."""
-        return list(self._noted_s)
+        """Return the file names, oldest first."""
+        return list(self._added_s)
 
-    def note(self, name: str, now_s: float) -> None:
-        """Beyond MOST, the one goes that leaves the shortest span without a witness."""
-        self._noted_s[name] = now_s
-        if len(self._noted_s) > MOST:
-            times = list(self._noted_s.values())
-            at = min(range(1, len(times) - NEWEST), key=lambda at: times[at + 1] - times[at - 1])
-            del self._noted_s[self.names()[at]]
+    def add(self, name: str, now_s: float) -> None:
+        self._added_s[name] = now_s
+        if len(self._added_s) > MAX_WITNESSES:
+            # Drop the witness whose neighbours are closest in time, but never the oldest or one of the newest.
+            times = list(self._added_s.values())
+            index = min(
+                range(1, len(times) - NEWEST_KEPT), key=lambda index: times[index + 1] - times[index - 1]
+            )
+            del self._added_s[self.names()[index]]
 
     def forget(self, names: Iterable[str]) -> None:
         for name in names:
-            self._noted_s.pop(name, None)
+            self._added_s.pop(name, None)
 
 
 async def file_exists(store: Store, name: str) -> bool:
-    """Reads at most one block."""
+    """Reads at most one block. A file in an archive storage class exists, although it cannot be read."""
     blocks = store.get(name)
     try:
         await anext(blocks, None)

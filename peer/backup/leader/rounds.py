@@ -1,4 +1,7 @@
-"""Reads the journals of all peers, and puts the changed keys into the backlog. `ClaimTracker` judges each round."""
+"""Performs a round for a backup's leader: reads every peer's journal of changes, and queues the changed keys for copying.
+
+This module only reports what it has read, as events. `ClaimTracker` decides from them up to when the backup is complete.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +10,7 @@ from typing import Final, NamedTuple
 
 from peer.backup.journal import Cursor
 from peer.backup.leader import events
-from peer.backup.leader.changes import Change, ChangeResolver
+from peer.backup.leader.changes import ChangeResolver, KeyChange
 from peer.backup.leader.claims import ClaimTracker
 from peer.backup.leader.continuity import may_be_far_apart, unobserved_partitions
 from peer.backup.options import Options
@@ -20,46 +23,51 @@ from peer.replication.quorum import answer_of
 from peer.replication.record import Record
 from peer.replication.replica import Replica
 
-PULL_S: Final = 2.0
-PAGES_MOST: Final = 200
-"""Of one journal in one round."""
+PULL_TIMEOUT_S: Final = 2.0
+MAX_PAGES_PER_ROUND: Final = 200
+"""Applies to each journal."""
 
 
 class LeaderHost(NamedTuple):
-    """What a leader needs of its peer."""
+    """What a leader needs from the peer that it runs on."""
 
     replica: Replica
     options: Options
     change_progress: Callable[[Callable[[Progress], Progress]], Awaitable[Progress]]
-    paused: Callable[[], bool]
-    older: Collection[str]
-    """Members whose version has no journal."""
-    answered: Callable[[str, Answer[Record]], None]
-    """Is told each answer to a pull."""
+    is_paused: Callable[[], bool]
+    members_without_journal: Collection[str]
+    """These run a version that is too old to have one."""
+    on_pull_reply: Callable[[str, Answer[Record]], None]
 
 
 class JournalReader:
     def __init__(
-        self, host: LeaderHost, scope: str, claims: ClaimTracker, changes: ChangeResolver,
-        tell: Callable[[events.Event], Awaitable[None]], order: Callable[[Change], bool],
-    ) -> None:  # fmt: skip
-        """`order(change)` returns False if the backlog has no room."""
+        self,
+        host: LeaderHost,
+        scope: str,
+        claims: ClaimTracker,
+        changes: ChangeResolver,
+        dispatch: Callable[[events.Event], Awaitable[None]],
+        enqueue: Callable[[KeyChange], bool],
+    ) -> None:
+        """`scope` identifies the backup and its set of buckets. `enqueue` returns False if the queue is full."""
         self._host = host
         self._replica, self._env = host.replica, host.replica.env
         self._scope = scope
         self._claims = claims
         self._changes = changes
-        self._tell = tell
-        self._order = order
-        self.able = [host.replica.me]
-        """The members that answered last, and so can sync keys."""
+        self._dispatch = dispatch
+        self._enqueue = enqueue
+        self.responsive_members = [host.replica.me]
 
     async def read_round(self) -> events.RoundEnded | None:
-        """None if the ring has changed meanwhile."""
+        """Return None if the ring changed during the round."""
         replica, env = self._replica, self._env
-        await self._tell(events.RoundBegan())
+        await self._dispatch(events.RoundBegan())
         began_s, time_us, epoch = env.now(), env.wall_us(), replica.epoch
-        members = [one.id for one in epoch.everybody if one.id not in self._host.older]
+        members = [
+            member.id for member in epoch.everybody if member.id not in self._host.members_without_journal
+        ]
         members = list(filter(replica.may_be_alive, members))
         pulls = [env.spawn(self._pull(member, replica.tag), "backup pull") for member in members]
         try:
@@ -67,55 +75,58 @@ class JournalReader:
         finally:
             for pull in pulls:
                 pull.cancel()
-        self.able = answered or self.able
+        self.responsive_members = answered or self.responsive_members
         if replica.epoch is not epoch:
             return None
-        if may_be_far_apart([one.id for one in epoch.everybody], answered, replica.preference.round_trip_s):
-            began_s -= MAX_GRACE_S  # their writes may be acknowledged that much later (JOURNAL-2)
+        if may_be_far_apart(
+            [member.id for member in epoch.everybody], answered, replica.preference.round_trip_s
+        ):
+            # Distant peers may acknowledge a write this much later, so a new journal is trusted later (JOURNAL-2).
+            began_s -= MAX_GRACE_S
         return events.RoundEnded(epoch, set(answered), began_s, time_us)
 
-    async def _pull(self, member: str, tag: int) -> bool:
-        """Read a member's journal up to where it ends now, and order its keys. Return whether that was done."""
+    async def _pull(self, member: str, epoch_tag: int) -> bool:
+        """Read a member's journal up to its current end, and queue the keys. Return whether that succeeded."""
         end = None
-        for _ in range(PAGES_MOST):
+        for _ in range(MAX_PAGES_PER_ROUND):
             cursor = self._claims.journals.cursors.get(member, Cursor())
-            message = messages.BackupPull(tag, *cursor, self._scope, self._claims.complete_us)
-            reply = await answer_of(self._env, self._replica.send, member, message, PULL_S)
-            self._host.answered(member, reply)
+            message = messages.BackupPull(epoch_tag, *cursor, self._scope, self._claims.complete_us)
+            reply = await answer_of(self._env, self._replica.send, member, message, PULL_TIMEOUT_S)
+            self._host.on_pull_reply(member, reply)
             try:
-                if isinstance(reply, Stale):
+                if isinstance(reply, Stale):  # the member knows a newer ring
                     await self._replica.catch_up(reply.tag)
                 if not isinstance(reply, BackupPullOk):
                     return False
                 cursor = Cursor(reply.journal, reply.number)
-                if reply.entries is None:
-                    await self._tell(events.JournalBroke(member, cursor, self._env.now()))
+                if reply.entries is None:  # the journal no longer reaches back to our cursor
+                    await self._dispatch(events.JournalBroke(member, cursor, self._env.now()))
                     return True
-                await self._order_all(reply.entries)
+                await self._enqueue_entries(reply.entries)
             except AtollError:
                 return False
-            await self._tell(events.JournalRead(member, cursor))
-            end = reply.end if end is None else end
+            await self._dispatch(events.JournalRead(member, cursor))
+            end = reply.end if end is None else end  # from the first reply, since the journal keeps growing
             if reply.number >= end:
                 return True
         return False
 
-    async def _order_all(self, entries: Sequence[bytes]) -> None:
-        changes, missed = await self._changes.resolve(entries)
+    async def _enqueue_entries(self, entries: Sequence[bytes]) -> None:
+        changes, missed_areas = await self._changes.resolve(entries)
         if entries:
             self._claims.schedule.changed_round = self._claims.round
-        if missed is not None:
-            await self._tell(events.ChangesMissed(missed))
+        if missed_areas is not None:
+            await self._dispatch(events.ChangesMissed(missed_areas))
         for change in changes:
-            if not self._order(change):
-                await self._tell(events.ChangesMissed())
+            if not self._enqueue(change):
+                await self._dispatch(events.ChangesMissed())
 
 
-def lacking(ended: events.RoundEnded) -> str:
-    """Which peers keep a round from counting, as a sentence; "" if enough have answered."""
+def describe_missing_peers(ended: events.RoundEnded) -> str:
+    """Return a message that names the peers without which the round may have missed changes, or "" if there are none."""
     epoch = ended.epoch
     if not (partitions := unobserved_partitions(epoch, ended.answered)):
         return ""
     absent = {member for partition in partitions for member in epoch.table.owners(partition)} - ended.answered
-    names = sorted(one.name for one in epoch.everybody if one.id in absent)
+    names = sorted(member.name for member in epoch.everybody if member.id in absent)
     return f"the backup waits for {', '.join(names[:10])}"

@@ -1,4 +1,11 @@
-"""Takes the states of `.accounts` back in: seals their secrets anew, and rebuilds the indexes of names."""
+"""Restores account records from a backup: users, tenants, keys, links, groups, policies, providers and webhook targets.
+
+Each key of the backup's `.accounts` area has a state, a JSON object with one or more table rows. This module encrypts
+("seals") their secrets with this cluster's key, writes the rows, and rebuilds the indexes of names and e-mail addresses.
+With few exceptions, a row that the cluster already has is kept. `CatalogRestore` decides when accounts may be written.
+
+Each result is an `Outcome`: "restored", "there" (it existed), "missing" (a dry run did not find it), or "left" (left out).
+"""
 
 from __future__ import annotations
 
@@ -45,7 +52,7 @@ from peer.objects.store import Objects
 from peer.replication.replica import Replica
 from ring.levels import LAPSE_LEVEL, READS
 
-NAMES_TRIED: Final = 100
+MAX_RENAME_ATTEMPTS: Final = 100
 NO_PASSWORD: Final = (
     "a plain backup has no passwords and authenticator apps: its users cannot sign in until they get a password"
     " (`atoll user link NAME --invite`)"
@@ -53,149 +60,171 @@ NO_PASSWORD: Final = (
 
 
 class AccountsRestore:
-    """See `CatalogRestore`."""
-
     def __init__(
-        self, replica: Replica, objects: Objects, accounts: Accounts, need_masters: Callable[[], Awaitable[object]]
-    ) -> None:  # fmt: skip
+        self,
+        replica: Replica,
+        objects: Objects,
+        accounts: Accounts,
+        require_master_keys: Callable[[], Awaitable[object]],
+    ) -> None:
         self._replica = replica
-        self._keys = objects.keys
+        self._encryption_keys = objects.keys
         self._tables = accounts.tables
         self._sealer = accounts.sealer
         self._links = accounts.links
-        self._need_masters = need_masters
+        self._require_master_keys = require_master_keys
 
-    async def put(self, key: bytes, state: CatalogState, *, dry: bool) -> Outcome:
+    async def restore(self, key: bytes, state: CatalogState, *, dry: bool) -> Outcome:
+        """Restore all rows of one key, and return the worst of their outcomes."""
         with reject_malformed(f"the account {key.decode(errors='replace')[:80]!r}"):
             if key == ENCRYPTION:
-                kind, new_buckets = None, check_types(state["new_buckets"], bool)
+                kind, encrypts_new_buckets = None, check_types(state["new_buckets"], bool)
             else:
                 kind = kind_of(key)
-                rows = dict(self._row(kind, key, *row) for row in state["rows"].items())
+                records = dict(self._decode_row(kind, key, *row) for row in state["rows"].items())
                 lacks_password = "password" not in state["rows"][min(state["rows"])]
         if kind is None:
-            return await self._policy(new_buckets, dry)
-        outcomes = [await self._put(kind, column, record, dry) for column, record in rows.items()]
-        notes = [one.why for one in outcomes if one.why]
+            return await self._restore_encryption_policy(encrypts_new_buckets, dry)
+        outcomes = [await self._restore_row(kind, column, record, dry) for column, record in records.items()]
+        notes = [outcome.why for outcome in outcomes if outcome.why]
         notes += [NO_PASSWORD] if kind.record is User and lacks_password else []
-        worst = min((one.outcome for one in outcomes), key=("left", "missing", "restored", "there").index)
+        worst = min(
+            (outcome.outcome for outcome in outcomes), key=("left", "missing", "restored", "there").index
+        )
         return Outcome(worst, "; ".join(notes))
 
-    def _row(self, kind: Kind | None, key: bytes, named: str, carried: CatalogState) -> tuple[bytes, Any]:
-        """The inverse of `AccountsArea._fields`."""
-        column, fields = bytes.fromhex(named), from_json(carried)
+    def _decode_row(
+        self, kind: Kind | None, key: bytes, column_hex: str, saved: CatalogState
+    ) -> tuple[bytes, Any]:
+        """Return a row's column (its key in the table) and its record. Raise ValueError if the row is malformed, or too
+        new for this version. `peer.backup.catalog.accounts` does the encoding."""
+        column, fields = bytes.fromhex(column_hex), from_json(saved)
         if kind is None or kind.key_of(column) != key or fields.pop(NEEDED_LEVEL, 0) > READS:
             raise ValueError
         if "secret" in fields:
             secret = fields.pop("secret")
             fields["sealed"] = secret and self._sealer.seal(secret, kind.sealed_about(column))
-        if MARKING in fields:
+        if MARKING in fields:  # the HMAC key of recovery codes
             fields["more"] = (fields["more"] or {}) | {
                 MARKING: self._sealer.seal(fields.pop(MARKING), column)
             }
         if kind.record is User:
             fields.setdefault("password", "")
         record = check_types(kind.record(**fields), kind.record)
-        if column != _column_of(record, column):
+        if column != _expected_column(record, column):
             raise ValueError
         return column, record
 
-    async def _policy(self, new_buckets: bool, dry: bool) -> Outcome:
-        policy = await self._keys.policy()
-        if policy is not None and policy.new_buckets == new_buckets:
+    async def _restore_encryption_policy(self, encrypts_new_buckets: bool, dry: bool) -> Outcome:
+        policy = await self._encryption_keys.policy()
+        if policy is not None and policy.new_buckets == encrypts_new_buckets:
             return Outcome("there")
         try:
-            await self._need_masters()
+            await self._require_master_keys()
         except (MissingMaster, Conflict):
-            lost = "new buckets will not be encrypted, as a master key is missing; see `atoll encryption on`"
-            return Outcome("left", lost) if new_buckets else Outcome("there")
+            warning = (
+                "new buckets will not be encrypted, as a master key is missing; see `atoll encryption on`"
+            )
+            return Outcome("left", warning) if encrypts_new_buckets else Outcome("there")
         if not dry:
-            await self._keys.set_policy(new_buckets)
+            await self._encryption_keys.set_policy(encrypts_new_buckets)
         return Outcome("missing" if dry else "restored")
 
-    async def _put(self, kind: Kind, column: bytes, record: Any, dry: bool) -> Outcome:
-        # Also if dry, so that a restore can ask before it begins.
+    async def _restore_row(self, kind: Kind, column: bytes, record: Any, dry: bool) -> Outcome:
+        # A dry run checks the cluster's format level too, so that a restore can find out before it begins.
         need(self._replica.epoch, max(kind.level, level_of(record)))
         if isinstance(record, User | Provider) and LAPSE in (record.more or {}):
             need(self._replica.epoch, LAPSE_LEVEL)
         table = kind.table(self._replica)
-        before = await table.get(column)
+        existing = await table.get(column)
         if dry:
-            return Outcome("missing" if before is None else "there")
-        if before is None and isinstance(record, AccessKey | Proof | Link):
+            return Outcome("missing" if existing is None else "there")
+        if existing is None and isinstance(record, AccessKey | Proof | Link):
             if isinstance(record, Link):
-                find, name = RowReader(self._replica).bucket, record.bucket
+                find_bucket, bucket_name = RowReader(self._replica).bucket, record.bucket
                 if (
-                    record := await rebind_link(record, find, portable_bucket_id, lambda bucket: bucket.id)
+                    record := await rebind_link(
+                        record, find_bucket, portable_bucket_id, lambda bucket: bucket.id
+                    )
                 ) is None:
                     return Outcome(
-                        "left", f"a link or share leads into bucket {name!r}, which was not restored"
+                        "left", f"a link or share leads into bucket {bucket_name!r}, which was not restored"
                     )
-            if why := await self._refusal(record):
-                return Outcome("left", why)
-        replaces = isinstance(record, Tenant) and record.id == OPERATORS  # every cluster has this one
+            if refusal := await self._admit_credential(record):
+                return Outcome("left", refusal)
+        overwrites = isinstance(record, Tenant) and record.id == OPERATORS  # every cluster has this one
         if kind is SUBJECTS:  # who has signed in here before the restore returns to the former account
-            replaces = await self._tables.users.get(record.id) is not None
+            overwrites = await self._tables.users.get(record.id) is not None
         async with (
-            self._links.entering(record) if before is None and isinstance(record, Link) else nullcontext()
+            self._links.entering(record) if existing is None and isinstance(record, Link) else nullcontext()
         ):
-            stands = await table.change(column, lambda now: record if now is None or replaces else now)
-        if isinstance(record, Target) and stands is not None and stands.created_us != record.created_us:
+            stored = await table.change(
+                column, lambda current: record if current is None or overwrites else current
+            )
+        if isinstance(record, Target) and stored is not None and stored.created_us != record.created_us:
             return Outcome("left", f"this cluster has its own webhook target {record.name!r}, which stays")
-        if isinstance(record, Provider) and stands is not None and stands.created_us != record.created_us:
+        if isinstance(record, Provider) and stored is not None and stored.created_us != record.created_us:
             return Outcome("left", f"this cluster has its own provider {record.name!r}, which stays")
-        if isinstance(record, Provider) and before is None and record.label and not record.sealed:
-            lacks = (
+        if isinstance(record, Provider) and existing is None and record.label and not record.sealed:
+            warning = (
                 f"provider {record.name!r} has no secret; if it needs one: `atoll provider set --secret-file`"
             )
-            return Outcome("restored", lacks)
-        if isinstance(record, Policy | Group) and stands is not None and stands[:3] != record[:3]:
-            what = f"{type(record).__name__.lower()} {record.name!r}"
+            return Outcome("restored", warning)
+        if isinstance(record, Policy | Group) and stored is not None and stored[:3] != record[:3]:
+            label = f"{type(record).__name__.lower()} {record.name!r}"
             return Outcome(
                 "left",
-                f"this cluster has another {what}, which stays, and also binds restored users and keys",
+                f"this cluster has another {label}, which stays, and also binds restored users and keys",
             )
-        notes = await self._index(stands) if isinstance(stands, User | Tenant) and not replaces else []
-        return Outcome("there" if stands == before else "restored", "; ".join(notes))
+        notes = (
+            await self._index_names(stored) if isinstance(stored, User | Tenant) and not overwrites else []
+        )
+        return Outcome("there" if stored == existing else "restored", "; ".join(notes))
 
-    async def _refusal(self, record: AccessKey | Proof | Link) -> str:
+    async def _admit_credential(self, record: AccessKey | Proof | Link) -> str:
+        """Return why a key, second factor or link cannot be restored, or "" if it can.
+
+        A "given" key has an id that a person chose. That id is reserved for the key's user here (GIVEN-1)."""
         if record.user != ROOT_USER and await self._tables.users.get(record.user) is None:
             return "a key, link or second factor belongs to a user who was deleted"
         if not (isinstance(record, AccessKey) and record.is_given):
             return ""
         if record.id == self._replica.epoch.root_access_key:
             return f"access key {record.id} is this cluster's root key"
-        mine = Reference(record.user)
-        owner = await self._tables.given.change(record.id.encode(), lambda now: now or mine)  # GIVEN-1
-        is_mine = owner is not None and owner.id == record.user
-        return "" if is_mine else f"access key {record.id} was given to another user of this cluster"
+        reservation = Reference(record.user)
+        owner = await self._tables.given.change(record.id.encode(), lambda current: current or reservation)
+        is_reserved = owner is not None and owner.id == record.user
+        return "" if is_reserved else f"access key {record.id} was given to another user of this cluster"
 
-    async def _index(self, record: User | Tenant) -> list[str]:
-        """Claim the record's names. Whoever has one of them gives way, such as a new cluster's first operator."""
+    async def _index_names(self, record: User | Tenant) -> list[str]:
+        """Enter the record's name and e-mail address in the indexes, and return notes for the user.
+
+        The restored record wins a conflict. The other one, such as a new cluster's first operator, is renamed or loses
+        its address."""
         tables, notes = self._tables, []
         table: Table[Any] = tables.users if isinstance(record, User) else tables.tenants
-        word = users.KIND if isinstance(record, User) else tenants.KIND
-        names = Index(tables.names, partial(_has, table, "name"), word)
-        if other := await _holder(names, table, record.name, record):
-            name = await _rename(names, table, other)
-            what = type(record).__name__.lower()
+        index_prefix = users.KIND if isinstance(record, User) else tenants.KIND
+        names = Index(tables.names, partial(_has_name, table, "name"), index_prefix)
+        if other := await _conflicting_record(names, table, record.name, record):
+            new_name = await _rename(names, table, other)
+            noun = type(record).__name__.lower()
             notes.append(
-                f"{other.name!r} is a {what} of the backup; the one that this cluster had is now called {name!r}"
+                f"{other.name!r} is a {noun} of the backup; the one that this cluster had is now called {new_name!r}"
             )
-        await _claim(names, record.name, record)
+        await _reserve_name(names, record.name, record)
         if isinstance(record, User) and record.email:
-            emails = Index(tables.emails, partial(_has, table, "email"))
-            if other := await _holder(emails, table, record.email, record):
-                await table.change(other.id, lambda now: now and now._replace(email=""))
+            emails = Index(tables.emails, partial(_has_name, table, "email"))
+            if other := await _conflicting_record(emails, table, record.email, record):
+                await table.change(other.id, lambda current: current and current._replace(email=""))
                 notes.append(
                     f"the e-mail address of user {other.name!r} now belongs to the restored {record.name!r}"
                 )
-            await _claim(emails, record.email, record)
+            await _reserve_name(emails, record.email, record)
         return notes
 
 
-def _column_of(record: Any, other: bytes) -> bytes:
-    """The key that a record belongs under; `other` if the record does not say."""
+def _expected_column(record: Any, default: bytes) -> bytes:
+    """Return the key under which the record belongs in its table, or `default` if its fields do not determine that."""
     if isinstance(record, User | Tenant):
         return record.id
     if isinstance(record, AccessKey | Link):
@@ -204,11 +233,11 @@ def _column_of(record: Any, other: bytes) -> bytes:
         return row_of(record.tenant, record.name)
     if isinstance(record, Target | Provider):
         return record.name.encode()
-    return record.key if isinstance(record, Proof) else other
+    return record.key if isinstance(record, Proof) else default
 
 
-async def _holder(index: Index, table: Table[Any], name: str, record: User | Tenant) -> Any:
-    """The other record that has this one's name or address, if any."""
+async def _conflicting_record(index: Index, table: Table[Any], name: str, record: User | Tenant) -> Any:
+    """Return the other record that has this name or e-mail address, if there is one."""
     owner = await index.owner(name)
     if owner is None or owner == record.id or not await index.holds(folded(name), owner):
         return None
@@ -216,28 +245,28 @@ async def _holder(index: Index, table: Table[Any], name: str, record: User | Ten
 
 
 async def _rename(names: Index, table: Table[Any], other: User | Tenant) -> str:
-    # The name is claimed first, against NAME-1: after a crash between the two, the old one still signs in.
-    for number in range(1, NAMES_TRIED):
+    # Contrary to NAME-1, the index is written before the record. After a crash in between, the old name still signs in.
+    for number in range(1, MAX_RENAME_ATTEMPTS):
         name = f"{other.name[: MOST_CHARACTERS - 6]}-new{number if number > 1 else ''}"
         if await names.claim(name, other.id):
             break
     else:
-        raise _taken(other.name)
-    await table.change(other.id, lambda now: now and now._replace(name=name))
+        raise _name_taken(other.name)
+    await table.change(other.id, lambda current: current and current._replace(name=name))
     return name
 
 
-async def _claim(index: Index, name: str, record: User | Tenant) -> None:
+async def _reserve_name(index: Index, name: str, record: User | Tenant) -> None:
     if not await index.claim(name, record.id):
-        raise _taken(record.name)
+        raise _name_taken(record.name)
 
 
-async def _has(table: Table[Any], field: str, name: bytes, id: bytes) -> bool:
-    found = await table.get(id)
-    return found is not None and folded(getattr(found, field)) == name
+async def _has_name(table: Table[Any], field: str, name: bytes, id: bytes) -> bool:
+    record = await table.get(id)
+    return record is not None and folded(getattr(record, field)) == name
 
 
-def _taken(name: str) -> Conflict:
+def _name_taken(name: str) -> Conflict:
     return Conflict(
         f"the name or address of {name!r} was taken meanwhile; restore again", code="NameTaken", status=409
     )

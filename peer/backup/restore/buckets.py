@@ -1,8 +1,17 @@
-"""Takes the states of `.buckets` back in, in two steps.
+"""Restores a bucket from its saved state in a backup: `prepare` runs before its objects are restored, and `finish` after.
 
-CATALOG-2  Until its objects are in, a bucket has only the settings that protect them, and its compression. None
-    that grants access, removes or refuses an object, or tells a webhook. A bucket that no restore has made keeps its own
-    settings.
+CATALOG-2  Until its objects are restored, a bucket has only its compression and the settings that protect objects. It has
+    none that grants access, deletes or refuses an object, or calls a webhook. A bucket that was not created by a restore
+    keeps its own settings.
+
+Three optional fields in the bucket's record (`Bucket.more`) track a restore:
+
+- RESTORING names the saved bucket for which this one was created, until `finish`.
+- CLOSED_FOR_RESTORE makes the bucket answer 503, so that clients do not take missing files for deleted.
+- RESTORED is 0 if a full restore (of the whole backup) has reserved the bucket for itself. Once the bucket is complete, it
+  is the backup's claim, the time up to which the backup was complete. A repeated run then skips the bucket.
+
+Each result is an `Outcome`: "restored", "there" (it existed), "missing" (a dry run has work left), or "left" (left out).
 """
 
 from __future__ import annotations
@@ -24,7 +33,7 @@ from peer.accounts.records import Limits, limits_of
 from peer.accounts.tenants import Tenants
 from peer.backup.catalog.buckets import CLUSTER, FORMER, RESTORED, RESTORING
 from peer.backup.catalog.common import CatalogState, check_types, from_json, reject_malformed, without
-from peer.backup.restore.readers import Side
+from peer.backup.restore.readers import AccessView
 from peer.backup.restore.steps import Note, Outcome
 from peer.base.times import SECOND_US
 from peer.bucketsettings.places import InRecord, InRegister, InRights
@@ -45,30 +54,32 @@ from peer.replication.replica import Replica
 from ring.levels import CLOSED_LEVEL, RESTORE_LEVEL
 
 LEVEL: Final = RESTORE_LEVEL  # released name
-NOT_FOR_OTHERS: Final = "without its policy, ACL, lifecycle rules and notifications"
-EXPIRES: Final = (
+WITHOUT_SETTINGS: Final = "without its policy, ACL, lifecycle rules and notifications"
+EXPIRY_WARNING: Final = (
     "restored versions keep their age, so a lifecycle rule that covers them may delete them again soon"
 )
 
 
-class Wanted(NamedTuple):
-    """A bucket as it is to be. `note`: how that differs from the backup."""
+class DesiredBucket(NamedTuple):
+    """A bucket as the restore should leave it."""
 
     record: Bucket
     encrypted: bool
     rights: dict[str, str]
+    """The texts of its policy, ACL, CORS rules and the like."""
     settings: dict[str, bytes]
-    mark: list[str | int]
-    """The value of RESTORING: name and creation time of the bucket in the backup."""
+    origin: list[str | int]
+    """The value for RESTORING: the name and creation time of the bucket in the backup."""
     note: str = ""
+    """Explains to the user how it differs from the backup."""
     is_orphan: bool = False
+    """Whether its tenant no longer exists."""
 
-    def has_made(self, bucket: Bucket) -> bool:
-        """Whether the bucket was made for this one, and is not finished."""
-        return (bucket.more or {}).get(RESTORING) == self.mark
+    def is_being_restored_in(self, bucket: Bucket) -> bool:
+        return (bucket.more or {}).get(RESTORING) == self.origin
 
-    def private(self, note: str) -> Wanted:
-        """For another name or tenant: without what was meant for the former one."""
+    def as_private_copy(self, note: str) -> DesiredBucket:
+        """Drop the settings that must not carry over to another name or tenant."""
         return self._replace(
             record=replace(self.record, more=without(self.record.more, notifications.RULES) or None),
             rights=without(self.rights, POLICY, PRINCIPALS, CLUSTER, ACL, lifecycle.SETTING),
@@ -78,70 +89,75 @@ class Wanted(NamedTuple):
 
 
 class BucketsRestore:
-    """See `CatalogRestore`. `into`: the bucket that takes the objects, if it is not `name`."""
+    """In all methods, `name` is the bucket's name in the backup. `into` and `tenant` are empty unless the user has named
+    another bucket or tenant. `prefix` is empty unless only the keys under it are restored."""
 
     def __init__(
-        self, replica: Replica, objects: Objects, tenants: Tenants, need_masters: Callable[[], Awaitable[object]]
-    ) -> None:  # fmt: skip
+        self,
+        replica: Replica,
+        objects: Objects,
+        tenants: Tenants,
+        require_master_keys: Callable[[], Awaitable[object]],
+    ) -> None:
         self._replica = replica
         self._objects = objects
         self._buckets = objects.buckets
         self._tenants = tenants
-        self._need_masters = need_masters
+        self._require_master_keys = require_master_keys
 
-    async def need_masters(self, encrypted: Sequence[str]) -> None:
-        """Refuse unless buckets can be encrypted, if any are named."""
+    async def check_can_encrypt(self, encrypted_buckets: Sequence[str]) -> None:
         try:
-            if encrypted:
-                await self._need_masters()
+            if encrypted_buckets:
+                await self._require_master_keys()
         except MissingMaster:
             raise Conflict(
-                f"the backup's bucket {encrypted[0][:80]!r} is encrypted, and is restored only as such; give all peers a"
-                " master key with --encryption-key-file (it need not be the former one)",
-                code="EncryptionKeyMissing", status=409,
-            ) from None  # fmt: skip
+                f"the backup's bucket {encrypted_buckets[0][:80]!r} is encrypted, and is restored only as such; give all"
+                " peers a master key with --encryption-key-file (it need not be the former one)",
+                code="EncryptionKeyMissing",
+                status=409,
+            ) from None
 
-    async def before(
+    async def prepare(
         self,
         name: str,
         state: CatalogState,
         *,
         into: str,
         dry: bool,
-        everything: bool,
+        is_full_restore: bool,
         prefix: str = "",
         tenant: str = "",
         close: bool = False,
         claimed_us: int = 0,
     ) -> Outcome:
-        """Make the bucket if it is missing. Refuse one that must not take these objects. The cluster's policy for
-        encryption applies unless `everything` is restored."""
-        wanted = await self._wanted(name, state, into, tenant)
-        await self.need_masters([name] if wanted.encrypted else [])
-        bucket = await self._find(wanted.record.name)
+        """Create the bucket if it is missing. Refuse an existing one that must not receive these objects."""
+        desired = await self._desired_bucket(name, state, into, tenant)
+        await self.check_can_encrypt([name] if desired.encrypted else [])
+        bucket = await self._find(desired.record.name)
         is_new = bucket is None
         if bucket is None:
             need(self._replica.epoch, CLOSED_LEVEL if close else RESTORE_LEVEL)
-            if policy := policy_in(wanted.rights, wanted.record.name):  # NAMES-2
+            if policy := policy_in(desired.rights, desired.record.name):  # NAMES-2
                 need(self._replica.epoch, policy.level)
-                need_level(self._replica.epoch, wanted.rights[POLICY])
+                need_level(self._replica.epoch, desired.rights[POLICY])
             if dry:
-                return Outcome("missing", wanted.note)
-            encrypted = wanted.encrypted or (not everything and await self._encrypts_new())
-            is_reserved = close and everything and RESTORING not in state["more"]
-            bucket = await self._create(wanted, encrypted, close, is_reserved)
+                return Outcome("missing", desired.note)
+            # A full restore ignores the cluster's policy of encrypting new buckets.
+            encrypted = desired.encrypted or (not is_full_restore and await self._encrypts_new_buckets())
+            is_reserved = close and is_full_restore and RESTORING not in state["more"]
+            bucket = await self._create(desired, encrypted, close, is_reserved)
         if claimed_us and (bucket.more or {}).get(RESTORED) == claimed_us:
             return Outcome("there", is_complete=True)
-        await self._check_fit(bucket, wanted, name, tenant)
-        if not wanted.has_made(bucket):
-            why = EXPIRES if await self._expires(bucket, prefix.encode()) else ""
+        await self._check_destination(bucket, desired, name, tenant)
+        if not desired.is_being_restored_in(bucket):
+            warning = EXPIRY_WARNING if await self._has_expiry_rule(bucket, prefix.encode()) else ""
             return Outcome(
-                "there", why, destination=destination_of(bucket), is_closed=bucket.is_closed or UNSET
+                "there", warning, destination=destination_of(bucket), is_closed=bucket.is_closed or UNSET
             )
         if not dry:
-            await self._set_rights(bucket, _restricting(wanted.rights))
-        notes = [wanted.note] if wanted.note else []
-        if not bucket.key_number and await self._encrypts_new():
+            await self._set_rights(bucket, _restrictions_only(desired.rights))
+        notes = [desired.note] if desired.note else []
+        if not bucket.key_number and await self._encrypts_new_buckets():
             notes.append(
                 f"bucket {bucket.name!r} is plain, as in the backup; see `atoll bucket set --encrypt`"
             )
@@ -152,7 +168,7 @@ class BucketsRestore:
             is_closed=bucket.is_closed or UNSET,
         )
 
-    async def after(
+    async def finish(
         self,
         name: str,
         state: CatalogState,
@@ -163,38 +179,43 @@ class BucketsRestore:
         destination: str = "",
         prefix: str = "",
         claimed_us: int = 0,
-        as_everything: bool = False,
+        matches_full_restore: bool = False,
     ) -> Outcome:
-        """Give a bucket that `before` has made the rest of its settings. Open it, unless only a `prefix` was restored.
-        One that a restore of everything has made is finished only `as_everything` would (BACKUP-7)."""
-        wanted = await self._wanted(name, state, into, tenant)
+        """Give a bucket that `prepare` has created its remaining settings, and open it.
+
+        `destination` is the token that `prepare` returned. A reserved bucket is finished only by a restore that leaves it
+        as the full restore would (BACKUP-7)."""
+        desired = await self._desired_bucket(name, state, into, tenant)
         if dry:
-            bucket = await self._find(wanted.record.name)
-            return Outcome("missing" if bucket is None or wanted.has_made(bucket) else "there")
-        bucket = await self._buckets.find(wanted.record.name, fresh=True)
+            bucket = await self._find(desired.record.name)
+            return Outcome("missing" if bucket is None or desired.is_being_restored_in(bucket) else "there")
+        bucket = await self._buckets.find(desired.record.name, fresh=True)
         if destination not in ("", destination_of(bucket)):
             raise destination_changed(bucket.name)
-        is_reserved = RESTORED in (bucket.more or ()) and not as_everything
-        if not wanted.has_made(bucket) or (prefix and (bucket.is_closed or is_reserved)):
+        is_reserved = RESTORED in (bucket.more or ()) and not matches_full_restore
+        if not desired.is_being_restored_in(bucket) or (prefix and (bucket.is_closed or is_reserved)):
             return Outcome("there", is_closed=bucket.is_closed or UNSET)
         if is_reserved:
-            why = "the unfinished restore of everything may bring other files or rights; repeat it to finish this bucket"
-            return Outcome("left", why, is_closed=bucket.is_closed or UNSET)
+            reason = "the unfinished restore of everything may bring other files or rights; repeat it to finish this bucket"
+            return Outcome("left", reason, is_closed=bucket.is_closed or UNSET)
         if bucket.is_closed and RESTORING in state["more"]:
             return Outcome(
                 "left",
                 "this state of the backup is itself half restored; give an earlier --at",
                 is_closed=True,
             )
-        for setting, content in wanted.settings.items():
+        for setting, content in desired.settings.items():
             await self._objects.settings.set(bucket.name, setting, content)
-        await self._set_rights(bucket, wanted.rights)
+        await self._set_rights(bucket, desired.rights)
 
-        def finished(now: Bucket) -> Bucket:
-            more = without(now.more, RESTORING, CLOSED_FOR_RESTORE) | (wanted.record.more or {})
+        def finished(current: Bucket) -> Bucket:
+            more = without(current.more, RESTORING, CLOSED_FOR_RESTORE) | (desired.record.more or {})
             more |= {RESTORED: claimed_us} if claimed_us else {}
-            suspends = wanted.record.versioning == SUSPENDED and LOCK not in more  # LOCK-2
-            return replace(now, more=more or None, versioning=SUSPENDED if suspends else now.versioning)
+            # A bucket with object locks must keep versioning enabled (LOCK-2).
+            suspends = desired.record.versioning == SUSPENDED and LOCK not in more
+            return replace(
+                current, more=more or None, versioning=SUSPENDED if suspends else current.versioning
+            )
 
         await self._buckets.reconfigure(await self._buckets.find(bucket.name, fresh=True), finished)
         return Outcome("restored")
@@ -207,43 +228,58 @@ class BucketsRestore:
         await self._buckets.set_more(bucket, CLOSED_FOR_RESTORE, None, obeyed=True)
         return Outcome("restored")
 
-    async def sides(self, name: str, state: CatalogState, note: Note) -> tuple[list[Side], Side]:
-        """The sources and the destination, as `Readers` takes them. Refuses what `before` would."""
+    async def access_views(
+        self, name: str, state: CatalogState, note: Note
+    ) -> tuple[list[AccessView], AccessView]:
+        """Return what decides who can read the source and the destination. Refuse a destination that `prepare` would.
+
+        The first source is the bucket as it was saved. If that bucket still exists, a second one shows it as it is now."""
         source = Place(name, note.source, not note.source or note.source.endswith("/"))
         place = Place(note.into or name, note.prefix, source.is_folder)
         check_bucket_name(place.bucket)
         bucket = await self._find(place.bucket)
-        if not state:  # the target has lost the bucket's record
-            destination = await self._side(place)
+        if not state:  # the backup has lost the bucket's record
+            destination = await self._current_access(place)
             assert destination.bucket is not None
-            await self._check_tenant(destination.bucket, note.tenant, fits=destination.tenant == OPERATORS)
-            return [Side(source, None, {})], destination
-        saved, wanted = _saved(name, state), await self._wanted(name, state, note.into, note.tenant)
-        sources = [Side(source, saved.record.tenant, await self._translated(saved.rights))]
-        present = await self._find(name)
-        if present and present.created_us == saved.record.created_us:
-            is_unfinished = saved.has_made(present)
-            sources.append(sources[0]._replace(bucket=present) if is_unfinished else await self._side(source))
+            await self._check_tenant(
+                destination.bucket, note.tenant, is_expected=destination.tenant == OPERATORS
+            )
+            return [AccessView(source, None, {})], destination
+        saved, desired = (
+            _decode_state(name, state),
+            await self._desired_bucket(name, state, note.into, note.tenant),
+        )
+        sources = [AccessView(source, saved.record.tenant, await self._translate_principals(saved.rights))]
+        original = await self._find(name)
+        if original and original.created_us == saved.record.created_us:
+            is_unfinished = saved.is_being_restored_in(original)  # then it does not have its rights yet
+            sources.append(
+                sources[0]._replace(bucket=original) if is_unfinished else await self._current_access(source)
+            )
         if bucket is not None:
-            await self._check_fit(bucket, wanted, name, note.tenant)
-            if not wanted.has_made(bucket):
-                return sources, await self._side(place)
-        rights = {} if bucket is None else dict((await self._side(place)).rights)
-        rights |= await self._translated(wanted.rights)
-        return sources, Side(place, (bucket or wanted.record).tenant, rights, bucket)
+            await self._check_destination(bucket, desired, name, note.tenant)
+            if not desired.is_being_restored_in(bucket):
+                return sources, await self._current_access(place)
+        # The destination will get the rights from the backup.
+        rights = {} if bucket is None else dict((await self._current_access(place)).rights)
+        rights |= await self._translate_principals(desired.rights)
+        return sources, AccessView(place, (bucket or desired.record).tenant, rights, bucket)
 
-    async def _side(self, place: Place) -> Side:
+    async def _current_access(self, place: Place) -> AccessView:
         bucket, rights = await self._objects.rights.judging(place.bucket, fresh=True)
-        return Side(place, bucket.tenant, rights, bucket)
+        return AccessView(place, bucket.tenant, rights, bucket)
 
-    async def _check_fit(self, bucket: Bucket, wanted: Wanted, name: str, tenant: str) -> None:
+    async def _check_destination(
+        self, bucket: Bucket, desired: DesiredBucket, name: str, tenant: str
+    ) -> None:
+        """Refuse a bucket that belongs to the wrong tenant, or would store encrypted objects unencrypted."""
         if bucket.name == name:
-            is_namesake = wanted.is_orphan and bucket.created_us != wanted.record.created_us
-            fits = bucket.tenant == wanted.record.tenant and not is_namesake
+            only_shares_name = desired.is_orphan and bucket.created_us != desired.record.created_us
+            is_expected = bucket.tenant == desired.record.tenant and not only_shares_name
         else:
-            fits = bucket.tenant in (wanted.record.tenant, OPERATORS)
-        await self._check_tenant(bucket, tenant, fits=fits)
-        if wanted.encrypted and not bucket.key_number:
+            is_expected = bucket.tenant in (desired.record.tenant, OPERATORS)
+        await self._check_tenant(bucket, tenant, is_expected=is_expected)
+        if desired.encrypted and not bucket.key_number:
             raise Conflict(
                 f"the backup's bucket {name!r} is encrypted, and {bucket.name!r} is not; encrypt it first, or restore with"
                 " --into a new bucket",
@@ -251,51 +287,58 @@ class BucketsRestore:
                 status=409,
             )
 
-    async def _check_tenant(self, bucket: Bucket, named: str, *, fits: bool) -> None:
-        """CATALOG-3. `fits`: the bucket's tenant need not be named."""
-        if (await self._tenants.find(named)).id == bucket.tenant if named else fits:
+    async def _check_tenant(self, bucket: Bucket, named_tenant: str, *, is_expected: bool) -> None:
+        """The bucket's tenant must be the one that the user named or, if none was named, an expected one (CATALOG-3)."""
+        if (await self._tenants.find(named_tenant)).id == bucket.tenant if named_tenant else is_expected:
             return
         owner = await self._tenants.get(bucket.tenant)
-        way = (
+        alternative = (
             f", or give --tenant {owner.name} to let the users of that tenant read the files" if owner else ""
         )
         raise Conflict(
-            f"bucket {bucket.name!r} belongs to another tenant than {named or 'the one in the backup'};"
-            f" restore with --into ANOTHER-BUCKET{way}",
+            f"bucket {bucket.name!r} belongs to another tenant than {named_tenant or 'the one in the backup'};"
+            f" restore with --into ANOTHER-BUCKET{alternative}",
             code="BucketAlreadyExists",
             status=409,
         )
 
-    async def _expires(self, bucket: Bucket, prefix: bytes) -> bool:
+    async def _has_expiry_rule(self, bucket: Bucket, prefix: bytes) -> bool:
         content = await self._objects.settings.of(bucket, lifecycle.SETTING)
         rules = () if content is None else lifecycle.Lifecycle.decode(content).rules
-        near = (rule for rule in rules if rule.prefix.startswith(prefix) or prefix.startswith(rule.prefix))
-        return any(rule.enabled and (rule.days or rule.date or rule.old_days) for rule in near)
+        overlapping = (
+            rule for rule in rules if rule.prefix.startswith(prefix) or prefix.startswith(rule.prefix)
+        )
+        return any(rule.enabled and (rule.days or rule.date or rule.old_days) for rule in overlapping)
 
-    async def _wanted(self, name: str, state: CatalogState, into: str, tenant: str) -> Wanted:
+    async def _desired_bucket(self, name: str, state: CatalogState, into: str, tenant: str) -> DesiredBucket:
+        """Adapt the saved bucket to another name, another tenant, or a tenant that no longer exists."""
         check_bucket_name(into or name)
-        wanted = _saved(name, state)
-        record = wanted.record
+        desired = _decode_state(name, state)
+        record = desired.record
         if into and into != name:
-            record = replace(self._retitled(record), name=into, created_us=self._replica.env.wall_us())
-            wanted = wanted._replace(record=record).private(
-                f"bucket {into!r} is made like {name!r}, {NOT_FOR_OTHERS}"
+            record = replace(self._with_copy_title(record), name=into, created_us=self._replica.env.wall_us())
+            desired = desired._replace(record=record).as_private_copy(
+                f"bucket {into!r} is made like {name!r}, {WITHOUT_SETTINGS}"
             )
         if tenant and (owner := await self._tenants.find(tenant)).id != record.tenant:
-            return wanted._replace(record=replace(self._retitled(record), tenant=owner.id)).private(
-                f"bucket {record.name!r} is made for tenant {owner.name} like the backup's {name!r}, {NOT_FOR_OTHERS}"
+            return desired._replace(
+                record=replace(self._with_copy_title(record), tenant=owner.id)
+            ).as_private_copy(
+                f"bucket {record.name!r} is made for tenant {owner.name} like the backup's {name!r}, {WITHOUT_SETTINGS}"
             )
         try:
             await self._tenants.check_open(record.tenant)
         except NotFound:
-            wanted = wanted._replace(record=replace(wanted.record, tenant=OPERATORS), is_orphan=True).private(
-                f"the tenant of bucket {name!r} is gone, so {record.name!r} belongs to the operators, {NOT_FOR_OTHERS};"
+            desired = desired._replace(
+                record=replace(desired.record, tenant=OPERATORS), is_orphan=True
+            ).as_private_copy(
+                f"the tenant of bucket {name!r} is gone, so {record.name!r} belongs to the operators, {WITHOUT_SETTINGS};"
                 " `atoll bucket set --tenant` hands it on"
             )
-        return wanted
+        return desired
 
-    def _retitled(self, record: Bucket) -> Bucket:
-        """The copy of a drive must not pass for the drive. The page knows this form of title, and lists it last."""
+    def _with_copy_title(self, record: Bucket) -> Bucket:
+        """A copy must not be mistaken for the original. The web UI recognizes this form of title, and lists it last."""
         if not record.more or TITLE.name not in record.more:
             return record
         today = datetime.fromtimestamp(self._replica.env.wall_us() / SECOND_US, UTC).astimezone()
@@ -307,9 +350,11 @@ class BucketsRestore:
         except NotFound:
             return None
 
-    async def _create(self, wanted: Wanted, encrypted: bool, close: bool, is_reserved: bool) -> Bucket:
-        record = wanted.record
-        more: dict[str, object] = {RESTORING: wanted.mark}
+    async def _create(
+        self, desired: DesiredBucket, encrypted: bool, close: bool, is_reserved: bool
+    ) -> Bucket:
+        record = desired.record
+        more: dict[str, object] = {RESTORING: desired.origin}
         more |= {LOCK: list(Default())} if LOCK in (record.more or {}) else {}
         more |= {TITLE.name: title} if (title := (record.more or {}).get(TITLE.name)) else {}
         more |= {COMPRESS: True} if record.compresses else {}
@@ -317,44 +362,48 @@ class BucketsRestore:
         more |= {RESTORED: 0} if is_reserved else {}
         if encrypted:
             await self._objects.keys.set_up()
-        first = replace(record, more=more, versioning=record.versioning and ENABLED)
-        bucket = await self._buckets.create_like(first, encrypted=encrypted)
+        # Suspended versioning is enabled until `finish`, so that the bucket accepts old versions.
+        initial = replace(record, more=more, versioning=record.versioning and ENABLED)
+        bucket = await self._buckets.create_like(initial, encrypted=encrypted)
         try:
             await self._tenants.check_open(record.tenant)
-        except NotFound:  # TENANT-1
-            if wanted.has_made(bucket):
+        except NotFound:  # the tenant was deleted concurrently (TENANT-1)
+            if desired.is_being_restored_in(bucket):
                 await self._buckets.delete(bucket.name)
             raise
         return bucket
 
-    async def _encrypts_new(self) -> bool:
+    async def _encrypts_new_buckets(self) -> bool:
         policy = await self._objects.keys.policy()
         return self._objects.keys.founding if policy is None else policy.new_buckets
 
     async def _set_rights(self, bucket: Bucket, rights: Mapping[str, str]) -> None:
-        await self._objects.rights.change(bucket.name, await self._translated(rights))
+        await self._objects.rights.change(bucket.name, await self._translate_principals(rights))
 
-    async def _translated(self, rights: Mapping[str, str]) -> dict[str, str]:
-        """The rights with this cluster's ids of principals."""
-        texts, here = without(rights, CLUSTER), self._replica.epoch.cluster_id
-        if PRINCIPALS in texts and (cluster := rights.get(CLUSTER, here)) != here:
+    async def _translate_principals(self, rights: Mapping[str, str]) -> dict[str, str]:
+        """A policy's principal ids derive from the cluster's id. Convert those of another cluster to this one's."""
+        texts, this_cluster = without(rights, CLUSTER), self._replica.epoch.cluster_id
+        if PRINCIPALS in texts and (cluster := rights.get(CLUSTER, this_cluster)) != this_cluster:
             former = texts[PRINCIPALS]
-            ids = {name: await self._principal(name, id, cluster) for name, id in json.loads(former).items()}
+            ids = {
+                name: await self._local_principal_id(name, id, cluster)
+                for name, id in json.loads(former).items()
+            }
             texts[PRINCIPALS] = json.dumps(ids)
             texts[FORMER] = json.dumps([texts[PRINCIPALS], cluster, former])
         return texts
 
-    async def _principal(self, name: str, id: str, cluster: str) -> str:
-        """This cluster's id for a principal of another one. That of a deleted tenant stays, and matches nobody."""
+    async def _local_principal_id(self, name: str, id: str, cluster: str) -> str:
+        """Find the tenant that had this id in `cluster`. The id of a deleted tenant is kept, and matches nobody."""
         owner, slash, user = id.partition("/")
-        async with contextlib.aclosing(self._candidates(name)) as tenants:
+        async with contextlib.aclosing(self._candidate_tenants(name)) as tenants:
             async for tenant in tenants:
                 if owner_of(cluster, tenant) == owner:
                     return owner_of(self._replica.epoch.cluster_id, tenant) + slash + user
         return id
 
-    async def _candidates(self, principal: str) -> AsyncGenerator[bytes, None]:
-        """The ids of all tenants, the likely ones first."""
+    async def _candidate_tenants(self, principal: str) -> AsyncGenerator[bytes, None]:
+        """Yield the ids of all tenants, the likely ones first."""
         yield OPERATORS
         with contextlib.suppress(NotFound):
             yield (await self._tenants.find(principal.removeprefix("arn:aws:iam::").partition(":")[0])).id
@@ -365,7 +414,7 @@ class BucketsRestore:
                 yield tenant.id
 
 
-def _saved(name: str, state: CatalogState) -> Wanted:
+def _decode_state(name: str, state: CatalogState) -> DesiredBucket:
     with reject_malformed(f"the bucket {name[:80]!r}"):
         fields = from_json(state)
         encrypted = check_types(fields.pop("encrypted"), bool)
@@ -380,27 +429,28 @@ def _saved(name: str, state: CatalogState) -> Wanted:
         )
         if not 1 <= record.shards <= MAX_SHARDS or record.versioning not in (NEVER, ENABLED, SUSPENDED):
             raise ValueError
-        _try_reading(record, rights, settings)
-    return Wanted(record, encrypted, rights, settings, [name, record.created_us])
+        _validate_settings(record, rights, settings)
+    return DesiredBucket(record, encrypted, rights, settings, [name, record.created_us])
 
 
-def _try_reading(record: Bucket, rights: Mapping[str, str], settings: Mapping[str, bytes]) -> None:
-    """Raise what requests would raise if these settings were stored."""
+def _validate_settings(record: Bucket, rights: Mapping[str, str], settings: Mapping[str, bytes]) -> None:
+    """Parse every setting now, so that a malformed one fails the restore rather than later requests."""
     check_types(json.loads(rights.get(PRINCIPALS, "{}")), dict[str, str])
     policy_in(rights, record.name)
-    places: dict[type, Mapping[str, Any]] = {
+    values_by_place: dict[type, Mapping[str, Any]] = {
         InRecord: record.more or {},
         InRights: rights,
         InRegister: settings,
     }
     for setting in SETTINGS:
         place = InRegister(lifecycle.SETTING) if setting is LIFECYCLE else setting.place
-        if isinstance(place, InRecord | InRights | InRegister) and place.name in places[type(place)]:
-            setting.load(places[type(place)][place.name])
+        if isinstance(place, InRecord | InRights | InRegister) and place.name in values_by_place[type(place)]:
+            setting.load(values_by_place[type(place)][place.name])
     check_types(list(limits_of(record)), Limits)
 
 
-def _restricting(rights: Mapping[str, str]) -> dict[str, str]:
+def _restrictions_only(rights: Mapping[str, str]) -> dict[str, str]:
+    """Keep the public access block, the object ownership, and the Deny statements of the policy."""
     kept = {name: text for name, text in rights.items() if name in (BLOCK, OWNERSHIP)}
     if POLICY in rights and (denials := denials_of(rights[POLICY])):
         kept |= {name: text for name, text in rights.items() if name in (PRINCIPALS, CLUSTER)} | {

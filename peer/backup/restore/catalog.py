@@ -1,12 +1,18 @@
-"""The steps of a restore that concern no object. Each may be repeated, and must run as the system.
+"""Runs the steps of a restore that concern the catalog, that is, accounts and bucket settings rather than objects.
 
-Everything:  `begin`; `account` for tenants; `bucket` for all, closed; other accounts; `accounts-done`; the buckets; `end`.
-             If buckets are not closed: `begin`; `account` for turns 1 to 3; the buckets; `account` for turn 4; `end`.
-A bucket:    `readers`; `bucket`; its versions; `bucket-done`.
+The restore command sends one `Step` at a time. Each may be repeated, and must run with system permissions. The order is:
 
-CATALOG-1  Accounts are written only between `begin` and `end`, and `begin` needs an empty cluster. So no restore brings
-    a revoked key or a deleted user back into a cluster that is in use. Only one that was refused, and so never was here,
-    may still come after `end`. `accounts-done` acts as an early `end`, as people work while the buckets are filled.
+- One bucket: `readers`, `bucket`, its objects, `bucket-done`.
+- A full restore: `begin`, `account` for tenants, `bucket` for every bucket (closed to clients), `account` for the rest,
+  `accounts-done`, each bucket as above, `end`.
+- A full restore that cannot close buckets: `begin`, `account` for all but links, each bucket, `account` for links, `end`.
+
+The cluster records the progress of a full restore in one row, `Restored`. A step's `Outcome` is "restored", "there" (it
+existed), "missing" (a dry run has work left), or "left" (left out).
+
+CATALOG-1  Accounts are written only between `begin` and `end`, and `begin` requires an empty cluster. So no restore brings a
+    revoked key or a deleted user back into a cluster that is in use. Only an account that was left out, and so has never
+    existed here, may be restored later. `accounts-done` ends this window early, as people work while the buckets fill.
 """
 
 from __future__ import annotations
@@ -35,8 +41,8 @@ from peer.backup.records import (
 )
 from peer.backup.restore.accounts import AccountsRestore
 from peer.backup.restore.buckets import BucketsRestore
-from peer.backup.restore.readers import Readers
-from peer.backup.restore.shares import ended_shares
+from peer.backup.restore.readers import ReaderFinder
+from peer.backup.restore.shares import find_ended_shares
 from peer.backup.restore.steps import Entry, Note, Outcome, Step
 from peer.backup.takeover import BeginAction, decide_begin, invalidates_progress
 from peer.base.times import iso_time
@@ -49,26 +55,29 @@ from peer.objects.versions.from_backup import destination_of
 from peer.replication.replica import Replica
 from ring.levels import CLOSED_LEVEL, GIVEN_LEVEL
 
-AT_ONCE: Final = 8
-LEFT_MOST: Final = 100
+CONCURRENCY: Final = 8
+MAX_LEFT_OUT: Final = 100
 
 
 class CatalogRestore:
-    """`need_masters` raises unless all living peers have a master key."""
-
     def __init__(
-        self, replica: Replica, objects: Objects, accounts: Accounts, need_masters: Callable[[], Awaitable[object]]
-    ) -> None:  # fmt: skip
+        self,
+        replica: Replica,
+        objects: Objects,
+        accounts: Accounts,
+        require_master_keys: Callable[[], Awaitable[object]],
+    ) -> None:
+        """`require_master_keys` raises unless all live peers have a master key for encrypted buckets."""
         self._replica = replica
-        self._people = accounts
-        self._find = objects.buckets.find
+        self._accounts = accounts
+        self._find_bucket = objects.buckets.find
         self._sealer = accounts.sealer
         self._table = BackupTable(replica)
-        self._accounts = AccountsRestore(replica, objects, accounts, need_masters)
-        self._buckets = BucketsRestore(replica, objects, accounts.tenants, need_masters)
+        self._account_restore = AccountsRestore(replica, objects, accounts, require_master_keys)
+        self._bucket_restore = BucketsRestore(replica, objects, accounts.tenants, require_master_keys)
 
     async def run(self, step: Step) -> list[Outcome]:
-        """Take any step but `version`."""
+        """Run any step except `version`, `mend` and `delete`. `step.note` holds its parameters."""
         note = step.note
         try:
             salt = bytes.fromhex(note.salt)
@@ -79,54 +88,58 @@ class CatalogRestore:
         if step.step == "begin":
             return [await self._begin(note, salt, step.dry)]
         if step.step == "end":
-            return [await self._state(note.backup) if step.dry else await self._end(note)]
+            return [await self._describe_restore(note.backup) if step.dry else await self._end(note)]
         if step.step == "shares":
-            return [await self._shares(step)]
+            return [await self._find_ended_shares(step)]
         if step.step == "readers":
-            return [await self._readers(step)]
+            return [await self._find_readers(step)]
         if step.step in ("running", "stopped", "accounts-done") and step.dry:
             return [Outcome("missing")]
-        if step.step in ("running", "stopped"):
+        if step.step in ("running", "stopped"):  # heartbeats for the status
             if note.percent == 100 and note.everything:
-                await self._mark(SETTLED)
+                await self._set_flag(SETTLED)
             await self._table.set_heartbeat(note.percent, step.step == "running")
             return [Outcome("restored")]
-        if step.step == "accounts-done":
-            await self._note_left(await self._begun(), step.entries, [Outcome("left")] * len(step.entries))
-            await self._mark(ACCOUNTS_DONE)
+        if step.step == "accounts-done":  # its entries are the accounts that the command could not read
+            await self._record_left_out(
+                await self._require_begun(), step.entries, [Outcome("left")] * len(step.entries)
+            )
+            await self._set_flag(ACCOUNTS_DONE)
             return [Outcome("restored")]
         if step.step == "open":
-            return [await self._buckets.open(note.into, dry=step.dry)]
+            return [await self._bucket_restore.open(note.into, dry=step.dry)]
         return await self._entries(step)
 
-    async def _mark(self, flag: str) -> None:
+    async def _set_flag(self, flag: str) -> None:
         await self._table.change_restored(
-            lambda now: now._replace(more=(now.more or {}) | {flag: True}) if now else _not_begun()
+            lambda current: (
+                current._replace(more=(current.more or {}) | {flag: True}) if current else _not_begun_error()
+            )
         )
 
     async def _entries(self, step: Step) -> list[Outcome]:
         note = step.note
-        take: Callable[[str, CatalogState], Awaitable[Outcome]]
-        begun = await self._begun() if step.step == "account" and not step.dry else None
+        restore: Callable[[str, CatalogState], Awaitable[Outcome]]
+        progress = await self._require_begun() if step.step == "account" and not step.dry else None
         if step.step == "account":
-            take = partial(self._account, begun=begun)
+            restore = partial(self._restore_account, progress=progress)
         elif step.step == "bucket":
             restored = await self._table.restored() if note.claimed_us and note.everything else None
-            take = partial(
-                self._buckets.before,
+            restore = partial(
+                self._bucket_restore.prepare,
                 into=note.into,
                 prefix=note.prefix,
                 dry=step.dry,
-                everything=note.everything,
+                is_full_restore=note.everything,
                 close=note.close,
                 claimed_us=note.claimed_us if restored and restored.skips_completed else 0,
                 tenant=note.tenant,
             )
         else:
             restored = await self._table.restored() if note.backup else None
-            take = partial(
-                self._buckets.after,
-                as_everything=note.everything
+            restore = partial(
+                self._bucket_restore.finish,
+                matches_full_restore=note.everything
                 or (restored is not None and restored[:2] == (note.backup, note.at_us)),
                 into=note.into,
                 dry=step.dry,
@@ -136,122 +149,132 @@ class CatalogRestore:
                 claimed_us=note.claimed_us,
             )
         outcomes: list[Outcome] = []
-        for at in range(0, len(step.entries), AT_ONCE):
-            taken = (take(entry.key, entry.state) for entry in step.entries[at : at + AT_ONCE])
-            for outcome in await asyncio.gather(*taken, return_exceptions=True):
+        for start in range(0, len(step.entries), CONCURRENCY):
+            batch = (restore(entry.key, entry.state) for entry in step.entries[start : start + CONCURRENCY])
+            for outcome in await asyncio.gather(*batch, return_exceptions=True):
                 if isinstance(outcome, BaseException):
                     raise outcome
                 outcomes.append(outcome)
-        if begun is not None:
-            await self._note_left(begun, step.entries, outcomes)
+        if progress is not None:
+            await self._record_left_out(progress, step.entries, outcomes)
         if step.dry and note.everything:  # the tenants are not there yet
             outcomes = [
-                Outcome(one.outcome, is_complete=one.is_complete) if step.step == "bucket" else one
-                for one in outcomes
+                Outcome(result.outcome, is_complete=result.is_complete) if step.step == "bucket" else result
+                for result in outcomes
             ]
         return outcomes
 
-    async def _readers(self, step: Step) -> Outcome:
+    async def _find_readers(self, step: Step) -> Outcome:
         if not step.entries:
             raise invalid_argument("the step names no bucket")
         bucket, *links = step.entries
-        sources, destination = await self._buckets.sides(bucket.key, bucket.state, step.note)
-        saved = {link.key: link.state for link in links}
-        readers = Readers(self._people, sources, destination, saved, self._replica.env.wall_us())
-        found = await readers.all(step.note.tenant)
+        sources, destination = await self._bucket_restore.access_views(bucket.key, bucket.state, step.note)
+        saved_links = {link.key: link.state for link in links}
+        finder = ReaderFinder(self._accounts, sources, destination, saved_links, self._replica.env.wall_us())
+        readers = await finder.find_all(step.note.tenant)
         if destination.bucket is None:
-            return Outcome("missing", readers=found)
-        return Outcome("there", readers=found, destination=destination_of(destination.bucket))
+            return Outcome("missing", readers=readers)
+        return Outcome("there", readers=readers, destination=destination_of(destination.bucket))
 
-    async def _shares(self, step: Step) -> Outcome:
+    async def _find_ended_shares(self, step: Step) -> Outcome:
         if not step.entries or not isinstance(created_us := step.entries[0].state.get("created_us"), int):
             raise invalid_argument("the step names no bucket")
-        name, present = step.entries[0].key, None
+        name, current = step.entries[0].key, None
         with suppress(NotFound):
-            present = await self._find(name, fresh=True)
-        destination = await self._find(step.note.into or name, fresh=True)
-        return await ended_shares(
-            self._people, name, created_us, present, destination, self._replica.env.wall_us()
+            current = await self._find_bucket(name, fresh=True)
+        destination = await self._find_bucket(step.note.into or name, fresh=True)
+        return await find_ended_shares(
+            self._accounts, name, created_us, current, destination, self._replica.env.wall_us()
         )
 
     async def _begin(self, note: Note, salt: bytes, dry: bool) -> Outcome:
-        before, found = await self._table.restored(), await self._content()
-        state = before.state if before and before.backup_id == note.backup else None
-        begin = decide_begin(state, note.at_us, is_empty=not found)
-        if begin is BeginAction.REFUSE:  # first, as nothing else would help
-            raise _not_empty(found, before)
+        """Start a full restore in an empty cluster, or resume or repeat an earlier one of the same backup."""
+        previous, content = await self._table.restored(), await self._describe_existing_content()
+        state = previous.state if previous and previous.backup_id == note.backup else None
+        decision = decide_begin(state, note.at_us, is_empty=not content)
+        if decision is BeginAction.REFUSE:  # reported first, because fixing the other errors would not help
+            raise _not_empty_error(content, previous)
         need(self._replica.epoch, GIVEN_LEVEL)
-        await self._buckets.need_masters(note.encrypted)
-        if begin is BeginAction.START:
-            return Outcome("missing") if dry else await self._start(note, salt, before)
-        if not dry and (snapshot := note.snapshot):
+        await self._bucket_restore.check_can_encrypt(note.encrypted)
+        if decision is BeginAction.START:
+            return Outcome("missing") if dry else await self._start(note, salt, previous)
+        if not dry and (
+            snapshot := note.snapshot
+        ):  # record whether the backup has changed since the earlier run
             await self._table.change_restored(
-                lambda now: (
-                    now and now.with_snapshot(snapshot, is_behind=invalidates_progress(now.state, snapshot))
+                lambda current: (
+                    current
+                    and current.with_snapshot(
+                        snapshot, is_behind=invalidates_progress(current.state, snapshot)
+                    )
                 )
             )
-        if begin is BeginAction.RESUME:
+        if decision is BeginAction.RESUME:
             return Outcome("there")
         return Outcome("there", "this restore has ended before; accounts stay as they are now")
 
-    async def _start(self, note: Note, salt: bytes, before: Restored | None) -> Outcome:
+    async def _start(self, note: Note, salt: bytes, previous: Restored | None) -> Outcome:
         row = Restored(note.backup, note.at_us, seal(self._sealer, note.backup, Secrets(None, salt)))
         row = row.with_snapshot(note.snapshot, is_behind=False)
-        other = Conflict(
+        conflict = Conflict(
             "another restore has begun meanwhile; let it end", code="ClusterNotEmpty", status=409
         )
 
-        def judge(now: Restored | None) -> Restored | Conflict:
-            return row if now is None or now == before or now[:2] == row[:2] else other
+        def start_unless_raced(current: Restored | None) -> Restored | Conflict:
+            # The first two fields, the backup's id and the restored time, identify a restore.
+            return row if current is None or current == previous or current[:2] == row[:2] else conflict
 
-        await self._table.change_restored(judge)
+        await self._table.change_restored(start_unless_raced)
         if self._replica.epoch.format_level >= CLOSED_LEVEL:
             await self._table.set_heartbeat(0, runs=True)
         return Outcome("restored")
 
-    async def _state(self, backup_id: str) -> Outcome:
+    async def _describe_restore(self, backup_id: str) -> Outcome:
         state = await self._table.restore_state(backup_id)
         return Outcome("missing", cluster=self._replica.epoch.cluster_id, restore=state or UNSET)
 
-    async def _begun(self) -> Restored:
-        if (note := await self._table.restored()) is None:
-            raise _not_begun()
-        return note
+    async def _require_begun(self) -> Restored:
+        if (progress := await self._table.restored()) is None:
+            raise _not_begun_error()
+        return progress
 
-    async def _account(self, key: str, state: CatalogState, begun: Restored | None) -> Outcome:
-        dry = begun is None or (
-            begun.has_accounts and (key not in begun.unrestored_accounts or not _is_single(state))
+    async def _restore_account(self, key: str, state: CatalogState, progress: Restored | None) -> Outcome:
+        """`progress` is None in a dry run. Once the accounts are done, only those left out are written (CATALOG-1)."""
+        dry = progress is None or (
+            progress.has_accounts and (key not in progress.unrestored_accounts or not _has_one_row(state))
         )
-        outcome = await self._accounts.put(key.encode(), state, dry=dry)
-        if outcome.outcome == "missing" and begun is not None:
-            since = "had ended" if begun.complete else "had brought the accounts"
-            return Outcome("left", f"it was removed after this restore {since}")
+        outcome = await self._account_restore.restore(key.encode(), state, dry=dry)
+        if outcome.outcome == "missing" and progress is not None:
+            milestone = "had ended" if progress.complete else "had brought the accounts"
+            return Outcome("left", f"it was removed after this restore {milestone}")
         return outcome
 
-    async def _note_left(
-        self, begun: Restored, entries: Sequence[Entry], outcomes: Sequence[Outcome]
+    async def _record_left_out(
+        self, progress: Restored, entries: Sequence[Entry], outcomes: Sequence[Outcome]
     ) -> None:
-        """CATALOG-1. After the end, none is added."""
-        refused = {
+        """Update the list of accounts that a later run may still restore. Once the accounts are done, it only shrinks."""
+        left_out = {
             entry.key
-            for entry, one in zip(entries, outcomes, strict=True)
-            if one.outcome == "left"
-            and _is_single(entry.state)
-            and (not begun.has_accounts or entry.key in begun.unrestored_accounts)
+            for entry, result in zip(entries, outcomes, strict=True)
+            if result.outcome == "left"
+            and _has_one_row(entry.state)
+            and (not progress.has_accounts or entry.key in progress.unrestored_accounts)
         }
-        brought = {entry.key for entry in entries} - refused
+        handled = {entry.key for entry in entries} - left_out
 
-        def noted(now: Restored | None) -> Restored | None:
-            if now is None or now[:2] != begun[:2]:
-                return now
-            left = sorted({*now.unrestored_accounts, *refused} - brought)[:LEFT_MOST]
-            return now._replace(more=(now.more or {}) | {UNRESTORED_ACCOUNTS: left})
+        def update(current: Restored | None) -> Restored | None:
+            if current is None or current[:2] != progress[:2]:  # another restore has begun
+                return current
+            keys = sorted({*current.unrestored_accounts, *left_out} - handled)[:MAX_LEFT_OUT]
+            return current._replace(more=(current.more or {}) | {UNRESTORED_ACCOUNTS: keys})
 
-        if refused.difference(begun.unrestored_accounts) or brought.intersection(begun.unrestored_accounts):
-            await self._table.change_restored(noted)
+        if left_out.difference(progress.unrestored_accounts) or handled.intersection(
+            progress.unrestored_accounts
+        ):
+            await self._table.change_restored(update)
 
     async def _end(self, note: Note) -> Outcome:
-        """Note that everything is restored, so that this cluster may take the target over."""
+        """Record that the full restore is complete. This cluster may then take over writing the backup."""
         if closed := await closed_buckets(self._replica):
             raise Conflict(
                 f"bucket {closed[0]!r} is still closed; restore it by its name, or open it with"
@@ -260,26 +283,28 @@ class CatalogRestore:
                 status=409,
             )
 
-        def ended(now: Restored | None) -> Restored | Conflict:
-            if now is None or now.backup_id != note.backup:
-                return _not_begun()
-            if note.snapshot == now.state.snapshot:  # TAKEOVER-1
-                now = now.with_snapshot(note.snapshot, is_behind=False)
-            return now._replace(complete=True, used=False)
+        def mark_complete(current: Restored | None) -> Restored | Conflict:
+            if current is None or current.backup_id != note.backup:
+                return _not_begun_error()
+            if (
+                note.snapshot == current.state.snapshot
+            ):  # this run has restored the recorded snapshot (TAKEOVER-1)
+                current = current.with_snapshot(note.snapshot, is_behind=False)
+            return current._replace(complete=True, used=False)
 
-        await self._table.change_restored(ended)
+        await self._table.change_restored(mark_complete)
         return Outcome("restored")
 
-    async def _content(self) -> str:
-        """Name something that an empty cluster does not have; "" if there is nothing."""
-        replica, operators = self._replica, 0
+    async def _describe_existing_content(self) -> str:
+        """Name a bucket, user or tenant of this cluster, or return "" if it is empty. One operator does not count."""
+        replica, user_count = self._replica, 0
         async for name, _ in rows_in(replica, bucket_names(replica.epoch.partition_power)):
             return f"the bucket {name.decode()!r}"
         users, tenants = USERS.table(replica), TENANTS.table(replica)
         async for _, payload in rows_in(replica, users.space):
             user = users.decode(payload)
-            operators += 1
-            if user.role != OPERATOR or operators > 1:
+            user_count += 1
+            if user.role != OPERATOR or user_count > 1:
                 return f"the user {user.name!r}"
         async for id, payload in rows_in(replica, tenants.space):
             if id != OPERATORS:
@@ -287,25 +312,29 @@ class CatalogRestore:
         return ""
 
 
-def _is_single(state: CatalogState) -> bool:
-    """Of a state with several rows, some may have been restored and removed since."""
+def _has_one_row(state: CatalogState) -> bool:
+    """Only such a state is safe to retry. Of several rows, some may have been restored and then deleted on purpose."""
     rows = state.get("rows")
     return not isinstance(rows, dict) or len(rows) == 1
 
 
-def _not_empty(found: str, begun: Restored | None) -> Conflict:
-    way = "restore into a new cluster, or name a bucket"
-    if begun is not None and not begun.complete:
-        time = f"with --at {iso_time(begun.at_us)}" if begun.at_us else "without --at"
-        way = f"a restore of backup {begun.backup_id} {time} is unfinished here: run that again, or {way}"
+def _not_empty_error(content: str, previous: Restored | None) -> Conflict:
+    advice = "restore into a new cluster, or name a bucket"
+    if previous is not None and not previous.complete:
+        time = f"with --at {iso_time(previous.at_us)}" if previous.at_us else "without --at"
+        advice = (
+            f"a restore of backup {previous.backup_id} {time} is unfinished here: run that again, or {advice}"
+        )
     return Conflict(
-        f"everything is restored only into an empty cluster, and this one has {found}; {way}",
-        code="ClusterNotEmpty", status=409,
-    )  # fmt: skip
+        f"everything is restored only into an empty cluster, and this one has {content}; {advice}",
+        code="ClusterNotEmpty",
+        status=409,
+    )
 
 
-def _not_begun() -> Conflict:
+def _not_begun_error() -> Conflict:
     return Conflict(
         "no restore of everything from this backup was begun here; run `atoll backup restore` again",
-        code="RestoreNotBegun", status=409,
-    )  # fmt: skip
+        code="RestoreNotBegun",
+        status=409,
+    )

@@ -1,7 +1,11 @@
-"""Who can read the destination of a restore, and which of them could not read the source.
+"""Lists who can read the destination of a restore, and marks as new those who could not read the source.
 
-CATALOG-3  A restore does not widen who can read, unasked. A reader is new unless it could read the source at the restored
-    time, and still can if that bucket exists. Another user's tenant takes objects only if the restore names it.
+Access can come from the bucket's tenant, its policy and ACL, share links, or a user's own policies and grants. Conditions
+are compared rather than evaluated, so the result errs towards "new". The restore command asks before it admits new readers.
+
+CATALOG-3  A restore does not widen read access without asking. A reader is new unless it could read the source at the
+    restored time and, if that bucket still exists, can read it now. Another user's tenant receives objects only if the
+    restore names that tenant.
 """
 
 from __future__ import annotations
@@ -25,138 +29,164 @@ from peer.backup.restore.steps import Reader
 from peer.objects.heads import ACL, Bucket
 
 
-class Side(NamedTuple):
-    """A place and what decides who reads it. `tenant` is None if it is not known, `bucket` if it does not exist."""
+class AccessView(NamedTuple):
+    """A folder or key in a bucket, with everything that decides who can read it."""
 
     place: Place
     tenant: bytes | None
+    """None if it is unknown."""
     rights: Mapping[str, str]
+    """The texts of the bucket's policy, ACL and related settings."""
     bucket: Bucket | None = None
+    """None if it does not exist."""
 
     @property
     def rules(self) -> list[Rule]:
-        """Those of the bucket's policy and ACL."""
+        """What the bucket's policy and ACL allow and deny at this place."""
         policy = policy_in(self.rights, self.place.bucket)
         rules = list(rules_at(self.place, policy.statements if policy else ()))
-        if policy and policy.is_public and RESTRICT in blocks(self.rights):
+        if (
+            policy and policy.is_public and RESTRICT in blocks(self.rights)
+        ):  # the public access block voids its Allows
             return [rule for rule in rules if rule.effect == DENY]
         if obeys_acls(self.rights) and CANNED[acl := self.rights.get(ACL, "private")]:
+            # A public bucket ACL lets everybody list the keys.
             rules.append(Rule(ALLOW, frozenset([EVERYBODY]), False, LISTING[0], ALL, False, (acl,)))
         return rules
 
 
-class Readers:
-    """`sources`: the source as the backup has it, then as it is now if its bucket exists. `saved_links`: by their keys in
-    `.accounts`, the states that links had at the restored time."""
-
+class ReaderFinder:
     def __init__(
         self,
         accounts: Accounts,
-        sources: Sequence[Side],
-        destination: Side,
+        sources: Sequence[AccessView],
+        destination: AccessView,
         saved_links: Mapping[str, CatalogState],
         now_us: int,
     ) -> None:
+        """`sources` has the source as it was backed up, followed by the source as it is now if its bucket exists.
+        `saved_links` has share links as they were at the restored time, by their keys in the backup."""
         self._accounts = accounts
         self._sources = sources
-        self._source = sources[-1]
+        self._latest_source = sources[-1]
         self._destination = destination
         self._saved_links = saved_links
         self._now_us = now_us
 
-    async def all(self, named_tenant: str) -> list[Reader]:
-        """The tenant comes first. It is not new if the restore has named it."""
-        id = self._destination.tenant
-        tenant = None if id is None else await self._accounts.tenants.get(id)
-        is_other = any(source.tenant != id for source in self._sources)
+    async def find_all(self, named_tenant: str) -> list[Reader]:
+        """The first reader is the destination's tenant. It is not new if the restore has named it."""
+        tenant_id = self._destination.tenant
+        tenant = None if tenant_id is None else await self._accounts.tenants.get(tenant_id)
+        is_other_tenant = any(source.tenant != tenant_id for source in self._sources)
         who = f"the users of tenant {tenant.name}" if tenant else "a tenant that is gone"
-        readers = [Reader(who, is_other and not named_tenant), *self._by_rules()]
-        readers += [reader async for reader in self._by_links()]
-        if tenant and not is_other and self._source.place != self._destination.place:
+        readers = [Reader(who, is_other_tenant and not named_tenant), *self._readers_by_policy_or_acl()]
+        readers += [reader async for reader in self._readers_by_link()]
+        # Within one tenant, a restricted user may have access to the destination but not to the source.
+        if tenant and not is_other_tenant and self._latest_source.place != self._destination.place:
             users = [user async for user in self._accounts.groups.users(tenant.id)]
-            readers += [reader for some in await in_batches(self._by_limits, users) for reader in some]
+            readers += [
+                reader for of_user in await in_batches(self._restricted_readers, users) for reader in of_user
+            ]
         return readers
 
-    def _by_rules(self) -> Iterator[Reader]:
+    def _readers_by_policy_or_acl(self) -> Iterator[Reader]:
         destination, rules = self._destination, self._destination.rules
-        names = {id: name for name, id in json.loads(destination.rights.get(PRINCIPALS, "{}")).items()}
-        new = {rule for source in self._sources for rule in lacking(ALLOW, rules, source.rules)}
+        names_by_id = {id: name for name, id in json.loads(destination.rights.get(PRINCIPALS, "{}")).items()}
+        new_allows = {rule for source in self._sources for rule in lacking(ALLOW, rules, source.rules)}
         for rule in (rule for rule in rules if rule.effect == ALLOW):
             is_public = rule.others or EVERYBODY in rule.who
-            who = "the public" if is_public else ", ".join(sorted(names.get(id, id) for id in rule.who))
-            yield Reader(who if rule.action in READING else f"{who} (the names)", rule in new)
+            who = "the public" if is_public else ", ".join(sorted(names_by_id.get(id, id) for id in rule.who))
+            yield Reader(who if rule.action in READING else f"{who} (the names)", rule in new_allows)
         if any(lacking(DENY, source.rules, rules) for source in self._sources):
-            yield Reader(f"those whom a Deny in the bucket's policy kept from {self._source.place}", True)
+            yield Reader(
+                f"those whom a Deny in the bucket's policy kept from {self._latest_source.place}", True
+            )
         saved = self._sources[0]
         if saved.place == destination.place and obeys_acls(destination.rights) > obeys_acls(saved.rights):
             yield Reader("the public, if objects have ACLs, which the bucket ignored then", True)
 
-    async def _by_links(self) -> AsyncIterator[Reader]:
-        former: dict[object, list[tuple[Link, tuple[str, bool]]]] = {}
-        for link, part in await self._links(self._source):
-            former.setdefault(link.to or link.id, []).append((link, part))
-        for link, part in await self._links(self._destination):
-            opened = f"{link.bucket}/{link.key.decode(errors='replace')}"
+    async def _readers_by_link(self) -> AsyncIterator[Reader]:
+        """A share has a recipient (`link.to`), and a link works for anybody who has it. Its reader is new unless a link
+        for the same audience exposes the same keys at the source, and already did at the restored time."""
+        source_links: dict[object, list[tuple[Link, tuple[str, bool]]]] = {}
+        for link, keys in await self._links_into(self._latest_source):
+            source_links.setdefault(link.to or link.id, []).append((link, keys))
+        for link, keys in await self._links_into(self._destination):
+            path = f"{link.bucket}/{link.key.decode(errors='replace')}"
             if link.to is None:
-                who = f"whoever has the link to {opened}"
+                who = f"whoever has the link to {path}"
             elif name := await self._accounts.shares.name_of(link.to):
-                who = f"{'user' if link.to.user else 'group'} {name} (by the share of {opened})"
-            else:
+                who = f"{'user' if link.to.user else 'group'} {name} (by the share of {path})"
+            else:  # the recipient was deleted
                 continue
-            for old, old_part in former.get(link.to or link.id, ()):
-                if _includes(old_part, part) and (old.id == link.id or old.moving is None):
-                    key = LINKS.prefix.decode() + (old.user + old.id).hex()
-                    yield Reader(who, not _is_as_saved(old, self._saved_links.get(key)), key)
+            for source_link, source_keys in source_links.get(link.to or link.id, ()):
+                if _includes(source_keys, keys) and (source_link.id == link.id or source_link.moving is None):
+                    backup_key = LINKS.prefix.decode() + (source_link.user + source_link.id).hex()
+                    yield Reader(
+                        who, not _is_unchanged(source_link, self._saved_links.get(backup_key)), backup_key
+                    )
                     break
             else:
                 yield Reader(who, True)
 
-    async def _links(self, side: Side) -> list[tuple[Link, tuple[str, bool]]]:
-        """The links and shares that may show something there, and what. Restored files can revive one that has ended."""
-        if side.bucket is None:
+    async def _links_into(self, view: AccessView) -> list[tuple[Link, tuple[str, bool]]]:
+        """Return the links and shares that may expose keys at this place, each with those keys."""
+        if view.bucket is None:
             return []
         links = []
-        for link in await self._accounts.links.into(side.bucket, ROOT_USER, fresh=True):
-            if link.receives or _working(link).has_expired(self._now_us):
+        for link in await self._accounts.links.into(view.bucket, ROOT_USER, fresh=True):
+            if link.receives or _after_restore(link).has_expired(self._now_us):  # upload-only, or expired
                 continue
-            ends: list[Link | Moving] = [link, link.moving] if link.moving else [link]
-            for end in ends:
-                part = side.place.part(end.key.decode(errors="replace"), link.is_prefix)
-                if part and end.bucket_id == side.bucket.id:
-                    links.append((link, part))
+            # While a link's files are being moved, it counts at both the old and the new location.
+            locations: list[Link | Moving] = [link, link.moving] if link.moving else [link]
+            for location in locations:
+                keys = view.place.part(location.key.decode(errors="replace"), link.is_prefix)
+                if keys and location.bucket_id == view.bucket.id:
+                    links.append((link, keys))
         return links
 
-    async def _by_limits(self, user: User) -> list[Reader]:
-        """The user, or else its keys, if policies or grants allow them more at the destination."""
+    async def _restricted_readers(self, user: User) -> list[Reader]:
+        """Return the user, or else those of its access keys, that can read more at the destination than at the source."""
         credentials = self._accounts.credentials
         principal = await credentials.without_session(user.id, ())
-        if principal and self._gains(replace(principal, grants=None)):
+        if principal and self._gains_access(replace(principal, grants=None)):
             return [Reader(f"user {user.name} (by a policy)", True)]
         readers = []
         for key in await self._accounts.keys.of(user.id):
-            is_limited = key.grants is not None or has_policies(key)
-            if is_limited and (holder := await credentials.of_key(key.id)) and self._gains(holder.principal):
+            is_restricted = key.grants is not None or has_policies(key)
+            if (
+                is_restricted
+                and (holder := await credentials.of_key(key.id))
+                and self._gains_access(holder.principal)
+            ):
                 readers.append(Reader(f"access key {key.id} of {user.name}", True))
         return readers
 
-    def _gains(self, principal: Principal) -> bool:
-        source, destination = self._source.place, self._destination.place
-        possible, more = {*READING, *LISTING}, set[str]()
+    def _gains_access(self, principal: Principal) -> bool:
+        """An action needs the consent of every layer of policies, and of the grants. Any of them can add access."""
+        source, destination = self._latest_source.place, self._destination.place
+        allowed_actions, gained_actions = {*READING, *LISTING}, set[str]()
         for statements in layers_of(principal).statements if principal.limits else ():
-            before, after = list(rules_at(source, statements)), list(rules_at(destination, statements))
-            possible &= allowed(after)
-            more |= gained(before, after)
-        had, has = _granted(principal, source), _granted(principal, destination)
-        if not all(any(_includes(old, part) for old in had) for part in has):
-            return bool(possible)
-        return bool(has and possible & more)
+            at_source, at_destination = (
+                list(rules_at(source, statements)),
+                list(rules_at(destination, statements)),
+            )
+            allowed_actions &= allowed(at_destination)
+            gained_actions |= gained(at_source, at_destination)
+        source_keys, destination_keys = (
+            _granted_keys(principal, source),
+            _granted_keys(principal, destination),
+        )
+        if not all(any(_includes(old, new) for old in source_keys) for new in destination_keys):
+            return bool(allowed_actions)  # the grants cover more keys at the destination
+        return bool(destination_keys and allowed_actions & gained_actions)
 
 
-def _granted(principal: Principal, place: Place) -> list[tuple[str, bool]]:
-    if principal.grants is None:
+def _granted_keys(principal: Principal, place: Place) -> list[tuple[str, bool]]:
+    if principal.grants is None:  # not restricted by grants
         return [("", True)]
     grants = (grant for grant in principal.grants if grant.read and grant.bucket in ("", place.bucket))
-    return [part for grant in grants if (part := place.part(grant.prefix, True))]
+    return [keys for grant in grants if (keys := place.part(grant.prefix, True))]
 
 
 def _includes(outer: tuple[str, bool], inner: tuple[str, bool]) -> bool:
@@ -164,18 +194,19 @@ def _includes(outer: tuple[str, bool], inner: tuple[str, bool]) -> bool:
     return inner[0].startswith(key) if is_prefix else inner == outer
 
 
-def _working(link: Link) -> Link:
+def _after_restore(link: Link) -> Link:
+    """A link that ended because its files were deleted can work again once they are restored."""
     return link.revived() if link.lost_files else link
 
 
-def _is_as_saved(link: Link, state: CatalogState | None) -> bool:
-    """Whether the link led to the same name then, and has since been neither prolonged nor freed of its password."""
-    if state is None:
+def _is_unchanged(link: Link, saved_state: CatalogState | None) -> bool:
+    """Whether the link still has its saved path, has not been extended, and has not lost its password."""
+    if saved_state is None:
         return False
     with reject_malformed("a link"):
-        (saved,) = from_json(state["rows"]).values()
+        (saved,) = from_json(saved_state["rows"]).values()
         return (
             (saved["bucket"], saved["key"]) == (link.bucket, link.key)
-            and saved["until_us"] in (0, _working(link).until_us)
+            and saved["until_us"] in (0, _after_restore(link).until_us)
             and bool(link.password or not saved["password"])
         )

@@ -1,4 +1,24 @@
-"""What a restore sends to the cluster, step by step, and what it is answered."""
+"""The requests and responses of the restore API, through which `atoll backup restore` sends a backup to the cluster.
+
+The command reads the backup itself, and sends it as a series of `Step` requests. Each has a kind (`Step.step`), a list of
+`Entry` items from the backup, and its parameters in a `Note`. The response is `Outcomes`. The kinds are:
+
+    begin, end        start and complete a restore of everything, which requires an empty cluster
+    account           restores users, keys, links and other account records
+    accounts-done     declares that all accounts have been sent
+    readers           asks who could read the destination
+    bucket            creates or checks the destination bucket; a closed one answers 503 to clients
+    version, mend     restore versions of objects; `mend` only repairs the bytes of existing ones
+    delete            deletes objects that did not exist at the restored time
+    bucket-done       gives the bucket its remaining settings, and opens it
+    open              opens a closed bucket without finishing it
+    shares            asks which links and shares ended when the bucket was removed
+    running, stopped  report the progress, for the cluster's status
+
+The docstrings below are published in the OpenAPI document. One that starts with kinds of steps, such as "begin, end:",
+describes a field that only those steps use. In them, "target" is the place where the backup is stored, and "claim" is the
+time up to which the backup is complete. An outcome of "there" means that the entry existed already.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +29,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType, field
 from peer.backup.takeover import RestoreState
 from peer.backup.target.snapshots import Snapshot
 
-ENTRIES_MOST: Final = 1000
+MAX_ENTRIES: Final = 1000
 
 
 class Entry(Struct):
@@ -93,7 +113,7 @@ class Step(Struct):
     has one outcome; its entries are a bucket, with an empty state if that is lost, and links. running, stopped: tell status
     of the restore, at least once a minute. open: opens the closed bucket `into` as it is. accounts-done: a further run
     brings back no account or link that is removed from now on; its entries are those that could not be read."""
-    entries: Annotated[list[Entry], Meta(max_length=ENTRIES_MOST)] = []
+    entries: Annotated[list[Entry], Meta(max_length=MAX_ENTRIES)] = []
     dry: bool = False
     """Only say what it would do."""
     note: Note = field(default_factory=Note)
