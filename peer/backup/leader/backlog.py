@@ -386,7 +386,9 @@ class Backlog:
                 if job.noted[row] == ballot:
                     del job.noted[row]
             order = job.order._replace(lane=0, distrusted=job.order.distrusted if job.watchers else ())
-            rerun = Job(order, job.partition, job.rerun_round, job.noted, True, watchers=job.watchers)
+            rerun = Job(
+                order, job.partition, job.rerun_round, job.noted, is_urgent=True, watchers=job.watchers
+            )
             rerun.first_change_us = job.first_change_us
             self._jobs[order[:3]] = rerun
             self.hold(rerun.round)
@@ -416,9 +418,8 @@ class Backlog:
             for watcher in watchers:
                 watcher(None)
         delay_s = Backoff(self._options.retry_s, max_delay_s).pause_s(job.failures - 1)
-        if (
-            cause == "outrun"
-        ):  # the object is replaced faster than it is copied, and each try uploads for minutes
+        if cause == "outrun":
+            # The object is replaced faster than it is copied, and each try uploads for minutes.
             delay_s = self._options.max_retry_s * min(5 * job.failures, 15)
         timer = self._env.call_later(delay_s, partial(self._retry, job))
         if cause in GLOBAL_CAUSES:

@@ -60,9 +60,8 @@ class ChangeResolver:
         if unknown_ids or changed_buckets:
             any_deleted = await self.list_buckets()
             if any_deleted or changed_buckets - {bucket.name for bucket in self._buckets.values()}:
-                missed = frozenset(
-                    [ACCOUNTS]
-                )  # share links into a deleted bucket end without a journal entry
+                # Share links into a deleted bucket end without a journal entry.
+                missed = frozenset([ACCOUNTS])
         for bucket_id in sorted(unknown_ids - self._buckets.keys()):
             self._deleted_buckets[bucket_id] = None
             missed = EVERYTHING  # the bucket's name is unknown

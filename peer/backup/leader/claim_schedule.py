@@ -59,21 +59,17 @@ class ClaimSchedule:
         self._required_round = max(self._required_round, round)
 
     def is_write_due(self, round: Round, now_s: float) -> bool:
-        if self.written_round < self._requested_round <= round.number:
+        fulfils_request = self.written_round < self._requested_round <= round.number
+        claims_catalog_change = self.written_us < self.catalog_changed_us <= round.time_us
+        covers_catalog_change = self._written_covered_us < self.catalog_changed_us <= self.covered_us
+        if fulfils_request or claims_catalog_change or covers_catalog_change:
             return True
-        if (
-            self.written_us < self.catalog_changed_us <= round.time_us
-            or self._written_covered_us < self.catalog_changed_us <= self.covered_us
-        ):
-            return True
+        has_news = self.written_round < max(self.copied_round, self._required_round)
+        is_quiet = round.number > self.changed_round
+        may_be_early = is_quiet and self._early_s < (MAX_EARLY_CLAIMS - 1) * CLAIM_INTERVAL_S
+        interval_s = QUIET_CLAIM_INTERVAL_S if may_be_early else CLAIM_INTERVAL_S
         age_s = now_s - self._written_s
-        may_be_early = (
-            round.number > self.changed_round and self._early_s < (MAX_EARLY_CLAIMS - 1) * CLAIM_INTERVAL_S
-        )
-        is_due = self.written_round < max(self.copied_round, self._required_round) and age_s >= (
-            QUIET_CLAIM_INTERVAL_S if may_be_early else CLAIM_INTERVAL_S
-        )
-        return is_due or age_s >= self._idle_interval_s
+        return (has_news and age_s >= interval_s) or age_s >= self._idle_interval_s
 
     def record_write(self, round: Round, now_s: float) -> None:
         early_s = self._early_s + CLAIM_INTERVAL_S - (now_s - self._written_s)

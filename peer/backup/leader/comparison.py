@@ -497,12 +497,8 @@ class Comparison:
             ):
                 self._count_done(1, summary.size)
                 continue
-            batch.append(
-                (
-                    Order(area, summary.key, False, lane_of(self._options, summary.size, summary.versions)),
-                    summary.size,
-                )
-            )
+            lane = lane_of(self._options, summary.size, summary.versions)
+            batch.append((Order(area, summary.key, lane=lane), summary.size))
             await self._flush(batch, BATCH_SIZE, is_certain=is_certain)
 
         # The remaining folders exist only at the target. A long key cannot be read from its shortened folder name, and
@@ -609,11 +605,10 @@ class Comparison:
         if folder not in self._folders_with_loss:
             if len(self._folders_with_loss) < MAX_REMEMBERED_FOLDERS:
                 self._folders_with_loss.add(folder)
-            self._add_finding(
-                f"{display_name(_order_for_folders(key_of(folder)[0], [folder]))}: {description}"
-                if folder
-                else description
-            )
+            if folder:
+                order = _order_for_folders(key_of(folder)[0], [folder])
+                description = f"{display_name(order)}: {description}"
+            self._add_finding(description)
 
     async def _withdraw_claim(self, folder: str = "", damaged: Sequence[str] = ()) -> None:
         self._block_claims()
@@ -662,7 +657,7 @@ class Comparison:
         if not (damaged := self._filter_new_damage(verified.damaged)):
             return
         repairable = tuple(file.name for file in damaged if file.current)
-        order = Order(key_of(folder.name)[0], folder.name.encode(), True, 0, repairable)
+        order = Order(key_of(folder.name)[0], folder.name.encode(), by_folder=True, distrusted=repairable)
         example = next((file for file in damaged if file.current), damaged[0])
         lasting_loss = (
             "" if len(repairable) == len(damaged) else "; an earlier state of it cannot be restored"
@@ -692,4 +687,4 @@ async def _has_prunable_files(folder: Listing, pruning: Pruning) -> bool:
 def _order_for_folders(area: str, folders: list[str]) -> Order:
     """Return an order for the key of the first folder, or for all folders by name if their names are shortened."""
     _, key, is_full_key = key_of(folders[0])
-    return Order(area, key) if is_full_key else Order(area, "\n".join(folders).encode(), True)
+    return Order(area, key) if is_full_key else Order(area, "\n".join(folders).encode(), by_folder=True)

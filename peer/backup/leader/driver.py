@@ -92,7 +92,8 @@ class Leader:
         self._wake_claim_task, self._caught_up = asyncio.Event(), asyncio.Event()
         self._caught_up_round = 0
         for folder, names in stored.damaged:  # the previous leader may not have repaired these files
-            self.backlog.add(Order(key_of(folder)[0], folder.encode(), True, 0, tuple(names)), None, 0)
+            order = Order(key_of(folder)[0], folder.encode(), by_folder=True, distrusted=tuple(names))
+            self.backlog.add(order, partition=None, round=0)
 
     @classmethod
     async def take_lead(cls, host: LeaderHost, target: BackupInstance, reported_us: int) -> Self:
@@ -209,9 +210,8 @@ class Leader:
             self._coverage.record_copy(bucket, job.round, job.first_change_us, changed_us)
         if done.wrote and area in (ACCOUNTS, BUCKETS):
             self.claims.schedule.catalog_changed_us = max(self.claims.schedule.catalog_changed_us, changed_us)
-        if (
-            done.wrote and changed_us > self._round_began_us
-        ):  # only a later round's claim includes this change
+        if done.wrote and changed_us > self._round_began_us:
+            # Only a later round's claim includes this change.
             self.claims.schedule.require_eventually(self.round_number + 1)
 
     def _on_job_done(self, wrote: bool, witnesses: Sequence[str]) -> None:
@@ -275,9 +275,8 @@ class Leader:
 
     async def _store_claim(self, round: events.Round) -> None:
         async with self.register.lock:
-            if (
-                self.claims.phase is ClaimPhase.STORING
-            ):  # it may have been withdrawn during the wait for the lock
+            if self.claims.phase is ClaimPhase.STORING:
+                # It may have been withdrawn during the wait for the lock.
                 await self.register.store(
                     complete_us=round.time_us,
                     left_out=tuple(self.changes.left_out),
@@ -367,9 +366,8 @@ class Leader:
                 # The target answers again. Other failures stay in the status until the comparison succeeds.
                 if not backoff_s or self.failures.by_activity[activity].cause in (*GLOBAL_CAUSES, "peers"):
                     self.failures.clear(activity)
-                if (
-                    self.claims.was_complete_us
-                ):  # the target was unplugged, and an older disk may have come back
+                if self.claims.was_complete_us:
+                    # The target was unplugged, and an older disk may have come back.
                     await self._monitor.check_witnesses()
                 await comparison.run()
                 if comparison.plan.fills_gap:

@@ -95,9 +95,8 @@ class InventoryWriter:
     async def _line_for_loss(self, loss: Loss) -> Line:
         """Apply INVENTORY-3. An `until_us` of 0 means that the span is open."""
         line, until_us = loss.line, loss.until_us
-        if (
-            not until_us and loss.vacant and not await self._is_in_cluster(line)
-        ):  # neither side has the version
+        if not until_us and loss.vacant and not await self._is_in_cluster(line):
+            # Neither side has the version.
             until_us = max(self._clock_offset_us + round(self._env.now() * SECOND_US), line.time_us + 1)
         # A closed span is lost for good, unless the same state was copied again. Report it only the first time.
         if until_us and not loss.repeated and not (line.lost and line.until_us):

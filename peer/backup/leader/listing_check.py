@@ -53,9 +53,8 @@ class ListingCheck:
         """Whether the key exists in the cluster, and all its versions are older than the comparison."""
         with suppress(BucketNotCovered):
             items = items_of(self._target.area(order.area), order.key)
-            return {max(item.modified_us, item.restored_us) < self._began_us async for item in items} == {
-                True
-            }
+            are_older = {max(item.modified_us, item.restored_us) < self._began_us async for item in items}
+            return are_older == {True}
         return False
 
 

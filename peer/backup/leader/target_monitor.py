@@ -61,9 +61,8 @@ class TargetMonitor:
         earlier_witnesses = self.witnesses.names()
         await target.lineage.advance(time_us)  # writes the claim's serial number (LINEAGE-1)
         claim_file = await marks.write_claim(target.store, time_us, target.backup.buckets, left_out, cover)
-        if (
-            not await self.check_witnesses()
-        ):  # rolled back just now, and the claim may have arrived after that
+        if not await self.check_witnesses():
+            # Rolled back just now, and the claim may have arrived after that.
             with suppress(AtollError):
                 await target.store.delete(claim_file)
             return False

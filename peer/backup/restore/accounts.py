@@ -131,55 +131,59 @@ class AccountsRestore:
         return Outcome("missing" if dry else "restored")
 
     async def _restore_row(self, kind: Kind, column: bytes, record: Any, dry: bool) -> Outcome:
-        # A dry run checks the cluster's format level too, so that a restore can find out before it begins.
-        need(self._replica.epoch, max(kind.level, level_of(record)))
-        if isinstance(record, User | Provider) and LAPSE in (record.more or {}):
-            need(self._replica.epoch, LAPSE_LEVEL)
+        # Also in a dry run, so that a restore finds out before it begins.
+        self._require_format_level(kind, record)
         table = kind.table(self._replica)
         existing = await table.get(column)
         if dry:
             return Outcome("missing" if existing is None else "there")
-        if existing is None and isinstance(record, AccessKey | Proof | Link):
-            if isinstance(record, Link):
-                find_bucket, bucket_name = RowReader(self._replica).bucket, record.bucket
-                if (
-                    record := await rebind_link(
-                        record, find_bucket, portable_bucket_id, lambda bucket: bucket.id
-                    )
-                ) is None:
-                    return Outcome(
-                        "left", f"a link or share leads into bucket {bucket_name!r}, which was not restored"
-                    )
-            if refusal := await self._admit_credential(record):
-                return Outcome("left", refusal)
-        overwrites = isinstance(record, Tenant) and record.id == OPERATORS  # every cluster has this one
-        if kind is SUBJECTS:  # who has signed in here before the restore returns to the former account
-            overwrites = await self._tables.users.get(record.id) is not None
-        async with (
-            self._links.entering(record) if existing is None and isinstance(record, Link) else nullcontext()
-        ):
+        is_new = existing is None
+        if is_new and isinstance(record, Link):
+            bucket_name, record = record.bucket, await self._attach_to_restored_bucket(record)
+            if record is None:
+                return Outcome(
+                    "left", f"a link or share leads into bucket {bucket_name!r}, which was not restored"
+                )
+        is_credential = isinstance(record, AccessKey | Proof | Link)
+        if is_new and is_credential and (refusal := await self._admit_credential(record)):
+            return Outcome("left", refusal)
+
+        overwrites = await self._should_overwrite(kind, record)
+        async with self._links.entering(record) if is_new and isinstance(record, Link) else nullcontext():
             stored = await table.change(
                 column, lambda current: record if current is None or overwrites else current
             )
-        if isinstance(record, Target) and stored is not None and stored.created_us != record.created_us:
-            return Outcome("left", f"this cluster has its own webhook target {record.name!r}, which stays")
-        if isinstance(record, Provider) and stored is not None and stored.created_us != record.created_us:
-            return Outcome("left", f"this cluster has its own provider {record.name!r}, which stays")
-        if isinstance(record, Provider) and existing is None and record.label and not record.sealed:
-            warning = (
-                f"provider {record.name!r} has no secret; if it needs one: `atoll provider set --secret-file`"
-            )
-            return Outcome("restored", warning)
-        if isinstance(record, Policy | Group) and stored is not None and stored[:3] != record[:3]:
-            label = f"{type(record).__name__.lower()} {record.name!r}"
+
+        if conflict := _describe_conflict(record, stored):
+            return Outcome("left", conflict)
+        if is_new and _lacks_sign_in_secret(record):
             return Outcome(
-                "left",
-                f"this cluster has another {label}, which stays, and also binds restored users and keys",
+                "restored",
+                f"provider {record.name!r} has no secret; if it needs one: `atoll provider set --secret-file`",
             )
-        notes = (
-            await self._index_names(stored) if isinstance(stored, User | Tenant) and not overwrites else []
-        )
+        notes = []
+        if isinstance(stored, User | Tenant) and not overwrites:
+            notes = await self._index_names(stored)
         return Outcome("there" if stored == existing else "restored", "; ".join(notes))
+
+    def _require_format_level(self, kind: Kind, record: Any) -> None:
+        """Raise unless the cluster's storage format is new enough for this record."""
+        need(self._replica.epoch, max(kind.level, level_of(record)))
+        if isinstance(record, User | Provider) and LAPSE in (record.more or {}):
+            need(self._replica.epoch, LAPSE_LEVEL)
+
+    async def _attach_to_restored_bucket(self, link: Link) -> Link | None:
+        """A restored bucket has a new id. Return the link with that id, or None if the bucket was not restored."""
+        return await rebind_link(
+            link, RowReader(self._replica).bucket, portable_bucket_id, lambda bucket: bucket.id
+        )
+
+    async def _should_overwrite(self, kind: Kind, record: Any) -> bool:
+        if kind is SUBJECTS:
+            # This row maps a single sign-on identity to a user. Someone who signed in here before the restore returns
+            # to their former account.
+            return await self._tables.users.get(record.id) is not None
+        return isinstance(record, Tenant) and record.id == OPERATORS  # every cluster starts with this tenant
 
     async def _admit_credential(self, record: AccessKey | Proof | Link) -> str:
         """Return why a key, second factor or link cannot be restored, or "" if it can.
@@ -221,6 +225,25 @@ class AccountsRestore:
                 )
             await _reserve_name(emails, record.email, record)
         return notes
+
+
+def _describe_conflict(record: Any, stored: Any) -> str:
+    """Return a message if the cluster has kept a different record of the same name, and "" otherwise."""
+    if stored is None:
+        return ""
+    if isinstance(record, Target) and stored.created_us != record.created_us:
+        return f"this cluster has its own webhook target {record.name!r}, which stays"
+    if isinstance(record, Provider) and stored.created_us != record.created_us:
+        return f"this cluster has its own provider {record.name!r}, which stays"
+    if isinstance(record, Policy | Group) and stored[:3] != record[:3]:  # tenant, name and content
+        label = f"{type(record).__name__.lower()} {record.name!r}"
+        return f"this cluster has another {label}, which stays, and also binds restored users and keys"
+    return ""
+
+
+def _lacks_sign_in_secret(record: Any) -> bool:
+    """People sign in through a provider that has a label. An unencrypted backup omits its secret."""
+    return isinstance(record, Provider) and bool(record.label) and not record.sealed
 
 
 def _expected_column(record: Any, default: bytes) -> bytes:

@@ -136,10 +136,7 @@ class BucketsRestore:
         bucket = await self._find(desired.record.name)
         is_new = bucket is None
         if bucket is None:
-            need(self._replica.epoch, CLOSED_LEVEL if close else RESTORE_LEVEL)
-            if policy := policy_in(desired.rights, desired.record.name):  # NAMES-2
-                need(self._replica.epoch, policy.level)
-                need_level(self._replica.epoch, desired.rights[POLICY])
+            self._require_format_level(desired, close)
             if dry:
                 return Outcome("missing", desired.note)
             # A full restore ignores the cluster's policy of encrypting new buckets.
@@ -149,24 +146,34 @@ class BucketsRestore:
         if claimed_us and (bucket.more or {}).get(RESTORED) == claimed_us:
             return Outcome("there", is_complete=True)
         await self._check_destination(bucket, desired, name, tenant)
-        if not desired.is_being_restored_in(bucket):
+        if not desired.is_being_restored_in(bucket):  # it keeps its own settings
             warning = EXPIRY_WARNING if await self._has_expiry_rule(bucket, prefix.encode()) else ""
             return Outcome(
                 "there", warning, destination=destination_of(bucket), is_closed=bucket.is_closed or UNSET
             )
         if not dry:
             await self._set_rights(bucket, _restrictions_only(desired.rights))
+        return Outcome(
+            "restored" if is_new else "there",
+            await self._notes_for_user(bucket, desired),
+            destination=destination_of(bucket),
+            is_closed=bucket.is_closed or UNSET,
+        )
+
+    def _require_format_level(self, desired: DesiredBucket, close: bool) -> None:
+        """Raise unless the cluster's storage format is new enough for the bucket, and for its policy (NAMES-2)."""
+        need(self._replica.epoch, CLOSED_LEVEL if close else RESTORE_LEVEL)
+        if policy := policy_in(desired.rights, desired.record.name):
+            need(self._replica.epoch, policy.level)
+            need_level(self._replica.epoch, desired.rights[POLICY])
+
+    async def _notes_for_user(self, bucket: Bucket, desired: DesiredBucket) -> str:
         notes = [desired.note] if desired.note else []
         if not bucket.key_number and await self._encrypts_new_buckets():
             notes.append(
                 f"bucket {bucket.name!r} is plain, as in the backup; see `atoll bucket set --encrypt`"
             )
-        return Outcome(
-            "restored" if is_new else "there",
-            "; ".join(notes),
-            destination=destination_of(bucket),
-            is_closed=bucket.is_closed or UNSET,
-        )
+        return "; ".join(notes)
 
     async def finish(
         self,
@@ -193,7 +200,8 @@ class BucketsRestore:
         if destination not in ("", destination_of(bucket)):
             raise destination_changed(bucket.name)
         is_reserved = RESTORED in (bucket.more or ()) and not matches_full_restore
-        if not desired.is_being_restored_in(bucket) or (prefix and (bucket.is_closed or is_reserved)):
+        stays_incomplete = prefix and (bucket.is_closed or is_reserved)  # only some of its keys were restored
+        if not desired.is_being_restored_in(bucket) or stays_incomplete:
             return Outcome("there", is_closed=bucket.is_closed or UNSET)
         if is_reserved:
             reason = "the unfinished restore of everything may bring other files or rights; repeat it to finish this bucket"
@@ -204,6 +212,10 @@ class BucketsRestore:
                 "this state of the backup is itself half restored; give an earlier --at",
                 is_closed=True,
             )
+        await self._apply_settings_and_open(bucket, desired, claimed_us)
+        return Outcome("restored")
+
+    async def _apply_settings_and_open(self, bucket: Bucket, desired: DesiredBucket, claimed_us: int) -> None:
         for setting, content in desired.settings.items():
             await self._objects.settings.set(bucket.name, setting, content)
         await self._set_rights(bucket, desired.rights)
@@ -218,7 +230,6 @@ class BucketsRestore:
             )
 
         await self._buckets.reconfigure(await self._buckets.find(bucket.name, fresh=True), finished)
-        return Outcome("restored")
 
     async def open(self, name: str, *, dry: bool) -> Outcome:
         """Open a closed bucket as it is. A restore can still complete it."""
@@ -289,7 +300,9 @@ class BucketsRestore:
 
     async def _check_tenant(self, bucket: Bucket, named_tenant: str, *, is_expected: bool) -> None:
         """The bucket's tenant must be the one that the user named or, if none was named, an expected one (CATALOG-3)."""
-        if (await self._tenants.find(named_tenant)).id == bucket.tenant if named_tenant else is_expected:
+        if named_tenant:
+            is_expected = (await self._tenants.find(named_tenant)).id == bucket.tenant
+        if is_expected:
             return
         owner = await self._tenants.get(bucket.tenant)
         alternative = (
@@ -321,17 +334,15 @@ class BucketsRestore:
                 f"bucket {into!r} is made like {name!r}, {WITHOUT_SETTINGS}"
             )
         if tenant and (owner := await self._tenants.find(tenant)).id != record.tenant:
-            return desired._replace(
-                record=replace(self._with_copy_title(record), tenant=owner.id)
-            ).as_private_copy(
+            record = replace(self._with_copy_title(record), tenant=owner.id)
+            return desired._replace(record=record).as_private_copy(
                 f"bucket {record.name!r} is made for tenant {owner.name} like the backup's {name!r}, {WITHOUT_SETTINGS}"
             )
         try:
             await self._tenants.check_open(record.tenant)
         except NotFound:
-            desired = desired._replace(
-                record=replace(desired.record, tenant=OPERATORS), is_orphan=True
-            ).as_private_copy(
+            record = replace(desired.record, tenant=OPERATORS)
+            desired = desired._replace(record=record, is_orphan=True).as_private_copy(
                 f"the tenant of bucket {name!r} is gone, so {record.name!r} belongs to the operators, {WITHOUT_SETTINGS};"
                 " `atoll bucket set --tenant` hands it on"
             )

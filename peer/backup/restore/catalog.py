@@ -108,7 +108,11 @@ class CatalogRestore:
             return [Outcome("restored")]
         if step.step == "open":
             return [await self._bucket_restore.open(note.into, dry=step.dry)]
-        return await self._entries(step)
+        if step.step == "account":
+            return await self._restore_accounts(step)
+        if step.step == "bucket":
+            return await self._prepare_buckets(step)
+        return await self._finish_buckets(step)
 
     async def _set_flag(self, flag: str) -> None:
         await self._table.change_restored(
@@ -117,52 +121,49 @@ class CatalogRestore:
             )
         )
 
-    async def _entries(self, step: Step) -> list[Outcome]:
-        note = step.note
-        restore: Callable[[str, CatalogState], Awaitable[Outcome]]
-        progress = await self._require_begun() if step.step == "account" and not step.dry else None
-        if step.step == "account":
-            restore = partial(self._restore_account, progress=progress)
-        elif step.step == "bucket":
-            restored = await self._table.restored() if note.claimed_us and note.everything else None
-            restore = partial(
-                self._bucket_restore.prepare,
-                into=note.into,
-                prefix=note.prefix,
-                dry=step.dry,
-                is_full_restore=note.everything,
-                close=note.close,
-                claimed_us=note.claimed_us if restored and restored.skips_completed else 0,
-                tenant=note.tenant,
-            )
-        else:
-            restored = await self._table.restored() if note.backup else None
-            restore = partial(
-                self._bucket_restore.finish,
-                matches_full_restore=note.everything
-                or (restored is not None and restored[:2] == (note.backup, note.at_us)),
-                into=note.into,
-                dry=step.dry,
-                tenant=note.tenant,
-                destination=note.destination,
-                prefix=note.prefix,
-                claimed_us=note.claimed_us,
-            )
-        outcomes: list[Outcome] = []
-        for start in range(0, len(step.entries), CONCURRENCY):
-            batch = (restore(entry.key, entry.state) for entry in step.entries[start : start + CONCURRENCY])
-            for outcome in await asyncio.gather(*batch, return_exceptions=True):
-                if isinstance(outcome, BaseException):
-                    raise outcome
-                outcomes.append(outcome)
+    async def _restore_accounts(self, step: Step) -> list[Outcome]:
+        progress = None if step.dry else await self._require_begun()
+        outcomes = await _for_each_entry(step.entries, partial(self._restore_account, progress=progress))
         if progress is not None:
             await self._record_left_out(progress, step.entries, outcomes)
-        if step.dry and note.everything:  # the tenants are not there yet
-            outcomes = [
-                Outcome(result.outcome, is_complete=result.is_complete) if step.step == "bucket" else result
-                for result in outcomes
-            ]
         return outcomes
+
+    async def _prepare_buckets(self, step: Step) -> list[Outcome]:
+        note = step.note
+        progress = await self._table.restored() if note.claimed_us and note.everything else None
+        prepare = partial(
+            self._bucket_restore.prepare,
+            into=note.into,
+            prefix=note.prefix,
+            dry=step.dry,
+            is_full_restore=note.everything,
+            close=note.close,
+            claimed_us=note.claimed_us if progress and progress.skips_completed else 0,
+            tenant=note.tenant,
+        )
+        outcomes = await _for_each_entry(step.entries, prepare)
+        if step.dry and note.everything:  # the tenants are not restored yet, so the details would mislead
+            return [Outcome(result.outcome, is_complete=result.is_complete) for result in outcomes]
+        return outcomes
+
+    async def _finish_buckets(self, step: Step) -> list[Outcome]:
+        note = step.note
+        progress = await self._table.restored() if note.backup else None
+        is_same_state = progress is not None and (progress.backup_id, progress.at_us) == (
+            note.backup,
+            note.at_us,
+        )
+        finish = partial(
+            self._bucket_restore.finish,
+            matches_full_restore=note.everything or is_same_state,
+            into=note.into,
+            dry=step.dry,
+            tenant=note.tenant,
+            destination=note.destination,
+            prefix=note.prefix,
+            claimed_us=note.claimed_us,
+        )
+        return await _for_each_entry(step.entries, finish)
 
     async def _find_readers(self, step: Step) -> Outcome:
         if not step.entries:
@@ -198,9 +199,8 @@ class CatalogRestore:
         await self._bucket_restore.check_can_encrypt(note.encrypted)
         if decision is BeginAction.START:
             return Outcome("missing") if dry else await self._start(note, salt, previous)
-        if not dry and (
-            snapshot := note.snapshot
-        ):  # record whether the backup has changed since the earlier run
+        if not dry and (snapshot := note.snapshot):
+            # Record whether the backup has changed since the earlier run.
             await self._table.change_restored(
                 lambda current: (
                     current
@@ -286,9 +286,8 @@ class CatalogRestore:
         def mark_complete(current: Restored | None) -> Restored | Conflict:
             if current is None or current.backup_id != note.backup:
                 return _not_begun_error()
-            if (
-                note.snapshot == current.state.snapshot
-            ):  # this run has restored the recorded snapshot (TAKEOVER-1)
+            if note.snapshot == current.state.snapshot:
+                # This run has restored the recorded snapshot (TAKEOVER-1).
                 current = current.with_snapshot(note.snapshot, is_behind=False)
             return current._replace(complete=True, used=False)
 
@@ -310,6 +309,20 @@ class CatalogRestore:
             if id != OPERATORS:
                 return f"the tenant {tenants.decode(payload).name!r}"
         return ""
+
+
+async def _for_each_entry(
+    entries: Sequence[Entry], restore: Callable[[str, CatalogState], Awaitable[Outcome]]
+) -> list[Outcome]:
+    """Process the entries in concurrent batches. An error is raised only after its whole batch has ended."""
+    outcomes: list[Outcome] = []
+    for start in range(0, len(entries), CONCURRENCY):
+        batch = (restore(entry.key, entry.state) for entry in entries[start : start + CONCURRENCY])
+        for outcome in await asyncio.gather(*batch, return_exceptions=True):
+            if isinstance(outcome, BaseException):
+                raise outcome
+            outcomes.append(outcome)
+    return outcomes
 
 
 def _has_one_row(state: CatalogState) -> bool:

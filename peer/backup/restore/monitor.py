@@ -47,9 +47,8 @@ class RestoreMonitor:
         """Refresh the report after each heartbeat, and periodically while it can still change."""
         prefix = self._table.heartbeat_row
         with suppress(AtollError):
-            if self._rows.scan(
-                "rows", prefix, prefix_end(prefix), 1
-            ):  # a restore began before this peer started
+            if self._rows.scan("rows", prefix, prefix_end(prefix), 1):
+                # A restore began before this peer started.
                 self._refresh_due.set()
         while True:
             await self._refresh_due.wait()

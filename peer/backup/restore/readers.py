@@ -13,7 +13,7 @@ from __future__ import annotations
 import json
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from dataclasses import replace
-from typing import NamedTuple
+from typing import NamedTuple, TypeAlias
 
 from peer.access.layers import layers_of
 from peer.access.places import ALL, LISTING, READING, Place, Rule, allowed, gained, lacking, rules_at
@@ -27,6 +27,9 @@ from peer.backup.catalog.accounts import LINKS
 from peer.backup.catalog.common import CatalogState, from_json, reject_malformed
 from peer.backup.restore.steps import Reader
 from peer.objects.heads import ACL, Bucket
+
+KeyRange: TypeAlias = tuple[str, bool]
+"""A key or a prefix, relative to the restored folder, and whether it is a prefix."""
 
 
 class AccessView(NamedTuple):
@@ -45,9 +48,8 @@ class AccessView(NamedTuple):
         """What the bucket's policy and ACL allow and deny at this place."""
         policy = policy_in(self.rights, self.place.bucket)
         rules = list(rules_at(self.place, policy.statements if policy else ()))
-        if (
-            policy and policy.is_public and RESTRICT in blocks(self.rights)
-        ):  # the public access block voids its Allows
+        if policy and policy.is_public and RESTRICT in blocks(self.rights):
+            # The public access block voids its Allows.
             return [rule for rule in rules if rule.effect == DENY]
         if obeys_acls(self.rights) and CANNED[acl := self.rights.get(ACL, "private")]:
             # A public bucket ACL lets everybody list the keys.
@@ -108,7 +110,7 @@ class ReaderFinder:
     async def _readers_by_link(self) -> AsyncIterator[Reader]:
         """A share has a recipient (`link.to`), and a link works for anybody who has it. Its reader is new unless a link
         for the same audience exposes the same keys at the source, and already did at the restored time."""
-        source_links: dict[object, list[tuple[Link, tuple[str, bool]]]] = {}
+        source_links: dict[object, list[tuple[Link, KeyRange]]] = {}
         for link, keys in await self._links_into(self._latest_source):
             source_links.setdefault(link.to or link.id, []).append((link, keys))
         for link, keys in await self._links_into(self._destination):
@@ -129,7 +131,7 @@ class ReaderFinder:
             else:
                 yield Reader(who, True)
 
-    async def _links_into(self, view: AccessView) -> list[tuple[Link, tuple[str, bool]]]:
+    async def _links_into(self, view: AccessView) -> list[tuple[Link, KeyRange]]:
         """Return the links and shares that may expose keys at this place, each with those keys."""
         if view.bucket is None:
             return []
@@ -182,14 +184,14 @@ class ReaderFinder:
         return bool(destination_keys and allowed_actions & gained_actions)
 
 
-def _granted_keys(principal: Principal, place: Place) -> list[tuple[str, bool]]:
+def _granted_keys(principal: Principal, place: Place) -> list[KeyRange]:
     if principal.grants is None:  # not restricted by grants
         return [("", True)]
     grants = (grant for grant in principal.grants if grant.read and grant.bucket in ("", place.bucket))
     return [keys for grant in grants if (keys := place.part(grant.prefix, True))]
 
 
-def _includes(outer: tuple[str, bool], inner: tuple[str, bool]) -> bool:
+def _includes(outer: KeyRange, inner: KeyRange) -> bool:
     key, is_prefix = outer
     return inner[0].startswith(key) if is_prefix else inner == outer
 
