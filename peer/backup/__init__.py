@@ -1,47 +1,50 @@
-"""Keeps a copy of buckets, their settings and the accounts at a target, and takes in what a restore sends.
+"""Copies buckets, their settings and the accounts to a target (a folder or an S3 store), and receives restores.
 
-    records       the rows of backups
-    configurator  adds, changes and removes one
-    takeover      decides who may write a target, and what a repeated restore may do
-    takeover_text  words those decisions
-    target_checks  tries a new target
-    guarded_stores  opens a target behind the guard for outgoing requests
-    service       this peer's part in all backups; who leads
-    omissions     which buckets no backup copies
-    options       periods and bounds
-    journal       the rows that this peer has committed lately
-    leader        has the changes copied, and says when the backup is complete
-    worker        syncs keys for leaders
-    lane_limiter  lets it go on while files wait for a sync
-    instance      one backup on one peer: what it covers, its limit, its right to write
-    lineage       notices that the cluster is older than its backup
-    copier        syncs, prunes and verifies one key
-    renames       reuses the content that a renamed version has at the target
-    items         what is copied: versions of keys in areas
-    objects       a bucket as an area
-    version_states  the state of an object's version
-    target        what lies at a target; knows no cluster
-    catalog       the areas of accounts and buckets
-    restore       takes in what a restore sends
+Each peer notes its recent writes in a journal in memory. One peer, the backup's leader, polls all journals and has other
+peers **sync** each changed key: list its files at the target, read it from the cluster, and write what is missing. So a
+put costs the backup one entry in memory on each owner. The cluster keeps no list of what it has copied, because the file
+names at the target show that. Start at `service`, and read `leader.claims` for the central rule.
 
-BACKUP-1  The **claim** "complete up to T" means that every key's state at T, or a later one, is at the target. It is
-    never made without enough peers for every partition, and is withdrawn while the target is known to lack something.
-    In a bucket without versions, states in between can be missing. A target cannot refuse a late writer: a peer that
-    stood still may write an outdated state. It corrects that at once, or if it dies first, the next comparison does.
-BACKUP-2  Nothing at the target is deleted until `keep` after it was replaced or deleted here, whatever clients, lifecycle
-    rules or the deletion of a bucket do. Address and recipient never change, a shorter `keep` applies only after the
-    longer one has passed, and removing a backup deletes nothing.
-BACKUP-3  A target names the cluster that writes it, and no other writes or deletes there. After `recover epoch` no
-    deletion is recorded, nothing is pruned and nothing claimed until an operator confirms.
-BACKUP-4  A restore needs only the target and the private key. Every object is checked against its hash. Locks are never
-    shorter than they were.
-BACKUP-5  A restore notices the loss of any file that it needs, if the target had that file when its last inventory began.
-    It never takes a pruned file for a lost one.
+    service         runs this peer's part in all backups, and elects their leaders
+    configurator    adds, changes and removes backups
+    target_checks   tests a new target
+    guarded_stores  opens a target, and refuses forbidden network addresses
+    records         the rows in which the cluster stores backups and their progress
+    options         intervals and limits
+    omissions       finds the buckets that no backup copies
+    takeover        decides whether a restored cluster may write to another cluster's target
+    takeover_text   the messages for those decisions
+    lineage         detects that the cluster is older than its backup
+    journal         this peer's recent writes
+    leader          has the changes copied, and decides up to when the backup is complete
+    worker          syncs keys on the orders of leaders
+    lane_limiter    lets the worker start further keys while files wait for an fsync
+    instance        one backup on one peer: its store, rate limit and right to write
+    copier          syncs, prunes and verifies one key
+    renames         avoids uploading a renamed object again
+    items           the interface through which the copier reads keys
+    objects         implements that interface for a bucket
+    catalog         implements it for accounts and bucket settings
+    version_states  converts an object's metadata to and from the backup's JSON
+    target          the files at a target; does not depend on a cluster
+    restore         stores what a restore command sends
+
+BACKUP-1  The **claim** "complete up to T" means that the target has every key's state at T, or a later state. A claim
+    needs enough peers for every partition, and is withdrawn while the target is known to lack something. In a bucket
+    without versions, intermediate states can be missing. A target cannot refuse a late writer, so a peer that was frozen
+    may write an outdated state. The peer corrects that at once; if it dies first, the next full comparison does.
+BACKUP-2  Nothing is deleted at the target until `keep` (the retention period) after it was replaced or deleted in the
+    cluster, whether by a client, a lifecycle rule or the deletion of a bucket. A backup's address and encryption key never
+    change, a shorter `keep` applies only after the longer one has passed, and removing a backup deletes nothing.
+BACKUP-3  A target names the cluster that writes it, and no other cluster writes or deletes there. After `recover epoch`
+    the backup is **held**: it records no deletion, prunes nothing and claims nothing until an operator confirms.
+BACKUP-4  A restore needs only the target and the private key. Every object is checked against its hash. Object locks are
+    never shorter than they were.
+BACKUP-5  A restore detects the loss of any file that it needs, if the target had that file when its last inventory (a
+    stored list of its files) began. It never mistakes a pruned file for a lost one.
 BACKUP-6  A cluster that is older than its target writes nothing there until an operator confirms. No change is dated at or
-    before a claim, also after that.
-BACKUP-7  A content that the target once had, and that the cluster has held ever since under some name, comes back by a
-    restore of everything. Removals are written at once, but restores and pruning disregard those that no claim covers.
-
-A put costs a backup one entry in memory on each owner. The cluster keeps no list of what it has copied: the names at the
-target (`peer.backup.target`) say it. Start at `leader.claims`.
+    before a claim, even after that confirmation.
+BACKUP-7  A full restore brings back any content that the target once had and that the cluster has held ever since, under
+    any name. Removals are written at once, but restores and pruning ignore those that no claim covers yet, because each
+    may be the first half of a rename.
 """

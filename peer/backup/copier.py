@@ -1,21 +1,31 @@
-"""Brings the folder of one key at a target into line with the cluster, prunes it, and reads it back.
+"""Syncs one key to a backup's target: it writes whatever the target lacks. It also prunes and verifies the key's files.
 
-COPIER-1  The folder is listed before the cluster is read. So a `Removal` is written only for a version that existed before a
-    reading that did not find it.
-COPIER-2  A record is written after its whole content, and a `Removal` after all records of that reading.
-COPIER-3  A new file's time is above all listed ones of its slot. A slower writer can thereby hide a newer state, so a
-    writer reads the cluster again afterwards, and begins anew if the key has changed.
-COPIER-4  A record or `Removal` whose put has failed may still arrive. The next sync is told its name, and writes a later
-    file into that slot.
-COPIER-5  If a version goes after its content was written and before its record, a `Removal` says so (`unrecorded_slot_of`).
-    Otherwise a restore would have to take the record for lost.
-COPIER-6  The content of a key's newest version sorts after its other contents, whatever the clocks said. People who fetch
+Each key has one folder at the target. Files there never change, and their names begin with a time. There are three kinds:
+
+- A `Content` holds the bytes of a version.
+- A `Record` holds a version's metadata (its state) from that time on. Its name has a digest of the state, and names the
+  content, so a listing shows what has been copied.
+- A `Removal` is an empty file that marks a version as removed from that time on.
+
+The records and removals of one version form a **slot**, in which the latest file counts. All null versions of a key share
+one slot. A **claim** is the statement that the backup is complete up to a time.
+
+COPIER-1  The folder is listed before the cluster is read. So a removal is written only for a version that existed before a
+    read that did not find it.
+COPIER-2  A record is written after its complete content, and a removal after all records from the same read.
+COPIER-3  A new file is dated after all listed files of its slot. A slow writer could thereby hide a newer state, so each
+    writer reads the cluster again afterwards, and starts over if the key has changed.
+COPIER-4  A record or removal whose put has failed may still arrive. The next sync gets its name, and writes a later file
+    into that slot.
+COPIER-5  If a version is deleted after its content was written but before its record, a removal is written for the content
+    (`unrecorded_slot_of`). Otherwise a restore would have to assume that the record is lost.
+COPIER-6  The content of a key's newest version sorts after its other contents, even if clocks were wrong. People who fetch
     a file without Atoll rely on that.
-COPIER-7  A change that is found after a claim is dated after it. If it bears an earlier time, or one before the last file of
-    its slot, it is also dated after this peer took the backup up: users may have been told later claims than were stored.
-    Only the replacement of a lost file keeps its time.
+COPIER-7  A change that is found after a claim is dated after that claim. If its own time is not after the claim, or is
+    before the last file of its slot, it is also dated after this peer learned of the backup, because users may have seen
+    later claims than were stored. Only the replacement of a lost file keeps its time.
 
-A reading of a key comes in pages, and a listing in windows, so memory does not grow with the number of versions.
+Versions are read in pages and listings in windows, so memory does not grow with the number of versions.
 """
 
 from __future__ import annotations
@@ -57,44 +67,46 @@ from peer.base.times import SECOND_US
 from peer.errors import AtollError, Corrupt, Unavailable
 from peer.replication.env import Env
 
-PASSES: Final = 4
-"""How often one sync begins anew for a key that keeps changing."""
-BROKEN_MOST: Final = 2
-"""So many contents may break off, because their bytes are gone, before a sync gives up."""
-UNREAD_MOST: Final = 5
-"""So many versions of a key may be unreadable before a sync gives up on the older ones."""
+MAX_PASSES: Final = 4
+"""How often one sync tries a key that keeps changing."""
+MAX_ABORTED_UPLOADS: Final = 2
+"""A sync gives up after this many uploads were cut off because the version's bytes had been deleted."""
+MAX_UNREADABLE: Final = 5
+"""A sync gives up on a key's older versions after this many versions could not be read."""
 MAX_BATCHED: Final = 16
-"""A key with more versions and files waits for no batch: it would keep them in memory, and wait twice for each version."""
-RECENT_US: Final = 600 * SECOND_US
-"""An older file is no witness: the target may have moved it to where it cannot be read at once."""
+"""A key with more versions and files than this does not share fsyncs with other keys. It would keep them all in memory
+while it waits, and would wait twice per version."""
+MAX_WITNESS_AGE_US: Final = 600 * SECOND_US
+"""An older file is not used as a witness, because the target may have moved it to archive storage."""
 MAY_BE_LOST: Final = "lost"
-"""Among the distrusted names: the target may have had what it lacks of this key (COPIER-7)."""
+"""A flag among the `distrusted` names: the target may have lost this key's files, so their replacements keep the original
+times (COPIER-7)."""
 
 Pace = Callable[[int], Awaitable[None]]
-"""Waits until so many more bytes may be transferred."""
+"""Waits until the given number of bytes may be transferred."""
 
 
 class SyncResult(NamedTuple):
     files: int = 0
-    """How many were written; `size` has their bytes."""
     size: int = 0
+    """`files` and `size` count what was written."""
     settled: bool = True
-    """False if the key kept changing. A state from after the call began is at the target, but the key must be synced
-    again (COPIER-3)."""
+    """False if the key kept changing. The target has a state from after the call began, but the key must be synced again
+    (COPIER-3)."""
     listed: int = 0
     """How many files the key's folder had; 0 from `sync_folders`."""
     witnesses: tuple[str, ...] = ()
-    """The first and the last file that were written. Without any, the folder's newest if it is recent: its writer may
-    have died, or got no answer."""
+    """Files that the leader can probe for later, to detect a rollback of the target: the first and the last one written.
+    If none was written, the folder's newest file if it is recent, because its writer may have died or got no reply."""
     changed_us: int | None = None
-    """When the key got the first state that this call has copied or found copied; None if that is not known."""
+    """When the key got the first state that this call copied or found copied; None if that is unknown."""
 
 
 class Damage(NamedTuple):
     name: str
     why: str
     current: bool
-    """Whether it is of a version that the cluster had last, so that a sync with `distrusted` copies it anew."""
+    """Whether the file belongs to the latest state of an existing version. If so, a sync that distrusts it repairs it."""
 
 
 class VerifyResult(NamedTuple):
@@ -104,7 +116,7 @@ class VerifyResult(NamedTuple):
 
 
 class PutOutcomeUnknown(TargetError):
-    """The put of `name` has failed (COPIER-4)."""
+    """The put of the file `name` has failed, but the file may still arrive (COPIER-4)."""
 
     def __init__(self, error: TargetError, name: str) -> None:
         super().__init__(str(error), error.cause, code=error.code, status=error.status)
@@ -112,7 +124,7 @@ class PutOutcomeUnknown(TargetError):
 
 
 class ReplacedTooFast(VersionChanged):
-    """The bytes of a replaced version stay only for a while, and copying takes longer."""
+    """The object keeps being replaced, and its old bytes are garbage-collected before a copy can finish."""
 
     def __init__(self) -> None:
         Unavailable.__init__(
@@ -123,54 +135,53 @@ class ReplacedTooFast(VersionChanged):
         )
 
 
-class _Job:
-    """The terms of one call of `sync` or `sync_folders`, and what it has written."""
+class _SyncJob:
+    """The arguments and the counters of one call of `sync` or `sync_folders`."""
 
     def __init__(self, area: Area, deletions: bool, after_us: int, distrusted: Collection[str]) -> None:
         self.area = area
         self.deletions = deletions
         self.after_us = after_us
         self.distrusted = distrusted
-        self.files = self.size = self.listed = self.broken = 0
+        self.files = self.size = self.listed = self.aborted_uploads = 0
         self.witnesses: tuple[str, ...] = ()
         self.changed_us: int | None = None
 
-    def wrote(self, name: str, size: int) -> None:
+    def count_written(self, name: str, size: int) -> None:
         self.witnesses = (self.witnesses[0], name) if self.files else (name,)
         self.files += 1
         self.size += size
 
 
-class _Survey:
-    """What must be known of all versions of a key before one is copied."""
+class _KeySummary:
+    """Facts about all versions of a key, which are needed before the first one is copied."""
 
     def __init__(self) -> None:
         self.newest: Item | None = None
-        self.top: Item | None = None
-        """The newest with a content."""
-        self.others_us = -1
-        """When the last of the others with a content was modified."""
-        self.null_us = -1
+        self.newest_with_content: Item | None = None
+        self.other_contents_us = -1
+        """The latest modification time among the other versions that have content."""
+        self.null_modified_us = -1
 
     def add(self, items: Iterable[Item]) -> None:
         for item in items:
             if self.newest is None or item.version > self.newest.version:
                 self.newest = item
             if item.null:
-                self.null_us = item.modified_us
+                self.null_modified_us = item.modified_us
             if item.size is not None:
-                other: Item | None = item
-                if self.top is None or item.version > self.top.version:
-                    other, self.top = self.top, item
-                self.others_us = max(self.others_us, other.modified_us if other else -1)
+                older: Item | None = item
+                if self.newest_with_content is None or item.version > self.newest_with_content.version:
+                    older, self.newest_with_content = self.newest_with_content, item
+                self.other_contents_us = max(self.other_contents_us, older.modified_us if older else -1)
 
 
-class _Secret(Exception):
-    """A plain backup has met a version of an encrypted bucket."""
+class _EncryptedBucket(Exception):
+    """A plain backup has read a version of an encrypted bucket, which it must not copy."""
 
 
 class Copier:
-    """It keeps no state, and any number of them may work on the same key."""
+    """A copier keeps no state about keys, so any number of copiers may work on the same key."""
 
     def __init__(
         self,
@@ -180,16 +191,20 @@ class Copier:
         salt: bytes,
         pace: Pace | None = None,
         since_us: int = 0,
-        doubt_us: Callable[[], int] = int,
+        max_clock_lag_us: Callable[[], int] = int,
         spool: Path | None = None,
         is_damaged: Callable[[], Awaitable[bool]] | None = None,
     ) -> None:
-        """`salt` has 32 bytes. `since_us`: when this peer took the backup up. `doubt_us()`: how far its clock may be
-        behind; a claim that is further ahead was made by a wrong clock. `spool`: as for `Lister`. `is_damaged()`:
-        whether a check has found damage at the target (RENAMED-1)."""
+        """
+        salt              32 bytes; the key of the digests in file names
+        since_us          when this peer learned of the backup
+        max_clock_lag_us  how far this peer's clock may be behind; a claim that is further ahead came from a wrong clock
+        spool             a directory for long listings
+        is_damaged        whether a check has found damage at the target (RENAMED-1)
+        """
         self.lister = Lister(store, spool)
         self._renamed = RenamedContents(store, self._read_back, is_damaged)
-        self._doubt_us = doubt_us
+        self._max_clock_lag_us = max_clock_lag_us
         self._since_us = since_us
         self._env = env
         self._store = store
@@ -198,8 +213,9 @@ class Copier:
         self._pace = pace
 
     def summand(self, area: str, key: bytes, item: Item) -> int:
-        """Added up over a key's items, this equals `Folder.summand` exactly if a sync would write nothing but
-        for COPIER-5."""
+        """Hash a version, for comparing the cluster with the target.
+
+        The sum over a key's versions equals `Folder.summand` exactly if a sync would write nothing, COPIER-5 aside."""
         return summand_of(folder_of(area, key), self._digest(area, key, item))
 
     async def sync(
@@ -212,12 +228,14 @@ class Copier:
         after_us: int = 0,
         distrusted: Collection[str] = (),
     ) -> SyncResult:
-        """Write what the target lacks of a key. Raises Changed if it never held still long enough to be copied.
+        """Write what the target lacks of a key. Raise VersionChanged if the key changed during every attempt to copy it.
 
-        Without `deletions` no removal is recorded. `after_us`: the last claim. A change that is found only now was made
-        after it, whatever time it bears, and so it cannot alter what a restore to an earlier time brings back.
-        `distrusted`: names of files that count as missing, or that may still arrive (COPIER-4)."""
-        job = _Job(area, deletions, after_us, distrusted)
+        noted       undecided writes that the read must settle; see `Area.page`
+        deletions   whether removals may be written
+        after_us    the last claim. New files are dated after it, so they cannot alter a restore to an earlier time
+        distrusted  names of files that count as missing, or that may still arrive (COPIER-4)
+        """
+        job = _SyncJob(area, deletions, after_us, distrusted)
         settled = await self._sync_key(job, key, noted)
         return SyncResult(job.files, job.size, settled, job.listed, job.witnesses, job.changed_us)
 
@@ -230,315 +248,348 @@ class Copier:
         after_us: int = 0,
         distrusted: Collection[str] = (),
     ) -> SyncResult:
-        """As `sync`, by the names of folders. Shortened ones cost a scan of the keys that begin so, which they
-        share."""
-        job = _Job(area, deletions, after_us, distrusted)
+        """Like `sync`, for keys that are known only by the names of their folders.
+
+        The folder name of a long key is shortened to a prefix and a hash. Such keys are found by scanning the cluster."""
+        job = _SyncJob(area, deletions, after_us, distrusted)
         keys, shortened = [], {}
         for name in folders:
-            _, key, whole = key_of(name)
-            if whole:
+            _, key, is_full_key = key_of(name)
+            if is_full_key:
                 keys.append(key)
             else:
                 shortened[name] = await self.lister.read(name)  # COPIER-1
-        keys += await self._keys_of(area, shortened)
-        orphaned = {}
+        keys += await self._pop_existing_keys(area, shortened)
+        # The keys of the remaining folders do not exist in the cluster any more.
+        marked_deleted = {}
         for name, listing in shortened.items() if deletions else ():
-            files = job.files
+            files_before = job.files
             async for folder in listing.windows():
                 for record in folder.at():
-                    await self._remove(job, folder, record, self._env.wall_us(), deleted=True)
-            await self._give_up(job, listing, -1)
-            if job.files > files:
-                orphaned[name] = listing
-        keys += await self._keys_of(area, orphaned)  # COPIER-3
+                    await self._write_removal(job, folder, record, self._env.wall_us(), deleted=True)
+            await self._remove_unrecorded_contents(job, listing, -1)
+            if job.files > files_before:
+                marked_deleted[name] = listing
+        keys += await self._pop_existing_keys(
+            area, marked_deleted
+        )  # they may have been created again (COPIER-3)
         settled = [await self._sync_key(job, key, NOTHING_NOTED) for key in keys]
         return SyncResult(job.files, job.size, all(settled), 0, job.witnesses)
 
     async def prune(self, folder: Folder | Listing, pruning: Pruning) -> int:
-        """Delete what has been superseded for long enough, and return how many files. `folder` may be an old listing."""
-        listing, count = Listing(folder) if isinstance(folder, Folder) else folder, 0
+        """Delete the files that have been superseded for long enough, and return their number.
+
+        `folder` may be an old listing. So an orphan, a content without a record, is deleted only if it still is one."""
+        listing, deleted = Listing(folder) if isinstance(folder, Folder) else folder, 0
         orphans = await listing.orphans(pruning.horizon) if pruning.can_continue else []
-        again = await self.lister.read(listing.name) if orphans else listing
+        fresh = await self.lister.read(listing.name) if orphans else listing
         async for window in listing.windows():
-            count += sum([await pruning.delete(run) for run in window.prunable(pruning.horizon)])
+            deleted += sum([await pruning.delete(run) for run in window.prunable(pruning.horizon)])
         after = ""
-        while orphans and (still := await again.orphans(pruning.horizon, after)):
-            count += sum([await pruning.delete([name]) for name in sorted({*orphans} & {*still})])
-            after = min(orphans[-1], still[-1])
+        while orphans and (fresh_orphans := await fresh.orphans(pruning.horizon, after)):
+            deleted += sum([await pruning.delete([name]) for name in sorted({*orphans} & {*fresh_orphans})])
+            after = min(orphans[-1], fresh_orphans[-1])
             orphans = await listing.orphans(pruning.horizon, after)
-        return count
+        return deleted
 
     async def verify(self, folder: Folder | Listing) -> VerifyResult:
-        """Read a folder's records and contents back, and compare them with what was sent. Damage that a later record
-        has made good, and files that were pruned meanwhile, are not reported."""
+        """Read a folder's records and contents back, and compare them with the sizes and hashes in their names.
+
+        Damage that a later record has repaired is not reported, nor are files that were pruned during the call."""
         listing = Listing(folder) if isinstance(folder, Folder) else folder
-        found: list[tuple[Record, Damage]] = []
+        damaged: list[tuple[Record, Damage]] = []
         files = size = 0
         async for window in listing.windows():
             current = set(window.at())
-            for name, record in _to_read(window, current).items():
+            for name, record in _files_to_verify(window, current).items():
                 files += 1
                 try:
                     size += await self._read_back(record, name)
                 except TargetError as error:
                     if error.cause not in ("missing", "damaged"):
                         raise
-                    found.append((record, Damage(name, str(error), record in current)))
-        if found:
-            again = await self.lister.read(listing.name)
-            listed = (await again.window(record.slot for record, one in found if not one.current)).entries
-            found = [(record, one) for record, one in found if one.current or record in listed]
-        return VerifyResult(files, size, [one for _, one in found])
+                    damaged.append((record, Damage(name, str(error), record in current)))
+        if damaged:
+            fresh = await self.lister.read(listing.name)
+            listed = (
+                await fresh.window(record.slot for record, damage in damaged if not damage.current)
+            ).entries
+            damaged = [(record, damage) for record, damage in damaged if damage.current or record in listed]
+        return VerifyResult(files, size, [damage for _, damage in damaged])
 
-    async def _sync_key(self, job: _Job, key: bytes, noted: Mapping[bytes, bytes]) -> bool:
-        """Return whether the key has settled."""
-        name, copied = folder_of(job.area.name, key), False
-        job.broken = 0
-        for _ in range(PASSES):
-            listing = await self.lister.read(name)  # COPIER-1
-            files, job.listed = job.files, listing.files
+    # --- the steps of a sync
+
+    async def _sync_key(self, job: _SyncJob, key: bytes, noted: Mapping[bytes, bytes]) -> bool:
+        """Return False if the key was copied, but has changed again."""
+        folder_name, has_copied = folder_of(job.area.name, key), False
+        job.aborted_uploads = 0
+        for _ in range(MAX_PASSES):
+            listing = await self.lister.read(folder_name)  # COPIER-1
+            files_before, job.listed = job.files, listing.files
             try:
                 page = await job.area.page(key, noted)
-                written = await self._write_missing(job, key, listing, page, noted)
-                if not copied:
+                copied_sum = await self._write_missing(job, key, listing, page, noted)
+                if not has_copied:
                     job.changed_us = page.changed_us or max(
                         (item.changed_us for item in page.items), default=None
                     )
-                copied = True
-                if job.files == files:
-                    job.witnesses = job.witnesses or await self._recent(listing)
+                has_copied = True
+                if job.files == files_before:
+                    job.witnesses = job.witnesses or await self._recent_witness(listing)
                     return True
-                if await self._sum(job.area, key) == written:  # COPIER-3
+                if await self._read_digest_sum(job.area, key) == copied_sum:  # COPIER-3
                     return True
-            except _Secret:
+            except _EncryptedBucket:
                 return True
             except VersionChanged:
                 pass
             finally:
                 listing.close()
-            if job.broken == BROKEN_MOST:
+            if job.aborted_uploads == MAX_ABORTED_UPLOADS:
                 break
-        if not copied:
-            raise ReplacedTooFast if job.broken == BROKEN_MOST else VersionChanged
+        if not has_copied:
+            raise ReplacedTooFast if job.aborted_uploads == MAX_ABORTED_UPLOADS else VersionChanged
         return False
 
-    async def _sum(self, area: Area, key: bytes) -> int:
-        total = 0
+    async def _read_digest_sum(self, area: Area, key: bytes) -> int:
+        digest_sum = 0
         async for item in items_of(area, key):
-            total += int(self._digest(area.name, key, item), 16)
-        return total
+            digest_sum += int(self._digest(area.name, key, item), 16)
+        return digest_sum
 
-    async def _recent(self, listing: Listing) -> tuple[str, ...]:
+    async def _recent_witness(self, listing: Listing) -> tuple[str, ...]:
         newest = await listing.newest()
-        return (newest.name,) if newest and self._env.wall_us() - newest.modified_us < RECENT_US else ()
+        return (
+            (newest.name,) if newest and self._env.wall_us() - newest.modified_us < MAX_WITNESS_AGE_US else ()
+        )
 
     async def _write_missing(
-        self, job: _Job, key: bytes, listing: Listing, page: Page, noted: Mapping[bytes, bytes]
+        self, job: _SyncJob, key: bytes, listing: Listing, page: Page, noted: Mapping[bytes, bytes]
     ) -> int:
-        """Write what the listing lacks of the reading that begins with `page`. Return the sum of its digests."""
+        """Write the files that the listing lacks, for `page` and all following pages. Return the sum of their digests."""
         if job.listed + len(page.items) > MAX_BATCHED:
-            CURRENT_WRITER.set(None)
-        survey, late = await _survey(job.area, key, page), await _late(job, listing)
-        floors_us = {}
-        if top := survey.top:  # COPIER-6
-            last_us = await listing.last_content_us(top.version, top.modified_us)
-            floors_us[top.version] = max(survey.others_us, last_us) + 1
-        unread: list[AtollError] = []
-        total = 0
+            CURRENT_WRITER.set(None)  # turns batching off for this task
+        summary, late_slots = await _summarize(job.area, key, page), await _expect_late_files(job, listing)
+        min_content_us = {}
+        if newest := summary.newest_with_content:  # COPIER-6
+            listed_us = await listing.last_content_us(newest.version, newest.modified_us)
+            min_content_us[newest.version] = max(summary.other_contents_us, listed_us) + 1
+        read_errors: list[AtollError] = []
+        digest_sum = 0
         while True:
-            if not self._cipher.suffix and any(map(_is_secret, page.items)):
-                raise _Secret
+            if not self._cipher.suffix and any(map(_is_from_encrypted_bucket, page.items)):
+                raise _EncryptedBucket
             items = {slot_of(item.version, item.null): item for item in reversed(page.items)}
             folder = await listing.window(items, latest=True)
             for slot, item in items.items():
-                digest, last = self._digest(job.area.name, key, item), _latest(folder, slot, late)
-                total += int(digest, 16)
-                if last and last.digest == digest and slot not in late and _is_sound(job, folder, last):
+                digest, last = self._digest(job.area.name, key, item), _last_record(folder, slot, late_slots)
+                digest_sum += int(digest, 16)
+                if (
+                    last
+                    and last.digest == digest
+                    and slot not in late_slots
+                    and _is_trusted(job, folder, last)
+                ):
                     continue
                 try:
-                    await self._copy(job, key, folder, item, digest, last, floors_us.get(item.version, 0))
+                    await self._copy_version(
+                        job, key, folder, item, digest, last, min_content_us.get(item.version, 0)
+                    )
                 except (Corrupt, Unavailable) as error:
-                    unread.append(error)
-                    if isinstance(error, VersionChanged) or len(unread) == UNREAD_MOST:
+                    read_errors.append(error)
+                    if isinstance(error, VersionChanged) or len(read_errors) == MAX_UNREADABLE:
                         raise
             await listing.mark_seen(items, {item.modified_us for item in page.items})
             if page.next is None:
                 break
             page = await job.area.page(key, noted, page.next)
-        if unread:
-            raise unread[0]
-        if job.deletions and (listing.files or late):  # COPIER-2
-            await self._remove_unstruck(job, key, listing, late, survey.newest)
-            await self._give_up(job, listing, survey.null_us)
-        return total
+        if read_errors:
+            raise read_errors[0]
+        if job.deletions and (listing.files or late_slots):  # COPIER-2
+            await self._remove_unseen_versions(job, key, listing, late_slots, summary.newest)
+            await self._remove_unrecorded_contents(job, listing, summary.null_modified_us)
+        return digest_sum
 
-    async def _remove_unstruck(
-        self, job: _Job, key: bytes, listing: Listing, late: Collection[str], newest: Item | None
+    async def _remove_unseen_versions(
+        self, job: _SyncJob, key: bytes, listing: Listing, late_slots: Collection[str], newest: Item | None
     ) -> None:
-        deleted, after = newest is None or (newest.size is None and bool(newest.version)), ""
+        """Write a removal for each listed version that the read of the cluster did not find."""
+        # The key counts as deleted if it has no version left, or its newest one is a delete marker.
+        is_deleted, after = newest is None or (newest.size is None and bool(newest.version)), ""
         while slots := await listing.unseen_slots(after):
             folder, after = await listing.window(slots, latest=True), slots[-1]
-            records = [record for slot in slots if (record := _latest(folder, slot, late))]
+            records = [record for slot in slots if (record := _last_record(folder, slot, late_slots))]
             for record in sorted(records, key=lambda record: record.version):
                 gone_us = await job.area.gone_us(key, record.version, record.null)
                 if record.null and any(item.null for item in (await job.area.page(key)).items):
-                    raise VersionChanged  # the slot is taken again, and `gone_us` may lie after that
-                await self._remove(job, folder, record, gone_us, deleted=deleted)
+                    raise VersionChanged  # there is a new null version, and `gone_us` may be later than its put
+                await self._write_removal(job, folder, record, gone_us, deleted=is_deleted)
 
-    async def _give_up(self, job: _Job, listing: Listing, null_us: int) -> None:
-        """COPIER-5, once all that a reading has found is struck. `null_us`: when its null version was modified."""
+    async def _remove_unrecorded_contents(
+        self, job: _SyncJob, listing: Listing, null_modified_us: int
+    ) -> None:
+        """Apply COPIER-5. Call this after all versions that the cluster has are marked as seen in the listing."""
         after = None
         while contents := await listing.unrecorded(after):
             after = contents[-1]
             for slot in [
-                unrecorded_slot_of(content) for content in contents if content.modified_us >= null_us
+                unrecorded_slot_of(content) for content in contents if content.modified_us >= null_modified_us
             ]:
-                time_us = await self._time(job, Folder(listing.name), slot, self._env.wall_us())
-                await self._commit(job, Removal(listing.name, time_us, slot).name, b"")
+                time_us = await self._choose_time(job, Folder(listing.name), slot, self._env.wall_us())
+                await self._put_slot_file(job, Removal(listing.name, time_us, slot).name, b"")
 
-    async def _copy(
+    async def _copy_version(
         self,
-        job: _Job,
+        job: _SyncJob,
         key: bytes,
         folder: Folder,
         item: Item,
         digest: str,
         last: Record | None,
-        floor_us: int,
+        min_content_us: int,
     ) -> None:
-        """Write the record of an item. `last`: the latest record of its slot. `floor_us`: the least time of its content."""
+        """Write a version's content, if necessary, and then its record. `last` is the latest record in its slot."""
         slot = slot_of(item.version, item.null)
         if last is not None and last.digest == digest:
-            time_us = _above(folder, slot)  # it stands in for a damaged one, from the start
+            time_us = _next_time_in(
+                folder, slot
+            )  # this repairs `last`, so it must apply from nearly the same time
         elif slot in folder.slots or not item.version:
-            time_us = await self._time(job, folder, slot, item.changed_us)
-        else:
-            time_us = await self._time(job, folder, slot, max(item.modified_us, item.restored_us))
-        described = VersionDescription(
+            time_us = await self._choose_time(job, folder, slot, item.changed_us)
+        else:  # the first copy of a version is dated when the version was created
+            time_us = await self._choose_time(job, folder, slot, max(item.modified_us, item.restored_us))
+        description = VersionDescription(
             job.area.name, key, item.version, item.null, item.state, None, item.size
         )
         content = sent = None
         if item.size is not None:
-            if last is not None and _shares_content(job, folder, last, item):
-                content, sent, plain = last.content, last.content_sent, None
-            elif reused := await self._reuse(job, folder.name, item, last, floor_us):
-                (content, sent), plain = reused, None
+            if last is not None and _can_share_content(job, folder, last, item):
+                content, sent, plain_hash = last.content, last.content_sent, None
+            elif reused := await self._reuse_renamed(job, folder.name, item, last, min_content_us):
+                (content, sent), plain_hash = reused, None
             else:
-                content, sent, plain = await self._send(job, folder.name, item, floor_us)
-            described = described._replace(hash=plain)
+                content, sent, plain_hash = await self._send(job, folder.name, item, min_content_us)
+            description = description._replace(hash=plain_hash)
         suffix = self._cipher.suffix
         record = Record(
             folder.name, time_us, item.version, item.null, digest, content, sent, SizeAndHash(0, ""), suffix
         )
-        record, data = seal_record(self._cipher, record, described)
-        await self._wait_for(len(data))
-        await self._commit(job, record.name, data)  # COPIER-2
+        record, data = seal_record(
+            self._cipher, record, description
+        )  # fills in the record's own size and hash
+        await self._wait_for_limit(len(data))
+        await self._put_slot_file(job, record.name, data)  # COPIER-2
 
-    async def _commit(self, job: _Job, name: str, data: bytes) -> None:
+    async def _put_slot_file(self, job: _SyncJob, name: str, data: bytes) -> None:
         try:
             await self._store.put(name, data)
         except TargetError as error:
             raise PutOutcomeUnknown(error, name) from None
-        job.wrote(name, len(data))
+        job.count_written(name, len(data))
 
-    def _new_content(self, folder: str, item: Item, floor_us: int) -> Content:
+    def _new_content(self, folder: str, item: Item, min_time_us: int) -> Content:
         nonce = f"{self._env.rng.getrandbits(64):016x}"
-        return Content(folder, min(max(item.modified_us, floor_us), LAST_US), nonce, self._cipher.suffix)
+        return Content(folder, min(max(item.modified_us, min_time_us), LAST_US), nonce, self._cipher.suffix)
 
-    async def _reuse(
-        self, job: _Job, folder: str, item: Item, last: Record | None, floor_us: int
+    async def _reuse_renamed(
+        self, job: _SyncJob, folder: str, item: Item, last: Record | None, min_time_us: int
     ) -> tuple[Content, SizeAndHash] | None:
-        """Write the content of a renamed item without sending it, if that is possible."""
+        """Have the target duplicate the content from the item's former name. Return None if it must be uploaded."""
         is_repair = MAY_BE_LOST in job.distrusted or (last is not None and last.version == item.version)
-        if is_repair or (source := await self._renamed.source_of(item)) is None:  # RENAMED-2
+        if is_repair or (source := await self._renamed.find_source(item)) is None:  # RENAMED-2
             return None
-        await self._wait_for(0)  # while the backup is paused
-        content = self._new_content(folder, item, floor_us)
+        await self._wait_for_limit(0)  # waits only while the backup is paused
+        content = self._new_content(folder, item, min_time_us)
         if (sent := await self._renamed.duplicate(source, content)) is None:
             return None
-        job.wrote(content.name, 0)
+        job.count_written(content.name, 0)
         return content, sent
 
     async def _send(
-        self, job: _Job, folder: str, item: Item, floor_us: int
+        self, job: _SyncJob, folder: str, item: Item, min_time_us: int
     ) -> tuple[Content, SizeAndHash, str]:
-        """Write an item's content. Return its name, what was sent, and the hash of the plain bytes."""
+        """Upload an item's content. Return the file, its size and hash as stored, and the hash of the plain bytes."""
         assert item.size is not None
-        content = self._new_content(folder, item, floor_us)
-        plain = sent = StreamHasher()
-        blocks = read = plain.wrap(self._paced(item))
-        if self._cipher.suffix:
-            sent = StreamHasher()
-            blocks = sent.wrap(self._cipher.seal_stream(read))
+        content = self._new_content(folder, item, min_time_us)
+        plain_hasher = sent_hasher = StreamHasher()
+        blocks = plain_blocks = plain_hasher.wrap(self._read_paced(item))
+        if self._cipher.suffix:  # the backup is encrypted
+            sent_hasher = StreamHasher()
+            blocks = sent_hasher.wrap(self._cipher.seal_stream(plain_blocks))
         try:
             await self._store.put_stream(content.name, blocks, item.size)
         except VersionChanged:
-            job.broken += plain.size > 0
+            job.aborted_uploads += plain_hasher.size > 0
             raise
         finally:
             await close_stream(blocks)
-            await close_stream(read)
-        job.wrote(content.name, sent.size)
-        return content, sent.sent, plain.hash
+            await close_stream(plain_blocks)
+        job.count_written(content.name, sent_hasher.size)
+        return content, sent_hasher.sent, plain_hasher.hash
 
-    async def _paced(self, item: Item) -> AsyncIterator[bytes]:
+    async def _read_paced(self, item: Item) -> AsyncIterator[bytes]:
         assert item.content is not None
         size, blocks = 0, item.content()
         try:
             async for block in blocks:
                 size += len(block)
-                await self._wait_for(len(block))
+                await self._wait_for_limit(len(block))
                 yield block
         finally:
             await close_stream(blocks)
         if size != item.size:
             raise Corrupt(f"an object of {item.size:,} bytes was read with {size:,}; it was not copied")
 
-    async def _remove(
-        self, job: _Job, folder: Folder, record: Record, gone_us: int, *, deleted: bool
+    async def _write_removal(
+        self, job: _SyncJob, folder: Folder, record: Record, gone_us: int, *, deleted: bool
     ) -> None:
-        time_us = await self._time(job, folder, record.slot, gone_us)
-        await self._commit(job, Removal(folder.name, time_us, record.slot, deleted).name, b"")
+        time_us = await self._choose_time(job, folder, record.slot, gone_us)
+        await self._put_slot_file(job, Removal(folder.name, time_us, record.slot, deleted).name, b"")
 
-    async def _time(self, job: _Job, folder: Folder, slot: str, changed_us: int) -> int:
-        """The time for a new file (COPIER-3, COPIER-7). One that lies in the future, by this peer's clock and by the
-        target's, would hide the change from every restore to a time."""
-        time_us, is_claimed = changed_us, changed_us <= job.after_us and MAY_BE_LOST not in job.distrusted
-        if is_claimed or changed_us < _above(folder, slot):
+    async def _choose_time(self, job: _SyncJob, folder: Folder, slot: str, changed_us: int) -> int:
+        """Return the time for a new record or removal: `changed_us`, unless COPIER-3 or COPIER-7 needs a later one."""
+        time_us, is_before_claim = (
+            changed_us,
+            changed_us <= job.after_us and MAY_BE_LOST not in job.distrusted,
+        )
+        if is_before_claim or changed_us < _next_time_in(folder, slot):
             time_us = max(job.after_us + 1, min(self._since_us, self._env.wall_us()))
+        # A time in the future would hide the change from every restore to a point in time. So cap it by the later of this
+        # peer's and the target's clock, but stay after the claim unless the claim itself came from a wrong clock.
         if time_us > (now_us := self._env.wall_us()) + SECOND_US:
             time_us = min(time_us, max(now_us, await self._store.now_us()) + SECOND_US)
-            if job.after_us < now_us + self._doubt_us():
+            if job.after_us < now_us + self._max_clock_lag_us():
                 time_us = max(time_us, job.after_us + 1)
-        return max(time_us, _above(folder, slot))
+        return max(time_us, _next_time_in(folder, slot))
 
-    async def _keys_of(self, area: Area, folders: dict[str, Listing]) -> list[bytes]:
-        """Find the keys of shortened folders, and take those folders out of the dictionary."""
+    async def _pop_existing_keys(self, area: Area, shortened: dict[str, Listing]) -> list[bytes]:
+        """Scan the cluster for the keys of shortened folders. Return those that exist, and remove their folders."""
         keys: list[bytes] = []
-        scanned = None
-        for beginning in sorted({key_of(name)[1] for name in folders}):
-            if scanned is not None and beginning.startswith(scanned):
+        scanned_prefix = None
+        for prefix in sorted({key_of(name)[1] for name in shortened}):
+            if scanned_prefix is not None and prefix.startswith(scanned_prefix):
                 continue
-            scanned = beginning
-            async for key, _ in area.scan(beginning):
-                if folders.pop(folder_of(area.name, key), None) is not None:
+            scanned_prefix = prefix
+            async for key, _ in area.scan(prefix):
+                if shortened.pop(folder_of(area.name, key), None) is not None:
                     keys.append(key)
         return keys
 
     async def _read_back(self, record: Record, name: str) -> int:
+        """Download and verify the file `name`, which is the record or its content. Return the number of bytes."""
         if name == record.name:
-            await self._wait_for(record.sent.size)
+            await self._wait_for_limit(record.sent.size)
             return len(await fetch_record(self._store, record))
         size, blocks = 0, fetch_content(self._store, record)
         try:
             async for block in blocks:
                 size += len(block)
-                await self._wait_for(len(block))
+                await self._wait_for_limit(len(block))
         finally:
             await close_stream(blocks)
         return size
 
-    async def _wait_for(self, size: int) -> None:
+    async def _wait_for_limit(self, size: int) -> None:
         if self._pace is not None:
             await self._pace(size)
 
@@ -548,53 +599,55 @@ class Copier:
         )
 
 
-def _above(folder: Folder, slot: str) -> int:
+def _next_time_in(folder: Folder, slot: str) -> int:
+    """Return the earliest time that sorts after all files of the slot."""
     files = folder.slots.get(slot)
     return files[-1].time_us + 1 if files else 0
 
 
-async def _survey(area: Area, key: bytes, page: Page) -> _Survey:
-    survey = _Survey()
-    survey.add(page.items)
+async def _summarize(area: Area, key: bytes, page: Page) -> _KeySummary:
+    summary = _KeySummary()
+    summary.add(page.items)
     while page.next is not None:
         page = await area.page(key, NOTHING_NOTED, page.next)
-        survey.add(page.items)
-    return survey
+        summary.add(page.items)
+    return summary
 
 
-def _latest(folder: Folder, slot: str, late: Collection[str]) -> Record | None:
-    """The slot's last listed file if that is a record, or else its late one."""
-    for file in folder.slots.get(slot, [])[-2 if slot in late else -1 :]:
+def _last_record(folder: Folder, slot: str, late_slots: Collection[str]) -> Record | None:
+    """Return the slot's last listed file if it is a record. Otherwise return the record that may still arrive, if any."""
+    for file in folder.slots.get(slot, [])[-2 if slot in late_slots else -1 :]:
         if isinstance(file, Record):
             return file
     return None
 
 
-def _is_secret(item: Item) -> bool:
-    """Whether it is of an encrypted bucket. A plain backup leaves that out, but may not know of the change yet."""
+def _is_from_encrypted_bucket(item: Item) -> bool:
+    """A plain backup normally skips such a bucket earlier, but it may not know yet that encryption was turned on."""
     return bool(item.version and item.state.get("encrypted"))
 
 
-async def _late(job: _Job, listing: Listing) -> Collection[str]:
-    """The slots with a file that is not listed and would be the last one if it arrived (COPIER-4). The listing then
-    expects these files, so new ones get later times."""
+async def _expect_late_files(job: _SyncJob, listing: Listing) -> Collection[str]:
+    """Add to the listing the files that may still arrive and would then be last in their slots (COPIER-4).
+
+    New files are thereby dated after them. Return those slots."""
     if not job.distrusted:
         return ()
     files = [file for file in map(parse_name, job.distrusted) if isinstance(file, Record | Removal)]
     folder = await listing.window((file.slot for file in files), latest=True)
-    late = {
+    late_files = {
         file.slot: file
         for file in sorted(files, key=lambda file: file.time_us)
         if file.folder == folder.name
         and file not in folder.entries
-        and file.time_us + 1 >= _above(folder, file.slot)
+        and file.time_us + 1 >= _next_time_in(folder, file.slot)
     }
-    for file in late.values():
+    for file in late_files.values():
         await listing.add_expected(file)
-    return late
+    return late_files
 
 
-def _is_sound(job: _Job, folder: Folder, record: Record) -> bool:
+def _is_trusted(job: _SyncJob, folder: Folder, record: Record) -> bool:
     if job.distrusted and (
         record.name in job.distrusted or (record.content and record.content.name in job.distrusted)
     ):
@@ -602,8 +655,8 @@ def _is_sound(job: _Job, folder: Folder, record: Record) -> bool:
     return folder.is_intact(record)
 
 
-def _shares_content(job: _Job, folder: Folder, last: Record, item: Item) -> bool:
-    """Whether an item's content is at the target already. Only that of the latest record is safe from pruning."""
+def _can_share_content(job: _SyncJob, folder: Folder, last: Record, item: Item) -> bool:
+    """Whether a new record can name the content of `last`. The contents of earlier records could be pruned at any time."""
     return (
         last.content is not None
         and last.version == item.version != ""
@@ -614,27 +667,27 @@ def _shares_content(job: _Job, folder: Folder, last: Record, item: Item) -> bool
 
 
 def lacks_an_earlier_state(folder: Folder) -> bool:
-    """Whether the listing shows a superseded record that is cut short, or whose content is missing or cut short."""
+    """Whether the listing shows a superseded record that is truncated, or whose content is missing or truncated."""
     if all(len(files) == 1 for files in folder.slots.values()):
         return False
     return any(
         record is not folder.slots[record.slot][-1] and not folder.is_intact(record)
-        for record in _unrepeated(folder)
+        for record in _distinct_records(folder)
     )
 
 
-def _to_read(folder: Folder, current: Collection[Record]) -> dict[str, Record]:
-    """The files that a check reads, each with a record that names it: a current one if there is one."""
-    names: dict[str, Record] = {}
-    for record in sorted(_unrepeated(folder), key=lambda one: one not in current):
-        names[record.name] = record
+def _files_to_verify(folder: Folder, current: Collection[Record]) -> dict[str, Record]:
+    """Map each file name to the record that has its size and hash. A shared content gets a current record if possible."""
+    files: dict[str, Record] = {}
+    for record in sorted(_distinct_records(folder), key=lambda record: record not in current):
+        files[record.name] = record
         if record.content:
-            names.setdefault(record.content.name, record)
-    return names
+            files.setdefault(record.content.name, record)
+    return files
 
 
-def _unrepeated(folder: Folder) -> Iterable[Record]:
-    """All records but those that are followed by one of the same state."""
+def _distinct_records(folder: Folder) -> Iterable[Record]:
+    """Yield all records, except those that a repair has replaced: the next file in the slot has the same state."""
     for files in folder.slots.values():
         for file, following in zip(files, [*files[1:], None], strict=True):
             if isinstance(file, Record) and not (

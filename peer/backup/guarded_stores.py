@@ -1,4 +1,7 @@
-"""How a peer reaches a target: behind the guard for outgoing requests (GUARD-1, GUARD-2)."""
+"""Opens a backup's target such that it cannot connect to forbidden addresses (GUARD-1, GUARD-2).
+
+Cloud metadata addresses are always forbidden. Loopback and link-local addresses are allowed only with `local`.
+"""
 
 from __future__ import annotations
 
@@ -27,5 +30,5 @@ def guarded_store(
 
 
 async def require_allowed_address(address: Address, local: bool) -> None:
-    """Raise Invalid for an address that no target may have, without connecting to it."""
+    """Raise Invalid if the address is forbidden. This resolves its name, but does not connect."""
     await check_target(address.endpoint, local, Resolver())

@@ -1,4 +1,13 @@
-"""One backup on one peer: its store, what it covers, its share of the limit, and the right to write (BACKUP-3)."""
+"""One backup as one peer sees it. The worker and the leader reach the backup's target through this object.
+
+It owns the connection to the target and the `Copier`, and adds three things:
+
+- It checks that this cluster may write there (BACKUP-3, BACKUP-6).
+- It hides the buckets that the backup does not cover.
+- It slows transfers down to this peer's share of the backup's rate limit.
+
+A claim is the statement that the backup is complete up to a time. New files must be dated after the last claim.
+"""
 
 from __future__ import annotations
 
@@ -30,9 +39,9 @@ from peer.jobs import setbacks
 from peer.objects.store import Objects
 from peer.replication.replica import Replica
 
-STEP_S: Final = 0.5
-"""A transfer that waits for the limit looks this often whether the limit has changed."""
-_CAUSES: Final = {
+PACING_STEP_S: Final = 0.5
+"""A transfer that waits for the rate limit checks this often whether the limit has changed."""
+_CAUSE_BY_CODE: Final = {
     "BackupIsNewer": "newer",
     "EncryptionKeyMissing": "master-key",
     "Outrun": "outrun",
@@ -43,12 +52,12 @@ _CAUSES: Final = {
 
 
 class BucketNotCovered(Exception):
-    """The key belongs to a bucket that the backup does not cover. What the target has of it stays as it is."""
+    """The backup does not cover the key's bucket. The key's files at the target stay as they are."""
 
 
 def cause_of(error: AtollError) -> str:
-    """As `BackupReport` has it."""
-    return _CAUSES.get(error.code) or (error.cause if isinstance(error, TargetError) else "key")
+    """Classify an error for `BackupReport.cause`."""
+    return _CAUSE_BY_CODE.get(error.code) or (error.cause if isinstance(error, TargetError) else "key")
 
 
 def cipher_of(backup: Backup) -> ciphers.Cipher:
@@ -56,27 +65,37 @@ def cipher_of(backup: Backup) -> ciphers.Cipher:
 
 
 def settings_digest_of(backup: Backup) -> bytes:
-    """A digest of all that cannot change while work goes on."""
+    """Hash the settings that need a new `BackupInstance` when they change: all but retention and rate limit."""
     return blake3(encode(backup._replace(keep_s=0, bytes_per_s=0))).digest(16)
 
 
 def scope_of(backup: Backup) -> str:
-    """What a claim is about. Its first word is the same until the backup is removed."""
-    covered = blake3(" ".join(sorted(backup.buckets)).encode()).hexdigest(8)
-    return f"{backup.created_us} {backup.generation} {covered}"
+    """Identify what a claim is valid for. The first word stays the same until the backup is removed."""
+    buckets_digest = blake3(" ".join(sorted(backup.buckets)).encode()).hexdigest(8)
+    return f"{backup.created_us} {backup.generation} {buckets_digest}"
 
 
 class BackupInstance:
     def __init__(
-        self, replica: Replica, objects: Objects, sealer: Sealer, options: Options, backup: Backup, store: Store,
-        paused: Callable[[], bool], moved: Callable[[int], None], since_us: int = 0, spool: Path | None = None,
-    ) -> None:  # fmt: skip
-        """`moved(bytes)` is told what is sent or read back. `since_us`, `spool`: as for `Copier`."""
+        self,
+        replica: Replica,
+        objects: Objects,
+        sealer: Sealer,
+        options: Options,
+        backup: Backup,
+        store: Store,
+        is_paused: Callable[[], bool],
+        on_transferred: Callable[[int], None],
+        since_us: int = 0,
+        spool: Path | None = None,
+    ) -> None:
+        """`on_transferred` is called with each number of bytes sent or read back. `since_us` is when this peer learned
+        of the backup, and `spool` is a directory for long listings."""
         self._replica, self._env = replica, replica.env
         self._objects = objects
         self._options = options
-        self._paused = paused
-        self._moved = moved
+        self._is_paused = is_paused
+        self._on_transferred = on_transferred
         self.backup = backup
         self.store = store
         self.settings_digest, self.scope = settings_digest_of(backup), scope_of(backup)
@@ -87,65 +106,81 @@ class BackupInstance:
             unseal(sealer, backup).salt,
             self._pace,
             since_us,
-            self._doubt_us,
+            self._max_clock_lag_us,
             spool,
             self._is_damaged,
         )
         self.lineage = Lineage(replica, backup, store)
         self.catalog = Catalog(replica, objects, sealer, plain=not backup.recipient, wanted=backup.buckets)
         self.bytes_per_s = 0
-        """This peer's share of the limit, as the leader last told it."""
+        """This peer's share of the rate limit, as last sent by the leader; 0 for no limit."""
         self.sent_bytes = 0
-        self._pacing, self._guarding, self._reading = asyncio.Lock(), asyncio.Lock(), asyncio.Lock()
-        self._paid_s = 0.0
-        self._guarded_s: float | None = None
-        self._refusal: AtollError | None = None
-        self._seen: tuple[bytes, WriterMark | None] | None = None
+        self._pace_lock, self._check_lock, self._claim_lock = asyncio.Lock(), asyncio.Lock(), asyncio.Lock()
+        self._paced_until_s = 0.0
+        self._writable_at_s: float | None = None
+        """When the last check of the right to write began, if it succeeded."""
+        self._check_error: AtollError | None = None
+        self._marker_and_writer: tuple[bytes, WriterMark | None] | None = None
         self._claimed_us = 0
-        """The target's newest claim at the last reading, or the confirmation if that is later."""
-        self._offset_s = math.inf
-        """The wall clock at that reading, less the monotonic one."""
+        """The newest claim that was read from the target, or the time of an operator's confirmation if that is later."""
+        self._clock_offset_s = math.inf
+        """Wall clock minus monotonic clock when `_claimed_us` was read. Infinity forces a new read."""
 
     @property
     def held(self) -> bool:
-        """Whether deletions and pruning wait for an operator (BACKUP-3)."""
+        """Whether deletions and pruning wait for an operator's confirmation (BACKUP-3)."""
         return self._replica.epoch.generation != self.backup.generation
 
     def batched(self, lane: int) -> int:
-        """As `Options.batched`; 0 if the keys of this lane are synced one by one."""
-        batched = self._options.batched
+        """Return how many extra keys of a lane (a size class) a peer may be given, so that their files can share an fsync.
+
+        Only a folder without a rate limit is written in such batches. Otherwise the result is 0."""
+        extra_keys = self._options.batched
         is_fast_folder = self.backup.address.startswith("/") and not self.backup.bytes_per_s
-        return batched[lane] if is_fast_folder and lane < len(batched) else 0
+        return extra_keys[lane] if is_fast_folder and lane < len(extra_keys) else 0
 
     def area(self, name: str) -> Area:
-        """It raises LeftOut for a key of a bucket that is not covered at the time of the reading."""
+        """Return a bucket or a part of the catalog. Reading a key of an uncovered bucket raises BucketNotCovered."""
         area = self.catalog.areas.get(name) or BucketArea(self._replica, self._objects, name)
-        return area if name != BUCKETS and name in self.catalog.areas else _Covered(area, self._check_covered)
+        return (
+            area
+            if name != BUCKETS and name in self.catalog.areas
+            else _CoveredArea(area, self._require_covered)
+        )
 
-    async def _check_covered(self, area: str, key: bytes, found: bool) -> None:
-        name = key.decode(errors="replace") if area == BUCKETS else area
-        if not self.catalog.wants(name):
+    async def _require_covered(self, area: str, key: bytes, has_items: bool) -> None:
+        bucket_name = key.decode(errors="replace") if area == BUCKETS else area
+        if not self.catalog.wants(bucket_name):
             raise BucketNotCovered
-        if self.backup.recipient or (area == BUCKETS and found):
+        if self.backup.recipient or (area == BUCKETS and has_items):
             return
-        bucket = None if area == BUCKETS else self._objects.buckets.known(name)  # as new as the reading
+        # A plain backup leaves out encrypted buckets. The read of the key has just refreshed the cached record.
+        bucket = None if area == BUCKETS else self._objects.buckets.known(bucket_name)
         if bucket is None:
-            bucket = await RowReader(self._replica).bucket(name)
+            bucket = await RowReader(self._replica).bucket(bucket_name)
         if bucket is not None and not self.catalog.covers(bucket):
             raise BucketNotCovered
 
     async def sync(
-        self, area: Area, key: bytes, by_folder: bool, noted: Mapping[bytes, bytes], distrusted: Sequence[str], after_us: int
-    ) -> SyncResult:  # fmt: skip
+        self,
+        area: Area,
+        key: bytes,
+        by_folder: bool,
+        noted: Mapping[bytes, bytes],
+        distrusted: Sequence[str],
+        after_us: int,
+    ) -> SyncResult:
+        """Run `Copier.sync`, which explains the arguments. With `by_folder`, `key` holds folder names, one per line."""
         await self.require_writable(self._options.guard_s)
-        async with self._reading:
-            await self._read_claimed()
+        async with self._claim_lock:
+            await self._refresh_claim()
         after_us = max(after_us, self._claimed_us)
-        may_be_older = self._claimed_us > self.lineage.recorded_us
-        if noted or may_be_older:
+        cluster_may_be_older = self._claimed_us > self.lineage.recorded_us
+        if noted or cluster_may_be_older:
+            # What the target lacks may then be a real change, which must not be backdated like a lost file (COPIER-7).
             distrusted = [name for name in distrusted if name != MAY_BE_LOST]
         if by_folder:
-            synced = await self.copier.sync_folders(
+            result = await self.copier.sync_folders(
                 area,
                 key.decode().split("\n"),
                 deletions=not self.held,
@@ -153,100 +188,106 @@ class BackupInstance:
                 distrusted=distrusted,
             )
         else:
-            synced = await self.copier.sync(
+            result = await self.copier.sync(
                 area, key, noted, deletions=not self.held, after_us=after_us, distrusted=distrusted
             )
-        self.sent_bytes += synced.size
-        return synced
+        self.sent_bytes += result.size
+        return result
 
-    async def require_writable(self, within_s: float) -> None:
-        """Raise unless the target was this backup's, and this cluster's to write, at most `within_s` ago."""
-        if self._is_guarded(within_s):
+    async def require_writable(self, max_age_s: float) -> None:
+        """Raise unless the target holds this backup and this cluster may write it. A check is reused for `max_age_s`."""
+        if self._was_writable_within(max_age_s):
             return
-        before = self._refusal
-        async with self._guarding:
-            if self._is_guarded(within_s):
+        earlier_error = self._check_error
+        async with self._check_lock:
+            if self._was_writable_within(max_age_s):
                 return
-            if self._refusal is not before and self._refusal is not None:
-                raise self._refusal  # of the attempt that this call has waited for
-            began_s, self._guarded_s = self._env.now(), None
+            if self._check_error is not earlier_error and self._check_error is not None:
+                raise self._check_error  # another task's check failed while this one waited for the lock
+            began_s, self._writable_at_s = self._env.now(), None
             try:
-                await self._look()
+                await self._check_writable()
             except AtollError as error:
-                self._refusal = error
+                self._check_error = error
                 raise
-            self._guarded_s, self._refusal = began_s, None
+            self._writable_at_s, self._check_error = began_s, None
 
-    async def _look(self) -> None:
-        """Three requests, unless marker or writer have changed."""
-        seen = None
+    async def _check_writable(self) -> None:
+        """This costs three requests. All marks are read again only if the marker or the writer has changed."""
+        marker_and_writer = None
         try:
-            seen = await self.store.read(MARKER, MAX_MARK_BYTES), await read_writer(self.store)
+            marker_and_writer = await self.store.read(MARKER, MAX_MARK_BYTES), await read_writer(self.store)
         except TargetError as error:
             if error.cause != "missing":
                 raise
-        if seen is None or seen != self._seen:
+        if marker_and_writer is None or marker_and_writer != self._marker_and_writer:
             await self.read_marks()
-            self._offset_s = math.inf
-        self._seen = seen
+            self._clock_offset_s = math.inf
+        self._marker_and_writer = marker_and_writer
         await self.lineage.check()
 
-    async def _read_claimed(self) -> None:
-        """At first, and when the clock has stepped or a doubt about it has ended. Otherwise leaders tell the claims."""
-        now_us, doubt_us = self._env.wall_us(), self._doubt_us()
-        offset_s = now_us / SECOND_US - self._env.now()
-        if abs(offset_s - self._offset_s) > 1 or self._claimed_us > now_us + doubt_us:
-            claimed_us = await read_claimed_us(self.store, now_us + doubt_us)
-            self._claimed_us = max(claimed_us, min(self.lineage.confirmed_us, now_us))
-            self._offset_s = offset_s
-
-    async def _is_damaged(self) -> bool:
-        progress = await BackupTable(self._replica).progress(self.backup.name)
-        checked = progress.checked or {}
-        return progress.is_repairing or bool(checked.get("found") or checked.get("known"))
-
-    def _doubt_us(self) -> int:
-        """CLOCK-6, which does not notice a small step."""
-        setback = self._env.clocks.setback()
-        return round((setbacks.STEP_S + (setback.by_s if setback else 0)) * SECOND_US)
-
-    def _is_guarded(self, within_s: float) -> bool:
-        return self._guarded_s is not None and self._env.now() - self._guarded_s < within_s
+    def _was_writable_within(self, max_age_s: float) -> bool:
+        return self._writable_at_s is not None and self._env.now() - self._writable_at_s < max_age_s
 
     async def read_marks(self) -> Marks:
-        """Read all marks. Raises as `guard`."""
+        """Read the target's control files. Raise if they name another backup or another writer."""
         marks, epoch = await Marks.read(self.store), self._replica.epoch
         marks.require_writer(self.backup.id, epoch.cluster_id, epoch.generation)
         return marks
 
+    async def _refresh_claim(self) -> None:
+        """Read the newest claim from the target: the first time, after the clock has stepped, or if the known claim now
+        seems to be in the future. At other times the leader's orders carry the claim."""
+        now_us, max_lag_us = self._env.wall_us(), self._max_clock_lag_us()
+        offset_s = now_us / SECOND_US - self._env.now()
+        if abs(offset_s - self._clock_offset_s) > 1 or self._claimed_us > now_us + max_lag_us:
+            claimed_us = await read_claimed_us(self.store, now_us + max_lag_us)
+            self._claimed_us = max(claimed_us, min(self.lineage.confirmed_us, now_us))
+            self._clock_offset_s = offset_s
+
+    async def _is_damaged(self) -> bool:
+        progress = await BackupTable(self._replica).progress(self.backup.name)
+        last_check = progress.checked or {}
+        return progress.is_repairing or bool(last_check.get("found") or last_check.get("known"))
+
+    def _max_clock_lag_us(self) -> int:
+        """Return how far the wall clock may be behind: its known setback, plus a step too small to detect (CLOCK-6)."""
+        setback = self._env.clocks.setback()
+        return round((setbacks.STEP_S + (setback.by_s if setback else 0)) * SECOND_US)
+
     def is_limited(self) -> bool:
-        return self._pacing.locked() and not self._paused()
+        """Whether a transfer is waiting for the rate limit."""
+        return self._pace_lock.locked() and not self._is_paused()
 
     async def _pace(self, size: int) -> None:
-        """Transfers take turns of STEP_S at the limit, so a small one does not wait for the whole block of a large one."""
-        left = float(size)
-        while self._paused():
-            await self._env.sleep(STEP_S)
-        while left > 0 and self.bytes_per_s:
-            async with self._pacing:
-                rate, now_s = self.bytes_per_s or left, self._env.now()
-                part = min(left, rate * STEP_S)
-                left -= part
-                self._paid_s = max(self._paid_s, now_s - STEP_S / 10) + part / rate
-                await self._env.sleep(max(0.0, self._paid_s - now_s))
+        """Wait until `size` bytes may be transferred.
+
+        The lock is released after each PACING_STEP_S, so that a small transfer does not wait for all of a large one."""
+        remaining = float(size)
+        while self._is_paused():
+            await self._env.sleep(PACING_STEP_S)
+        while remaining > 0 and self.bytes_per_s:
+            async with self._pace_lock:
+                rate, now_s = self.bytes_per_s or remaining, self._env.now()
+                step_bytes = min(remaining, rate * PACING_STEP_S)
+                remaining -= step_bytes
+                self._paced_until_s = max(self._paced_until_s, now_s - PACING_STEP_S / 10) + step_bytes / rate
+                await self._env.sleep(max(0.0, self._paced_until_s - now_s))
         await self._replica.throttle.spend(size)
-        self._moved(size)
+        self._on_transferred(size)
 
 
-class _Covered:
-    def __init__(self, area: Area, check: Callable[[str, bytes, bool], Awaitable[None]]) -> None:
+class _CoveredArea:
+    """Wraps an `Area`, and checks after each read that the backup covers the key's bucket."""
+
+    def __init__(self, area: Area, require_covered: Callable[[str, bytes, bool], Awaitable[None]]) -> None:
         self.name, self.gone_us, self.scan = area.name, area.gone_us, area.scan
         self._area = area
-        self._check = check
+        self._require_covered = require_covered
 
     async def page(
         self, key: bytes, noted: Mapping[bytes, bytes] = NOTHING_NOTED, start: bytes = b""
     ) -> Page:
         page = await self._area.page(key, noted, start)
-        await self._check(self.name, key, bool(page.items))
+        await self._require_covered(self.name, key, bool(page.items))
         return page

@@ -1,6 +1,8 @@
-"""Lets a lane copy further keys while the files of others wait for their batch (`peer.backup.target.batches`).
+"""Limits how many keys the backup worker copies at once, without counting those that only wait for an fsync.
 
-A key holds buffers and threads only in its turn, so the lane's width still bounds those.
+The worker copies keys of similar size in one lane. If the target is a folder, their files are flushed in batches
+(`peer.backup.target.batches`). A key that waits for its batch gives up its turn, so that the next key can start and add to
+the same batch. A key holds buffers and threads only during its turn, so the lane's width still limits those.
 """
 
 from __future__ import annotations
@@ -13,62 +15,65 @@ from typing import Final
 from peer.backup.target.batches import CURRENT_WRITER
 
 STRAGGLER_S: Final = 0.25
-"""Without a backlog, the lane's other keys are waited for until so long after its last file."""
+"""If no keys are queued, a batch waits for the lane's running keys until this long after the lane's last file."""
 
 
 class LaneLimiter:
-    """Lets `width` keys work at once. Of the `keys` that have begun, `waiting` wait for a batch."""
-
-    def __init__(self, width: int, has_queue: Callable[[], bool], freed: Callable[[], None]) -> None:
+    def __init__(self, width: int, has_queue: Callable[[], bool], on_turn_freed: Callable[[], None]) -> None:
         self.width = width
-        self.free = asyncio.Semaphore(width)
+        self.free_turns = asyncio.Semaphore(width)
         self.has_queue = has_queue
-        self.freed = freed
-        self.keys = self.waiting = 0
+        self.on_turn_freed = on_turn_freed
+        self.started = self.waiting = 0
+        """The number of keys in progress, and how many of them wait for a batch."""
         self.last_file_s = 0.0
 
     @asynccontextmanager
     async def take(self) -> AsyncIterator[None]:
-        """For the sync of one key."""
+        """Take a turn for copying one key. The store finds the turn in CURRENT_WRITER, and batches the task's puts."""
         turn = _Turn(self)
         CURRENT_WRITER.set(turn)
-        self.keys += 1
+        self.started += 1
         try:
             await turn.acquire()
             yield
         finally:
             CURRENT_WRITER.set(None)
-            self.keys -= 1
+            self.started -= 1
             turn.release()
 
 
 class _Turn:
-    def __init__(self, turns: LaneLimiter) -> None:
-        self._turns = turns
+    """One key's turn. The store calls `expects_more` and `waiting`."""
+
+    def __init__(self, lane: LaneLimiter) -> None:
+        self._lane = lane
         self._is_held = False
 
     async def acquire(self) -> None:
-        self._is_held = await self._turns.free.acquire()
+        self._is_held = await self._lane.free_turns.acquire()
 
     def release(self) -> None:
         if self._is_held:
             self._is_held = False
-            self._turns.free.release()
+            self._lane.free_turns.release()
 
     def expects_more(self) -> bool:
-        turns = self._turns
-        if (working := turns.keys - turns.waiting) > turns.width or turns.has_queue():
+        """Whether other keys will soon add files, so that the batch should stay open."""
+        lane = self._lane
+        if (working := lane.started - lane.waiting) > lane.width or lane.has_queue():
             return True
-        return working > 0 and asyncio.get_running_loop().time() < turns.last_file_s + STRAGGLER_S
+        return working > 0 and asyncio.get_running_loop().time() < lane.last_file_s + STRAGGLER_S
 
     @asynccontextmanager
     async def waiting(self) -> AsyncIterator[None]:
-        self._turns.waiting += 1
-        self._turns.last_file_s = asyncio.get_running_loop().time()
+        """Give up the turn while a file waits for its batch."""
+        self._lane.waiting += 1
+        self._lane.last_file_s = asyncio.get_running_loop().time()
         self.release()
-        self._turns.freed()
+        self._lane.on_turn_freed()
         try:
             yield
         finally:
-            self._turns.waiting -= 1
+            self._lane.waiting -= 1
         await self.acquire()

@@ -1,10 +1,15 @@
-"""Notices that a cluster is older than its backup: it was started from a snapshot, or a clone has written there (BACKUP-6).
+"""Detects that a cluster is older than its backup (BACKUP-6), so that it does not overwrite newer data with older.
 
-LINEAGE-1  Each claim gets a **serial**: the next number, with a nonce. It is recorded in the cluster, then written to
-    the target, and only then the claim follows. So no crash and no lost answer leaves a serial that the cluster lacks.
-LINEAGE-2  If the target's highest serial is not recorded, another copy of the cluster wrote it. No clock takes part.
-LINEAGE-3  An operator's confirmation writes a still higher serial, which holds all other copies. It counts as recorded once
-    the backup's row has it.
+That happens if the cluster was started from a disk snapshot, or if a clone of it has written to the same target. Such
+copies share the cluster's id, so they are told apart by **serials**: numbered, empty files at the target. The cluster
+records its own serials in a row, the ledger.
+
+LINEAGE-1  Each claim (the statement that the backup is complete up to a time) gets a serial: the next number, with a
+    nonce. The serial is recorded in the ledger, then written to the target, and only then is the claim written. So neither
+    a crash nor a lost reply leaves a serial at the target that the cluster does not know.
+LINEAGE-2  If the target's highest serial is not recorded, another copy of the cluster wrote it. No clock is involved.
+LINEAGE-3  An operator's confirmation writes a still higher serial, which stops all other copies from writing. It counts as
+    recorded once it is in the backup's row.
 """
 
 from __future__ import annotations
@@ -20,9 +25,10 @@ from peer.errors import Conflict
 from peer.replication.replica import Replica
 
 MAX_RECORDED: Final = 16
-"""A lower serial than all of these is on a target that has gone back, or has refused the later ones."""
+"""How many serials the ledger keeps. If the target's highest is below all of them, the target was rolled back or has
+refused the later ones."""
 CONFIRMED: Final = "confirmed"
-"""In `Backup.more`: the serial of the last confirmation."""
+"""Key in `Backup.more`: the serial of the last confirmation."""
 
 
 class BackupIsNewer(Conflict):
@@ -36,53 +42,61 @@ class BackupIsNewer(Conflict):
 
 
 class Lineage:
-    """The serials of one target."""
+    """Checks and writes the serials of one target."""
 
     def __init__(self, replica: Replica, backup: Backup, store: Store) -> None:
-        self._env, self._cluster = replica.env, replica.epoch.cluster_id
+        self._env, self._cluster_id = replica.env, replica.epoch.cluster_id
         self._table = BackupTable(replica)
-        self._id = backup.id
+        self._backup_id = backup.id
         self._store = store
         confirmed = (backup.more or {}).get(CONFIRMED)
         self._confirmed = [Serial(*confirmed)] if confirmed else []
         self.confirmed_us = self._confirmed[0].time_us if confirmed else 0
         self.recorded_us = 0
-        """The last claim that the cluster had recorded at the last `check`."""
+        """The time of the last claim in the ledger, as of the last `check`."""
         self._has_checked = self._has_advanced = False
 
     async def check(self, *, everywhere: bool = False) -> list[Serial]:
-        """Return serials of the target, or raise BackupIsNewer (LINEAGE-2). Another writer goes on with the next number, or
-        has deleted the last one, so it is mostly enough to look near that."""
-        known, listed = await self._known(), []
-        if known and self._has_checked and not everywhere:
-            listed = await read_serials(self._store, self._cluster, (known[-1].number, known[-1].number + 1))
-        listed = listed or await read_serials(self._store, self._cluster)
-        if listed and listed[-1] not in known:
-            known = await self._known()  # the leader may have gone on meanwhile
-            if listed[-1] not in known and not (known and listed[-1].number < known[0].number):
+        """Raise BackupIsNewer if another copy of the cluster has written the target (LINEAGE-2); else return listed serials.
+
+        After the first check, only the serials near our last one are listed, unless `everywhere` is set or none is there.
+        That is enough, because another writer either continues with the next number or has deleted our last one."""
+        recorded, listed = await self._read_recorded(), []
+        if recorded and self._has_checked and not everywhere:
+            listed = await read_serials(
+                self._store, self._cluster_id, (recorded[-1].number, recorded[-1].number + 1)
+            )
+        listed = listed or await read_serials(self._store, self._cluster_id)
+        if listed and listed[-1] not in recorded:
+            recorded = (
+                await self._read_recorded()
+            )  # our own leader may have added a serial since the first read
+            if listed[-1] not in recorded and not (recorded and listed[-1].number < recorded[0].number):
                 self._has_checked = False
                 raise BackupIsNewer(listed[-1])
         self._has_checked = True
         return listed
 
     async def advance(self, claim_us: int = 0) -> None:
-        """LINEAGE-1. Without a claim the serial stands for the files that were written since the last one."""
-        earlier = await self.check(everywhere=not self._has_advanced)
+        """Write the next serial (LINEAGE-1). Without a claim, it only shows that files were written since the last one."""
+        old_serials = await self.check(everywhere=not self._has_advanced)
         time_us, nonce = claim_us or self.recorded_us, self._env.rng.getrandbits(64)
 
-        def record(ledger: Ledger) -> Ledger:
-            known = self._with_confirmed(ledger)
-            known.append(Serial(known[-1].number + 1 if known else 1, time_us, nonce))
-            return ledger._replace(serials=tuple(map(list, known[-MAX_RECORDED:])))
+        def append_serial(ledger: Ledger) -> Ledger:
+            serials = self._with_confirmed(ledger)
+            serials.append(Serial(serials[-1].number + 1 if serials else 1, time_us, nonce))
+            return ledger._replace(serials=tuple(map(list, serials[-MAX_RECORDED:])))
 
-        ledger = await self._table.change_ledger(self._id, record)
-        await self._store.put(Serial(*ledger.serials[-1]).name(self._cluster), b"")
+        ledger = await self._table.change_ledger(self._backup_id, append_serial)
+        await self._store.put(Serial(*ledger.serials[-1]).name(self._cluster_id), b"")
         self.recorded_us, self._has_advanced = time_us, True
-        await delete_all(self._store, [serial.name(self._cluster) for serial in earlier])
+        await delete_all(self._store, [serial.name(self._cluster_id) for serial in old_serials])
 
     async def confirm(self) -> Serial:
-        """LINEAGE-3. Refused while changes could not be dated after all that the target has."""
-        listed, now_us = await read_serials(self._store, self._cluster), self._env.wall_us()
+        """Write the serial of an operator's confirmation (LINEAGE-3).
+
+        Refused while this peer's clock is behind the target's last claim, because changes must be dated after it."""
+        listed, now_us = await read_serials(self._store, self._cluster_id), self._env.wall_us()
         claimed_us = listed[-1].time_us if listed else 0
         if claimed_us > now_us + SECOND_US:
             raise Conflict(
@@ -91,13 +105,13 @@ class Lineage:
                 code="BackupIsNewer",
                 status=409,
             )
-        number = max((serial.number for serial in (*listed, *await self._known())), default=0)
-        serial = Serial(number + 1, max(now_us, claimed_us), self._env.rng.getrandbits(64))
-        await self._store.put(serial.name(self._cluster), b"")
+        highest = max((serial.number for serial in (*listed, *await self._read_recorded())), default=0)
+        serial = Serial(highest + 1, max(now_us, claimed_us), self._env.rng.getrandbits(64))
+        await self._store.put(serial.name(self._cluster_id), b"")
         return serial
 
-    async def _known(self) -> list[Serial]:
-        ledger = await self._table.ledger(self._id)
+    async def _read_recorded(self) -> list[Serial]:
+        ledger = await self._table.ledger(self._backup_id)
         self.recorded_us = Serial(*ledger.serials[-1]).time_us if ledger.serials else 0
         return self._with_confirmed(ledger)
 

@@ -1,4 +1,10 @@
-"""A bucket as an area of the backup. It reads as the system, so no caller's rights can make a key look deleted."""
+"""Reads the versions of a bucket's objects for the backup. `BucketArea` implements `items.Area`.
+
+A key's current version is in its head row, and its older versions are in history rows. Each row is a consensus register.
+The counter of a register's ballot is a time in microseconds, so a ballot also shows when the row last changed.
+
+All reads run with the system's rights. With a caller's rights, a key that the caller may not read would look deleted.
+"""
 
 from __future__ import annotations
 
@@ -24,22 +30,23 @@ from peer.replication.keys import HISTORY, OBJECT, escaped, key_in, prefix_end
 from peer.replication.replica import Replica
 
 PAGE: Final = 1000
+"""The rows that one scan request returns."""
 MAX_VERSIONS: Final = 5000
-"""About so many make a `Page`. That is enough to put their key into the last lane."""
-READINGS_MOST: Final = 3
-"""How often a key is read because its head has changed meanwhile."""
+"""A `Page` has about this many versions at most. That is enough for the worker to classify the key as a large one."""
+MAX_READ_ATTEMPTS: Final = 3
+"""How often a key's history is read if its head keeps changing."""
 BLOCK_BYTES: Final = 1024 * 1024
 
 T = TypeVar("T")
 
 
 def key_of_row(row: bytes) -> tuple[bytes, bytes] | None:
-    """Return (bucket id, key) for a head or a row of history; None for other rows."""
+    """Return (bucket id, key) for a head row or a history row; None for other rows."""
     return (row[3:11], key_in(row)) if row[0] in (OBJECT, HISTORY) else None
 
 
 class BucketArea:
-    """The bucket that has this name at the time of each call. Without one there are no keys."""
+    """Each call reads the bucket that has this name at that time. If there is none, the area is empty."""
 
     def __init__(self, replica: Replica, objects: Objects, name: str) -> None:
         self.name = name
@@ -47,155 +54,182 @@ class BucketArea:
         self._objects = objects
 
     async def read(self, key: bytes, noted: Mapping[bytes, bytes] = NOTHING_NOTED) -> list[Item]:
-        """All pages at once, oldest first."""
+        """Return all versions of a key, oldest first."""
         return sorted([item async for item in items_of(self, key, noted)], key=lambda item: item.version)
 
     async def page(
         self, key: bytes, noted: Mapping[bytes, bytes] = NOTHING_NOTED, start: bytes = b""
     ) -> Page:
-        """One round in a bucket without versions; else three, and one for each noted row of history."""
-        return await self._in_bucket(partial(self._read, key=key, noted=noted, start=start)) or Page([])
+        """Read some versions of a key. `noted` maps rows to the ballots of writes that must be decided before the read.
 
-    async def _read(self, known: Bucket, key: bytes, noted: Mapping[bytes, bytes], start: bytes) -> Page:
-        history = self._objects.history(known, key)
-        ballots = {
-            row: await self._chosen(known, row, ballot)
+        This takes one round trip in a bucket without versions. Otherwise it takes three, plus one per noted history row."""
+        return await self._in_bucket(partial(self._read_page, key=key, noted=noted, start=start)) or Page([])
+
+    async def _read_page(
+        self, bucket: Bucket, key: bytes, noted: Mapping[bytes, bytes], start: bytes
+    ) -> Page:
+        history = self._objects.history(bucket, key)
+        decided_rows = {
+            row: await self._read_decided(bucket, row, ballot)
             for row, ballot in noted.items()
-            if row != history.row and key_of_row(row) == (known.id, key)
+            if row != history.row and key_of_row(row) == (bucket.id, key)
         }
-        current, ballot = await history.current(want_side=True), history.head_ballot
-        if ballot < noted.get(history.row, NONE):
-            await self._chosen(known, history.row, noted[history.row])
-            current, ballot = await history.current(want_side=True), history.head_ballot
-        rows: list[Head] = []
+        current, head_ballot = await history.current(want_side=True), history.head_ballot
+        if head_ballot < noted.get(history.row, NONE):
+            await self._read_decided(bucket, history.row, noted[history.row])
+            current, head_ballot = await history.current(want_side=True), history.head_ballot
+
+        # Read the history after the head (VERSION-8), and repeat that if the head has changed in between.
+        older: list[Head] = []
         start, end = start or escaped(key), None
-        for left in reversed(range(0 if known.versioning == NEVER else READINGS_MOST)):
-            rows, end = await self._rows(known, key, start)  # VERSION-8
-            if not left:
-                break  # each version is as it was at some moment, as in a listing
-            again = await history.current(want_side=True)
-            if history.head_ballot == ballot:
+        for attempts_left in reversed(range(0 if bucket.versioning == NEVER else MAX_READ_ATTEMPTS)):
+            older, end = await self._scan_history(bucket, key, start)
+            if not attempts_left:
+                break  # not a snapshot of the key, but each version is as it was at some moment, as in a listing
+            reread = await history.current(want_side=True)
+            if history.head_ballot == head_ballot:
                 break
-            current, ballot = again, history.head_ballot
+            current, head_ballot = reread, history.head_ballot
+
         now_us = self._replica.env.wall_us()
         items = []
-        for head in reversed(newest_first(current and current.head, rows)):
+        for head in reversed(newest_first(current and current.head, older)):
             if current is not None and head is current.head:
                 position = escaped(key) + Row.of(head).column
                 if position < start or (end is not None and position >= end):
-                    continue
-                version, under = current, ballot
-            else:  # a scan tells no ballots, so only those of noted rows are known
-                under, payload = ballots.get(history.row_of(Row.of(head)), (NONE, None))
-                version, under = Version(head, None), under if payload == head.encode() else NONE
-            items.append(await self._item(known, key, version, min(now_us, counter_of(under) or now_us)))
-        latest = max([ballot, *(under for under, _ in ballots.values())])
-        return Page(items, end, min(now_us, counter_of(latest)))
-
-    async def _chosen(self, known: Bucket, row: bytes, noted: bytes) -> tuple[bytes, bytes | None]:
-        """Return ballot and payload of a row once no accept up to the ballot `noted` can change it any more."""
-        registers = self._replica.registers
-        read = await registers.read(row, gate=known.generation)
-        if read.ballot < noted:
-            read = await registers.settle(row, gate=known.generation, above=noted)
-        return read.ballot, read.payload
-
-    async def _rows(self, known: Bucket, key: bytes, start: bytes | None) -> tuple[list[Head], bytes | None]:
-        space, prefix = known.history(self._replica.epoch.partition_power), escaped(key)
-        rows: list[Head] = []
-        while start is not None and len(rows) < MAX_VERSIONS:
-            page = await self._replica.scans.page(
-                space, start, prefix_end(prefix), PAGE, known.generation, shard=space.shard_of(key)
+                    continue  # the current version belongs on another page
+                version, ballot = current, head_ballot
+            else:  # a scan returns no ballots, so only those of noted rows are known
+                ballot, payload = decided_rows.get(history.row_of(Row.of(head)), (NONE, None))
+                version, ballot = Version(head, None), ballot if payload == head.encode() else NONE
+            items.append(
+                await self._make_item(bucket, key, version, min(now_us, counter_of(ballot) or now_us))
             )
-            rows += [Head.decode(payload) for _, payload in page.entries]
+        latest_ballot = max([head_ballot, *(ballot for ballot, _ in decided_rows.values())])
+        return Page(items, end, min(now_us, counter_of(latest_ballot)))
+
+    async def _read_decided(
+        self, bucket: Bucket, row: bytes, noted_ballot: bytes
+    ) -> tuple[bytes, bytes | None]:
+        """Return a row's (ballot, payload), after making sure that no write up to `noted_ballot` can still change it."""
+        registers = self._replica.registers
+        value = await registers.read(row, gate=bucket.generation)
+        if value.ballot < noted_ballot:
+            value = await registers.settle(row, gate=bucket.generation, above=noted_ballot)
+        return value.ballot, value.payload
+
+    async def _scan_history(
+        self, bucket: Bucket, key: bytes, start: bytes | None
+    ) -> tuple[list[Head], bytes | None]:
+        """Return the history rows of one page, and the start of the next page if there is one."""
+        space, prefix = bucket.history(self._replica.epoch.partition_power), escaped(key)
+        heads: list[Head] = []
+        while start is not None and len(heads) < MAX_VERSIONS:
+            page = await self._replica.scans.page(
+                space, start, prefix_end(prefix), PAGE, bucket.generation, shard=space.shard_of(key)
+            )
+            heads += [Head.decode(payload) for _, payload in page.entries]
             start = None if page.bound is None else page.bound + b"\0"
-        return rows, start
+        return heads, start
 
     async def gone_us(self, key: bytes, version: str, null: bool) -> int:
-        """The time of the tombstone, or now if that was purged."""
+        """Return when a version was removed: the time of its tombstone, or now if the tombstone was purged."""
 
-        async def ballots(known: Bucket) -> list[bytes]:
-            history, row = self._objects.history(known, key), row_named(NULL if null else version)
+        async def read_ballots(bucket: Bucket) -> list[bytes]:
+            history, history_row = self._objects.history(bucket, key), row_named(NULL if null else version)
             rows = [history.row] if null else []
-            if known.versioning != NEVER and row is not None:
-                rows.append(history.row_of(row))
-            return [(await self._replica.registers.read(one, gate=known.generation)).ballot for one in rows]
+            if bucket.versioning != NEVER and history_row is not None:
+                rows.append(history.row_of(history_row))
+            return [(await self._replica.registers.read(row, gate=bucket.generation)).ballot for row in rows]
 
-        found, now_us = await self._in_bucket(ballots), self._replica.env.wall_us()
-        return min(now_us, counter_of(max(found))) if found and all(found) else now_us
+        ballots, now_us = await self._in_bucket(read_ballots), self._replica.env.wall_us()
+        return min(now_us, counter_of(max(ballots))) if ballots and all(ballots) else now_us
 
     async def scan(self, prefix: bytes = b"") -> AsyncIterator[tuple[bytes, Item]]:
-        """The newest version of a key comes first. Only a list of parts that is too long for its head takes a request."""
+        """Yield (key, version), the newest version of a key first.
 
-        async def page(known: Bucket, after: tuple[bytes, str]) -> tuple[Bucket, VersionsPage]:
+        A version costs a request of its own only if its list of parts is too long to be stored in its head."""
+
+        async def list_page(bucket: Bucket, after: tuple[bytes, str]) -> tuple[Bucket, VersionsPage]:
             lister = VersionLister(
-                self._replica, known, self._objects.current, prefix=prefix, delimiter=b"", limit=PAGE
+                self._replica, bucket, self._objects.current, prefix=prefix, delimiter=b"", limit=PAGE
             )
-            return known, await lister.run(*after)
+            return bucket, await lister.run(*after)
 
         after: tuple[bytes, str] | None = (b"", "")
-        while after is not None and (found := await self._in_bucket(partial(page, after=after))):
-            known, listed = found
+        while after is not None and (listed := await self._in_bucket(partial(list_page, after=after))):
+            bucket, page = listed
             now_us = self._replica.env.wall_us()
-            for one in listed.entries:
-                yield one.key, await self._item(known, one.key, Version(one.head, None), now_us, listing=True)
-            after = listed.next
+            for entry in page.entries:
+                yield (
+                    entry.key,
+                    await self._make_item(bucket, entry.key, Version(entry.head, None), now_us, is_scan=True),
+                )
+            after = page.next
 
-    async def _in_bucket(self, act: Callable[[Bucket], Awaitable[T]]) -> T | None:
+    async def _in_bucket(self, action: Callable[[Bucket], Awaitable[T]]) -> T | None:
+        """Run `action` with the bucket's record. Return None if the bucket does not exist."""
         with as_system():
             try:
-                return await self._objects.in_bucket(self.name, act)
+                return await self._objects.in_bucket(self.name, action)
             except NotFound as error:
                 if error.code != "NoSuchBucket":
                     raise
                 return None
 
-    async def _item(
-        self, known: Bucket, key: bytes, version: Version, changed_us: int, *, listing: bool = False
+    async def _make_item(
+        self, bucket: Bucket, key: bytes, version: Version, changed_us: int, *, is_scan: bool = False
     ) -> Item:
         head = version.head
         try:
-            parts = await self._parts(head) if head.more else []
+            parts = await self._load_parts(head) if head.more else []
         except Corrupt:
-            if not listing:
-                await self._find(known, key, head)
+            if not is_scan:
+                await self._find_again(
+                    bucket, key, head
+                )  # raises VersionChanged if the list was merely deleted
                 raise
-            parts = []  # so the key differs from its copy, and is read
+            parts = []  # the scan continues; the key now differs from its copy, so it is read on its own later
         return Item(
-            version_at(head.place), head.is_null, head.modified_us, max(changed_us, head.modified_us),
-            state_of(known, head, parts, self._objects.chunk_bytes), None if head.is_marker else head.size,
-            None if head.is_marker else partial(self._content, known, key, version), fields.RESTORED.of(head.more) or 0,
-        )  # fmt: skip
+            version=version_at(head.place),
+            null=head.is_null,
+            modified_us=head.modified_us,
+            changed_us=max(changed_us, head.modified_us),
+            state=state_of(bucket, head, parts, self._objects.chunk_bytes),
+            size=None if head.is_marker else head.size,
+            content=None if head.is_marker else partial(self._content, bucket, key, version),
+            restored_us=fields.RESTORED.of(head.more) or 0,
+        )
 
-    async def _parts(self, head: Head) -> list[Part]:
-        listed, names = list_in(head)
-        for name in split_names(names):
-            listed += await self._objects.chunks.load(name)
-        return decode_parts(listed, head) if listed else []
+    async def _load_parts(self, head: Head) -> list[Part]:
+        encoded, chunk_names = list_in(head)
+        for name in split_names(chunk_names):
+            encoded += await self._objects.chunks.load(name)
+        return decode_parts(encoded, head) if encoded else []
 
-    async def _find(self, known: Bucket, key: bytes, head: Head) -> Found:
-        """Look a version up again. Raises Changed."""
+    async def _find_again(self, bucket: Bucket, key: bytes, head: Head) -> Found:
         try:
             with as_system():
-                found = await self._objects.find(self.name, key, version=head.version, customer=STORED)
+                lookup = await self._objects.find(self.name, key, version=head.version, customer=STORED)
         except NotFound:
             raise VersionChanged from None
-        if (found.bucket_id, found.head.attempt) != (known.id, head.attempt):
+        if (lookup.bucket_id, lookup.head.attempt) != (bucket.id, head.attempt):
             raise VersionChanged
-        return found
+        return lookup
 
-    async def _content(self, known: Bucket, key: bytes, version: Version) -> AsyncIterator[bytes]:
-        head, side = version
+    async def _content(self, bucket: Bucket, key: bytes, version: Version) -> AsyncIterator[bytes]:
+        """Yield a version's bytes. An object under a client's key (SSE-C) is read as STORED, that is, as ciphertext."""
+        head, inline_bytes = version
         if not head.size:
             return
         if head.kind == INLINE:
-            if side is None:
-                yield (await self._find(known, key, head)).inline or b""
+            if inline_bytes is None:
+                yield (await self._find_again(bucket, key, head)).inline or b""
             else:
-                yield await self._objects.opened(known.id, head, side)
+                yield await self._objects.opened(bucket.id, head, inline_bytes)
             return
-        found = Found(head, None, self.name, key, known.id, STORED)
-        leases = self._objects.read(found, 0, head.size, ahead=False)
+        source = Found(head, None, self.name, key, bucket.id, STORED)
+        leases = self._objects.read(source, 0, head.size, ahead=False)
         async with contextlib.aclosing(leases):
             while True:
                 try:
@@ -207,7 +241,7 @@ class BucketArea:
                     raise
                 if lease is None:
                     return
-                # Copied at once, as a slow target must not keep a buffer from clients.
+                # Copy the bytes and release the buffer at once, so that a slow target does not keep it from clients.
                 blocks = [
                     bytes(lease.data[at : at + BLOCK_BYTES]) for at in range(0, lease.length, BLOCK_BYTES)
                 ]

@@ -1,4 +1,8 @@
-"""The periods and bounds of the backup. Simulations and tests shorten them."""
+"""The intervals and limits of backups. Simulations and tests shorten them.
+
+Each backup has a leader. It polls the peers' journals of recent writes, and has the changed keys copied to the target.
+A comparison lists both the cluster and the target, to find what the journals have missed.
+"""
 
 from __future__ import annotations
 
@@ -8,36 +12,39 @@ from dataclasses import dataclass
 @dataclass(frozen=True, slots=True)
 class Options:
     round_s: float = 2.0
+    """How often the leader polls the journals."""
     refresh_s: float = 15.0
-    """A peer that knows of a backup reads the rows this often, in case it has missed a wake-up."""
+    """How often a peer rereads the backups' settings, in case it has missed a notification."""
     absent_s: float = 15.0
-    """How long a leader waits for a silent journal that it needs, before it compares instead."""
+    """How long the leader waits for a journal that it needs and cannot reach, before it starts a comparison."""
     marker_poll_s: float = 300.0
-    """An idle leader asks for the target's marker this often."""
+    """How often an idle leader checks that the target still holds the backup."""
     guard_s: float = 5.0
-    """A peer writes only if it has seen the marker, and no other writer, at most this long ago."""
+    """A peer writes only if it has checked this recently that the target holds the backup, and has no other writer."""
     retry_s: float = 1.0
     max_retry_s: float = 60.0
     rest_files: int = 100
     max_rest_s: float = 45.0
-    """After a key was copied it rests a second for each `rest_files` files in its folder, but at most this long."""
+    """Between two copies, a key rests one second per `rest_files` files that it has at the target, but at most this long."""
     compare_s: float = 86_400.0
     check_s: float = 7 * 86_400.0
+    """How often files are read back from the target and verified."""
     journal_bytes: int = 8 << 20
     backlog: int = 50_000
-    """The most keys that wait at the leader. Changes beyond them are left to a comparison."""
+    """The most keys that the leader queues. Further changes are left to a comparison."""
     groups: int = 1 << 16
-    """Into how many sums a comparison puts the keys."""
+    """The number of hash buckets used to compare the cluster with the target."""
     sample: int = 200
     sample_bytes: int = 1 << 30
-    """A check reads back about `sample` keys, but begins no further one after this many bytes."""
+    """A check reads back about `sample` keys, but starts no further key after this many bytes."""
     lanes: tuple[tuple[int, int], ...] = ((1 << 20, 16), (64 << 20, 2), (1 << 62, 1))
-    """(bytes, number): a peer copies this number of keys at once that have up to so many bytes."""
+    """Keys are copied in lanes by size. For each lane: (largest size in bytes, keys that a peer copies at once)."""
     batched: tuple[int, ...] = (224, 62)
-    """For the first lanes: how many more keys a peer is given if the target is a folder, to fill its batches."""
+    """For the first lanes: how many extra keys a peer is given if the target is a folder, so that files share an fsync."""
     cover_waits: int = 30
     cover_wait_s: float = 60.0
-    """How often the wait for an exact round begins again, and the least length of each (COVER-3)."""
+    """Before a removal may be pruned, the leader waits for a round in which no key changed again before it was copied. It
+    gives up after `cover_waits` waits of at least `cover_wait_s` each (COVER-3)."""
 
 
 DEFAULT = Options()

@@ -1,11 +1,14 @@
-"""The rows of backups, in space 20 of the table SYSTEM. The first byte of a key says what it holds, and decides its shard.
+"""The rows in which the cluster stores its backups, and `BackupTable`, which reads and changes them.
 
-| key | record |
-| `b`, name | Backup |
-| `c` | Pulse |
-| `p`, name | Progress |
-| `p~`, id of a target | Ledger |
-| `r` | Restored |
+The rows are in space 20 of the table SYSTEM. The first byte of a key gives the kind of record, and decides the shard.
+Records are stored by position; fields that were added later are entries of their dictionary `more`.
+
+| key | record | holds |
+| `b`, name | Backup | a backup's settings |
+| `p`, name | Progress | its claim, the statement that it is complete up to a time, and its last check |
+| `p~`, id of a target | Ledger | the serial numbers that this cluster has written to the target |
+| `r` | Restored | the state of a full restore into this cluster |
+| `c` | RestoreHeartbeat | the last sign of life from a restore command |
 """
 
 from __future__ import annotations
@@ -28,60 +31,67 @@ from ring.levels import FIRST_LEVEL
 
 SPACE: Final = 20
 LEVEL: Final = FIRST_LEVEL
-"""No format level is needed: an earlier peer stores these rows, and never looks at them."""
-ROWS_MOST: Final = 1000
-WAS_COMPLETE, WITNESSES, FAILING, UNRESTORED_ACCOUNTS = "was_complete_us", "witnesses", "failing", "left"
+"""These rows need no newer format level: a peer of an earlier version stores them, and never decodes them."""
+MAX_ROWS: Final = 1000
+_SPACE_ID: Final = SPACE.to_bytes(8, "big")
+
+# Prefixes of keys.
+BACKUP, _PROGRESS, RESTORED = b"b", b"p", b"r"
+_HEARTBEAT: Final = b"c"
+_LEDGER: Final = b"p~"
+
+# Keys in `Progress.more`.
+WAS_COMPLETE, WITNESSES, FAILING = "was_complete_us", "witnesses", "failing"
+
+# Keys in `Restored.more`.
+UNRESTORED_ACCOUNTS: Final = "left"
 SETTLED: Final = "settled"
-"""In `Restored.more`: a run has brought all but what is lost for good."""
+"""A run has restored everything except what is permanently lost."""
 ACCOUNTS_DONE: Final = "accounts done"
 SNAPSHOT, BEHIND = "snapshot", "behind"
-"""In `Restored.more`: see `RestoreState`."""
-_SPACE_ID: Final = SPACE.to_bytes(8, "big")
-BACKUP, _PROGRESS, RESTORED = b"b", b"p", b"r"
-_PULSE: Final = b"c"
-_LEDGER: Final = b"p~"
+"""These hold `RestoreState.snapshot` and `RestoreState.is_behind`."""
 
 
 class Backup(NamedTuple):
-    """What an operator has set up."""
-
     name: str
     id: str
-    """As in the target's marker."""
+    """The id that is also in the target's marker file."""
     address: str
     machine: str
-    """For a folder, the zone whose peers write it; else ""."""
+    """For a folder, the zone whose peers write it; "" for an S3 store."""
     sealed: bytes
-    """Its `Secrets`."""
+    """The backup's `Secrets`, encrypted."""
     local: bool
     """Whether the target may have a loopback or link-local address."""
     recipient: str
-    """Empty if the backup is plain."""
+    """The age public key that files are encrypted to; empty for a plain backup."""
     keep_s: int
+    """How long replaced and deleted data stays at the target."""
     buckets: tuple[str, ...]
-    """Empty: all."""
+    """Empty for all buckets."""
     bytes_per_s: int
-    """For the cluster as a whole; 0: no limit."""
+    """The rate limit of the whole cluster; 0 for none."""
     created_us: int
-    """Differs each time that the name is added, and after a confirmation (BACKUP-6)."""
+    """Changes each time that the name is added, and when an operator confirms that an older cluster may write (BACKUP-6)."""
     generation: int
     """The last generation of the ring that an operator has confirmed (BACKUP-3)."""
     removed: bool = False
-    """The row of a removed backup stays for its salt, which the cluster cannot read at an encrypted target."""
+    """The row of a removed backup stays, because the cluster could not read the salt back from an encrypted target."""
     more: dict[str, Any] | None = None
 
 
 class Secrets(NamedTuple):
     credentials: Credentials | None
     salt: bytes
+    """The key of the hashes in the target's file names."""
 
 
 def sealed_about(backup_id: str) -> bytes:
+    """Return the associated data that binds encrypted secrets to one backup."""
     return b"backup " + backup_id.encode()
 
 
 def seal(sealer: Sealer, backup_id: str, secrets: Secrets) -> bytes:
-    """The field `sealed` of a backup."""
     keys = secrets.credentials
     fields = None if keys is None else (keys.access_key, keys.secret_key, keys.region, keys.ca)
     return sealer.seal(msgpack.packb((fields, secrets.salt)), sealed_about(backup_id))
@@ -97,44 +107,47 @@ def open_secrets(sealer: Sealer, backup_id: str, sealed: bytes) -> Secrets:
 
 
 class Progress(NamedTuple):
-    """How far a backup is. Its leader writes it; others only ask for a check."""
+    """Written by the backup's leader. Other peers change it only to request a check."""
 
     term: int = 0
-    """Drawn by each new leader. An earlier one then writes no more."""
+    """Each new leader draws a new term, which stops the previous leader from writing."""
     scope: str = ""
-    """What the claim is about: a digest of the backup's identity, buckets and generation."""
+    """What the claim is valid for: the backup's creation time, its generation, and a digest of its buckets."""
     complete_us: int = 0
-    """The claim (BACKUP-1); 0: none."""
+    """The claim (BACKUP-1); 0 if there is none."""
     tag: int = 0
     replicas: int = 0
     members: tuple[str, ...] = ()
-    """With `tag` and `replicas`: the ring at the time of the claim."""
+    """`tag`, `replicas` and `members` describe the ring at the time of the claim."""
     cursors: tuple[Any, ...] = ()
-    """(member, id of its journal, number of entries): how far the claim has used each journal."""
+    """(member, id of its journal, number of entries): how far each journal had been read for the claim."""
     compared_us: int = 0
+    """When the cluster was last compared with the target."""
     asked_us: int = 0
-    """When a check was last asked for. It is open while this is above `Progress.checked["asked_us"]`."""
+    """When a check was last requested. The request is pending while this is above `checked["asked_us"]`."""
     asked_all: bool = False
+    """Whether that check must read back all files, and not only a sample."""
     checked: dict[str, Any] | None = None
-    """The last check that has ended, as `peer.reports.backups.CheckReport`."""
+    """The last finished check, as a `peer.reports.backups.CheckReport`."""
     left_out: tuple[str, ...] = ()
+    """Phrases for the operator that name what the backup does not copy."""
     damaged: tuple[Any, ...] = ()
-    """(folder, its damaged files) that a check has found since the last claim. No comparison would find them again."""
+    """(folder, its damaged files) that checks have found since the last claim. A comparison would not find them again."""
     more: dict[str, Any] | None = None
 
     @property
     def was_complete_us(self) -> int:
-        """The claim that was withdrawn because the target was gone; 0 if there is a newer one, or a loss is known."""
+        """The claim that was withdrawn because the target disappeared; 0 after a newer claim or a known loss."""
         return int((self.more or {}).get(WAS_COMPLETE, 0))
 
     @property
     def witnesses(self) -> list[str]:
-        """Files that the target must have (WITNESS-1)."""
+        """A sample of recently written files. If the target lacks one, it has lost data (WITNESS-1)."""
         return list((self.more or {}).get(WITNESSES, ()))
 
     @property
     def failing(self) -> list[Any]:
-        """Cause, message and beginning of a failure that no write has ended yet; or nothing."""
+        """[cause, message, start time] of a failure that no successful write has followed yet; else empty."""
         return list((self.more or {}).get(FAILING, ()))
 
     @property
@@ -143,33 +156,34 @@ class Progress(NamedTuple):
         return bool((self.more or {}).get("mending"))
 
     def more_with(self, was_complete_us: int, **others: list[Any] | bool) -> dict[str, Any] | None:
-        """`more` with these fields; an empty one is taken out."""
-        given = {WAS_COMPLETE: was_complete_us, **others}
-        more = {name: value for name, value in (self.more or {}).items() if name not in given}
-        return more | {name: value for name, value in given.items() if value} or None
+        """Return `more` with these entries replaced. An empty value removes its entry."""
+        updates = {WAS_COMPLETE: was_complete_us, **others}
+        unchanged = {name: value for name, value in (self.more or {}).items() if name not in updates}
+        return unchanged | {name: value for name, value in updates.items() if value} or None
 
     def is_same_backup(self, scope: str) -> bool:
-        """False if it is of an earlier backup with the same name."""
+        """False if this row is left over from an earlier backup with the same name."""
         return self.scope.partition(" ")[0] == scope.partition(" ")[0]
 
 
 class Ledger(NamedTuple):
-    """The latest serials that this cluster has given to a target (LINEAGE-1). It outlasts the backup's removal."""
+    """The latest serials that this cluster has written to a target (LINEAGE-1). It stays when the backup is removed."""
 
     serials: tuple[list[int], ...] = ()
     more: dict[str, Any] | None = None
 
 
 class Restored(NamedTuple):
-    """The restore of everything that this cluster has begun."""
+    """The full restore that this cluster has begun. It may take several runs of the restore command."""
 
     backup_id: str
     at_us: int
+    """The point in time that is restored; 0 for the newest state."""
     sealed: bytes
-    """The target's salt, with which this cluster can take it over."""
+    """The target's salt, encrypted. This cluster needs it to take the target over."""
     complete: bool = False
     used: bool = False
-    """Whether the target was taken over since it last ended."""
+    """Whether the target was taken over since the restore last finished."""
     more: dict[str, Any] | None = None
 
     @property
@@ -178,17 +192,17 @@ class Restored(NamedTuple):
 
     @property
     def is_filling(self) -> bool:
-        """Whether it has brought the accounts, and no run has reached its end."""
+        """Whether the accounts are restored, but no run has got through all objects."""
         return self.has_accounts and not self.complete and SETTLED not in (self.more or ())
 
     @property
     def skips_completed(self) -> bool:
-        """Whether a further run leaves out the buckets that an earlier one has completed."""
+        """Whether a further run skips the buckets that an earlier run has completed."""
         return not self.complete and not self.state.is_behind
 
     @property
     def unrestored_accounts(self) -> list[str]:
-        """The keys of `.accounts` that it could not bring."""
+        """The keys of the area `.accounts` that could not be restored."""
         return list((self.more or {}).get(UNRESTORED_ACCOUNTS, ()))
 
     @property
@@ -200,52 +214,52 @@ class Restored(NamedTuple):
     def with_snapshot(self, snapshot: Snapshot | None, *, is_behind: bool) -> Restored:
         if snapshot is None:
             return self
-        noted = {SNAPSHOT: msgspec.to_builtins(snapshot), BEHIND: is_behind}
-        return self._replace(more=(self.more or {}) | noted)
+        updates = {SNAPSHOT: msgspec.to_builtins(snapshot), BEHIND: is_behind}
+        return self._replace(more=(self.more or {}) | updates)
 
 
 class RestoreHeartbeat(NamedTuple):
-    """What a restore that closes buckets has last said of itself."""
+    """Written every few seconds by a restore that keeps buckets closed, so that status can show its progress."""
 
     percent: int = 0
     runs: bool = False
     number: int = 0
-    """Makes each pulse a change."""
+    """A counter, so that every heartbeat changes the row."""
     more: dict[str, Any] | None = None
 
 
-def is_heartbeat_row(row: bytes) -> bool:
-    """Whether a row of the table SYSTEM holds the `RestoreHeartbeat`."""
-    return row.startswith(_SPACE_ID, 3) and row.startswith(_PULSE, PREFIX_BYTES)
+def is_heartbeat_row(system_row: bytes) -> bool:
+    return system_row.startswith(_SPACE_ID, 3) and system_row.startswith(_HEARTBEAT, PREFIX_BYTES)
 
 
-def is_backup_row(row: bytes) -> bool:
-    """Whether a row of the table SYSTEM holds a `Backup`."""
-    return row.startswith(_SPACE_ID, 3) and row.startswith(BACKUP, PREFIX_BYTES)
+def is_backup_row(system_row: bytes) -> bool:
+    return system_row.startswith(_SPACE_ID, 3) and system_row.startswith(BACKUP, PREFIX_BYTES)
 
 
 class BackupTable:
-    """Reads and changes the rows. Nothing is cached."""
+    """Nothing is cached. A `change` function gets the current record and returns the new one; it may run several times."""
 
     def __init__(self, replica: Replica) -> None:
         self._backups = Table(replica, SPACE, Backup, 1, LEVEL)
         self._progress = Table(replica, SPACE, Progress, 1, LEVEL)
         self._ledgers = Table(replica, SPACE, Ledger, 1, LEVEL)
         self._restored = Table(replica, SPACE, Restored, 1, LEVEL)
-        self._pulses = Table(replica, SPACE, RestoreHeartbeat, 1, LEVEL)
+        self._heartbeats = Table(replica, SPACE, RestoreHeartbeat, 1, LEVEL)
 
     @property
     def prefix(self) -> bytes:
-        """How the row keys of all `Backup` records begin."""
+        """The common prefix of the row keys of all `Backup` records."""
         space = self._backups.space
         return space.prefix(space.shard_of(BACKUP)) + BACKUP
 
     async def all(self, *, removed: bool = False) -> list[Backup]:
-        """The backups, by name; with `removed` also those."""
-        return [one for one in await self._backups.all(BACKUP, ROWS_MOST) if removed or not one.removed]
+        """Return the backups in the order of their names. `removed` includes the removed ones."""
+        return [
+            backup for backup in await self._backups.all(BACKUP, MAX_ROWS) if removed or not backup.removed
+        ]
 
     async def get(self, name: str) -> Backup | None:
-        """The row of this name, even if the backup was removed."""
+        """Unlike `find`, this also returns a removed backup."""
         return await self._backups.get(BACKUP + name.encode())
 
     async def find(self, name: str) -> Backup:
@@ -257,33 +271,33 @@ class BackupTable:
         return backup
 
     async def change(self, name: str, change: Change[Backup]) -> Backup | None:
-        """As `Table.change`. Call `Backups.wake` afterwards."""
+        """Call `Backups.wake` afterwards, so that the peers apply the change at once."""
         return await self._backups.change(BACKUP + name.encode(), change)
 
     async def progress(self, name: str) -> Progress:
         return await self._progress.get(_PROGRESS + name.encode()) or Progress()
 
     async def change_progress(self, name: str, change: Callable[[Progress], Progress]) -> Progress:
-        found = await self._progress.change(_PROGRESS + name.encode(), lambda now: change(now or Progress()))
-        return found or Progress()
+        stored = await self._progress.change(_PROGRESS + name.encode(), lambda old: change(old or Progress()))
+        return stored or Progress()
 
     async def ledger(self, backup_id: str) -> Ledger:
         return await self._ledgers.get(_LEDGER + backup_id.encode()) or Ledger()
 
     async def change_ledger(self, backup_id: str, change: Callable[[Ledger], Ledger | None]) -> Ledger:
         key = _LEDGER + backup_id.encode()
-        return await self._ledgers.change(key, lambda now: change(now or Ledger())) or Ledger()
+        return await self._ledgers.change(key, lambda old: change(old or Ledger())) or Ledger()
 
     @property
     def heartbeat_row(self) -> bytes:
-        return self._pulses.space.row_key(_PULSE)
+        return self._heartbeats.space.row_key(_HEARTBEAT)
 
     async def heartbeat(self) -> RestoreHeartbeat | None:
-        return await self._pulses.get(_PULSE)
+        return await self._heartbeats.get(_HEARTBEAT)
 
     async def set_heartbeat(self, percent: int, runs: bool) -> None:
-        await self._pulses.change(
-            _PULSE, lambda now: RestoreHeartbeat(percent, runs, now.number + 1 if now else 0)
+        await self._heartbeats.change(
+            _HEARTBEAT, lambda old: RestoreHeartbeat(percent, runs, old.number + 1 if old else 0)
         )
 
     async def restored(self) -> Restored | None:

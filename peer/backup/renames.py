@@ -1,11 +1,14 @@
-"""Gives a renamed version the content that the target has under a former name, so that no bytes are sent.
+"""Avoids uploading a renamed object again: the target duplicates the content file that it has under the former name.
 
-The ciphertext of age is not bound to a path, and a record's name has its content's size and hash, so this needs no key.
+At the target, each version has a content file with its bytes, and a record file whose name includes the content's size
+and hash. Encrypted content is not bound to its path, so duplicating it needs no private key.
 
-RENAMED-1  Only the content of a version that `Origin.former` names is reused, with the hash of that version's last record.
-    So a check finds damage under the new name, too. While the target is known to be damaged, the source is read back first.
-RENAMED-2  A repair uploads: its source may be the same damaged file.
-RENAMED-3  The upload after a failed duplicate has another name. The duplicate may still arrive, with other ciphertext.
+RENAMED-1  Content is reused only from a version that the object lists among its former names (`Origin.former`), and keeps
+    the hash from that version's last record. So a check finds damage under the new name, too. While the target is known to
+    be damaged, the source is read back first.
+RENAMED-2  A repair always uploads, because its source may be the same damaged file.
+RENAMED-3  After a failed duplication, the upload uses another file name. The duplicate may still arrive, and its ciphertext
+    would differ.
 """
 
 from __future__ import annotations
@@ -26,7 +29,8 @@ log = logging.getLogger(__name__)
 
 MIN_FILES: Final = 1000
 ENTRY_BYTES: Final = 500
-"""What a file adds to a listing. Beyond MIN_FILES, a former name is listed only while that is cheaper than the upload."""
+"""The size of one file's entry in a listing. Beyond MIN_FILES files, the former name's folder is listed only as long as
+that is cheaper than the upload."""
 
 
 class RenamedContents:
@@ -41,12 +45,12 @@ class RenamedContents:
         self._is_damaged = is_damaged
         self._has_warned = False
 
-    async def source_of(self, item: Item) -> Record | None:
-        """The record of the item under its latest former name that was copied, even if it is superseded (RENAMED-1)."""
+    async def find_source(self, item: Item) -> Record | None:
+        """Return the item's record under the latest former name that was copied, even if it is deleted there (RENAMED-1)."""
         if not item.size:
             return None
         for former in former_names_of(item.state):
-            folder = await self._list(folder_of(former.bucket, former.key), item.size)
+            folder = await self._list_folder(folder_of(former.bucket, former.key), item.size)
             if folder is None:
                 return None
             for files in folder.slots.values():
@@ -56,7 +60,7 @@ class RenamedContents:
         return None
 
     async def duplicate(self, source: Record, content: Content) -> SizeAndHash | None:
-        """Return the size and hash of the new content, or None if it must be uploaded (RENAMED-3)."""
+        """Duplicate the source's content as `content`. Return None if the caller must upload instead (RENAMED-3)."""
         if source.content is None or source.content_sent is None:
             return None
         try:
@@ -70,8 +74,8 @@ class RenamedContents:
             return None
         return source.content_sent
 
-    async def _list(self, name: str, content_bytes: int) -> Folder | None:
-        """None if the folder has too many files, or the target refuses it."""
+    async def _list_folder(self, name: str, content_bytes: int) -> Folder | None:
+        """Return None if the folder has too many files, or the target refuses to list it."""
         entries: list[Entry] = []
         pages = self._store.list(name)
         try:
@@ -80,7 +84,7 @@ class RenamedContents:
                 if len(entries) > min(MAX_FILES, MIN_FILES + content_bytes // ENTRY_BYTES):
                     return None
         except TargetError as error:
-            # Renaming a key is the remedy if the target fails for its name.
+            # Users rename a key if the target fails on its name, so such a failure must not block the new name.
             if error.cause in ("unreachable", "throttled"):
                 raise
             return None

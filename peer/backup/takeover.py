@@ -1,12 +1,16 @@
-"""Decides who may write a target, and what a restore of everything may do to a cluster (BACKUP-3, CATALOG-1). Pure.
+"""Decides whether a restored cluster may take over its backup, and what a repeated restore may do. Does no I/O.
 
-After a takeover, whatever the cluster lacks counts as deleted, and whatever it has in addition counts as new. So:
+Only one cluster writes to a target (BACKUP-3). In a **takeover**, a cluster that was restored from the target becomes its
+writer. From then on, whatever that cluster lacks counts as deleted, and whatever it has in addition counts as new. That is
+dangerous if the old cluster has kept writing, as it does during a restore drill. So the restore stores a **snapshot**,
+which is a set of digests of the target's file names, and later steps compare the target with it.
 
-TAKEOVER-1  A restore of everything notes a snapshot of the target before it sends anything, whatever `--at` says. The
-    cluster may take the target over only if the target has not changed since, and a run with that snapshot has ended.
+TAKEOVER-1  A full restore stores a snapshot of the target before it sends anything, even with `--at`. The cluster may take
+    the target over only if the target has not changed since, and a run with that snapshot has finished.
 TAKEOVER-2  A repeated restore adds and overwrites, but removes nothing and leaves accounts and settings alone. It renews
-    the snapshot only if the cluster then equals a fresh restore, and brings no newer files if access may have been revoked.
-TAKEOVER-3  The commands first name the files that the cluster lacks, as after `--at` or a drill's own deletions.
+    the snapshot only if the cluster then equals a fresh restore. It restores no newer files if access may have been revoked.
+TAKEOVER-3  Before a takeover, the commands list the files that the cluster lacks, for example after a restore with `--at`
+    or after deletions during a drill.
 """
 
 from __future__ import annotations
@@ -39,21 +43,19 @@ class TargetChange(Enum):
     ADDED = auto()
     """There are only new buckets, new objects, and new contents of objects."""
     REMOVED = auto()
-    """Objects were deleted, or changed in place."""
+    """Objects were deleted, or their ACLs, locks or tags were changed."""
     ACCESS = auto()
     """Accounts, links or buckets were changed or removed."""
     UNTRACEABLE = auto()
-    """It no longer shows what was removed: it was pruned or rolled back, or a clock was wrong."""
+    """The target no longer shows what was removed: it was pruned or rolled back, or a clock was wrong."""
     NOT_NOTED = auto()
-    """There is no snapshot."""
+    """The restore stored no snapshot."""
     SAME_SERIAL = auto()
     OTHER_SERIAL = auto()
-    """These two: the target was too large to list in time, so only its serial was compared."""
+    """In these two cases the target was too large to list in time. Only its serial, a counter of writes, was compared."""
 
 
 class TakeoverDecision(Enum):
-    """Whether a cluster may take over the target of another."""
-
     ALLOWED = auto()
     UNCERTAIN = auto()
     """Allowed, with a warning."""
@@ -62,54 +64,63 @@ class TakeoverDecision(Enum):
 
 
 class BeginAction(Enum):
-    """What the first step of a restore of everything does."""
+    """How a run of a full restore begins. A new restore needs an empty cluster (CATALOG-1)."""
 
     START = auto()
     RESUME = auto()
     REPEAT = auto()
-    """The same restore has ended before, so accounts stay as they are."""
+    """The same restore has finished before, so the accounts stay as they are."""
     REFUSE = auto()
 
 
 class RepeatAction(Enum):
-    """What a further run of a restore of everything does (TAKEOVER-2)."""
+    """What a further run of a full restore does (TAKEOVER-2)."""
 
     RENEW = auto()
+    """Restore, and replace the snapshot."""
     RENEW_AND_WARN = auto()
-    """Its `--at` leaves out what is new at the target."""
+    """The same, but warn that `--at` leaves out what is new at the target."""
     WARN = auto()
-    """It restores, and keeps the earlier snapshot."""
+    """Restore, but keep the earlier snapshot."""
     STOP = auto()
 
 
-def is_foreign(writer: str | None, cluster: str, found_id: str, added_id: str, *, has_written: bool) -> bool:
-    """Whether writing the target would be a takeover. `found_id` is the backup there, and `added_id` the one that is being
-    changed, or "" for a new one. `has_written` counts if the target has lost the name of its writer."""
-    if added_id not in ("", found_id):  # the wrong disk is mounted
+def is_foreign(
+    writer: str | None, cluster: str, target_id: str, expected_id: str, *, has_written: bool
+) -> bool:
+    """Whether writing to the target would be a takeover.
+
+    `writer` is the cluster that the target names. If it has lost that name, `has_written` decides: whether this cluster
+    has written there before. `target_id` is the backup at the target, and `expected_id` is the backup that is being
+    changed, or "" if one is being added."""
+    if expected_id not in ("", target_id):  # the wrong disk is mounted
         return False
     return not has_written if writer is None else writer != cluster
 
 
-def change_between(noted: Snapshot, now: Snapshot) -> TargetChange:
-    """Both have the same `since_us`."""
-    if now.access != noted.access:
+def change_between(old: Snapshot, new: Snapshot) -> TargetChange:
+    """Compare two snapshots with the same `since_us`.
+
+    `base` is the digest of the target's state at that time, and `latest` is the digest of its newest state. `access` and
+    `removals` are digests of the changes since that time."""
+    if new.access != old.access:
         return TargetChange.ACCESS
-    if now.pruned_us > max(noted.since_us, noted.pruned_us):
+    if new.pruned_us > max(old.since_us, old.pruned_us):
         return TargetChange.UNTRACEABLE
-    if now.latest != noted.latest and now.base != noted.base and not changed_without_writer(noted, now):
+    if new.latest != old.latest and new.base != old.base and not changed_without_writer(old, new):
         return TargetChange.UNTRACEABLE
-    if now.removals != noted.removals:
+    if new.removals != old.removals:
         return TargetChange.REMOVED
-    return TargetChange.NONE if now.latest == noted.latest else TargetChange.ADDED
+    return TargetChange.NONE if new.latest == old.latest else TargetChange.ADDED
 
 
-def changed_without_writer(noted: Snapshot, now: Snapshot) -> bool:
-    """Whether the target has lost files or got them back, while no cluster wrote it."""
-    return now.base != noted.base and now.serial == noted.serial
+def changed_without_writer(old: Snapshot, new: Snapshot) -> bool:
+    """Whether the target has lost files or got them back, while no cluster wrote to it."""
+    return new.base != old.base and new.serial == old.serial
 
 
 def invalidates_progress(state: RestoreState, renewed: Snapshot) -> bool:
-    """Whether a renewal undoes what earlier runs have achieved: their end, and the buckets that they have completed."""
+    """Whether, with the renewed snapshot, the restore and its completed buckets count as unfinished again."""
     if state.is_behind or state.snapshot is None:
         return True
     return renewed != state.snapshot and (
@@ -118,11 +129,12 @@ def invalidates_progress(state: RestoreState, renewed: Snapshot) -> bool:
 
 
 def is_restored(state: RestoreState | None) -> bool:
+    """Whether a restore has finished with its current snapshot, and has not been used for a takeover yet."""
     return state is not None and state.is_ended and not state.is_used and not state.is_behind
 
 
 def decide_takeover(state: RestoreState | None, change: TargetChange) -> TakeoverDecision:
-    """TAKEOVER-1"""
+    """Apply TAKEOVER-1."""
     if not is_restored(state):
         return TakeoverDecision.NOT_RESTORED
     if change in (TargetChange.NOT_NOTED, TargetChange.SAME_SERIAL):
@@ -139,12 +151,13 @@ def decide_begin(state: RestoreState | None, at_us: int, *, is_empty: bool) -> B
 
 
 def decide_repeat(state: RestoreState, change: TargetChange) -> RepeatAction:
-    """TAKEOVER-2"""
+    """Apply TAKEOVER-2."""
     if state.snapshot is None:
         return RepeatAction.WARN
-    is_past = 0 < state.at_us <= state.snapshot.since_us  # so no change since has altered what is restored
+    # Later changes at the target cannot alter what a restore to a time before the snapshot brings back.
+    is_before_snapshot = 0 < state.at_us <= state.snapshot.since_us
     if change is TargetChange.NONE:
         return RepeatAction.RENEW
-    if change is TargetChange.ADDED or (change is TargetChange.REMOVED and is_past):
+    if change is TargetChange.ADDED or (change is TargetChange.REMOVED and is_before_snapshot):
         return RepeatAction.RENEW_AND_WARN if state.at_us else RepeatAction.RENEW
-    return RepeatAction.WARN if change is TargetChange.REMOVED or is_past else RepeatAction.STOP
+    return RepeatAction.WARN if change is TargetChange.REMOVED or is_before_snapshot else RepeatAction.STOP

@@ -1,4 +1,8 @@
-"""Turns the decisions of `takeover` into refusals and warnings, for peers and commands alike."""
+"""The refusals and warnings for the decisions of `takeover`. Peers and the command line both use them.
+
+In a takeover, a cluster that was restored from a backup's target becomes the cluster that writes to it. It is refused if
+the target has changed since the restore began.
+"""
 
 from __future__ import annotations
 
@@ -7,41 +11,41 @@ from typing import Final
 from peer.backup.takeover import RepeatAction, RestoreState, TakeoverDecision, TargetChange, decide_takeover
 from peer.errors import Conflict
 
-_CHANGES: Final = {
+_CHANGE_TEXTS: Final = {
     TargetChange.ADDED: "the backup has newer files, which this cluster lacks",
     TargetChange.REMOVED: "files were deleted or changed in the backup, and this cluster still has them as they were",
-    TargetChange.ACCESS: "accounts, links or bucket settings have changed in the backup, so this cluster may still allow access"
-    " that was revoked",
+    TargetChange.ACCESS: "accounts, links or bucket settings have changed in the backup, so this cluster may still allow"
+    " access that was revoked",
     TargetChange.UNTRACEABLE: "the backup was pruned or rolled back, so it no longer shows what was deleted or revoked",
     TargetChange.OTHER_SERIAL: "the backup was written to, so it may have newer files",
 }
-_ANEW: Final = "restore everything into a new cluster on empty disks"
-_NOT_NOTED: Final = (
+_START_OVER: Final = "restore everything into a new cluster on empty disks"
+_NO_SNAPSHOT: Final = (
     "a version before 0.25.0 took part in this restore, so Atoll cannot tell whether the backup has changed since. If the"
     " old cluster went on working, as after a drill, this one may lack files and allow access that was revoked"
 )
 UNCERTAIN_WARNINGS: Final = {
-    TargetChange.NOT_NOTED: f"{_NOT_NOTED}. A takeover records those files as deleted. To get them, {_ANEW}, with --at a time"
-    " just before the takeover, while the backup still keeps that",
-    TargetChange.SAME_SERIAL: "the backup is too large to compare in time. If the old cluster still ran when the restore began,"
-    " files from its last minute may now count as deleted, which `atoll backup ls --at TIME` shows; and access that was"
-    " revoked in that minute must be revoked again",
+    TargetChange.NOT_NOTED: f"{_NO_SNAPSHOT}. A takeover records those files as deleted. To get them, {_START_OVER},"
+    " with --at a time just before the takeover, while the backup still keeps that",
+    TargetChange.SAME_SERIAL: "the backup is too large to compare in time. If the old cluster still ran when the restore"
+    " began, files from its last minute may now count as deleted, which `atoll backup ls --at TIME` shows; and access that"
+    " was revoked in that minute must be revoked again",
 }
-"""For a takeover that is UNCERTAIN."""
+"""Shown if a takeover is allowed although the target could not be fully compared."""
 OLDER_ACCESS_WARNING: Final = (
     "this cluster may be older than its backup, so disabled users, revoked keys and links, and earlier policies may work"
-    f" again, and the backup will record them so. Revoke them anew, or {_ANEW}, with --at a time before --confirm"
+    f" again, and the backup will record them so. Revoke them anew, or {_START_OVER}, with --at a time before --confirm"
 )
-"""For the end of a hold."""
+"""Shown when an operator confirms that a cluster may resume a backup that is newer than the cluster itself."""
 
 
 def require_takeover(state: RestoreState | None, change: TargetChange, address: str) -> str:
     """Raise Conflict if the takeover is refused. Otherwise return its warning, or ""."""
-    takeover = decide_takeover(state, change)
-    if takeover is TakeoverDecision.OUTDATED and state is not None:
-        raise refusal(address, outdated_text(state, change, address))
-    if takeover is TakeoverDecision.NOT_RESTORED:
-        raise refusal(
+    decision = decide_takeover(state, change)
+    if decision is TakeoverDecision.OUTDATED and state is not None:
+        raise other_writer_error(address, outdated_text(state, change, address))
+    if decision is TakeoverDecision.NOT_RESTORED:
+        raise other_writer_error(
             address,
             "choose an empty place. To take it over, first restore all of it into this cluster, to the end:"
             " `atoll backup restore --from ADDRESS`",
@@ -49,32 +53,34 @@ def require_takeover(state: RestoreState | None, change: TargetChange, address: 
     return UNCERTAIN_WARNINGS.get(change, "")
 
 
-def refusal(address: str, why: str) -> Conflict:
-    return Conflict(f"{address} holds the backup of another cluster; {why}", code="OtherWriter", status=409)
-
-
-def outdated_text(state: RestoreState, change: TargetChange, address: str) -> str:
-    """Why the cluster may not take the target over, and how to get the newer state."""
-    again = f"repeat the restore here (`atoll backup restore --from {address}`, with the same options)"
-    if change not in (TargetChange.ADDED, TargetChange.OTHER_SERIAL):
-        way = f"{_ANEW}. To keep this cluster as it is, back it up to a new place"
-    elif state.at_us:
-        way = f"{_ANEW}, without --at. To give them up, {again}"
-    else:
-        way = f"{again}, and then take the backup over"
-    return (
-        f"since this cluster's restore began, {_CHANGES[change]}. It cannot take the backup over like this. To get the"
-        f" newest state, {way}"
+def other_writer_error(address: str, advice: str) -> Conflict:
+    return Conflict(
+        f"{address} holds the backup of another cluster; {advice}", code="OtherWriter", status=409
     )
 
 
-def repeat_warning(state: RestoreState, change: TargetChange, repeat: RepeatAction, address: str) -> str:
-    """For every `repeat` but RENEW."""
+def outdated_text(state: RestoreState, change: TargetChange, address: str) -> str:
+    """Explain why the cluster may not take the target over, and how to get the newer state."""
+    repeat_here = f"repeat the restore here (`atoll backup restore --from {address}`, with the same options)"
+    if change not in (TargetChange.ADDED, TargetChange.OTHER_SERIAL):
+        remedy = f"{_START_OVER}. To keep this cluster as it is, back it up to a new place"
+    elif state.at_us:
+        remedy = f"{_START_OVER}, without --at. To give them up, {repeat_here}"
+    else:
+        remedy = f"{repeat_here}, and then take the backup over"
+    return (
+        f"since this cluster's restore began, {_CHANGE_TEXTS[change]}. It cannot take the backup over like this. To get the"
+        f" newest state, {remedy}"
+    )
+
+
+def repeat_warning(state: RestoreState, change: TargetChange, action: RepeatAction, address: str) -> str:
+    """Return the warning for a repeated restore. RENEW needs none, so do not call this for it."""
     if change is TargetChange.NOT_NOTED:
-        return f"{_NOT_NOTED}; to be sure, {_ANEW}"
-    if repeat is RepeatAction.RENEW_AND_WARN:
+        return f"{_NO_SNAPSHOT}; to be sure, {_START_OVER}"
+    if action is RepeatAction.RENEW_AND_WARN:
         return (
             "the backup has changed since the earlier run, and --at leaves that out. A takeover records the newer files as"
-            f" deleted; to get them, {_ANEW}, without --at"
+            f" deleted; to get them, {_START_OVER}, without --at"
         )
-    return "nothing is restored: " * (repeat is RepeatAction.STOP) + outdated_text(state, change, address)
+    return "nothing is restored: " * (action is RepeatAction.STOP) + outdated_text(state, change, address)

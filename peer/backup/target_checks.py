@@ -1,4 +1,4 @@
-"""Tries a target before a backup is added: that it works, and that it is not this cluster's own storage."""
+"""Tests a target before a backup is added: it must work, and it must not be this cluster's own storage."""
 
 from __future__ import annotations
 
@@ -18,18 +18,24 @@ from peer.objects.callers import as_system
 from peer.objects.store import Objects
 from ring.members import Member
 
-_OF_DATA: Final = ("rows", "segments")
-"""What every data directory holds."""
+_DATA_SUBDIRECTORIES: Final = ("rows", "segments")
+"""A directory that has both of these is a peer's data directory."""
 
 
 async def check_round_trip(store: Store, address: Address, objects: Objects | None) -> bool:
-    """Write, list and read a file, and return whether the target keeps versions. The file stays if the target refuses to
-    delete it."""
+    """Write, list, read and delete a test file. Return whether the target keeps versions of its files.
+
+    With `objects`, also refuse the target if the file appears in this cluster. That detects the cluster behind any proxy
+    or alias. A target that refuses the deletion passes, and the file stays."""
     name, data = f"{TRIAL}{secrets.token_hex(16)}", secrets.token_hex(32).encode()
     await store.put(name, data)
     try:
-        if objects and address.bucket and await _is_here(objects, address.bucket, address.prefix + name):
-            raise _own(address)
+        if (
+            objects
+            and address.bucket
+            and await _is_in_cluster(objects, address.bucket, address.prefix + name)
+        ):
+            raise _own_cluster_error(address)
         if not any([entry.name == name async for page in store.list(TRIAL) for entry in page]):
             raise TargetError(f"{address} does not list a file that was just written to it", "missing")
         if await store.read(name, 2 * len(data)) != data:
@@ -40,8 +46,7 @@ async def check_round_trip(store: Store, address: Address, objects: Objects | No
             await store.delete(name)
 
 
-async def _is_here(objects: Objects, bucket: str, key: str) -> bool:
-    """This finds the cluster behind any proxy or other name."""
+async def _is_in_cluster(objects: Objects, bucket: str, key: str) -> bool:
     try:
         with as_system():
             await objects.find(bucket, key.encode(), inline=False)
@@ -51,14 +56,15 @@ async def _is_here(objects: Objects, bucket: str, key: str) -> bool:
 
 
 def refuse_own_port(address: Address, members: Iterable[Member]) -> None:
-    parts = urlsplit(address.endpoint)
+    url = urlsplit(address.endpoint)
     if any(
-        parts.hostname == one.host.lower() and parts.port in (one.s3_port, one.api_port) for one in members
+        url.hostname == member.host.lower() and url.port in (member.s3_port, member.api_port)
+        for member in members
     ):
-        raise _own(address)
+        raise _own_cluster_error(address)
 
 
-def _own(address: Address) -> Invalid:
+def _own_cluster_error(address: Address) -> Invalid:
     return invalid_argument(
         f"{address.endpoint} is this cluster itself, so the backup would be lost with it; choose another store"
     )
@@ -67,24 +73,24 @@ def _own(address: Address) -> Invalid:
 async def require_usable_folder(folder: str, machine: str, machines: Sequence[str]) -> None:
     """Raise unless the folder exists on this machine, outside of all data directories."""
     try:
-        why = await asyncio.to_thread(_unfit, Path(folder))
+        problem = await asyncio.to_thread(_folder_problem, Path(folder))
     except OSError as error:
-        why = f"cannot be looked at ({error.strerror})"
-    if why:
-        others = [one for one in machines if one != machine]
+        problem = f"cannot be looked at ({error.strerror})"
+    if problem:
+        others = [name for name in machines if name != machine]
         hint = (
             f". If it is on {names(others).replace(' and ', ' or ')}, write it as {others[0]}:{folder}"
             if others
             else ""
         )
-        raise invalid_argument(f"{folder} on the machine {machine} {why}{hint}")
+        raise invalid_argument(f"{folder} on the machine {machine} {problem}{hint}")
 
 
-def _unfit(folder: Path) -> str:
-    real = folder.resolve()
-    for above in (real, *real.parents):
-        if all((above / name).is_dir() for name in _OF_DATA):
-            return f"lies in the data directory {above}, and would be lost with it; choose another disk"
-    if not real.exists():
+def _folder_problem(folder: Path) -> str:
+    resolved = folder.resolve()
+    for ancestor in (resolved, *resolved.parents):
+        if all((ancestor / name).is_dir() for name in _DATA_SUBDIRECTORIES):
+            return f"lies in the data directory {ancestor}, and would be lost with it; choose another disk"
+    if not resolved.exists():
         return "does not exist; mount its disk, or create it"
-    return "" if real.is_dir() else "is not a folder"
+    return "" if resolved.is_dir() else "is not a folder"

@@ -1,8 +1,10 @@
-"""The worker that syncs keys for the leaders of backups.
+"""The background worker that copies keys to a backup's target, on the orders of the backup's leader.
 
-A leader polls: each message brings new orders, and names all whose outcome it still waits for. So a lost answer loses
-nothing, and what no leader asks for any more is dropped. Keys are copied in **lanes** by their size, so that large ones
-do not hold up small ones.
+An order names one key, and has a ticket number. The leader polls: each message brings new orders, and lists all tickets
+whose outcome it still waits for. So a lost reply loses nothing, and an order that is no longer listed is dropped.
+
+Keys are copied in **lanes** by size, so that large keys do not hold up small ones. If a key turns out to be too large for
+its lane, the worker reports that, and the leader orders it again for the right lane.
 """
 
 from __future__ import annotations
@@ -30,51 +32,55 @@ from peer.replication.record import Array, Record
 from peer.replication.replica import Replica
 
 UNKNOWN, RUNNING, DONE, LARGER, FAILED = range(5)
-"""The outcome of an order begins with one of these. UNKNOWN: it was not tried."""
+"""The first element of an order's outcome. UNKNOWN means that the order was not attempted."""
 GLOBAL_CAUSES: Final = frozenset(
     {
         "unreachable", "unavailable", "tls", "keys", "forbidden", "no-bucket", "full", "slow", "throttled", "marker",
         "writer", "newer", "paused",
     }
 )  # fmt: skip
-"""Causes for which the next key will probably fail, too."""
-ANSWER_S: Final = 0.5
-SLICE_S: Final = 0.1
+"""Causes of failure that are not specific to one key, so the next key will probably fail, too."""
+MAX_REPLY_DELAY_S: Final = 0.5
+"""A poll is held open for this long, or until a lane needs more orders."""
+STEP_S: Final = 0.1
 SESSION_TIMEOUT_S: Final = 30.0
 """The orders of a leader that has not polled for this long are dropped."""
-FINISH_S: Final = 10.0
-READS_AT_ONCE: Final = 4
-"""Of the first lane's contents. Each takes one of the clients' buffers for a moment."""
+CANCEL_DELAY_S: Final = 10.0
+MAX_SMALL_READS: Final = 4
+"""How many objects of the first lane are read at once. Each read briefly takes a buffer that clients also need."""
 VERSION_BYTES: Final = 16 << 10
-"""What each version adds to the size by which a key gets its lane."""
+"""When a key's lane is chosen, each version after the first counts as this many extra bytes."""
 
 
 class OrderDone(Record, code=DONE):
+    """The last four fields are those of `copier.SyncResult`."""
+
     wrote: bool
-    settled: bool
-    listed: int | None = None  # how many files its folder had
-    witnesses: Sequence[str] | None = None
-    changed_us: int | None = None  # as in `Synced`
+    settled: bool  # False if the key kept changing, and must be ordered again
+    listed: int | None = None  # how many files the key had at the target
+    witnesses: Sequence[str] | None = None  # names of files that the target must now have
+    changed_us: int | None = None
 
 
 class OrderLarger(Record, code=LARGER):
-    lane: int
+    lane: int  # the lane that the key belongs in
 
 
 class OrderFailed(Record, code=FAILED):
     cause: str
     text: str
-    in_doubt: str | None = None  # a file that may still arrive
+    in_doubt: str | None = None  # a file whose put failed, but which may still arrive
 
 
 class Order(NamedTuple):
     area: str
+    """A bucket's name, `.accounts` or `.buckets`."""
     key: bytes
     by_folder: bool = False
-    """Whether `key` has the names of folders instead, one a line, as a listing of the target gave them."""
+    """If set, `key` holds names of folders from a listing of the target, one per line. Each key has one folder there."""
     lane: int = 0
     distrusted: tuple[str, ...] = ()
-    """Files in the folder that are damaged, or that may still arrive (COPIER-4); or MAY_BE_LOST."""
+    """Files of the key that are damaged or may still arrive (COPIER-4), or `copier.MAY_BE_LOST`."""
 
     def folders(self) -> list[str]:
         return self.key.decode().split("\n") if self.by_folder else [folder_of(self.area, self.key)]
@@ -83,56 +89,58 @@ class Order(NamedTuple):
 def lane_of(options: Options, size: int, versions: int) -> int:
     size += VERSION_BYTES * max(0, versions - 1)
     return next(
-        (lane for lane, (most, _) in enumerate(options.lanes) if size <= most), len(options.lanes) - 1
+        (lane for lane, (max_bytes, _) in enumerate(options.lanes) if size <= max_bytes),
+        len(options.lanes) - 1,
     )
 
 
-class _Larger(Exception):
+class _TooLargeForLane(Exception):
     def __init__(self, lane: int) -> None:
         self.lane = lane
 
 
 class _Session:
-    """The orders of one leader, by ticket."""
+    """The orders of one leader. `queues`, `running` and `limiters` have one element per lane."""
 
-    def __init__(self, target: BackupInstance, options: Options, wake: Callable[[], None]) -> None:
+    def __init__(self, instance: BackupInstance, options: Options, wake: Callable[[], None]) -> None:
         lanes = len(options.lanes)
-        self.target = target
+        self.instance = instance
         self.after_us = 0
+        """The time up to which the backup is complete. New files are dated after it."""
         self.queues: list[deque[tuple[int, Order, dict[bytes, bytes]]]] = [deque() for _ in range(lanes)]
+        """Entries are (ticket, order, the argument `noted` for `Area.page`)."""
         self.running: list[dict[int, asyncio.Task[None]]] = [{} for _ in range(lanes)]
-        self.turns = [
+        self.limiters = [
             LaneLimiter(width, partial(self._has_queue, lane), wake)
             for lane, (_, width) in enumerate(options.lanes)
         ]
         self.outcomes: dict[int, Array] = {}
-        self.poll: tuple[Sequence[int], Reply[Items[Array]], Cancellable] | None = None
-        self.forsaken: Cancellable | None = None
+        """By ticket. Queued orders count as RUNNING."""
+        self.open_poll: tuple[Sequence[int], Reply[Items[Array]], Cancellable] | None = None
+        self.timeout: Cancellable | None = None
 
     def _has_queue(self, lane: int) -> bool:
         return bool(self.queues[lane])
 
-    def working(self, lane: int) -> int:
-        """How many keys have begun, and wait for no batch. The leader bounds the others."""
-        return len(self.running[lane]) - self.turns[lane].waiting
+    def count_active(self, lane: int) -> int:
+        """Count the running orders, except those that wait for a shared fsync. The leader limits how many of those exist."""
+        return len(self.running[lane]) - self.limiters[lane].waiting
 
-    def keep(self, tickets: Sequence[int], cancel: Callable[[asyncio.Task[None]], object]) -> None:
-        """Drop all other orders."""
+    def keep_only(self, tickets: Sequence[int], cancel: Callable[[asyncio.Task[None]], object]) -> None:
         self.outcomes = {ticket: self.outcomes[ticket] for ticket in tickets if ticket in self.outcomes}
-        self.queues = [deque(one for one in queue if one[0] in self.outcomes) for queue in self.queues]
+        self.queues = [deque(entry for entry in queue if entry[0] in self.outcomes) for queue in self.queues]
         for running in self.running:
             for ticket in [ticket for ticket in running if ticket not in self.outcomes]:
                 cancel(running.pop(ticket))
 
-    def give_back(self, outcome: Array) -> None:
-        """End the orders that have not begun."""
+    def reject_queued(self, outcome: Array) -> None:
         for queue in self.queues:
             while queue:
                 self.outcomes[queue.popleft()[0]] = outcome
 
-    def answer(self) -> None:
-        if self.poll is not None:
-            (tickets, reply, timer), self.poll = self.poll, None
+    def answer_poll(self) -> None:
+        if self.open_poll is not None:
+            (tickets, reply, timer), self.open_poll = self.open_poll, None
             timer.cancel()
             reply(Items([self.outcomes.get(ticket, (UNKNOWN,)) for ticket in tickets]))
 
@@ -141,122 +149,137 @@ class BackupWorker(Worker):
     name = "backup"
     every_s = rest_most_s = 60.0
 
-    def __init__(self, replica: Replica, options: Options, waiting: Callable[[], int]) -> None:
-        """`waiting()`: the keys in the backlogs of the backups that this peer leads."""
+    def __init__(self, replica: Replica, options: Options, backlog_size: Callable[[], int]) -> None:
+        """`backlog_size()` counts the keys that wait in the backups that this peer leads."""
         super().__init__(replica.env)
         self._replica = replica
         self._options = options
-        self._waiting = waiting
+        self._backlog_size = backlog_size
         self._sessions: dict[int, _Session] = {}
-        self._reads = asyncio.Semaphore(READS_AT_ONCE)
+        self._small_reads = asyncio.Semaphore(MAX_SMALL_READS)
 
     def queue(self) -> int:
-        return self._waiting() or sum(
-            len(one) for at in self._sessions.values() for one in (*at.queues, *at.running)
+        return self._backlog_size() or sum(
+            len(orders)
+            for session in self._sessions.values()
+            for orders in (*session.queues, *session.running)
         )
 
     def slowed_by(self) -> str:
-        if any(session.target.is_limited() for session in self._sessions.values()):
+        if any(session.instance.is_limited() for session in self._sessions.values()):
             return "the backup's limit of bytes a second"
         return super().slowed_by()
 
     def on_sync(
-        self, target: BackupInstance, message: messages.BackupSync, reply: Reply[Items[Array]]
+        self, instance: BackupInstance, message: messages.BackupSync, reply: Reply[Items[Array]]
     ) -> None:
+        """Handle a leader's poll: queue its new orders, drop those that it no longer lists, and reply a little later."""
         session = self._sessions.get(message.session)
         if session is None:
-            session = self._sessions[message.session] = _Session(target, self._options, self.wake)
-        session.answer()
-        target.bytes_per_s, session.after_us = message.bytes_per_s, message.after_us
+            session = self._sessions[message.session] = _Session(instance, self._options, self.wake)
+        session.answer_poll()
+        instance.bytes_per_s, session.after_us = message.bytes_per_s, message.after_us
         for ticket, area, key, by_folder, lane, distrusted, noted in message.orders:
             if ticket not in session.outcomes:
                 order = Order(area, key, by_folder, min(lane, len(session.queues) - 1), distrusted)
                 session.queues[order.lane].append((ticket, order, dict(noted)))
                 session.outcomes[ticket] = (RUNNING,)
-        session.keep(message.tickets, self._cancel_later)
+        session.keep_only(message.tickets, self._cancel_later)
         if self.paused:
-            session.give_back(OrderFailed("paused", paused_text(self._replica)))
-        if session.forsaken is not None:
-            session.forsaken.cancel()
-        session.forsaken = self.env.call_later(
-            SESSION_TIMEOUT_S, partial(self._drop, message.session, self._cancel_later)
+            session.reject_queued(OrderFailed("paused", paused_text(self._replica)))
+        if session.timeout is not None:
+            session.timeout.cancel()
+        session.timeout = self.env.call_later(
+            SESSION_TIMEOUT_S, partial(self._drop_session, message.session, self._cancel_later)
         )
-        session.poll = message.tickets, reply, self.env.call_later(ANSWER_S, session.answer)
+        session.open_poll = (
+            message.tickets,
+            reply,
+            self.env.call_later(MAX_REPLY_DELAY_S, session.answer_poll),
+        )
         self.wake()
 
-    def drop(self, target: BackupInstance) -> None:
-        """Stop all work for a target."""
-        for number in [number for number, session in self._sessions.items() if session.target is target]:
-            self._drop(number, asyncio.Task.cancel)
+    def drop(self, instance: BackupInstance) -> None:
+        """Stop all work for a backup at once."""
+        for session_id in [id for id, session in self._sessions.items() if session.instance is instance]:
+            self._drop_session(session_id, asyncio.Task.cancel)
 
     def _cancel_later(self, task: asyncio.Task[None]) -> None:
-        """A peer that stood still may just have written an outdated state. It gets time to notice (COPIER-3)."""
+        """If this peer was frozen, the task may just have written an outdated state. Let it correct that (COPIER-3)."""
 
         def cancel() -> None:
             task.cancel()
 
-        self.env.call_later(FINISH_S, cancel)
+        self.env.call_later(CANCEL_DELAY_S, cancel)
 
-    def _drop(self, number: int, cancel: Callable[[asyncio.Task[None]], object]) -> None:
-        if (session := self._sessions.pop(number, None)) is not None:
-            session.keep((), cancel)
-            session.answer()
+    def _drop_session(self, session_id: int, cancel: Callable[[asyncio.Task[None]], object]) -> None:
+        if (session := self._sessions.pop(session_id, None)) is not None:
+            session.keep_only((), cancel)
+            session.answer_poll()
 
     async def step(self) -> bool:
-        """Keep the lanes full for SLICE_S. While the worker gives way to clients, they run empty."""
-        until_s = self.env.now() + SLICE_S
-        while self._fill():
-            await self.rest(SLICE_S)
+        """Keep the lanes full for STEP_S. Between steps the worker may yield to clients, and the lanes then drain."""
+        until_s = self.env.now() + STEP_S
+        while self._fill_lanes():
+            await self.rest(STEP_S)
             if self.per_second or self.paused or self.env.now() >= until_s:
                 return True
         return False
 
-    def _fill(self) -> bool:
-        """Return whether any key is being synced."""
+    def _fill_lanes(self) -> bool:
+        """Start as many queued orders as the limits allow. Return whether any order is running."""
         for session in self._sessions.values():
-            for lane, (_, most) in enumerate(self._options.lanes):
+            for lane, (_, width) in enumerate(self._options.lanes):
                 queue, running = session.queues[lane], session.running[lane]
-                most = min(self._replica.throttle.lanes(most), int(self.per_second or most) or 1)
-                while queue and session.working(lane) < most:
+                limit = min(self._replica.throttle.lanes(width), int(self.per_second or width) or 1)
+                while queue and session.count_active(lane) < limit:
                     ticket, order, noted = queue.popleft()
                     running[ticket] = self.env.spawn(
-                        self._do(session, ticket, order, noted), "backup of a key"
+                        self._run_order(session, ticket, order, noted), "backup of a key"
                     )
         return any(any(session.running) for session in self._sessions.values())
 
-    async def _do(self, session: _Session, ticket: int, order: Order, noted: dict[bytes, bytes]) -> None:
-        target = session.target
+    async def _run_order(
+        self, session: _Session, ticket: int, order: Order, noted: dict[bytes, bytes]
+    ) -> None:
+        instance = session.instance
         outcome: Array
         try:
-            area = _InLane(target.area(order.area), order.lane, self._options, self._reads, self._replica)
-            is_batched = target.batched(order.lane) and not order.by_folder and not self.per_second
-            async with session.turns[order.lane].take() if is_batched else nullcontext():
-                synced = await target.sync(
+            area = _LaneArea(
+                instance.area(order.area), order.lane, self._options, self._small_reads, self._replica
+            )
+            is_batched = instance.batched(order.lane) and not order.by_folder and not self.per_second
+            async with session.limiters[order.lane].take() if is_batched else nullcontext():
+                result = await instance.sync(
                     area, order.key, order.by_folder, noted, order.distrusted, session.after_us
                 )
             outcome = OrderDone(
-                synced.files > 0, synced.settled, synced.listed, synced.witnesses, synced.changed_us
+                result.files > 0, result.settled, result.listed, result.witnesses, result.changed_us
             )
             self.did()
             self.last_error = ""
         except BucketNotCovered:
             outcome = OrderDone(wrote=False, settled=True)
-        except _Larger as larger:
-            outcome = OrderLarger(larger.lane)
+        except _TooLargeForLane as too_large:
+            outcome = OrderLarger(too_large.lane)
         except Exception as error:  # noqa: BLE001 - the leader waits for an outcome whatever happens
-            known = error if isinstance(error, AtollError) else self.env.failed("the backup of a key", error)
-            cause = cause_of(known)
-            outcome = OrderFailed(
-                cause, str(known), known.name if isinstance(known, PutOutcomeUnknown) else None
+            failure = (
+                error if isinstance(error, AtollError) else self.env.failed("the backup of a key", error)
             )
-            self.last_error = str(known)
+            cause = cause_of(failure)
+            outcome = OrderFailed(
+                cause, str(failure), failure.name if isinstance(failure, PutOutcomeUnknown) else None
+            )
+            self.last_error = str(failure)
             if cause in GLOBAL_CAUSES:
-                session.give_back((UNKNOWN,))
+                session.reject_queued((UNKNOWN,))
         if session.running[order.lane].pop(ticket, None) is not None:
             session.outcomes[ticket] = outcome
-        running, most = session.working(order.lane), self._options.lanes[order.lane][1]
-        if not session.queues[order.lane] and 2 * running <= most:
-            session.answer()
+        active, width = session.count_active(order.lane), self._options.lanes[order.lane][1]
+        if (
+            not session.queues[order.lane] and 2 * active <= width
+        ):  # the lane is half idle, so ask for more orders
+            session.answer_poll()
         self.wake()
 
 
@@ -265,17 +288,17 @@ def paused_text(replica: Replica) -> str:
     return f"the worker `backup` is paused on {member.name if member else replica.me}"
 
 
-class _InLane:
-    """An area that refuses keys which are too large for a lane, and reads contents with regard for clients (WORK-4)."""
+class _LaneArea:
+    """Wraps an `Area`. It refuses keys that are too large for the lane, and gives clients priority over reads (WORK-4)."""
 
     def __init__(
-        self, area: Area, lane: int, options: Options, reads: asyncio.Semaphore, replica: Replica
+        self, area: Area, lane: int, options: Options, small_reads: asyncio.Semaphore, replica: Replica
     ) -> None:
         self.name, self.gone_us, self.scan = area.name, area.gone_us, area.scan
         self._area = area
         self._lane = lane
         self._options = options
-        self._reads = reads
+        self._small_reads = small_reads
         self._replica = replica
 
     async def page(
@@ -284,18 +307,18 @@ class _InLane:
         page = await self._area.page(key, noted, start)
         lane = lane_of(self._options, sum(item.size or 0 for item in page.items), len(page.items))
         if lane > self._lane:
-            raise _Larger(lane)
-        read = self._gently if self._lane else self._at_once
+            raise _TooLargeForLane(lane)
+        read = self._read_throttled if self._lane else self._read_at_once
         items = [item._replace(content=item.content and partial(read, item.content)) for item in page.items]
         return Page(items, page.next, page.changed_us)
 
-    async def _at_once(self, content: Callable[[], AsyncIterator[bytes]]) -> AsyncIterator[bytes]:
-        async with self._reads:
+    async def _read_at_once(self, content: Callable[[], AsyncIterator[bytes]]) -> AsyncIterator[bytes]:
+        async with self._small_reads:
             blocks = [block async for block in content()]
         for block in blocks:
             yield block
 
-    async def _gently(self, content: Callable[[], AsyncIterator[bytes]]) -> AsyncIterator[bytes]:
+    async def _read_throttled(self, content: Callable[[], AsyncIterator[bytes]]) -> AsyncIterator[bytes]:
         env, blocks = self._replica.env, content()
         try:
             while True:

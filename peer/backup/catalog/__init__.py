@@ -1,7 +1,9 @@
-"""What a backup carries besides objects. `peer.backup.restore` takes it back in.
+"""The catalog is what a backup holds besides objects: accounts and bucket settings. `peer.backup.restore` restores it.
 
-areas       both areas, as one backup sees them; start here
-accounts    the area `.accounts`
-buckets     the area `.buckets`
-common      what they share
+The copier reads the catalog as two areas, which are sets of keys like a bucket.
+
+areas       combines both areas for one backup, and maps changed rows to their keys; start here
+accounts    the area `.accounts`: users, tenants, access keys, links and the like
+buckets     the area `.buckets`: each bucket's record, rights and settings
+common      helpers for both: reading rows, and converting them to JSON
 """

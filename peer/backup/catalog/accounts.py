@@ -1,7 +1,14 @@
-"""The area `.accounts`. A key is `TURN/KIND-ID`; its state has the fields of its rows, whatever they are.
+"""Presents users, tenants, access keys, links and the like to the backup as the keys of an area named `.accounts`.
 
-A restore takes the turns in order, as the sweep removes a row whose owner is missing. Ids of given access keys may be
-e-mail addresses, and so are in no name: their rows are grouped, by user or by shard.
+A key has the form `PHASE/KIND-ID`, such as `1/user-0a1b...`. Its state is JSON with all fields of its rows, so a new field
+is backed up without a change here. A restore goes through the phases in order, so that owners come first: the cluster's
+cleanup would delete a row whose owner is missing.
+
+Most keys hold one row. The exception is **given** access keys, whose ids a person has chosen. Such an id may be an e-mail
+address, and must not appear in a file name at the target. So these rows are grouped: the access keys by user, and the
+index of their ids by shard.
+
+In this file, `column` is a row's key within its table, and `key` is the key in the backup.
 """
 
 from __future__ import annotations
@@ -47,44 +54,48 @@ from peer.replication.replica import Replica
 from ring.levels import ACCOUNTS_LEVEL, GIVEN_LEVEL, IDENTITY_LEVEL, SHARES_LEVEL
 
 ENCRYPTION: Final = b"3/encryption"
+"""The key that holds the cluster's policy for encrypting new buckets."""
 NEEDED_LEVEL: Final = "level"
-"""In the state of a row that earlier versions must not restore. They refuse a field that they do not know, whereas they
-would keep and ignore an entry of `more`."""
-USED_STEPS: Final = 20
-"""The downloads of a link are rounded up to this many steps of its limit, so that few of them write a record."""
-BUCKETS_KNOWN: Final = 10_000
-_ALL_GIVEN: Final = b"-given"
-_BY_SHARD: Final = Space(SYSTEM, b"", SHARDS, 0)
+"""An extra field in the state of a row that earlier versions of Atoll must not restore. They refuse an unknown field,
+whereas they would keep and ignore an unknown entry of `more`."""
+DOWNLOAD_STEPS: Final = 20
+"""A link's download count is rounded up to one of this many steps of its limit, so that few downloads cause a new copy."""
+MAX_CACHED_BUCKETS: Final = 10_000
+_GIVEN_SUFFIX: Final = b"-given"
+_SHARDING: Final = Space(SYSTEM, b"", SHARDS, 0)
+"""Used only to compute the shard of a given id."""
 
 FindBucket = Callable[[str], Awaitable[Bucket | None]]
 
 
 class Kind(NamedTuple):
-    """A table that is carried. `prefix` begins its keys; the other fields are those of `Table`."""
+    """A table that is backed up. `prefix` begins its keys in the backup; the other fields are the arguments of `Table`."""
 
     prefix: bytes
     space: int
     record: type[Any]
     first: int | None = ID_BYTES
+    """How many leading bytes of a column decide its shard; None for all."""
     level: int = ACCOUNTS_LEVEL
 
     def table(self, replica: Replica) -> Table[Any]:
         return Table(replica, self.space, self.record, self.first, self.level)
 
     def key_of(self, column: bytes) -> bytes | None:
-        """The key that carries the row with this key in the table; None for codes that expire."""
+        """Return the key that holds a row; None for sign-in codes that expire, which are not backed up."""
         if self is GIVEN_IDS:
-            return self.prefix + b"%d" % _BY_SHARD.shard_of(column)
+            return self.prefix + b"%d" % _SHARDING.shard_of(column)
         if self is KEYS and column.startswith(GIVEN, ID_BYTES):
-            return self.prefix + column[:ID_BYTES].hex().encode() + _ALL_GIVEN
+            return self.prefix + column[:ID_BYTES].hex().encode() + _GIVEN_SUFFIX
         if self is PROOFS and column[ID_BYTES:-1] not in (APP.encode(), RECOVERY.encode()):
             return None
         return self.prefix + column.hex().encode()
 
     def is_group(self, key: bytes) -> bool:
-        return self is GIVEN_IDS or key.endswith(_ALL_GIVEN)
+        return self is GIVEN_IDS or key.endswith(_GIVEN_SUFFIX)
 
     def sealed_about(self, column: bytes) -> bytes:
+        """Return the associated data with which a row's secret is encrypted."""
         if self is PROVIDERS:
             return providers.sealed_about(column.decode())
         return targets.sealed_about(column.decode()) if self is TARGETS else column
@@ -93,12 +104,14 @@ class Kind(NamedTuple):
 USERS: Final = Kind(b"1/user-", 3, User)
 TENANTS: Final = Kind(b"2/tenant-", 2, Tenant)
 KEYS: Final = Kind(b"3/key-", 5, AccessKey)
-PROOFS: Final = Kind(b"3/proof-", 13, Proof)
-TARGETS: Final = Kind(b"3/target-", targets.SPACE, targets.Target, None)
+PROOFS: Final = Kind(b"3/proof-", 13, Proof)  # second factors: authenticator apps and recovery codes
+TARGETS: Final = Kind(b"3/target-", targets.SPACE, targets.Target, None)  # of webhooks
 GIVEN_IDS: Final = Kind(b"3/given-", 17, Reference, None, GIVEN_LEVEL)
 POLICIES: Final = Kind(b"3/policy-", 21, records.Policy, level=IDENTITY_LEVEL)
 GROUPS: Final = Kind(b"3/group-", 22, records.Group, level=IDENTITY_LEVEL)
-PROVIDERS: Final = Kind(b"3/provider-", providers.SPACE, providers.Provider, 0, IDENTITY_LEVEL)
+PROVIDERS: Final = Kind(
+    b"3/provider-", providers.SPACE, providers.Provider, 0, IDENTITY_LEVEL
+)  # of single sign-on
 SUBJECTS: Final = Kind(b"3/subject-", providers.SUBJECTS_SPACE, Reference, None, IDENTITY_LEVEL)
 LINKS: Final = Kind(b"4/link-", 7, Link)
 KINDS: Final = (
@@ -114,24 +127,25 @@ KINDS: Final = (
     SUBJECTS,
     LINKS,
 )
-_BY_SPACE: Final = {kind.space.to_bytes(8, "big"): kind for kind in KINDS}
+_KIND_BY_SPACE: Final = {kind.space.to_bytes(8, "big"): kind for kind in KINDS}
 
 
 def kind_of(key: bytes) -> Kind | None:
     return next((kind for kind in KINDS if key.startswith(kind.prefix)), None)
 
 
-def key_of_row(row: bytes) -> bytes | None:
-    """The key that carries a row of the table SYSTEM."""
-    space, column = row[3:11], row[PREFIX_BYTES:]
-    if space == KEYS_ID:
+def key_of_row(system_row: bytes) -> bytes | None:
+    """Return the key that holds a row of the table SYSTEM, or None if the row is not part of this area."""
+    space, column = system_row[3:11], system_row[PREFIX_BYTES:]
+    if space == KEYS_ID:  # the column of zeros is the encryption policy; the others are keys of buckets
         return None if any(column) else ENCRYPTION
-    kind = _BY_SPACE.get(space)
+    kind = _KIND_BY_SPACE.get(space)
     return None if kind is None else kind.key_of(column)
 
 
 class AccountsArea:
-    """An `Area`. `wanted`: the buckets whose links are carried; empty for all."""
+    """Implements `items.Area`. A `plain` (unencrypted) backup gets no secrets. Links are limited to the `wanted` buckets,
+    unless that is empty."""
 
     name = ACCOUNTS
 
@@ -149,63 +163,66 @@ class AccountsArea:
         return Page(await self.read(key, noted))
 
     async def read(self, key: bytes, noted: Mapping[bytes, bytes] = NOTHING_NOTED) -> list[Item]:
-        reading = RowReader(self._replica)
-        await reading.settle(noted)
-        state = await self._state(key, reading)
-        return [] if state is None else [Item("", True, 0, reading.changed_us, state)]
+        reader = RowReader(self._replica)
+        await reader.settle(noted)
+        state = await self._read_state(key, reader)
+        return [] if state is None else [Item("", True, 0, reader.changed_us, state)]
 
     async def gone_us(self, key: bytes, version: str, null: bool) -> int:
-        kind, reading = kind_of(key), RowReader(self._replica)
+        """Return when a key's row was deleted, or the current time if that is unknown."""
+        kind, reader = kind_of(key), RowReader(self._replica)
         if kind is not None and not kind.is_group(key):
-            for column in await self._columns(kind, key):
-                current = await reading.row(kind.table(self._replica).row(column))
+            for column in await self._columns_of(kind, key):
+                current = await reader.row(kind.table(self._replica).row(column))
                 if current.payload is None:
-                    return reading.changed_us
-        return self._replica.env.wall_us()  # such as a link whose bucket is gone
+                    return reader.changed_us
+        return self._replica.env.wall_us()  # for example, a link still exists, but its bucket was deleted
 
     async def scan(self, prefix: bytes = b"") -> AsyncIterator[tuple[bytes, Item]]:
-        known: OrderedDict[str, Bucket | None] = OrderedDict()
+        buckets: OrderedDict[str, Bucket | None] = OrderedDict()
 
-        async def find(name: str) -> Bucket | None:
-            if name not in known:
-                return remember(known, name, await RowReader(self._replica).bucket(name), BUCKETS_KNOWN)
-            return known[name]
+        async def find_bucket(name: str) -> Bucket | None:
+            if name not in buckets:
+                return remember(
+                    buckets, name, await RowReader(self._replica).bucket(name), MAX_CACHED_BUCKETS
+                )
+            return buckets[name]
 
-        to_read = {ENCRYPTION}
+        read_separately = {ENCRYPTION}
         for kind in KINDS:
             async for column, payload in rows_in(self._replica, kind.table(self._replica).space):
                 key = kind.key_of(column)
                 if key is None or not key.startswith(prefix):
                     continue
                 if kind.is_group(key):
-                    to_read.add(key)
-                elif (fields := await self._fields(kind, column, payload, find)) is not None:
+                    read_separately.add(key)
+                elif (fields := await self._export_row(kind, column, payload, find_bucket)) is not None:
                     yield (
                         key,
                         Item("", True, 0, self._replica.env.wall_us(), {"rows": {column.hex(): fields}}),
                     )
-        for key in sorted(one for one in to_read if one.startswith(prefix)):
+        for key in sorted(key for key in read_separately if key.startswith(prefix)):
             for item in await self.read(key):
                 yield key, item
 
-    async def _state(self, key: bytes, reading: RowReader) -> CatalogState | None:
+    async def _read_state(self, key: bytes, reader: RowReader) -> CatalogState | None:
         if key == ENCRYPTION:
-            payload = (await reading.row(policy_row(self._replica.epoch.partition_power))).payload
+            payload = (await reader.row(policy_row(self._replica.epoch.partition_power))).payload
             return None if payload is None else to_json(without(Policy.decode(payload)._asdict(), "master"))
         kind, rows = kind_of(key), {}
         if kind is None:
             return None
-        for column in await self._columns(kind, key):
-            payload = (await reading.row(kind.table(self._replica).row(column))).payload
+        for column in await self._columns_of(kind, key):
+            payload = (await reader.row(kind.table(self._replica).row(column))).payload
             if payload and (
-                fields := await self._fields(kind, column, payload, RowReader(self._replica).bucket)
+                fields := await self._export_row(kind, column, payload, RowReader(self._replica).bucket)
             ):
                 rows[column.hex()] = fields
         return {"rows": rows} if rows else None
 
-    async def _columns(self, kind: Kind, key: bytes) -> list[bytes]:
-        """The keys in its table of the rows that a key carries."""
-        space, id = kind.table(self._replica).space, key.removeprefix(kind.prefix).removesuffix(_ALL_GIVEN)
+    async def _columns_of(self, kind: Kind, key: bytes) -> list[bytes]:
+        """The reverse of `Kind.key_of`. For a group, this scans the table."""
+        space, id = kind.table(self._replica).space, key.removeprefix(kind.prefix).removesuffix(_GIVEN_SUFFIX)
         try:
             if kind is GIVEN_IDS:
                 prefix, shard = b"", int(id) % SHARDS
@@ -215,84 +232,94 @@ class AccountsArea:
                     return [prefix]
                 prefix, shard = prefix + GIVEN, space.shard_of(prefix)
         except ValueError:
-            return []  # somebody else's folder at the target
+            return []  # the key comes from a folder at the target that Atoll did not write
         return [column async for column, _ in rows_in(self._replica, space, prefix, shard)]
 
-    async def _fields(
-        self, kind: Kind, column: bytes, payload: bytes, find: FindBucket
+    async def _export_row(
+        self, kind: Kind, column: bytes, payload: bytes, find_bucket: FindBucket
     ) -> CatalogState | None:
-        """What is carried of a row, with its secret opened; None for nothing."""
-        record = _lasting(decode(kind.record, payload))
+        """Return the JSON for a row, or None if the row is not backed up.
+
+        Secrets are decrypted, because the cluster that restores them will have another key."""
+        record = _without_volatile_fields(decode(kind.record, payload))
         if record is not None and self._plain:
             record = _without_secrets(record)
         if isinstance(record, Link):
-            record = await self._portable(record, find)
+            record = await self._portable_link(record, find_bucket)
         if record is None:
             return None
         fields = record._asdict()
         if "sealed" in fields:
             sealed = fields.pop("sealed")
             fields["secret"] = sealed and self._sealer.open(sealed, kind.sealed_about(column))
-        if isinstance(record, Proof) and record.marks:
+        if (
+            isinstance(record, Proof) and record.marks
+        ):  # recovery codes are stored as HMACs, so export the key of those
             fields[MARKING] = marking_of(record, self._sealer)
             fields["more"] = without(record.more, MARKING) or None
         if isinstance(record, User) and self._plain:
             del fields["password"]
         if needs_shares_level(record):
             fields[NEEDED_LEVEL] = SHARES_LEVEL
-        carried: CatalogState = to_json(fields)
-        return carried
+        exported: CatalogState = to_json(fields)
+        return exported
 
-    async def _portable(self, link: Link, find: FindBucket) -> Link | None:
+    async def _portable_link(self, link: Link, find_bucket: FindBucket) -> Link | None:
         if self._wanted and link.bucket not in self._wanted:
             return None
-        return await rebind_link(link, find, lambda bucket: bucket.id, portable_bucket_id)
+        return await rebind_link(link, find_bucket, lambda bucket: bucket.id, portable_bucket_id)
 
 
 def portable_bucket_id(bucket: Bucket) -> bytes:
-    """Stands for the bucket's id in the state of a link, as a restored bucket has a new id."""
+    """A restored bucket has a new id but its old creation time. So links in a backup identify their bucket by that time."""
     return bucket.created_us.to_bytes(8, "big")
 
 
 async def rebind_link(
-    link: Link, find: FindBucket, old: Callable[[Bucket], bytes], new: Callable[[Bucket], bytes]
+    link: Link, find_bucket: FindBucket, old_id: Callable[[Bucket], bytes], new_id: Callable[[Bucket], bytes]
 ) -> Link | None:
-    """The link with `new` ids of its buckets in place of `old` ones; None if its bucket is gone."""
+    """Translate the bucket ids in a link from one kind of id to another. Return None if its bucket no longer exists."""
 
-    async def renamed(name: str, id: bytes) -> bytes:
-        bucket = await find(name)
-        return new(bucket) if bucket is not None and old(bucket) == id else b""
+    async def translate(name: str, id: bytes) -> bytes:
+        bucket = await find_bucket(name)
+        return new_id(bucket) if bucket is not None and old_id(bucket) == id else b""
 
-    if (moving := link.moving) is not None and moving.bucket:
-        link = link.noting(moving._replace(bucket_id=await renamed(moving.bucket, moving.bucket_id)))
-    id = await renamed(link.bucket, link.bucket_id)
+    if (moving := link.moving) is not None and moving.bucket:  # its files are being moved to another bucket
+        link = link.noting(moving._replace(bucket_id=await translate(moving.bucket, moving.bucket_id)))
+    id = await translate(link.bucket, link.bucket_id)
     return link._replace(bucket_id=id) if id else None
 
 
-def _lasting(record: Any) -> Any:
-    """The record without what changes with every use; None if it is not finished."""
+def _without_volatile_fields(record: Any) -> Any:
+    """Clear the fields that change with every use. Return None for a user or tenant that is still being created."""
     if isinstance(record, User):
         more = without(record.more, NETWORKS, SIGNED_IN, WANTED, records.UNCONFIRMED) or None
         return None if record.state == NEW else record._replace(more=more)
     if isinstance(record, Tenant):
-        state = ACTIVE if record.state == DELETING else record.state  # a deletion can still be refused
+        state = ACTIVE if record.state == DELETING else record.state  # the deletion may still be refused
         return None if (record.more or {}).get(MADE_FOR) == NO_USER else record._replace(state=state)
     if isinstance(record, Proof):
         return record._replace(step=0, tries=0)
-    if isinstance(record, Link) and record.receives:
+    if (
+        isinstance(record, Link) and record.receives
+    ):  # an upload link: drop the reservations of running uploads
         return Intake.of(record)._replace(holds=()).noted_in(record)
-    if isinstance(record, Link):
-        step = -(-record.most // USED_STEPS) or 1
+    if isinstance(
+        record, Link
+    ):  # `used` counts downloads, and `most` is their limit; both divisions round up
+        step = -(-record.most // DOWNLOAD_STEPS) or 1
         return record._replace(used=min(record.most, -(-record.used // step) * step), recent=())
     return record
 
 
 def _without_secrets(record: Any) -> Any:
+    """Return what a plain backup may hold of a record, or None if the record is useless without its secret."""
     if isinstance(record, User):
-        return record._replace(factors=tuple(one for one in record.factors if one != TOTP))
+        return record._replace(factors=tuple(factor for factor in record.factors if factor != TOTP))
     if isinstance(record, providers.Provider):
         return record._replace(sealed=b"")
-    if isinstance(record, Link):  # a share has no token, but the key that binds one has a secret
+    if isinstance(record, Link):
+        # A share with named people (`to`) has no token. But if it is bound to an access key (`makers`), that has a secret.
         return record if record.to is not None and not record.narrowing.makers else None
     is_harmless = isinstance(record, Tenant | Reference | records.Policy | records.Group) or (
         isinstance(record, AccessKey) and record.is_revoked

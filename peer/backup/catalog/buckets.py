@@ -1,5 +1,9 @@
-"""The area `.buckets`. A key is a bucket's name; its state has the record, the rights and all other settings as they
-are stored, so a new setting is carried without a change here."""
+"""Presents the buckets' configuration to the backup as the keys of an area named `.buckets`.
+
+A key is a bucket's name. Its state is JSON with the bucket's record, its rights (policy, ACL and the like), and all other
+settings as they are stored. So a new setting is backed up without a change here. What a restore has added to a bucket is
+taken out again, so that a restored bucket has the same state as the original.
+"""
 
 from __future__ import annotations
 
@@ -23,33 +27,36 @@ from peer.objects.settings import settings_space
 from peer.objects.store import Objects
 from peer.replication.replica import Replica
 
-LOCAL: Final = ("id", "name", "generation", "state", "deleting_us", "gates", "key_number")
-"""The fields of a bucket's record that a restore sets anew."""
+LOCAL_FIELDS: Final = ("id", "name", "generation", "state", "deleting_us", "gates", "key_number")
+"""The fields of a bucket's record that are not backed up, because a restore sets them itself."""
 RESTORING: Final = "restoring"
-"""The optional field of a bucket that a restore has made, until it has all its settings. A state has it if the
-bucket was closed, and so lacked objects."""
+"""Key in `Bucket.more`, from when a restore creates the bucket until it has all its settings. The backed-up state has it
+only if the bucket was closed, which shows that objects were still missing."""
 RESTORED: Final = "restored"
-"""The optional field of a bucket that a restore of everything has completed: the backup's claim at that time.
-0 if it has only made the bucket."""
+"""Key in `Bucket.more`, set when a full restore has completed the bucket: the time up to which the backup was complete.
+It is 0 if the restore has only created the bucket."""
 FORMER: Final = "former principals"
-"""Among the rights of a restored bucket, as JSON: [its principals, the cluster and principals that they were made of]."""
+"""Key in the rights of a restored bucket. Policies name tenants by canonical ids, which differ between clusters, so a
+restore translates them. The value is the JSON of [translated principals, original cluster, original principals]."""
 CLUSTER: Final = "principals of"
-"""Among the rights in a state: the cluster whose canonical ids the principals are."""
-OF_RIGHTS: Final = "rights-"
-_USUAL: Final = {
+"""Key in the backed-up rights: the cluster whose canonical ids the principals use."""
+RIGHTS_PREFIX: Final = "rights-"
+"""Begins the names of the settings rows that store rights."""
+_ALWAYS_READ: Final = {
     rules.SETTING,
-    *(one.place.name for one in SETTINGS if isinstance(one.place, InRegister)),
+    *(setting.place.name for setting in SETTINGS if isinstance(setting.place, InRegister)),
 }
-"""Read even if they are not listed: a tombstone says when the setting was removed."""
+"""These settings are read even if a scan does not list them, because a tombstone shows when one was removed."""
 
 
 async def closed_buckets(replica: Replica) -> list[str]:
+    """Return the buckets that are closed to clients because their restore is not finished."""
     rows = rows_in(replica, bucket_names(replica.epoch.partition_power))
     return [name.decode() async for name, payload in rows if Bucket.decode(payload).is_closed]
 
 
-class BucketsArea:
-    """An `Area`."""
+class BucketSettingsArea:
+    """Implements `items.Area`. Each key has one null version, without content."""
 
     name = BUCKETS
 
@@ -64,52 +71,59 @@ class BucketsArea:
         return Page(await self.read(key, noted))
 
     async def read(self, key: bytes, noted: Mapping[bytes, bytes] = NOTHING_NOTED) -> list[Item]:
-        reading, name = RowReader(self._replica), key.decode(errors="replace")
-        await reading.settle(noted)
+        reader, name = RowReader(self._replica), key.decode(errors="replace")
+        await reader.settle(noted)
         for _ in range(TRIES):
-            bucket = await reading.bucket(name)
+            bucket = await reader.bucket(name)
             if bucket is None or not self._covers(bucket):
                 return []
-            if (rights := await self._rights.of(bucket)) is not None:
-                state = self._state(bucket, rights, await self._settings(bucket, reading))
-                return [Item("", True, 0, reading.changed_us, state)]
+            if (
+                rights := await self._rights.of(bucket)
+            ) is not None:  # None if they were replaced in the meantime
+                state = self._build_state(bucket, rights, await self._read_settings(bucket, reader))
+                return [Item("", True, 0, reader.changed_us, state)]
         raise Unavailable(f"the rights in bucket {name!r} keep changing; try again")
 
     async def gone_us(self, key: bytes, version: str, null: bool) -> int:
-        reading = RowReader(self._replica)
-        await reading.bucket(key.decode(errors="replace"))
-        return reading.changed_us
+        """Return when the bucket's row last changed, which for a deleted bucket is the time of its deletion."""
+        reader = RowReader(self._replica)
+        await reader.bucket(key.decode(errors="replace"))
+        return reader.changed_us
 
     async def scan(self, prefix: bytes = b"") -> AsyncIterator[tuple[bytes, Item]]:
         async for key, _ in rows_in(self._replica, bucket_names(self._replica.epoch.partition_power), prefix):
             for item in await self.read(key):
                 yield key, item
 
-    async def _settings(self, bucket: Bucket, reading: RowReader) -> dict[str, bytes]:
+    async def _read_settings(self, bucket: Bucket, reader: RowReader) -> dict[str, bytes]:
+        """A setting's row is keyed by the bucket's id and the setting's name. Its value is stored beside the row."""
         space = settings_space(self._replica.epoch.partition_power)
-        shard, found = space.shard_of(bucket.id), {}
+        shard, settings = space.shard_of(bucket.id), {}
         rows = rows_in(self._replica, space, bucket.id, shard)
-        for name in sorted({column[len(bucket.id) :].decode() async for column, _ in rows} | _USUAL):
-            if not name.startswith(OF_RIGHTS):
-                current = await reading.row(space.prefix(shard) + bucket.id + name.encode())
+        for name in sorted({column[len(bucket.id) :].decode() async for column, _ in rows} | _ALWAYS_READ):
+            if not name.startswith(RIGHTS_PREFIX):
+                current = await reader.row(space.prefix(shard) + bucket.id + name.encode())
                 if current.payload is not None:
-                    found[name] = current.side or b""
-        return found
+                    settings[name] = current.side or b""
+        return settings
 
-    def _state(self, bucket: Bucket, rights: Mapping[str, str], settings: dict[str, bytes]) -> CatalogState:
-        texts = without(rights, FORMER)
-        if texts.get(PRINCIPALS, "{}") != "{}":
-            translated, cluster, former = json.loads(rights.get(FORMER, "[null, null, null]"))
-            is_restored = translated == texts[PRINCIPALS]
-            texts |= (
-                {CLUSTER: cluster, PRINCIPALS: former}
-                if is_restored
+    def _build_state(
+        self, bucket: Bucket, rights: Mapping[str, str], settings: dict[str, bytes]
+    ) -> CatalogState:
+        exported_rights = without(rights, FORMER)
+        if exported_rights.get(PRINCIPALS, "{}") != "{}":
+            # If the principals are still as a restore translated them, export the original ones.
+            translated, original_cluster, original = json.loads(rights.get(FORMER, "[null, null, null]"))
+            is_as_restored = translated == exported_rights[PRINCIPALS]
+            exported_rights |= (
+                {CLUSTER: original_cluster, PRINCIPALS: original}
+                if is_as_restored
                 else {CLUSTER: self._replica.epoch.cluster_id}
             )
         more = without(bucket.more, RIGHTS, RESTORED, CLOSED_FOR_RESTORE if bucket.is_closed else RESTORING)
         state: CatalogState = to_json(
-            without(dataclasses.asdict(bucket), *LOCAL)
+            without(dataclasses.asdict(bucket), *LOCAL_FIELDS)
             | {"tenant": bucket.tenant.hex(), "encrypted": bucket.key_number != 0}
-            | {"more": more, "rights": texts, "settings": settings}
+            | {"more": more, "rights": exported_rights, "settings": settings}
         )
         return state

@@ -1,4 +1,8 @@
-"""What the states of `.accounts` and `.buckets` share: the list of what is carried, JSON for stored values, and reads."""
+"""Helpers for backing up and restoring the catalog, that is, accounts and bucket settings.
+
+These are rows of the table SYSTEM, which has a numbered space for each kind of record. The cluster stores them as msgpack,
+and a backup stores them as JSON. This module reads the rows, converts between both forms, and lists what is not backed up.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +21,7 @@ from peer.replication.messages import NO_GATE
 from peer.replication.registers.coordinator import Current
 from peer.replication.replica import Replica
 
-ROWS_A_PAGE: Final = 500
+ROWS_PER_PAGE: Final = 500
 
 LEFT_OUT: Final = {
     4: "index of e-mail addresses: rebuilt",
@@ -37,45 +41,48 @@ LEFT_OUT: Final = {
     41: "ended moves",
     42: "WebDAV locks",
 }
-"""The system spaces that no backup carries. A test fails for a space that is neither here nor in `areas.CARRIED`."""
+"""The spaces that are not backed up. A test fails if a space is neither here nor in `areas.CARRIED`."""
 
 CatalogState = dict[str, Any]
+"""The JSON that a backup stores for one key of the catalog."""
 T = TypeVar("T")
 
 
 def to_json(value: Any) -> Any:
-    """Turn a msgpack value into JSON, reversibly."""
+    """Convert a msgpack value to JSON. Bytes, and maps whose keys JSON cannot express, are tagged for `from_json`."""
     if isinstance(value, bytes):
         return {"$hex": value.hex()}
     if isinstance(value, list | tuple):
-        return [to_json(one) for one in value]
+        return [to_json(element) for element in value]
     if not isinstance(value, Mapping):
         return value
     if all(isinstance(name, str) and not name.startswith("$") for name in value):
-        return {name: to_json(one) for name, one in value.items()}
+        return {name: to_json(element) for name, element in value.items()}
     return {"$map": to_json(list(value.items()))}
 
 
 def from_json(value: Any) -> Any:
     if isinstance(value, list):
-        return [from_json(one) for one in value]
+        return [from_json(element) for element in value]
     if not isinstance(value, dict):
         return value
     if "$hex" in value:
         return bytes.fromhex(value["$hex"])
     return (
-        dict(from_json(value["$map"])) if "$map" in value else {n: from_json(one) for n, one in value.items()}
+        dict(from_json(value["$map"]))
+        if "$map" in value
+        else {name: from_json(element) for name, element in value.items()}
     )
 
 
-def check_types(value: Any, kind: type[T]) -> T:
-    """Check the types of a value from a backup, so that no row is stored on which a peer would fail later."""
-    return msgspec.convert(msgpack.unpackb(msgpack.packb(value)), kind, builtin_types=(bytes,))
+def check_types(value: Any, expected: type[T]) -> T:
+    """Validate and convert a value from a backup, so that a restore stores no row that a peer could not read later."""
+    return msgspec.convert(msgpack.unpackb(msgpack.packb(value)), expected, builtin_types=(bytes,))
 
 
 @contextlib.contextmanager
-def reject_malformed(what: str) -> Iterator[None]:
-    """Turn the errors of a malformed state into Invalid. Their texts are not shown, as they may quote a secret."""
+def reject_malformed(subject: str) -> Iterator[None]:
+    """Turn any error from parsing a state into Invalid. The original message is hidden, because it may quote a secret."""
     try:
         yield
     except (
@@ -88,16 +95,16 @@ def reject_malformed(what: str) -> Iterator[None]:
         AtollError,
     ):
         raise invalid_argument(
-            f"the backup describes {what} in a way that this version does not know; upgrade this cluster"
+            f"the backup describes {subject} in a way that this version does not know; upgrade this cluster"
         ) from None
 
 
-def without(more: Mapping[str, T] | None, *names: str) -> dict[str, T]:
-    return {name: value for name, value in (more or {}).items() if name not in names}
+def without(mapping: Mapping[str, T] | None, *names: str) -> dict[str, T]:
+    return {name: value for name, value in (mapping or {}).items() if name not in names}
 
 
 class RowReader:
-    """Reads the rows behind one key, and remembers when the last of them changed."""
+    """Reads the rows that make up one key of the catalog, and tracks when the latest of them changed."""
 
     def __init__(self, replica: Replica) -> None:
         self.replica = replica
@@ -105,21 +112,22 @@ class RowReader:
 
     @property
     def changed_us(self) -> int:
+        """The time of the latest change, or the current time if no row had one."""
         return self._latest_us or self.replica.env.wall_us()
 
     async def settle(self, noted: Mapping[bytes, bytes]) -> None:
-        """See `Area.read`."""
+        """Force a decision on writes (row -> ballot) that may be undecided, so that none takes effect after our read."""
         for row, ballot in noted.items():
             if (await self.row(row)).ballot < ballot:
                 await self.replica.registers.settle(row, gate=NO_GATE, above=ballot)
 
     async def row(self, row: bytes) -> Current:
         current = await self.replica.registers.read(row, want_side=True)
-        self._latest_us = max(self._latest_us, counter_of(current.ballot))
+        self._latest_us = max(self._latest_us, counter_of(current.ballot))  # a ballot's counter is a time
         return current
 
     async def bucket(self, name: str) -> Bucket | None:
-        """The record of any tenant's bucket. One whose deletion is not decided yet still counts."""
+        """Read a bucket's record, whichever tenant owns it. A bucket whose deletion is not decided yet still counts."""
         row = bucket_names(self.replica.epoch.partition_power).row_key(name.encode())
         payload = (await self.row(row)).payload
         return None if payload is None else Bucket.decode(payload)
@@ -131,7 +139,7 @@ async def rows_in(
     """Yield (key, payload) of the rows whose keys begin with `prefix`."""
     start: bytes | None = prefix
     while start is not None:
-        page = await replica.scans.page(space, start, prefix_end(prefix), ROWS_A_PAGE, NO_GATE, shard=shard)
+        page = await replica.scans.page(space, start, prefix_end(prefix), ROWS_PER_PAGE, NO_GATE, shard=shard)
         for entry in page.entries:
             yield entry
         start = None if page.bound is None else page.bound + b"\0"
