@@ -213,13 +213,11 @@ class BackupConfigurator:
     @staticmethod
     def _require_same_target_and_cipher(old: Backup, request: BackupToSet) -> None:
         address, machine = _parse_destination(request.to or old.address)
-        cipher = (
-            PLAIN
-            if request.plain
-            else None
-            if request.encrypt_to is None
-            else for_recipient(request.encrypt_to)
-        )
+        cipher = None
+        if request.plain:
+            cipher = PLAIN
+        elif request.encrypt_to is not None:
+            cipher = for_recipient(request.encrypt_to)
         if str(address) != old.address:
             reason = f"goes to {old.address}, and that never changes; add another backup"
         elif machine not in ("", old.machine):
@@ -414,7 +412,9 @@ class BackupConfigurator:
         if marks is None:
             return secrets.token_bytes(32)
         salt_row, restored = await self._table.get(_SALT_ROW_PREFIX + draft.id), await self._table.restored()
-        rows = [draft] * bool(draft.sealed) + ([salt_row] if salt_row else [])
+        rows = [draft] if draft.sealed else []
+        if salt_row:
+            rows.append(salt_row)
         if restored is not None and restored.backup_id == draft.id and restored.sealed:
             rows.append(draft._replace(sealed=restored.sealed))
         candidates = [salt for row in rows if len(salt := unseal(self._sealer, row).salt) == 32]
@@ -488,9 +488,7 @@ class BackupConfigurator:
                 f"{draft.machine} did not answer ({error}); see `atoll backup list`"
             ) from None
         if status := reply.http_status:
-            raise (Unavailable if status == 503 else AtollError if status >= 500 else Invalid)(
-                reply.text, code=reply.code, status=status
-            )
+            raise _error_class(status)(reply.text, code=reply.code, status=status)
 
     def _on_forwarded(self, message: messages.BackupSet, reply: Reply[BackupSetOk]) -> None:
         async def apply_and_answer(answer: Reply[BackupSetOk]) -> None:
@@ -520,6 +518,12 @@ def _parse_destination(text: str) -> tuple[Address, str]:
     if match and match[1].lower() not in ("http", "https", "s3"):
         return Address.parse(match[2]), match[1]
     return Address.parse(text), ""
+
+
+def _error_class(http_status: int) -> type[AtollError]:
+    if http_status == 503:
+        return Unavailable
+    return AtollError if http_status >= 500 else Invalid
 
 
 def _target_in_use(other: Backup) -> Conflict:

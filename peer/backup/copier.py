@@ -370,36 +370,13 @@ class Copier:
         if job.listed + len(page.items) > MAX_BATCHED:
             CURRENT_WRITER.set(None)  # turns batching off for this task
         summary, late_slots = await _summarize(job.area, key, page), await _expect_late_files(job, listing)
-        min_content_us = {}
-        if newest := summary.newest_with_content:  # COPIER-6
-            listed_us = await listing.last_content_us(newest.version, newest.modified_us)
-            min_content_us[newest.version] = max(summary.other_contents_us, listed_us) + 1
+        min_content_us = await _min_content_times(summary, listing)
         read_errors: list[AtollError] = []
         digest_sum = 0
         while True:
-            if not self._cipher.suffix and any(map(_is_from_encrypted_bucket, page.items)):
-                raise _EncryptedBucket
-            items = {slot_of(item.version, item.null): item for item in reversed(page.items)}
-            folder = await listing.window(items, latest=True)
-            for slot, item in items.items():
-                digest, last = self._digest(job.area.name, key, item), _last_record(folder, slot, late_slots)
-                digest_sum += int(digest, 16)
-                if (
-                    last
-                    and last.digest == digest
-                    and slot not in late_slots
-                    and _is_trusted(job, folder, last)
-                ):
-                    continue
-                try:
-                    await self._copy_version(
-                        job, key, folder, item, digest, last, min_content_us.get(item.version, 0)
-                    )
-                except (Corrupt, Unavailable) as error:
-                    read_errors.append(error)
-                    if isinstance(error, VersionChanged) or len(read_errors) == MAX_UNREADABLE:
-                        raise
-            await listing.mark_seen(items, {item.modified_us for item in page.items})
+            digest_sum += await self._write_page(
+                job, key, listing, page, late_slots, min_content_us, read_errors
+            )
             if page.next is None:
                 break
             page = await job.area.page(key, noted, page.next)
@@ -408,6 +385,40 @@ class Copier:
         if job.deletions and (listing.files or late_slots):  # COPIER-2
             await self._remove_unseen_versions(job, key, listing, late_slots, summary.newest)
             await self._remove_unrecorded_contents(job, listing, summary.null_modified_us)
+        return digest_sum
+
+    async def _write_page(
+        self,
+        job: _SyncJob,
+        key: bytes,
+        listing: Listing,
+        page: Page,
+        late_slots: Collection[str],
+        min_content_us: Mapping[str, int],
+        read_errors: list[AtollError],
+    ) -> int:
+        """Copy a page's missing versions, newest first, and return the sum of all its digests.
+
+        An unreadable version is added to `read_errors`, so that it does not stop the others from being copied."""
+        if not self._cipher.suffix and any(map(_is_from_encrypted_bucket, page.items)):
+            raise _EncryptedBucket
+        items = {slot_of(item.version, item.null): item for item in reversed(page.items)}
+        folder = await listing.window(items, latest=True)
+        digest_sum = 0
+        for slot, item in items.items():
+            digest, last = self._digest(job.area.name, key, item), _last_record(folder, slot, late_slots)
+            digest_sum += int(digest, 16)
+            if last and last.digest == digest and slot not in late_slots and _is_trusted(job, folder, last):
+                continue  # the target has this state already
+            try:
+                await self._copy_version(
+                    job, key, folder, item, digest, last, min_content_us.get(item.version, 0)
+                )
+            except (Corrupt, Unavailable) as error:
+                read_errors.append(error)
+                if isinstance(error, VersionChanged) or len(read_errors) == MAX_UNREADABLE:
+                    raise
+        await listing.mark_seen(items, {item.modified_us for item in page.items})
         return digest_sum
 
     async def _remove_unseen_versions(
@@ -612,6 +623,14 @@ async def _summarize(area: Area, key: bytes, page: Page) -> _KeySummary:
         page = await area.page(key, NOTHING_NOTED, page.next)
         summary.add(page.items)
     return summary
+
+
+async def _min_content_times(summary: _KeySummary, listing: Listing) -> dict[str, int]:
+    """Return, by version, the earliest time for a new content. Only the newest content has such a limit (COPIER-6)."""
+    if (newest := summary.newest_with_content) is None:
+        return {}
+    listed_us = await listing.last_content_us(newest.version, newest.modified_us)
+    return {newest.version: max(summary.other_contents_us, listed_us) + 1}
 
 
 def _last_record(folder: Folder, slot: str, late_slots: Collection[str]) -> Record | None:

@@ -142,11 +142,8 @@ class BackupInstance:
     def area(self, name: str) -> Area:
         """Return a bucket or a part of the catalog. Reading a key of an uncovered bucket raises BucketNotCovered."""
         area = self.catalog.areas.get(name) or BucketArea(self._replica, self._objects, name)
-        return (
-            area
-            if name != BUCKETS and name in self.catalog.areas
-            else _CoveredArea(area, self._require_covered)
-        )
+        is_accounts = name != BUCKETS and name in self.catalog.areas
+        return area if is_accounts else _CoveredArea(area, self._require_covered)
 
     async def _require_covered(self, area: str, key: bytes, has_items: bool) -> None:
         bucket_name = key.decode(errors="replace") if area == BUCKETS else area

@@ -63,15 +63,15 @@ class Lineage:
         That is enough, because another writer either continues with the next number or has deleted our last one."""
         recorded, listed = await self._read_recorded(), []
         if recorded and self._has_checked and not everywhere:
-            listed = await read_serials(
-                self._store, self._cluster_id, (recorded[-1].number, recorded[-1].number + 1)
-            )
+            last_number = recorded[-1].number
+            listed = await read_serials(self._store, self._cluster_id, (last_number, last_number + 1))
         listed = listed or await read_serials(self._store, self._cluster_id)
         if listed and listed[-1] not in recorded:
             recorded = (
                 await self._read_recorded()
             )  # our own leader may have added a serial since the first read
-            if listed[-1] not in recorded and not (recorded and listed[-1].number < recorded[0].number):
+            target_is_behind = recorded and listed[-1].number < recorded[0].number
+            if listed[-1] not in recorded and not target_is_behind:
                 self._has_checked = False
                 raise BackupIsNewer(listed[-1])
         self._has_checked = True

@@ -161,10 +161,8 @@ class BucketArea:
             bucket, page = listed
             now_us = self._replica.env.wall_us()
             for entry in page.entries:
-                yield (
-                    entry.key,
-                    await self._make_item(bucket, entry.key, Version(entry.head, None), now_us, is_scan=True),
-                )
+                version = Version(entry.head, None)
+                yield entry.key, await self._make_item(bucket, entry.key, version, now_us, is_scan=True)
             after = page.next
 
     async def _in_bucket(self, action: Callable[[Bucket], Awaitable[T]]) -> T | None:

@@ -57,6 +57,7 @@ DISK_TIMEOUT_S: Final = 10.0
 NEARLY_FULL: Final = FILLING - 0.05
 """A folder's disk that is this full is measured at every refresh. The alert about it must end at a higher fraction than
 this (`alerts.early_warnings.SLACK`)."""
+_NO_FAILURE: Final = Failure(cause="", message="", since_us=0)
 
 OpenStore = Callable[[Address, Credentials | None, bool], Store]
 """The last argument says whether the address may be a loopback or link-local one."""
@@ -96,6 +97,12 @@ class _LocalState:
     """How full the folder's disk is, from 0 to 1."""
     measured_at: tuple[int, int] | None = None
     """(`progress.compared_us`, bytes sent) when `used_part` was measured; None if a measurement is due."""
+
+
+def _current_failure(local: _LocalState, progress: Progress) -> Failure | None:
+    if local.leader:
+        return local.leader.failures.current() or local.lead_failure
+    return local.lead_failure or (Failure(*progress.failing) if progress.failing else None)
 
 
 class Backups:
@@ -217,64 +224,70 @@ class Backups:
         return omission_of(backups, [Bucket.decode(payload) async for _, payload in rows])
 
     def _report(self, backup: Backup, local: _LocalState) -> BackupReport:
-        leader, instance, scope = local.leader, local.instance, local.scope
-        stored = leader.register.progress if leader else local.progress
-        stored = (
-            stored
-            if stored.is_same_backup(scope)
-            else Progress(asked_us=stored.asked_us, asked_all=stored.asked_all)
-        )
-        was_complete_us = stored.was_complete_us if stored.scope == scope else 0
-        before = Failure(*stored.failing) if stored.failing else None
-        failure = (
-            (leader.failures.current() if leader else None)
-            or local.lead_failure
-            or (None if leader else before)
-        )
-        oldest = leader.backlog.oldest_order() if leader else None
-        running = (
-            sorted(leader.comparisons, key=lambda comparison: not comparison.plan.fills_gap) if leader else []
-        )
-        checks = [
-            comparison.check
-            for comparison in running
-            if comparison.plan.why == "check" or comparison.check["found"]
-        ]
+        leader = local.leader
+        progress = leader.register.progress if leader else local.progress
+        if not progress.is_same_backup(local.scope):
+            progress = Progress(asked_us=progress.asked_us, asked_all=progress.asked_all)
+        failure = _current_failure(local, progress) or _NO_FAILURE
         settings = SettingsReport(
             folder=backup.address if backup.machine else "",
             buckets=list(backup.buckets),
             recipient=backup.recipient,
             keep_s=backup.keep_s,
         )
-        return BackupReport(
+        report = BackupReport(
             name=backup.name,
             created_us=backup.created_us,
             machine=backup.machine,
             settings=settings,
             leads=leader is not None or local.lead_failure is not None,
-            complete_us=leader.claims.complete_us if leader else local.complete_us,
-            was_complete_us=leader.claims.was_complete_us if leader else was_complete_us,
-            claimed_us=leader.claims.at_target_us(self._env.wall_us()) if leader else 0,
-            left_out=leader.changes.left_out if leader else list(stored.left_out),
-            problem=failure.message if failure else "",
-            cause=failure.cause if failure else "",
-            failing_since_us=failure.since_us if failure else 0,
-            held=self._replica.epoch.generation != backup.generation
-            or bool(failure and failure.cause == "newer"),
-            waiting=len(leader.backlog) if leader else 0,
-            oldest=display_name(oldest) if oldest else "",
-            sent_bytes=instance.sent_bytes if instance else 0,
-            comparing=running[0].report.copy() if running else None,
-            compared_us=stored.compared_us,
-            pruning_refused=leader.pruning_refused if leader else "",
-            asked_us=stored.asked_us,
-            asked_all=stored.asked_all,
-            checking=checks[0].copy() if checks else None,
-            checked=cast(CheckReport | None, stored.checked),
+            complete_us=local.complete_us,
+            was_complete_us=progress.was_complete_us if progress.scope == local.scope else 0,
+            claimed_us=0,
+            left_out=list(progress.left_out),
+            problem=failure.message,
+            cause=failure.cause,
+            failing_since_us=failure.since_us,
+            held=self._replica.epoch.generation != backup.generation or failure.cause == "newer",
+            waiting=0,
+            oldest="",
+            sent_bytes=local.instance.sent_bytes if local.instance else 0,
+            comparing=None,
+            compared_us=progress.compared_us,
+            pruning_refused="",
+            asked_us=progress.asked_us,
+            asked_all=progress.asked_all,
+            checking=None,
+            checked=cast(CheckReport | None, progress.checked),
             same_disk=local.same_disk,
             used_part=local.used_part,
-            expires_s=certificate_expiry_s(instance.store) if instance and leader else 0,
+            expires_s=0,
         )
+        if leader:
+            self._add_leader_fields(report, leader, local.instance)
+        return report
+
+    def _add_leader_fields(
+        self, report: BackupReport, leader: Leader, instance: BackupInstance | None
+    ) -> None:
+        report["complete_us"] = leader.claims.complete_us
+        report["was_complete_us"] = leader.claims.was_complete_us
+        report["claimed_us"] = leader.claims.at_target_us(self._env.wall_us())
+        report["left_out"] = leader.changes.left_out
+        report["waiting"] = len(leader.backlog)
+        report["pruning_refused"] = leader.pruning_refused
+        if oldest := leader.backlog.oldest_order():
+            report["oldest"] = display_name(oldest)
+        if instance:
+            report["expires_s"] = certificate_expiry_s(instance.store)
+        # Of several comparisons, prefer one that fills a gap in the journals, because the claim waits for it.
+        comparisons = sorted(leader.comparisons, key=lambda comparison: not comparison.plan.fills_gap)
+        if comparisons:
+            report["comparing"] = comparisons[0].report.copy()
+        for comparison in comparisons:
+            if comparison.plan.why == "check" or comparison.check["found"]:
+                report["checking"] = comparison.check.copy()
+                break
 
     def _backlog_size(self) -> int:
         return sum(len(local.leader.backlog) for local in self._local.values() if local.leader is not None)

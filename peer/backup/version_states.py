@@ -96,7 +96,7 @@ def state_of(bucket: Bucket, head: Head, parts: list[Part], chunk_bytes: int) ->
         metadata=head.metadata or None,
         tags=head.tags or None,
     )
-    if head.size > ONE_CHUNK_BYTES and "-" in head.etag:
+    if _etag_depends_on_chunks(head.size, head.etag):
         state.chunk_bytes = chunk_bytes
     if not (more := head.more):
         return _without_defaults(msgspec.to_builtins(state))
@@ -169,33 +169,56 @@ def parse_state(
         raise _cannot_restore("it has no time")
     if state.marker != (size is None):
         raise _cannot_restore("an object has a size, and a delete marker has none")
+    parts = _parse_parts(state, size)
+    more = _optional_fields(state, other)
+    if not elsewhere:
+        more = fields.merged(more, _name_bound_fields(state))
+    if state.chunk_bytes != chunk_bytes and _etag_depends_on_chunks(size or 0, state.etag):
+        more = fields.CUT.into(fields.FOREIGN.into(more, (state.chunk_bytes, state.cut)), UNKNOWN_CUT)
+    head = Head(
+        size=size or 0,
+        etag=state.etag,
+        modified_us=state.modified_us,
+        content_type=state.content_type,
+        metadata=state.metadata or None,
+        attempt=place[8:] + place[:8],  # the same fields as the version's place, in another order
+        kind=INLINE,  # a placeholder until the restore has stored the bytes
+        names=b"",
+        flags=(NULL_VERSION if null else 0) | (DELETE_MARKER if state.marker else 0),
+        tags=state.tags or None,
+        more=more,
+    )
+    if len(head.encode()) > MAX_HEAD_BYTES:
+        raise _cannot_restore("its metadata and tags are too long")
+    return Saved(head, parts, state.encrypted, elsewhere)
+
+
+def _etag_depends_on_chunks(size: int, etag: str) -> bool:
+    return size > ONE_CHUNK_BYTES and "-" in etag
+
+
+def _parse_parts(state: VersionState, size: int | None) -> list[Part]:
     parts = [
-        Part(number, length, "", 0, None, extra)
+        Part(number, length, "", 0, None, envelope=extra)
         if isinstance(extra, bytes)
-        else Part(number, length, "", 0, extra)
+        else Part(number, length, "", 0, sums=extra)
         for number, length, extra in state.parts or ()
     ]
     if any(bool(part.envelope) != bool(state.envelope) for part in parts):
         raise _cannot_restore("only some of its parts are encrypted with a key of the client")
     if parts and sum(part.size for part in parts) != size:
         raise _cannot_restore("its parts do not add up to its size")
+    return parts
+
+
+def _optional_fields(state: VersionState, other: More) -> More | None:
+    """Return the optional fields that are valid under any name."""
     more = fields.USER.into(fields.without(other, *_HANDLED_FIELDS), bytes.fromhex(state.user))
     more = fields.SUMS.into(more, state.sums)
     more = fields.BATCH.into(more, state.batch)
     more = fields.CUSTOMER.into(more, state.envelope)
     more = fields.CUT.into(more, state.cut)
-    more = fields.LOCK.into(more, state.lock)
-    more = more if elsewhere else fields.merged(more, _name_bound_fields(state))
-    if state.chunk_bytes != chunk_bytes and (size or 0) > ONE_CHUNK_BYTES and "-" in state.etag:
-        more = fields.CUT.into(fields.FOREIGN.into(more, (state.chunk_bytes, state.cut)), UNKNOWN_CUT)
-    head = Head(
-        size or 0, state.etag, state.modified_us, state.content_type, state.metadata or None, place[8:] + place[:8],
-        INLINE, b"", (NULL_VERSION if null else 0) | (DELETE_MARKER if state.marker else 0), state.tags or None,
-        more=more,
-    )  # fmt: skip
-    if len(head.encode()) > MAX_HEAD_BYTES:
-        raise _cannot_restore("its metadata and tags are too long")
-    return Saved(head, parts, state.encrypted, elsewhere)
+    return fields.LOCK.into(more, state.lock)
 
 
 def _name_bound_fields(state: VersionState) -> More | None:
