@@ -53,7 +53,7 @@ VERSION_BYTES: Final = 16 << 10
 
 
 class OrderDone(Record, code=DONE):
-    """The last four fields are those of `copier.SyncResult`."""
+    """All fields but `wrote` are those of `copier.SyncResult`."""
 
     wrote: bool
     settled: bool  # False if the key kept changing, and must be ordered again
