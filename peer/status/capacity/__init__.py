@@ -1,9 +1,9 @@
-"""Free space, now and after a change of the ring.
+"""Computes for status how much space is used and free, now and after a change of the ring. Start at `room`.
 
-room      how much more the disks and the cluster can take
-shortage  what to do about disks that are full
-space     where the space went: the figures
-explain   that table, and the note about old uploads, in words
-forecast  what a change of the ring writes, and the space and safety that a code gives
-plans     what a change of the ring means: how full the peers get, and what may fail afterwards
+room      how much more data fits on each disk and in the cluster
+shortage  advises the operator on full disks
+space     breaks the size of the disks down into files, redundancy, free space and so on
+explain   adds titles and hints to that breakdown
+forecast  estimates what a ring change writes, and the space and fault tolerance afterwards
+plans     adds an outlook to the plan of a ring change: how full the peers get, and what may fail
 """

@@ -1,4 +1,8 @@
-"""The table of `space` in words, with the commands that shrink its rows, and the note about old uploads."""
+"""Turns the breakdown of disk space (`space`) into the table that users see.
+
+Each row gets a title and a hint on how to shrink it. The table has a caveat if its figures are approximate or
+unknown.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +42,7 @@ ROWS = {
     ),
     "free": ("Free", "Available in df."),
 }
-"""Title and hint, by field of `Rows`."""
+"""The title and the hint for each field of `space.Rows`."""
 UNKNOWN = {
     WhyUnknown.OLDER_VERSION: "Not known until all peers run version 0.28 or later.",
     WhyUnknown.OLDER_FORMAT: "Not known at this format level. Raise it with `atoll ring upgrade`.",
@@ -47,57 +51,71 @@ UNKNOWN = {
     WhyUnknown.UNSETTLED: "Not known while the peers disagree about their members. If this lasts, see `atoll status`.",
 }
 NOTABLE_FOR_ROOT = 0.04
-"""ext4 reserves 5 % for root by default. Up to 2 % is its own, and cannot be freed."""
+"""If more than this fraction of the disks is reserved for root, a hint explains how to free it.
+
+ext4 reserves 5 % for root by default. It also keeps up to 2 % for itself, which cannot be freed.
+"""
 
 
 def describe_space(snapshot: Snapshot) -> tuple[Space, list[Reason]]:
-    """The table, and the note about stale uploads if there are any."""
-    found = break_down(snapshot.epoch, {one.id: snapshot.info(one.id) for one in snapshot.answering})
-    if isinstance(found, WhyUnknown):
-        return {"total_bytes": 0, "rows": [], "caveat": UNKNOWN[found]}, []
-    more, rows = _further_hints(found, snapshot.epoch), list[SpaceRow]()
-    for code, size in found.rows._asdict().items():
+    """Return the table, and a note about unfinished uploads older than a week if there are any."""
+    breakdown = break_down(
+        snapshot.epoch, {member.id: snapshot.info(member.id) for member in snapshot.answering}
+    )
+    if isinstance(breakdown, WhyUnknown):
+        return {"total_bytes": 0, "rows": [], "caveat": UNKNOWN[breakdown]}, []
+    extra_hints, rows = _extra_hints(breakdown, snapshot.epoch), list[SpaceRow]()
+    for code, size in breakdown.rows._asdict().items():
         title, hint = ROWS[code]
-        rows.append({"code": code, "title": title, "bytes": size, "hint": hint + more.get(code, "")})
-    return {"total_bytes": sum(found.rows), "rows": rows, "caveat": _caveat(found, snapshot)}, _notes(found)
+        rows.append({"code": code, "title": title, "bytes": size, "hint": hint + extra_hints.get(code, "")})
+    return {
+        "total_bytes": sum(breakdown.rows),
+        "rows": rows,
+        "caveat": _caveat(breakdown, snapshot),
+    }, _stale_upload_notes(breakdown)
 
 
-def _further_hints(found: Breakdown, epoch: Epoch) -> dict[str, str]:
-    more = {"free": f" Atoll keeps {binary_size_text(found.floor)} of it free."}
-    if found.stale:
-        more["unfinished"] = f" Older than a week: {binary_size_text(found.stale)}."
+def _extra_hints(breakdown: Breakdown, epoch: Epoch) -> dict[str, str]:
+    """Sentences to append to the standard hints, by row."""
+    hints = {"free": f" Atoll keeps {binary_size_text(breakdown.floor)} of it free."}
+    if breakdown.stale:
+        hints["unfinished"] = f" Older than a week: {binary_size_text(breakdown.stale)}."
     if epoch.seats is None and epoch.table.width >= 3:
-        more["redundancy"] = " See whether erasure coding takes less: `atoll ring set-code auto --plan`."
-    if found.for_root > NOTABLE_FOR_ROOT * sum(found.rows):
-        more["reserve"] = (
-            f" The file systems keep {binary_size_text(found.for_root)} for root."
+        hints["redundancy"] = " See whether erasure coding takes less: `atoll ring set-code auto --plan`."
+    if breakdown.for_root > NOTABLE_FOR_ROOT * sum(breakdown.rows):
+        hints["reserve"] = (
+            f" The file systems keep {binary_size_text(breakdown.for_root)} for root."
             " On an ext4 disk that holds only data, free that: `sudo tune2fs -m 0 DEVICE`."
             " If that says busy, stop Atoll and unmount the disk first."
         )
-    return more
+    return hints
 
 
-def _caveat(found: Breakdown, snapshot: Snapshot) -> str:
-    answering = {one.id for one in snapshot.answering}
-    if absent := [one.name for one in snapshot.epoch.members if one.id not in answering]:
+def _caveat(breakdown: Breakdown, snapshot: Snapshot) -> str:
+    """Why the figures are approximate; "" if they are not."""
+    answering = {member.id for member in snapshot.answering}
+    if absent := [member.name for member in snapshot.epoch.members if member.id not in answering]:
         return f"Approximate: {with_verb(absent, 'does', 'do')} not answer. Only the other peers' disks are counted."
-    # A chunk that is being recoded is there in both forms.
-    recoding = any(one["copy_bytes"] or one["misplaced"] for one in map(snapshot.coding, answering) if one)
+    # A chunk that is being recoded is stored in both its old and its new form.
+    is_recoding = any(
+        coding["copy_bytes"] or coding["misplaced"] for coding in map(snapshot.coding, answering) if coding
+    )
     if (
         snapshot.lacking_copies
         or moves(snapshot)
-        or recoding
+        or is_recoding
         or not all(map(snapshot.has_counted_misplaced, answering))
     ):
         return "Approximate while data is repaired, moved or recoded."
-    return "" if found.counted else "Approximate: some deleted data may not be counted as such yet."
+    return "" if breakdown.counted else "Approximate: some deleted data may not be counted as such yet."
 
 
-def _notes(found: Breakdown) -> list[Reason]:
-    if not found.stale:  # uploads without parts take no space, and `atoll usage` could not find them
+def _stale_upload_notes(breakdown: Breakdown) -> list[Reason]:
+    # Uploads without parts get no note: they take no space, and `atoll usage` could not find them.
+    if not breakdown.stale:
         return []
     message = (
-        f"{counted(found.stale_uploads, 'unfinished upload')} older than a week: {binary_size_text(found.stale)}."
+        f"{counted(breakdown.stale_uploads, 'unfinished upload')} older than a week: {binary_size_text(breakdown.stale)}."
         " `atoll usage --all` shows the buckets. Their tenants free the space with `atoll uploads BUCKET --abort`."
     )
     return [{"code": "stale_uploads", "message": message}]

@@ -1,7 +1,12 @@
-"""What a change of the ring writes, and how full it leaves the members, from what they report. Pure.
+"""Estimates the effects of a ring change: what members must write, how full they get, and what may then fail.
 
-Data is taken to lie evenly in the partitions. Only a ring with a code tells small chunks from large ones; without one all
-count as large, so a first code is planned with the most that it may have to write.
+Without an erasure code, each partition's chunks are stored as copies on its *owners*. With a code k+m, only small
+chunks are. Each large chunk becomes k + m fragments of 1/k of its size, and a member stores one fragment for each
+*seat* that it has in a partition.
+
+The estimates assume that all partitions hold the same amount of data. Members distinguish small chunks from large
+ones only under a code. Without one all chunks count as large, so the plan for a first code shows the most that it
+may have to write. Throughout, `base` is the ring before a change and `wanted` the ring after it.
 """
 
 from __future__ import annotations
@@ -22,25 +27,27 @@ from ring.space import FIVE, Survives, room_of, survives, usable_bytes, with_fiv
 from ring.table import moves
 
 FULLEST = 0.95
-"""A code must leave this part of a member's room or less in use: the rest is for rows, and for uneven partitions."""
+"""A new code may fill a member's space up to this fraction. The rest is for metadata and for uneven partitions."""
 
 
 class Stored(NamedTuple):
-    """The mean bytes of data in a partition, by the form that they have now."""
+    """The average bytes of data in one partition, without further copies and parity, by how they are stored now."""
 
     small: float
-    """Chunks that are copies under any code."""
+    """Chunks that are too small to be coded."""
     copies: float
+    """Large chunks that are stored as copies."""
     coded: float
+    """Large chunks that are stored as fragments."""
     rooms: Mapping[str, int] = MappingProxyType({})
-    """Those of `rooms`."""
+    """How many bytes each member's disk can hold in all, by id."""
 
     @property
     def total(self) -> float:
         return self.small + self.copies + self.coded
 
     def of(self, member: str, ring: Epoch) -> float:
-        """What a member holds once all data has the form that `ring` asks for."""
+        """The bytes that `member` holds once all data is stored as `ring` prescribes."""
         owned, large = ring.table.partitions_of(member), self.copies + self.coded
         if ring.seats is None:
             return owned * (self.small + large)
@@ -48,40 +55,54 @@ class Stored(NamedTuple):
 
 
 class Writes(NamedTuple):
-    """What a change makes the members write."""
+    """What a ring change makes the members write."""
 
     partitions: int
+    """The number of partitions in which something is written."""
     gains: list[Gain]
-    """By the members' names."""
+    """What each member receives, sorted by name."""
 
 
 def rooms(reports: Mapping[str, Report]) -> dict[str, int]:
-    """What the members' disks hold beside their floors and other files, by id."""
+    """How many bytes each member's disk can hold in all, by id. Its reserve and other programs' files are excluded."""
     spare = room.spare_bytes(reports)
     return {member: room.coarse(reports[member].get("used_bytes", 0) + spare[member]) for member in spare}
 
 
 def stored(ring: Epoch, reports: Mapping[str, Report]) -> Stored:
-    """`reports`: of the members that answer, by id. What the others hold is inferred from their shares."""
-    told = {one.id: reports[one.id] for one in ring.members if "used_bytes" in reports.get(one.id, {})}
-    codings = [coding for one in told.values() if (coding := one.get("healing", {}).get("coding"))]
-    owned = max(1, sum(map(ring.table.partitions_of, told)))
-    fragments = sum(one["held_bytes"] for one in codings)
-    plain = max(0, sum(one["used_bytes"] for one in told.values()) - fragments) / owned
-    # Until a member has looked, any of its fragments may be data of another code.
-    misplaced = sum(one["data_bytes" if one["looked"] else "held_bytes"] for one in codings)
+    """Estimate the data in a partition. `reports` has the reports of the members that answered, by id.
+
+    Each sum is divided by the partitions or seats of these members alone, so missing reports do not distort it.
+    """
+    reported = {
+        member.id: reports[member.id] for member in ring.members if "used_bytes" in reports.get(member.id, {})
+    }
+    codings = [coding for report in reported.values() if (coding := report.get("healing", {}).get("coding"))]
+    owned = max(1, sum(map(ring.table.partitions_of, reported)))
+    fragment_bytes = sum(coding["held_bytes"] for coding in codings)
+    as_copies = max(0, sum(report["used_bytes"] for report in reported.values()) - fragment_bytes) / owned
+    # Misplaced fragments have a former code or seat. Until a member has scanned for them ("looked"), all may be.
+    misplaced = sum(coding["data_bytes" if coding["looked"] else "held_bytes"] for coding in codings)
     if (seats := ring.seats) is None:
-        return Stored(0.0, plain, misplaced * ring.table.width / owned, rooms(told))
-    placed = sum(max(0, one["held_bytes"] - one["moving_bytes"]) for one in codings if one["looked"])
-    data = placed * seats.code.k + misplaced * seats.code.width
-    copies = plain
-    if len(codings) == len(told) and all(one["looked"] for one in codings):
-        copies = min(plain, sum(one["copy_bytes"] for one in codings) / owned)
-    return Stored(plain - copies, copies, data / max(1, sum(map(seats.seats_of, told))), rooms(told))
+        return Stored(0.0, as_copies, misplaced * ring.table.width / owned, rooms(reported))
+    placed = sum(
+        max(0, coding["held_bytes"] - coding["moving_bytes"]) for coding in codings if coding["looked"]
+    )
+    coded_data = placed * seats.code.k + misplaced * seats.code.width
+    # Small chunks can be separated from large copies only once every member has scanned its chunks.
+    copies = as_copies
+    if len(codings) == len(reported) and all(coding["looked"] for coding in codings):
+        copies = min(as_copies, sum(coding["copy_bytes"] for coding in codings) / owned)
+    return Stored(
+        as_copies - copies,
+        copies,
+        coded_data / max(1, sum(map(seats.seats_of, reported))),
+        rooms(reported),
+    )
 
 
 def writes(base: Epoch, wanted: Epoch, data: Stored) -> Writes:
-    """The copies and fragments that members gain between two final epochs."""
+    """The copies and fragments that members gain between two rings, neither of which has a change under way."""
     moved = list(moves(base.table, wanted.table))
     touched, copies = {move.partition for move in moved}, Counter(move.target for move in moved)
     fragments, large = Counter[str](), data.copies + data.coded
@@ -93,74 +114,86 @@ def writes(base: Epoch, wanted: Epoch, data: Stored) -> Writes:
                     touched.add(partition)
                     fragments[holder] += 1
         sizes = {
-            one.id: copies[one.id] * data.small + fragments[one.id] * large / k for one in wanted.members
+            member.id: copies[member.id] * data.small + fragments[member.id] * large / k
+            for member in wanted.members
         }
     elif base.seats is not None:
         touched = set(range(wanted.table.partitions))
-        copies = Counter({one: wanted.table.partitions_of(one) for one in wanted.table.member_ids})
-        sizes = {one: count * data.coded for one, count in copies.items()}
+        copies = Counter({owner: wanted.table.partitions_of(owner) for owner in wanted.table.member_ids})
+        sizes = {owner: count * data.coded for owner, count in copies.items()}
     else:
-        sizes = {one: count * large for one, count in copies.items()}
+        sizes = {owner: count * large for owner, count in copies.items()}
     gains: list[Gain] = []
-    for one in sorted(wanted.members, key=lambda one: one.name):
-        if copies[one.id] or fragments[one.id]:
+    for member in sorted(wanted.members, key=lambda member: member.name):
+        if copies[member.id] or fragments[member.id]:
             gains.append(
-                {"id": one.id, "name": one.name, "copies": copies[one.id], "bytes": round(sizes[one.id])}
+                {
+                    "id": member.id,
+                    "name": member.name,
+                    "copies": copies[member.id],
+                    "bytes": round(sizes[member.id]),
+                }
             )
             if wanted.seats is not None:
-                gains[-1]["fragments"] = fragments[one.id]
+                gains[-1]["fragments"] = fragments[member.id]
     return Writes(len(touched), gains)
 
 
 def fills(wanted: Epoch, data: Stored) -> dict[str, float]:
-    """The part of its room that each active member uses in the end, by id."""
+    """The fraction of its space that each active member uses once the ring is `wanted`, by id."""
     return {
-        one.id: data.of(one.id, wanted) / room_of(one, data.rooms)
-        for one in wanted.members
-        if one.state == ACTIVE
+        member.id: data.of(member.id, wanted) / room_of(member, data.rooms)
+        for member in wanted.members
+        if member.state == ACTIVE
     }
 
 
 def refuse_overfull(base: Epoch, wanted: Epoch, data: Stored) -> None:
-    """Raise ChangeRefused if the code of `wanted` fills a member beyond FULLEST, and more than that of `base` does. So a
-    full cluster may always take a code that needs less."""
+    """Raise ChangeRefused if the code of `wanted` fills a member beyond FULLEST, and further than `base` does.
+
+    The second condition lets a full cluster switch to a code that needs less space.
+    """
     before = fills(base, data)
-    over = [(part, one) for one, part in fills(wanted, data).items() if part > max(FULLEST, before[one])]
-    if over:
-        part, fullest = max(over)
-        name = next(one.name for one in wanted.members if one.id == fullest)
+    overfull = [
+        (fill, owner) for owner, fill in fills(wanted, data).items() if fill > max(FULLEST, before[owner])
+    ]
+    if overfull:
+        fill, fullest = max(overfull)
+        name = next(member.name for member in wanted.members if member.id == fullest)
         raise ChangeRefused(
             "NoRoom",
             f"the stored data would not fit {f'under {wanted.code}' if wanted.code else 'as copies'}: {name} would be"
-            f" {part * 100:.0f} % full, and {FULLEST * 100:.0f} % is the most; add disks, choose a code that leaves more"
+            f" {fill * 100:.0f} % full, and {FULLEST * 100:.0f} % is the most; add disks, choose a code that leaves more"
             " space, or delete data and wait until its space is free",
         )
 
 
 def is_mirror(ring: Epoch, served: Collection[str]) -> bool:
-    """Whether the ring is two disks under one `atoll serve`, of which either goes on alone. `served` are the members
-    that run under a supervisor."""
+    """Whether the ring is two disks of one machine, each of which keeps working if the other fails.
+
+    That needs `atoll serve`. `served` has the ids of the members that run under it.
+    """
     is_pair = len(ring.members) == ring.table.width == 2 and zones_of(ring.members) == 1
-    return is_pair and all(one.id in served for one in ring.members)
+    return is_pair and all(member.id in served for member in ring.members)
 
 
 def terms(ring: Epoch, data: Stored, served: Collection[str] = ()) -> Terms:
-    """What a ring offers once it is whole. `served`: as for `is_mirror`."""
+    """A ring's usable space, and the losses that it survives when fully redundant. `served`: see `is_mirror`."""
     ring = staying(ring)
-    lost = Survives(1, 0) if is_mirror(ring, served) else survives(ring)
-    exposed = lost.peers and not lost.zones and zones_of(ring.members) > 1
+    losses = Survives(1, 0) if is_mirror(ring, served) else survives(ring)
+    needs_every_machine = losses.peers and not losses.zones and zones_of(ring.members) > 1
     return {
         "code": None if ring.code is None else str(ring.code),
         "replicas": ring.table.width,
         "usable_bytes": usable_bytes(ring, data.rooms),
-        "survives_disks": lost.peers,
-        "survives_machines": lost.zones,
-        "survives": f"{lost}, but no machine" if exposed else str(lost),
+        "survives_disks": losses.peers,
+        "survives_machines": losses.zones,
+        "survives": f"{losses}, but no machine" if needs_every_machine else str(losses),
     }
 
 
 def offer(ring: Epoch) -> str:
-    """The offer of five replicas, with their costs; "" where none is made (LOSS-2)."""
+    """The suggestion to use five replicas, with its costs; "" unless that lets any two disks fail (LOSS-2)."""
     if with_five_replicas(ring) is None:
         return ""
     return (
@@ -170,7 +203,7 @@ def offer(ring: Epoch) -> str:
 
 
 def costs(ring: Epoch, replicas: int) -> str:
-    """What it costs to raise the replicas of a ring with a code (FRAG-2, EVICT-2)."""
+    """Describe what it costs to raise a ring with a code to this many `replicas` (FRAG-2, EVICT-2)."""
     assert ring.seats is not None
     code = ring.seats.code
     needed = code.k + tolerated_losses(replicas)

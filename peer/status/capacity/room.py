@@ -1,4 +1,9 @@
-"""How much more each member, and the cluster, can take: by what the file systems say is free, not by their sizes."""
+"""Computes how much more data fits on each member and in the whole cluster.
+
+The figures come from the free space that the file systems report, not from their sizes, because other programs may
+use the same disks. Each disk keeps a reserve, its *floor*, which does not count as free. Throughout, `reports` has
+what the members report about themselves, and `free` is the result of `free_bytes`; both are keyed by member id.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +24,7 @@ from ring.space import usable_bytes
 
 @cache
 def file_system(path: Path) -> str:
-    """What `path` has in common with all directories on its file system, and with no other; "" if that is not known."""
+    """An id of the file system that holds `path`, unique across machines; "" if it cannot be determined."""
     try:
         return f"{Path('/proc/sys/kernel/random/boot_id').read_text().strip()}:{path.stat().st_dev}"
     except OSError:
@@ -27,58 +32,74 @@ def file_system(path: Path) -> str:
 
 
 def spare_bytes(reports: Mapping[str, Report]) -> dict[str, int]:
-    """By member that tells it, what its disk takes above the floor. Members on one file system get equal parts."""
-    sharers = Counter(one.get("file_system") for one in reports.values())
-    found = {}
-    for member, one in reports.items():
-        if "room_bytes" in (storage := one.get("storage", {})):
-            spare = max(0, storage["room_bytes"] - one.get("used_bytes", 0))
-            own = min(spare, storage.get("dying_bytes", 0) + storage.get("preallocated_bytes", 0))
-            found[member] = own + (spare - own) // (sharers[on] if (on := one.get("file_system")) else 1)
-    return found
+    """Free bytes above the floor, by member. Members that did not report them are absent.
+
+    Members on the same file system split its free space equally.
+    """
+    members_on = Counter(report.get("file_system") for report in reports.values())
+    spare_by_member = {}
+    for member, report in reports.items():
+        if "room_bytes" in (storage := report.get("storage", {})):
+            spare = max(0, storage["room_bytes"] - report.get("used_bytes", 0))
+            # Space that this member is about to release, or has preallocated, is not shared with the others.
+            exclusive = min(spare, storage.get("dying_bytes", 0) + storage.get("preallocated_bytes", 0))
+            spare_by_member[member] = exclusive + (spare - exclusive) // (
+                members_on[system] if (system := report.get("file_system")) else 1
+            )
+    return spare_by_member
 
 
 def capacity_of(report: Report) -> int:
-    """A member's --capacity, if that is less than its disk; else 0."""
+    """The member's `--capacity` if that is less than the size of its disk, otherwise 0."""
     capacity = report.get("storage", {}).get("capacity_bytes", 0)
     return capacity if capacity < report.get("disk_bytes", 0) else 0
 
 
 def free_bytes(epoch: Epoch, reports: Mapping[str, Report]) -> dict[str, int]:
-    """`spare_bytes` within each member's capacity; 0 for one that refuses chunks. Former members get no part: a replaced
-    disk's last report may name the file system of its successor."""
-    spare, found = spare_bytes({one.id: reports.get(one.id, {}) for one in epoch.members}), {}
-    for one in epoch.members:
-        if one.id in spare:
-            capacity = reports[one.id]["storage"].get("capacity_bytes", one.weight)
-            within = 0 if reports[one.id].get("full") else capacity - reports[one.id].get("used_bytes", 0)
-            found[one.id] = coarse(max(0, min(spare[one.id], within)))
-    return found
+    """Like `spare_bytes`, but limited by each member's capacity, and 0 for a member that reports a full disk."""
+    # Former members are left out: the last report of a replaced disk may name the file system of its successor.
+    spare, free = spare_bytes({member.id: reports.get(member.id, {}) for member in epoch.members}), {}
+    for member in epoch.members:
+        if member.id in spare:
+            capacity = reports[member.id]["storage"].get("capacity_bytes", member.weight)
+            below_capacity = (
+                0 if reports[member.id].get("full") else capacity - reports[member.id].get("used_bytes", 0)
+            )
+            free[member.id] = coarse(max(0, min(spare[member.id], below_capacity)))
+    return free
 
 
 def of_cluster(epoch: Epoch, free: Mapping[str, int], out: Collection[str] = ()) -> Room | None:
-    """How much more fits before the first member is full. `free` is that of `free_bytes`. The others stand in for
-    the members in `out`."""
+    """How much more data fits before the first member is full, with a message; None if no member has reported.
+
+    `out` are the members that accept no writes. Their share of new data is assumed to go to the others.
+    """
     if not free:
         return None
-    size = coarse(_fitting(replace(epoch, seats=None) if _cannot_code(epoch, out) else epoch, free, out))
-    tight = _limiting(epoch, free)
-    limit = tight and f" with {epoch.table.width} copies, limited by {tight}"
+    size = coarse(
+        _bytes_that_fit(replace(epoch, seats=None) if _cannot_code(epoch, out) else epoch, free, out)
+    )
+    machines = _limiting_machines(epoch, free)
+    cause = machines and f" with {epoch.table.width} copies, limited by {machines}"
     if size < 1 << 20:
-        return {"bytes": 0, "message": f"no room for more{limit or ': a disk is full'}"}
-    return {"bytes": size, "message": f"room for about {_in_words(size)} more{limit}"}
+        return {"bytes": 0, "message": f"no room for more{cause or ': a disk is full'}"}
+    return {"bytes": size, "message": f"room for about {_format_size(size)} more{cause}"}
 
 
-def _fitting(epoch: Epoch, free: Mapping[str, int], out: Collection[str]) -> int:
-    able = [one for one in epoch.members if one.state == ACTIVE and one.id not in out]
-    if not (out and able):
+def _bytes_that_fit(epoch: Epoch, free: Mapping[str, int], out: Collection[str]) -> int:
+    writable = [member for member in epoch.members if member.state == ACTIVE and member.id not in out]
+    if not (out and writable):
         return usable_bytes(epoch, free)
-    shares = Load(0, 1, epoch.replicas, epoch.code).spread(able)
-    return int(min(free.get(one.id, one.weight) / shares[one.id] for one in able))
+    # How many bytes each member gets of one byte of new data.
+    shares = Load(0, 1, epoch.replicas, epoch.code).spread(writable)
+    return int(min(free.get(member.id, member.weight) / shares[member.id] for member in writable))
 
 
 def _cannot_code(epoch: Epoch, out: Collection[str]) -> bool:
-    """Whether so many seats are vacant or out that new data is stored as copies, by a sample of the partitions."""
+    """Whether new data is stored as copies despite an erasure code, because too few members can accept fragments.
+
+    Only a sample of the partitions is checked.
+    """
     if epoch.seats is None or not (epoch.seats.vacant or out):
         return False
     return not all(
@@ -87,35 +108,42 @@ def _cannot_code(epoch: Epoch, out: Collection[str]) -> bool:
     )
 
 
-def _limiting(epoch: Epoch, free: Mapping[str, int]) -> str:
-    """The machines that limit the room for copies, if the others have far more; else ""."""
+def _limiting_machines(epoch: Epoch, free: Mapping[str, int]) -> str:
+    """The names of the machines that fill up long before the others; "" if there are none, or if there is a code."""
     table = epoch.table
     if epoch.seats is not None or table.width < 2:
         return ""
-    ample = 2 * max(usable_bytes(epoch, free), 1 << 20)
-    shares = {one: table.partitions_of(one.id) / table.partitions for one in epoch.members if one.id in free}
-    tight = {one.zone for one, share in shares.items() if free[one.id] < ample * share}
-    elsewhere = sum(free[one.id] for one, share in shares.items() if share and one.zone not in tight)
-    return names(sorted(tight)) if elsewhere >= ample * table.width else ""
+    # A machine is tight if it could not hold its share of twice the data that fits now. It is named only if the
+    # other machines could hold all copies of that much.
+    doubled = 2 * max(usable_bytes(epoch, free), 1 << 20)
+    shares = {
+        member: table.partitions_of(member.id) / table.partitions
+        for member in epoch.members
+        if member.id in free
+    }
+    tight = {member.zone for member, share in shares.items() if free[member.id] < doubled * share}
+    elsewhere = sum(free[member.id] for member, share in shares.items() if share and member.zone not in tight)
+    return names(sorted(tight)) if elsewhere >= doubled * table.width else ""
 
 
 def unused(epoch: Epoch, free: Mapping[str, int]) -> list[Reason]:
-    """The note that copies leave most of the free space unused, where a code may not."""
-    if not (len(epoch.members) > epoch.table.width >= 3 and (tight := _limiting(epoch, free))):
+    """A note that most free space is unusable because some machines are small, and that an erasure code may help."""
+    if not (len(epoch.members) > epoch.table.width >= 3 and (tight := _limiting_machines(epoch, free))):
         return []
     message = (
-        f"The disks have {_in_words(sum(free.values()))} free, but new data lacks a copy when there is no room on {tight}."
-        " See what a code would hold: `atoll ring set-code auto --plan`."
+        f"The disks have {_format_size(sum(free.values()))} free, but new data lacks a copy when there is no room on"
+        f" {tight}. See what a code would hold: `atoll ring set-code auto --plan`."
     )
     return [{"code": "room_unused", "message": message}]
 
 
-def _in_words(size: int) -> str:
+def _format_size(size: int) -> str:
+    """Format a size of at least 1 KiB, such as "1.5 GiB" or "20 TiB"."""
     power = min((size.bit_length() - 1) // 10, 5)
     figure = size / 1024**power
     return f"{figure:.{int(figure < 10)}f} {'KMGTP'[power - 1]}iB"
 
 
 def coarse(size: int) -> int:
-    """Eight binary digits of a size, so that the figure stays the same while rows are written."""
+    """Round a size down to eight significant bits, so that small writes do not change the reported figure."""
     return size - size % (1 << max(0, size.bit_length() - 8))

@@ -1,4 +1,11 @@
-"""What to do about disks that are full or filling, under `atoll serve`. It is one piece of advice for all of them."""
+"""Advises the operator on disks that are full or filling up: free some space, wait, add disks, or delete data.
+
+The ring spreads data over all disks, so there is one piece of advice for the whole cluster. It is given only for
+machines that run `atoll serve`, because only they report their disks.
+
+A member's *room* is how many bytes it can hold in all, including what it holds now. The goal of the advice is that
+no member uses more than TARGET_FILL of its room.
+"""
 
 from __future__ import annotations
 
@@ -14,62 +21,74 @@ from ring.expansion import TARGET_FILL, Load, disks_needed
 from ring.members import ACTIVE, Member
 
 MIN_DISK_BYTES = 300 * 10**6
-FORMATTED = 0.9
-"""A file system offers at least this part of its size to files."""
-FOREIGN = "move the files of other programs away; delete none of Atoll's"
+"""The advice never names a smaller disk."""
+MIN_USABLE_FRACTION = 0.9
+"""A file system makes at least this fraction of its disk available to files."""
+MOVE_OTHER_FILES = "move the files of other programs away; delete none of Atoll's"
 WAIT = step("wait", purpose="the data has moved to the disks that have room, and its old copies are deleted")
 
 
-def load_of(snapshot: Snapshot) -> Load:
-    """The stored data, judged by each member from its share. One that still fetches tells too little, and one that has
-    yet to delete what it gave away too much."""
+def _estimate_load(snapshot: Snapshot) -> Load:
+    """Estimate how much data the cluster stores, by extrapolating from each member's share."""
     epoch = snapshot.epoch
-    data = forecast.stored(epoch, {one.id: snapshot.info(one.id) for one in snapshot.answering})
+    data = forecast.stored(epoch, {member.id: snapshot.info(member.id) for member in snapshot.answering})
     scales = {
-        one.id: snapshot.info(one.id).get("used_bytes", 0) / due
-        for one in snapshot.answering
-        if (due := data.of(one.id, epoch))
+        member.id: snapshot.info(member.id).get("used_bytes", 0) / expected
+        for member in snapshot.answering
+        if (expected := data.of(member.id, epoch))
     }
-    whole = (scales[one] for one in scales.keys() - snapshot.lacking_fragments - epoch.joining)
-    settled = (scale for one, scale in scales.items() if not _sheds(snapshot, one))
-    scale = max([min(whole, default=1.0), *settled]) * epoch.table.partitions
+    # A member that is still fetching gives too low an estimate, and one that has yet to delete what it handed over
+    # too high a one. So use the highest estimate that cannot be too high, or the lowest that cannot be too low if
+    # that is more.
+    of_complete = (
+        scales[member_id] for member_id in scales.keys() - snapshot.lacking_fragments - epoch.joining
+    )
+    of_not_shedding = (scale for member_id, scale in scales.items() if not _is_shedding(snapshot, member_id))
+    scale = max([min(of_complete, default=1.0), *of_not_shedding]) * epoch.table.partitions
     small, large = (room.coarse(round(size * scale)) for size in (data.small, data.copies + data.coded))
     return Load(small, large, epoch.replicas, epoch.code)
 
 
-def _sheds(snapshot: Snapshot, member: str) -> bool:
+def _is_shedding(snapshot: Snapshot, member: str) -> bool:
+    """Whether the member still holds data that it is going to delete or hand over."""
     workers = snapshot.healing(member).get("workers", ())
-    deletes = any(one["name"] == "garbage" and one["queue"] for one in workers)
-    return deletes or snapshot.may_have_misplaced(member)
+    is_deleting = any(worker["name"] == "garbage" and worker["queue"] for worker in workers)
+    return is_deleting or snapshot.may_have_misplaced(member)
 
 
 def free_after_moves(snapshot: Snapshot) -> dict[str, int]:
-    """`room.free_bytes`, less what members have yet to fetch."""
+    """Each member's free bytes once it has fetched the data that it still lacks, by id."""
     epoch, free = snapshot.epoch, room.free_bytes(snapshot.epoch, snapshot.infos)
     if fetching := free.keys() & (snapshot.lacking_fragments | epoch.joining):
-        due = load_of(snapshot).spread([one for one in epoch.members if one.state == ACTIVE])
-        for one in fetching:
-            owed = max(0, round(due.get(one, 0)) - snapshot.info(one).get("used_bytes", 0))
-            free[one] = max(0, free[one] - owed)
+        expected = _estimate_load(snapshot).spread(
+            [member for member in epoch.members if member.state == ACTIVE]
+        )
+        for member_id in fetching:
+            to_fetch = max(
+                0, round(expected.get(member_id, 0)) - snapshot.info(member_id).get("used_bytes", 0)
+            )
+            free[member_id] = max(0, free[member_id] - to_fetch)
     return free
 
 
 def with_disk_advice(snapshot: Snapshot, reason: Reason) -> Reason:
-    """The reason; a `disk_full` with its disk in place of its peer, and with `steps_for_room`."""
+    """Make a health reason `disk_full` name the disk instead of the peer, and add advice. Return others unchanged."""
     if reason["code"] != "disk_full":
         return reason
-    member = next(one for one in snapshot.epoch.members if one.name == reason["node"])
+    member = next(member for member in snapshot.epoch.members if member.name == reason["node"])
     if not (disk := snapshot.disks.of_member.get(member.id)):
         return reason
-    why = snapshot.info(member.id).get("full") or "no details yet"
-    reason = reason | {"message": f"{disk['path']} on {member.zone} is full: {why}"}
+    cause = snapshot.info(member.id).get("full") or "no details yet"
+    reason = reason | {"message": f"{disk['path']} on {member.zone} is full: {cause}"}
     return reason | advice(*steps) if (steps := steps_for_room(snapshot)) else reason
 
 
 @lru_cache(maxsize=1)
 def steps_for_room(snapshot: Snapshot) -> list[Step]:
-    """What gives room for the wanted replicas, and to spare: first the space that the disks have, then new disks.
-    Empty if there is room, or if the peers do not report theirs."""
+    """The steps that make room for the wanted replicas: first reclaim space on the present disks, then add disks.
+
+    The result is empty if there is enough room, or if the peers do not report theirs.
+    """
     epoch, free = snapshot.epoch, room.free_bytes(snapshot.epoch, snapshot.infos)
     if not (free and snapshot.disks.of_member):
         return []
@@ -77,99 +96,121 @@ def steps_for_room(snapshot: Snapshot) -> list[Step]:
     used = {one: snapshot.info(one.id).get("used_bytes", 0) for one in rooms if one.id in free}
     for one, size in used.items():
         info = snapshot.info(one.id)
-        rooms[one] = min(size + free[one.id] + _returning(snapshot, one), info["storage"]["room_bytes"])
-    load = load_of(snapshot)._replace(replicas=max(epoch.replicas, epoch.wanted_replicas))
+        rooms[one] = min(
+            size + free[one.id] + _bytes_being_freed(snapshot, one), info["storage"]["room_bytes"]
+        )
+    load = _estimate_load(snapshot)._replace(replicas=max(epoch.replicas, epoch.wanted_replicas))
     due = load.spread(list(rooms))
     tight = [one for one, size in used.items() if max(size, due[one.id]) >= TARGET_FILL * rooms[one]]
     regained, steps = dict(rooms), list[Step]()
-    for one in in_order([one for one in used if one in tight or _returning(snapshot, one)]):
-        if unused := _unused(snapshot, one, rooms[one]):
+    for one in in_order([one for one in used if one in tight or _bytes_being_freed(snapshot, one)]):
+        if unused := _step_to_reclaim(snapshot, one, rooms[one]):
             first, regained[one] = unused
             steps += [first] * (first not in steps)
-    disks = _new_disks(snapshot, load, rooms)
+    disks = _new_disk_steps(snapshot, load, rooms)
     if steps:
-        return either(steps + _new_disks(snapshot, load, regained), "you cannot spare that space", disks)
-    frees = any(_returning(snapshot, one) for one in used if one not in tight)
-    if _is_moving(snapshot) or (not disks and (frees or any(_sheds(snapshot, one.id) for one in tight))):
+        return either(steps + _new_disk_steps(snapshot, load, regained), "you cannot spare that space", disks)
+    frees = any(_bytes_being_freed(snapshot, one) for one in used if one not in tight)
+    if _is_data_moving(snapshot) or (
+        not disks and (frees or any(_is_shedding(snapshot, one.id) for one in tight))
+    ):
         return [WAIT]
-    disks = _with_fewer_copies(snapshot, load, rooms, disks)
+    disks = _offer_fewer_copies(snapshot, load, rooms, disks)
     return disks and either(disks, "you would rather store less", [step("delete")])
 
 
-def _with_fewer_copies(
+def _offer_fewer_copies(
     snapshot: Snapshot, load: Load, rooms: Mapping[Member, int], disks: list[Step]
 ) -> list[Step]:
-    """`disks`, and a cheaper alternative if the first new disks would only raise the number of copies."""
+    """Return the steps `disks`, with a cheaper alternative if there is one.
+
+    A ring that has fewer replicas than it wants spends new disks on more copies first. An operator who settles for
+    the present number of copies may need fewer disks.
+    """
     copies = snapshot.epoch.replicas
-    fewer = _new_disks(snapshot, load._replace(replicas=copies), rooms) if copies < load.replicas else []
-    if not 0 < _count(fewer) < _count(disks):
+    fewer_disks = (
+        _new_disk_steps(snapshot, load._replace(replicas=copies), rooms) if copies < load.replicas else []
+    )
+    if not 0 < _count_disks(fewer_disks) < _count_disks(disks):
         return disks
     remark = (
         f"the first new disks raise the copies to {load.replicas} and add no room, however large they are"
     )
-    keep = step("run", purpose="first fix that number", command=f"atoll ring set-replicas {copies}")
+    keep_copies = step("run", purpose="first fix that number", command=f"atoll ring set-replicas {copies}")
     case = (
         "one copy is enough, although any failed disk then loses data"
         if copies == 1
         else f"{copies} copies are enough"
     )
-    return either([*disks[:-1], disks[-1] | {"purpose": remark}], case, [keep, *fewer])
+    return either([*disks[:-1], disks[-1] | {"purpose": remark}], case, [keep_copies, *fewer_disks])
 
 
-def _count(disks: list[Step]) -> int:
-    return sum(one["count"] for one in disks)
+def _count_disks(disks: list[Step]) -> int:
+    return sum(add_disks["count"] for add_disks in disks)
 
 
-def _returning(snapshot: Snapshot, member: Member) -> int:
-    """The bytes that a full member has deleted, and its file system has yet to get back."""
+def _bytes_being_freed(snapshot: Snapshot, member: Member) -> int:
+    """The bytes that a full member has deleted, but not yet returned to its file system."""
     info = snapshot.info(member.id)
     return info["storage"].get("dying_bytes", 0) if info.get("full") else 0
 
 
-def _is_moving(snapshot: Snapshot) -> bool:
-    """Whether a member that has room is joining or fetching; or is silent while others give data away."""
-    able = {one.id for one in snapshot.living} - snapshot.full - snapshot.read_only
-    if not able.isdisjoint(snapshot.silent) and any(_sheds(snapshot, one.id) for one in snapshot.living):
+def _is_data_moving(snapshot: Snapshot) -> bool:
+    """Whether data is, or soon will be, moving to a member that has free space."""
+    writable = {member.id for member in snapshot.living} - snapshot.full - snapshot.read_only
+    # A member that does not answer may be the one that receives the data that others are shedding.
+    if not writable.isdisjoint(snapshot.silent) and any(
+        _is_shedding(snapshot, member.id) for member in snapshot.living
+    ):
         return True
-    arriving = any(disk["state"] == "new" for disk in snapshot.disks.others.values())
-    return arriving or any(
-        one in snapshot.epoch.joining or snapshot.healing(one).get("fetching") for one in able
+    has_new_disk = any(disk["state"] == "new" for disk in snapshot.disks.others.values())
+    return has_new_disk or any(
+        member_id in snapshot.epoch.joining or snapshot.healing(member_id).get("fetching")
+        for member_id in writable
     )
 
 
-def _unused(snapshot: Snapshot, member: Member, has: int) -> tuple[Step, int] | None:
-    """How a member that `has` so much room gets far more of its own disk, and its room then."""
+def _step_to_reclaim(snapshot: Snapshot, member: Member, present_room: int) -> tuple[Step, int] | None:
+    """How the member can get much more of its own disk than `present_room`, and its room then; None if it cannot."""
     info, disk = snapshot.info(member.id), snapshot.disks.of_member.get(member.id)
     if not disk or "disk_bytes" not in info or not snapshot.is_living(member.id):
         return None
     size, storage = info["disk_bytes"], info["storage"]
     sharers = sum(
-        snapshot.info(one.id).get("file_system") == info.get("file_system") for one in snapshot.living
+        snapshot.info(other.id).get("file_system") == info.get("file_system") for other in snapshot.living
     )
-    possible = _room_on(int(FORMATTED * size)) // sharers
-    if (apart := info.get("rows_apart")) and not info.get("takes_rows"):
-        return step("free", machine=member.zone, path=apart[1], purpose=FOREIGN), possible
-    if has >= TARGET_FILL * possible:
+    possible_room = _room_on_disk(int(MIN_USABLE_FRACTION * size)) // sharers
+    # What is full may be a separate disk for the member's database, reported as (file system, path).
+    if (database_disk := info.get("rows_apart")) and not info.get("takes_rows"):
+        return step(
+            "free", machine=member.zone, path=database_disk[1], purpose=MOVE_OTHER_FILES
+        ), possible_room
+    if present_room >= TARGET_FILL * possible_room:
         return None
     if 0 < room.capacity_of(info) < storage["room_bytes"]:
         return step("raise_capacity", machine=member.zone), storage["room_bytes"]
-    return step("free", machine=member.zone, path=disk["path"], purpose=FOREIGN), possible
+    return step("free", machine=member.zone, path=disk["path"], purpose=MOVE_OTHER_FILES), possible_room
 
 
-def _room_on(disk_bytes: int) -> int:
-    """What a disk holds beside its floor and ballast."""
+def _room_on_disk(disk_bytes: int) -> int:
+    """What a disk holds apart from its reserves: the floor of free space, and a ballast file of up to 1/4 of it."""
     return disk_bytes - floor_bytes(disk_bytes) * 5 // 4
 
 
-def _new_disks(snapshot: Snapshot, load: Load, rooms: Mapping[Member, int]) -> list[Step]:
-    """The fewest disks of a size that the cluster has; of these the smallest."""
+def _new_disk_steps(snapshot: Snapshot, load: Load, rooms: Mapping[Member, int]) -> list[Step]:
+    """Steps that add as few disks as possible; empty if none are needed, or too many.
+
+    The new disks are like the cluster's smallest or its largest disk. The smaller size wins a tie.
+    """
     plans = []
-    known = tuple((one, room.coarse(size)) for one, size in rooms.items())
-    for model in (pick(rooms, key=lambda one: one.weight) for pick in (min, max)):
+    rounded_rooms = tuple((member, room.coarse(size)) for member, size in rooms.items())
+    for model in (pick(rooms, key=lambda member: member.weight) for pick in (min, max)):
         # The --capacity of a machine also limits its new disks.
         limit = room.capacity_of(snapshot.info(model.id))
         size = max(MIN_DISK_BYTES, limit + 2 * floor_bytes(limit) if limit else model.weight)
-        if (added := disks_needed(load, known, limit or size, limit or _room_on(size))) is not None:
+        if (
+            added := disks_needed(load, rounded_rooms, limit or size, limit or _room_on_disk(size))
+        ) is not None:
             plans.append((added.total(), size, sorted(added.items())))
     _, size, zones = min(plans, default=(0, 0, []))
     return [step("add_disks", machine=zone, count=count, bytes=size) for zone, count in zones]

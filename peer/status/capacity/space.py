@@ -1,9 +1,12 @@
-"""Where the space went: splits the size that `df` shows for the members' disks into rows. Pure.
+"""Breaks the size of the cluster's disks, as `df` shows it, down into rows such as files, redundancy and free space.
 
-SPACE-1  The rows add up to the size of the file systems, each counted once.
-SPACE-2  Redundancy is measured: what the disks hold beyond one plain copy of each chunk. So it is right for any mixture of
-    copies and codes. Files count with their own sizes, so what equal chunks save is left in `other`.
-SPACE-3  There are rows only if each partition was counted by exactly one member.
+It adds up the figures that the members report, and does no I/O. `explain` turns the result into a table for users.
+
+SPACE-1  The rows add up to the size of the file systems, each of which is counted once.
+SPACE-2  Redundancy is measured, as what the disks hold beyond one plain copy of each chunk. So it is right for any
+    mixture of copies and erasure codes. Files count with their full sizes, so the savings from identical chunks end
+    up in the row `other`.
+SPACE-3  There is a breakdown only if the files of each partition were counted by exactly one member.
 """
 
 from __future__ import annotations
@@ -19,7 +22,7 @@ from ring.levels import ACCOUNTS_LEVEL
 
 
 class WhyUnknown(Enum):
-    """Why there are no rows."""
+    """Why no breakdown can be made."""
 
     OLDER_VERSION = auto()
     OLDER_FORMAT = auto()
@@ -29,14 +32,19 @@ class WhyUnknown(Enum):
 
 
 class Rows(NamedTuple):
-    """Bytes; savings are negative."""
+    """Bytes in each category. The names of the fields appear in the API."""
 
     current: int
+    """Current versions of files."""
     old: int
+    """Older versions of files."""
     unfinished: int
+    """Parts of unfinished uploads."""
     compression: int
+    """Negative, because it is a saving."""
     redundancy: int
     deleted: int
+    """Deleted data whose space is not free yet."""
     databases: int
     reserve: int
     other: int
@@ -46,77 +54,86 @@ class Rows(NamedTuple):
 class Breakdown(NamedTuple):
     rows: Rows
     for_root: int
-    """Of `reserve`."""
+    """The part of `rows.reserve` that the file systems keep for the root user."""
     floor: int
-    """The part of `free` that takes no chunks."""
+    """The part of `rows.free` that Atoll keeps free."""
     stale: int
-    """Of `unfinished`."""
+    """The part of `rows.unfinished` that is older than a week."""
     stale_uploads: int
     counted: bool
-    """False if chunks or garbage may still be missing from their rows."""
+    """False while a member is still counting its chunks or its garbage, so that some rows may be too small."""
 
 
 def break_down(epoch: Epoch, reports: Mapping[str, Report]) -> Breakdown | WhyUnknown:
-    """`reports`: of the members that answer, by id."""
-    spaces = {member: space for member, one in reports.items() if (space := one.get("space"))}
-    if unknown := _unknown(epoch, reports, spaces):
+    """`reports` has the reports of the members that answered, by id."""
+    spaces = {member: space for member, report in reports.items() if (space := report.get("space"))}
+    if unknown := _why_unknown(epoch, reports, spaces):
         return unknown
     content, disks = Counter[str](), Counter[str]()
     for space in spaces.values():
         content.update(space["content"])
-    file_systems = {name: one for space in spaces.values() for name, one in space["file_systems"].items()}
+    file_systems = {
+        name: system for space in spaces.values() for name, system in space["file_systems"].items()
+    }
     for disk in file_systems.values():
         disks.update(disk)
 
-    def stored(name: str) -> int:
-        return sum(one["storage"][name] for one in reports.values())
+    def storage_total(name: str) -> int:
+        return sum(report["storage"][name] for report in reports.values())
 
     # How many copies of a chunk these members hold on average. Without dead members, that is the number of replicas.
     replicas = sum(map(epoch.table.partitions_of, spaces)) / epoch.table.partitions
-    waiting = sum(one["waiting_copies"] + one["waiting_fragments"] for one in spaces.values())
-    copies = sum(max(0, one["copies"] - one["waiting_copies"]) for one in spaces.values())
-    data = round(copies / replicas + _data_in_fragments(epoch, reports, spaces))
-    inline = round(content["inline"] * replicas)  # small objects count as files, not as databases
-    ballast = sum(one["ballast"] for one in spaces.values())
+    garbage = sum(space["waiting_copies"] + space["waiting_fragments"] for space in spaces.values())
+    copies = sum(max(0, space["copies"] - space["waiting_copies"]) for space in spaces.values())
+    # The size of one plain copy of every chunk (SPACE-2).
+    chunk_data = round(copies / replicas + _data_in_fragments(epoch, reports, spaces))
+    inline = round(content["inline"] * replicas)  # small objects are in the databases, but count as files
+    ballast = sum(space["ballast"] for space in spaces.values())  # set aside for deleting on a full disk
     rows = Rows(
         current=content["current"],
         old=content["old"],
         unfinished=content["unfinished"],
         compression=-content["saved"],
-        redundancy=max(0, stored("live_bytes") - waiting - data + inline - content["inline"]),
-        deleted=waiting + stored("dying_bytes"),
-        databases=max(0, sum(one["database"] for one in spaces.values()) - inline),
-        reserve=stored("preallocated_bytes") + ballast + disks["for_root"],
+        redundancy=max(0, storage_total("live_bytes") - garbage - chunk_data + inline - content["inline"]),
+        deleted=garbage + storage_total("dying_bytes"),
+        databases=max(0, sum(space["database"] for space in spaces.values()) - inline),
+        reserve=storage_total("preallocated_bytes") + ballast + disks["for_root"],
         other=0,
         free=disks["free"],
     )
-    floors = {reports[member].get("file_system") or member: one["floor"] for member, one in spaces.items()}
+    floors = {
+        reports[member].get("file_system") or member: space["floor"] for member, space in spaces.items()
+    }
     return Breakdown(
         rows._replace(other=disks["size"] - sum(rows)),
         for_root=disks["for_root"],
         floor=min(disks["free"], sum(floors.values())),
         stale=content["stale"],
         stale_uploads=content["stale_uploads"],
-        counted=all(one["counted"] for one in spaces.values()),
+        counted=all(space["counted"] for space in spaces.values()),
     )
 
 
-def _unknown(
+def _why_unknown(
     epoch: Epoch, reports: Mapping[str, Report], spaces: Mapping[str, SpaceReport]
 ) -> WhyUnknown | None:
-    """SPACE-3. A member counts for the owners that it does not believe alive, so all must mean the absent ones."""
+    """Check SPACE-3, and return None if it holds.
+
+    The first owner of a partition that is believed alive counts its files. So all members must have the same ring,
+    and agree on which members are absent.
+    """
     absent = {member.id for member in epoch.everybody} - reports.keys()
-    if any("space" not in one for one in reports.values()):
+    if any("space" not in report for report in reports.values()):
         return WhyUnknown.OLDER_VERSION
     if epoch.format_level < ACCOUNTS_LEVEL:
         return WhyUnknown.OLDER_FORMAT
-    for ring in filter(None, (epoch.table, epoch.previous)):
-        if len(absent) >= ring.width and any(map(absent.issuperset, ring.all_owners)):
+    for table in filter(None, (epoch.table, epoch.previous)):
+        if len(absent) >= table.width and any(map(absent.issuperset, table.all_owners)):
             return WhyUnknown.TOO_FEW
-    if len(spaces) < len(reports) or not all(one["content"] for one in spaces.values()):
+    if len(spaces) < len(reports) or not all(space["content"] for space in spaces.values()):
         return WhyUnknown.COUNTING
-    rings = {one["replication"]["epoch_tag"] for one in reports.values()}
-    if len(rings) > 1 or any(one["believes"].keys() != absent for one in reports.values()):
+    epoch_tags = {report["replication"]["epoch_tag"] for report in reports.values()}
+    if len(epoch_tags) > 1 or any(report["believes"].keys() != absent for report in reports.values()):
         return WhyUnknown.UNSETTLED
     return None
 
@@ -124,14 +141,17 @@ def _unknown(
 def _data_in_fragments(
     epoch: Epoch, reports: Mapping[str, Report], spaces: Mapping[str, SpaceReport]
 ) -> float:
-    """The size of the coded chunks, without garbage."""
-    seated = misplaced_data = 0
+    """The size of the erasure-coded chunks, without parity and garbage.
+
+    A fragment is *seated* if it is on the member and in the code that the ring asks for, and otherwise *misplaced*.
+    """
+    seated_bytes = misplaced_data = 0
     for member, space in spaces.items():
         coding = reports[member]["healing"].get("coding")
         moving, data = (coding["moving_bytes"], coding["data_bytes"]) if coding else (0, 0)
-        seated += max(0, space["fragments"] - space["waiting_fragments"] - moving)
+        seated_bytes += max(0, space["fragments"] - space["waiting_fragments"] - moving)
         misplaced_data += data
     if epoch.seats is None:
         return misplaced_data
-    fragments_held = max(1, sum(map(epoch.seats.seats_of, spaces))) / epoch.table.partitions  # of each chunk
-    return misplaced_data + seated * epoch.seats.code.k / fragments_held
+    fragments_per_chunk = max(1, sum(map(epoch.seats.seats_of, spaces))) / epoch.table.partitions
+    return misplaced_data + seated_bytes * epoch.seats.code.k / fragments_per_chunk

@@ -1,8 +1,8 @@
-"""Which peers own what, and changes of the ring.
+"""Shows which peers store which data, and changes the ring. Start at `ringview`.
 
-ringview    the owners of every partition
-partitions  the class of each partition, for maps of the ring
-lookup      the owners of one key, and the copies they hold
+ringview    lists the owners of every partition for the API
+partitions  classifies each partition by the health of its copies, for maps of the ring
+lookup      finds the peers that store one object, and the copies that they hold
 ringadmin   plans and makes the changes of the ring that operators ask for
-rezoning    gives a disk that was moved the zone of its new machine
+rezoning    moves a disk into the zone of the machine on which it now runs
 """

@@ -1,7 +1,11 @@
-"""Where an object is stored: which members own its head and its chunks, and which of them hold a copy or a fragment now.
+"""Finds out where an object is stored: which members should have its metadata and chunks, and which really do.
 
-Each member that may hold a copy gets one message about all chunks of an answer. If a member is dead, does not answer,
-or has a version that does not know the message, its `holds` is null, for unknown. Fragments are asked for chunk by chunk.
+An object has a *head*, which is its metadata record, and chunks. Each is assigned to a few members, its *owners*.
+With an erasure code, a large chunk is stored as fragments instead, and each fragment is assigned to a *seat* on one
+member.
+
+Each member that may hold a copy gets one message about all chunks of an answer, but fragments are asked for chunk by
+chunk. In the answer, `holds` is null if the member is dead, does not answer, or is too old to know the message.
 """
 
 from __future__ import annotations
@@ -27,19 +31,20 @@ from peer.status.node_status import ACT, FINE, MIND
 from ring.hashing import partition_of
 
 CHUNKS_MOST = 100
-"""The most chunks in one answer."""
+"""The largest number of chunks in one answer."""
 ASK_S = 2.0
+"""How long to wait for a member's reply."""
 LOCATED_AT_ONCE = 10
+"""How many chunks are searched for fragments concurrently."""
 
 Located = Mapping[str, Collection[tuple[int, int]]]
-"""For each member that answered: k and index of its fragments of one chunk."""
+"""The fragments of one chunk on each member that answered, as (k of the fragment's code, index of the fragment)."""
 
 
 class Lookup:
-    """Answers /v1/cluster/ring/lookup, and tells the other peers which copies this one holds."""
+    """Answers /v1/cluster/ring/lookup, and answers other peers that ask which chunks this peer holds."""
 
     def __init__(self, replica: Replica, objects: Objects, snapshot: Callable[[], Snapshot]) -> None:
-        """`snapshot()` returns what this peer knows about the members now."""
         self._replica = replica
         self._send = replica.preference.patient(replica.send)
         self._objects = objects
@@ -47,24 +52,21 @@ class Lookup:
         replica.serve_reading(messages.Holds, self._on_holds, Lane.LISTING, votes=False)
 
     async def find(self, bucket: str, key: bytes | None, chunks_from: int | None = None) -> records.Lookup:
-        """The answer of /v1/cluster/ring/lookup: the members that own a key's head; without a key, the owners of the
-        bucket's shard 0. While the ring is being changed, these are the new owners.
+        """List the owners of a key's head, or of the bucket's shard 0 if there is no key; during a change, the new ones.
 
-        With a key and `chunks_from`, the answer also says which owners hold the newest head (`holds`), and `object` has
-        at most CHUNKS_MOST chunks from that number on. Both are None if there is no such object. The object's head is
-        read for this, which may repair it.
-
-        Raises Invalid for a missing or malformed bucket name, NotFound for an unknown one, and the errors of a read.
+        With a key and `chunks_from`, the answer also shows which owners hold the newest head (`holds`), and lists up
+        to CHUNKS_MOST chunks from that number on (`object`). Both are None if there is no such object. This reads
+        the head, which may repair it.
         """
         if not bucket:
             raise invalid_argument("name a bucket: /v1/cluster/ring/lookup?bucket=B&key=K")
-        known = await self._objects.buckets.find(bucket)
+        bucket_config = await self._objects.buckets.find(bucket)
         snapshot = self._snapshot()
         epoch = snapshot.epoch
-        space = known.objects(epoch.partition_power)
-        row = space.row_key(key) if key is not None else space.prefix(0)
+        key_space = bucket_config.objects(epoch.partition_power)
+        row = key_space.row_key(key) if key is not None else key_space.prefix(0)
         members = {member.id: member for member in epoch.members}
-        ids = [owner for owner in self._replica.owners_of_row(row).sets[-1] if owner in members]
+        owner_ids = [owner for owner in self._replica.owners_of_row(row).sets[-1] if owner in members]
         owners: list[records.Owner] = [
             {
                 "id": owner,
@@ -72,9 +74,9 @@ class Lookup:
                 "state": snapshot.state(owner),
                 "api_url": snapshot.addresses(members[owner])["api_url"],
             }
-            for owner in ids
+            for owner in owner_ids
         ]
-        told: records.Lookup = {
+        answer: records.Lookup = {
             "bucket": bucket,
             "key": None if key is None else key.decode(),
             "partition": partition_in(row),
@@ -82,21 +84,29 @@ class Lookup:
             "owners": owners,
         }
         if epoch.has_fragments:
-            told["coded"] = True
+            answer["coded"] = True
         if key is None or chunks_from is None:
-            return told
-        holds = await self._heads(row, known.generation, ids)  # before the read below, which repairs heads
-        found = await self._object(bucket, key, chunks_from)
-        if found is None:
-            holds = dict.fromkeys(ids)
-        return told | {"owners": [one | {"holds": holds[one["id"]]} for one in owners], "object": found}
+            return answer
+        # Ask before the object is read, because reading repairs the heads.
+        holds = await self._ask_for_heads(row, bucket_config.generation, owner_ids)
+        chunks = await self._describe_object(bucket, key, chunks_from)
+        if chunks is None:
+            holds = dict.fromkeys(owner_ids)
+        return answer | {
+            "owners": [owner | {"holds": holds[owner["id"]]} for owner in owners],
+            "object": chunks,
+        }
 
-    async def _heads(self, row: bytes, gate: int, owners: Sequence[str]) -> dict[str, bool | None]:
-        """Owner -> whether it holds the newest head that any of these owners has. None if it is believed dead, refused
-        or did not answer, or if no answer shows a head. `row`: the head's row key. `gate`: the generation of the
-        bucket's configuration."""
+    async def _ask_for_heads(
+        self, row: bytes, generation: int, owners: Sequence[str]
+    ) -> dict[str, bool | None]:
+        """For each owner, whether it holds the newest version of the head that any of them has.
+
+        The value is None for an owner that gave no answer, and for all owners if none has the head. `row` is the
+        head's row key, and `generation` that of the bucket's configuration.
+        """
         living = [owner for owner in owners if self._replica.may_be_alive(owner)]
-        message = messages.Ballot(self._replica.tag, row, gate)
+        message = messages.Ballot(self._replica.tag, row, generation)
         poll = Poll(self._replica.env, self._send, message, living, ASK_S)
         await poll.run()
         ballots = {member: reply.ballot for member, reply in poll.oks}
@@ -105,19 +115,18 @@ class Lookup:
             return dict.fromkeys(owners)
         return {owner: ballots[owner] == newest if owner in ballots else None for owner in owners}
 
-    async def _object(self, bucket: str, key: bytes, first: int) -> records.ObjectChunks | None:
-        """Size, ETag and at most CHUNKS_MOST chunks from number `first` on, each with its owners and other holders;
-        None if there is no such object. Raises the errors of a read."""
+    async def _describe_object(self, bucket: str, key: bytes, first: int) -> records.ObjectChunks | None:
+        """The object's size, its ETag, and where its chunks from number `first` on are; None if it does not exist."""
         try:
-            found = await self._objects.find(bucket, key, inline=False)
+            stored_object = await self._objects.find(bucket, key, inline=False)
         except NotFound as error:
             if error.code != "NoSuchKey":
                 raise
             return None
-        head = found.head
-        pieces = await self._pieces(head, first)
-        places = {piece.name: self._places(piece.name) for piece in pieces}
-        held, located = await self._held(places), await self._located(list(places))
+        head = stored_object.head
+        pieces = await self._list_chunks(head, first)
+        places = {piece.name: self._possible_holders(piece.name) for piece in pieces}
+        held, located = await self._ask_for_copies(places), await self._ask_for_fragments(list(places))
         snapshot = self._snapshot()
         power = snapshot.epoch.partition_power
         chunks: list[records.Chunk] = []
@@ -125,13 +134,16 @@ class Lookup:
             name = piece.name
             partition = partition_of(name, power)
             owners = snapshot.epoch.table.owners(partition)
-            copies = [*owners, *(m for m in places[name] if m not in owners and held.get((m, name)))]
+            copies = [
+                *owners,
+                *(member for member in places[name] if member not in owners and held.get((member, name))),
+            ]
             chunk: records.Chunk = {
                 "index": piece.number,
                 "name": name.hex(),
                 "partition": partition,
                 "size": piece.stored,
-                "copies": [_copy(snapshot, member, held.get((member, name))) for member in copies],
+                "copies": [_copy_record(snapshot, member, held.get((member, name))) for member in copies],
             }
             chunks.append(with_fragments(chunk, snapshot, located.get(name, {})))
         return {
@@ -141,62 +153,68 @@ class Lookup:
             "next": pieces[-1].number + 1 if pieces and pieces[-1].stop < head.size else None,
         }
 
-    def _places(self, name: bytes) -> list[str]:
-        """The members that may hold a chunk: its owners, those of earlier rings, and those that stand in for an owner."""
+    def _possible_holders(self, name: bytes) -> list[str]:
+        """The members that may hold a chunk: its present and former owners, and their fallbacks."""
         partition = partition_of(name, self._replica.epoch.partition_power)
         return list(dict.fromkeys((*self._replica.places_of(name), *self._replica.fallbacks(partition))))
 
-    async def _pieces(self, head: Head, first: int) -> list[Piece]:
-        """The object's chunks from number `first` on, at most CHUNKS_MOST. Reads the manifests that list them, and
-        raises the errors of those reads."""
+    async def _list_chunks(self, head: Head, first: int) -> list[Piece]:
+        """The object's chunks from number `first` on, at most CHUNKS_MOST."""
         pieces = Pieces(self._objects.chunks.load, head, self._replica.epoch.chunk_bytes, first=first)
-        found: list[Piece] = []
-        while len(found) < CHUNKS_MOST and (piece := await pieces.next()):
-            found.append(piece)
-        return found
+        listed: list[Piece] = []
+        while len(listed) < CHUNKS_MOST and (piece := await pieces.next()):
+            listed.append(piece)
+        return listed
 
-    async def _held(self, places: Mapping[bytes, Iterable[str]]) -> dict[tuple[str, bytes], bool]:
-        """Ask the members in `places` (chunk name -> members) which of these chunks they hold. Returns (member, chunk
-        name) -> whether it does, for the members that answer. Those believed dead are not asked."""
-        wanted: dict[str, list[bytes]] = {}
+    async def _ask_for_copies(self, places: Mapping[bytes, Iterable[str]]) -> dict[tuple[str, bytes], bool]:
+        """Ask the members that `places` lists for each chunk whether they hold it.
+
+        The result is keyed by (member, chunk name). Members that are dead or do not answer are absent.
+        """
+        names_by_member: dict[str, list[bytes]] = {}
         for name, members in places.items():
             for member in members:
                 if self._replica.may_be_alive(member):
-                    wanted.setdefault(member, []).append(name)
+                    names_by_member.setdefault(member, []).append(name)
         polls = []
-        for member, asked in wanted.items():
+        for member, asked in names_by_member.items():
             poll = Poll(self._replica.env, self._send, messages.Holds(0, asked), [member], ASK_S)
             polls.append((asked, poll, poll.run()))
         held: dict[tuple[str, bytes], bool] = {}
-        for asked, poll, ended in polls:
-            await ended
+        for asked, poll, finished in polls:
+            await finished
             for member, reply in poll.oks:
-                held |= {(member, name): bool(here) for name, here in zip(asked, reply.items, strict=False)}
+                held |= {(member, name): bool(holds) for name, holds in zip(asked, reply.items, strict=False)}
         return held
 
-    async def _located(self, chunks: Sequence[bytes]) -> dict[bytes, Located]:
-        """Ask the holders of these chunks for their fragments; all members while fragments may be misplaced. One that is
-        silent is not asked again."""
-        replica, found, silent = self._replica, dict[bytes, Located](), set[str]()
-        for at in range(0, len(chunks) if replica.epoch.has_fragments else 0, LOCATED_AT_ONCE):
+    async def _ask_for_fragments(self, chunks: Sequence[bytes]) -> dict[bytes, Located]:
+        """Ask which fragments of these chunks exist, and where.
+
+        Only the members with a seat are asked, unless fragments may still be elsewhere after a ring change. A member
+        that fails to answer is not asked again.
+        """
+        replica, located, silent = self._replica, dict[bytes, Located](), set[str]()
+        for start in range(0, len(chunks) if replica.epoch.has_fragments else 0, LOCATED_AT_ONCE):
             epoch, polls = replica.epoch, []
-            for name in chunks[at : at + LOCATED_AT_ONCE]:
-                members: Iterable[str] = (member.id for member in epoch.everybody)
+            for name in chunks[start : start + LOCATED_AT_ONCE]:
+                members: Iterable[str] = (other.id for other in epoch.everybody)
                 if epoch.seats is not None and not epoch.unsettled:
                     members = epoch.holders(partition_of(name, epoch.partition_power))
-                asked = [one for one in members if one not in silent and replica.may_be_alive(one)]
+                asked = [
+                    member for member in members if member not in silent and replica.may_be_alive(member)
+                ]
                 poll = Poll(replica.env, self._send, messages.Locate(replica.tag, name), asked, ASK_S)
                 polls.append((name, asked, poll, poll.run()))
-            for name, asked, poll, ended in polls:
-                await ended
-                found[name] = {
-                    one: [(k, index) for k, index in reply.items if k > 1] for one, reply in poll.oks
+            for name, asked, poll, finished in polls:
+                await finished
+                located[name] = {
+                    member: [(k, index) for k, index in reply.items if k > 1] for member, reply in poll.oks
                 }
-                silent.update(one for one in asked if one not in found[name])
-        return found
+                silent.update(member for member in asked if member not in located[name])
+        return located
 
     def _on_holds(self, message: messages.Holds, reply: Reply[Items[bool]]) -> None:
-        """The durable rows decide, and the bytes are not read. A chunk known to be damaged or lost is not held."""
+        """Answer from the database without reading the bytes. A chunk known to be damaged or lost is not held."""
         store = self._objects.chunks.store
         reply(Items([store.find(name) is not None for name in message.names[:CHUNKS_MOST]]))
 
@@ -206,7 +224,7 @@ def with_fragments(chunk: records.Chunk, snapshot: Snapshot, located: Located) -
     epoch, partition = snapshot.epoch, chunk["partition"]
     there = sorted((k, index, member) for member, some in located.items() for k, index in some)
     fragments: list[records.Fragment] = [
-        {"k": k, "index": index, "node": _copy(snapshot, member, True), "misplaced": True}
+        {"k": k, "index": index, "node": _copy_record(snapshot, member, True), "misplaced": True}
         for k, index, member in there
         if not epoch.is_seat(member, partition, k, index)
     ]
@@ -215,7 +233,7 @@ def with_fragments(chunk: records.Chunk, snapshot: Snapshot, located: Located) -
         k = epoch.seats.code.k
         for index, holder in enumerate(epoch.seats.holders(partition)):
             holds = (k, index) in located[holder] if holder and holder in located else None
-            node = None if holder is None else _copy(snapshot, holder, holds)
+            node = None if holder is None else _copy_record(snapshot, holder, holds)
             seated.append({"k": k, "index": index, "node": node, "misplaced": False})
     if not (seated or fragments):
         return chunk
@@ -228,7 +246,7 @@ def with_fragments(chunk: records.Chunk, snapshot: Snapshot, located: Located) -
         standing = {"word": str(epoch.code), "look": FINE}
     elif copies:
         word = counted(copies, "copy", "copies") + (", to be coded" if seated else "")
-        word += _stand_ins(chunk, epoch.table.owners(partition))
+        word += _fallback_remark(chunk, epoch.table.owners(partition))
         standing = {"word": word, "look": FINE if copies >= epoch.table.width else MIND}
     elif not readable:
         standing = {"word": f"unreadable: {counted(len(there), 'fragment')} found", "look": ACT}
@@ -243,13 +261,17 @@ def with_fragments(chunk: records.Chunk, snapshot: Snapshot, located: Located) -
     return chunk | {"copies": shown, "fragments": seated + fragments, "standing": standing}
 
 
-def _stand_ins(chunk: records.Chunk, owners: Collection[str]) -> str:
-    """Says why more peers are listed than there are copies; "" unless others keep copies for owners."""
-    away = [one["name"] for one in chunk["copies"] if one["id"] in owners and not one["holds"]]
-    others = sum(one["id"] not in owners for one in chunk["copies"] if one["holds"])
-    return f" ({min(others, len(away))} in place of {names(away)})" if away and others else ""
+def _fallback_remark(chunk: records.Chunk, owners: Collection[str]) -> str:
+    """A remark such as " (1 in place of peer-2)" if other members keep copies for owners; otherwise ""."""
+    lacking_owners = [copy["name"] for copy in chunk["copies"] if copy["id"] in owners and not copy["holds"]]
+    fallbacks = sum(copy["id"] not in owners for copy in chunk["copies"] if copy["holds"])
+    return (
+        f" ({min(fallbacks, len(lacking_owners))} in place of {names(lacking_owners)})"
+        if lacking_owners and fallbacks
+        else ""
+    )
 
 
-def _copy(snapshot: Snapshot, member: str, holds: bool | None) -> records.ChunkCopy:
-    name = next((one.name for one in snapshot.epoch.everybody if one.id == member), member[:8])
+def _copy_record(snapshot: Snapshot, member: str, holds: bool | None) -> records.ChunkCopy:
+    name = next((other.name for other in snapshot.epoch.everybody if other.id == member), member[:8])
     return {"id": member, "name": name, "state": snapshot.state(member), "holds": holds}

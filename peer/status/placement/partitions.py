@@ -1,11 +1,14 @@
-"""Ranks the partitions of a ring by the state of their copies, for a map of them. Pure: clients rank from the answers
-about ring and nodes. The page's `control/ring/partitions.js` is held to the same classes by a test.
+"""Ranks each partition of the ring by the health of its copies, for the map of the ring in the terminal UI.
 
-A rank is one byte that holds a partition's health class and its number of live replicas. A greater rank is worse.
+It runs in the client, on the API's answers about the ring and the nodes, and does no I/O. Start at `Ranking`. The
+web UI has the same logic in `control/ring/partitions.js`, and a test compares the two.
 
-HEAT-1  A partition is never ranked better than it is. What was not reported is UNKNOWN. An owner counts as a live replica
-    only if a peer says that it lives. In a change of the ring the worse of the two sets of owners counts. With a code
-    the holders of fragments can make its class worse.
+A *rank* is one byte, and a greater rank is worse. Its upper three bits are the health class. Its lower five bits are
+31 minus the number of live replicas.
+
+HEAT-1  A partition is never ranked better than it is. What was not reported is UNKNOWN. An owner counts as a live
+    replica only if a peer reports it alive. During a ring change, the worse of the old and the new set of owners
+    counts. With an erasure code, missing fragments can make the class worse.
 """
 
 from __future__ import annotations
@@ -21,127 +24,136 @@ if TYPE_CHECKING:
     from peer.reports.records import Epoch, Node, Partitions, Ring
 
 FULL, MOVED, MOVING, DEGRADED, UNAVAILABLE, UNKNOWN = range(6)
-"""The classes, the worst last. MOVED and MOVING come from a change of the ring, and no copy is missing in them. In a MOVING
-partition a new owner has still to fetch its copy, perhaps after the change has ended. A MOVED one waits for that end."""
+"""The health classes, from best to worst.
+
+MOVED and MOVING lack no copy, and are caused by a ring change. In a MOVING partition a new owner has yet to fetch
+its copy, perhaps after the change has ended. A MOVED partition only waits for the change to end.
+"""
 CLASSES = ("full", "moved", "moving", "degraded", "unavailable", "unknown")
 WIDTH_MOST = 31
+"""The largest number of replicas that fits into a rank."""
 RANK_UNKNOWN = UNKNOWN << 5 | WIDTH_MOST
 Counts = dict[str, int]
+"""The number of partitions, by name of their class."""
 
 
 def class_of(rank: int) -> int:
-    """The health class in a partition's rank: one of FULL to UNKNOWN."""
     return rank >> 5
 
 
 def live_of(rank: int) -> int:
-    """The number of live replicas in a partition's rank: the owners that serve and count as a copy. In a change of the
-    ring it is that of the worse set of owners."""
+    """The number of live replicas in a rank: the owners that are up and have all their data."""
     return WIDTH_MOST - (rank & 31)
 
 
 @dataclass(frozen=True, slots=True)
 class Owners:
-    """The owners of all partitions. `rows` is the list as it was reported; `held` maps a member's id to its partitions;
-    `bad` are the partitions whose row is invalid."""
+    """A table with one row of members for each partition."""
 
     rows: Sequence[object]
+    """The rows as they were reported: lists of indices into the ring's members, unless they are invalid."""
     width: int
+    """The number of members in a row."""
     held: Mapping[str, array[int]]
+    """The partitions of each member, by id."""
     bad: Sequence[int]
+    """The partitions whose row is invalid."""
 
 
 @dataclass(frozen=True, slots=True)
 class Ownership:
-    """The ring of one epoch. `now` and `before` are the owners after and before the change that is going on; `changed` are
-    the partitions that get other owners by it."""
+    """The parsed ring of one epoch."""
 
     epoch: Epoch
     members: tuple[tuple[str, str], ...]
+    """The id and the name of each member."""
     now: Owners
+    """The owners. During a ring change, these are the new ones."""
     before: Owners | None
+    """The owners before the change under way, if there is one."""
     changed: frozenset[int] = frozenset()
+    """The partitions that this change gives other owners."""
     seats: Owners | None = None
-    """With a code: the holders of fragments, of which `k` are needed."""
+    """With an erasure code, the members that hold each partition's fragments. `k` of them are needed to read."""
     k: int = 0
 
     @property
     def partitions(self) -> int:
-        """The number of partitions."""
         return len(self.now.rows)
 
     def owners(self, partition: int, *, before: bool = False) -> list[tuple[str, str]]:
-        """(id, name) of the partition's owners, in order of preference; [] if they are not known. Invalid entries are
-        left out. `before` selects the owners before the current change of the ring, which are [] without a change."""
+        """The (id, name) of the partition's owners, in order of preference. Unknown owners are left out.
+
+        `before` selects the owners before the change under way; without a change there are none.
+        """
         table = self.before if before else self.now
         if table is None or not 0 <= partition < len(table.rows):
             return []
-        row = _row(table.rows[partition])
+        row = _as_list(table.rows[partition])
         return [
             self.members[index] for index in row if isinstance(index, int) and 0 <= index < len(self.members)
         ]
 
     def holders(self, partition: int) -> list[tuple[str, str] | None]:
-        """(id, name) of the holder of each of the partition's fragments, None for a vacant seat; [] without a code."""
-        row = _row(self.seats.rows[partition]) if self.seats is not None else ()
+        """The (id, name) of the member that holds each fragment, or None if there is none. Empty without a code."""
+        row = _as_list(self.seats.rows[partition]) if self.seats is not None else ()
         return [
-            self.members[one] if isinstance(one, int) and 0 <= one < len(self.members) else None
-            for one in row
+            self.members[index] if isinstance(index, int) and 0 <= index < len(self.members) else None
+            for index in row
         ]
 
 
 def table_of(ring: Ring, known: Ownership | None = None) -> Ownership:
-    """The answer of `GET /v1/cluster/ring` as data. Returns `known` itself if epoch, members and owners are
-    unchanged."""
-    members = tuple((one["id"], one["name"] or one["id"] or "?") for one in ring["members"])
+    """Parse the answer of `GET /v1/cluster/ring`. Returns `known` itself if epoch, members and owners are unchanged."""
+    members = tuple((member["id"], member["name"] or member["id"] or "?") for member in ring["members"])
     rows, rows_before = ring["owners"], ring.get("before", ())
     if known is not None and (known.epoch, known.members) == (ring["epoch"], members):
         before = known.before.rows if known.before is not None else ()
         if known.now.rows == rows and before == rows_before:
             return known
     ids = [member for member, _ in members]
-    now = _owners(rows, ids)
-    seats, k = _seats(ring, ids)
+    now = _parse_owners(rows, ids)
+    seats, k = _parse_seats(ring, ids)
     if len(rows_before) != len(rows):
         return Ownership(ring["epoch"], members, now, None, seats=seats, k=k)
     pairs = enumerate(zip(rows, rows_before, strict=True))
-    changed = frozenset(partition for partition, pair in pairs if _differ(*pair))
-    return Ownership(ring["epoch"], members, now, _owners(rows_before, ids), changed, seats, k)
+    changed = frozenset(partition for partition, pair in pairs if _owners_differ(*pair))
+    return Ownership(ring["epoch"], members, now, _parse_owners(rows_before, ids), changed, seats, k)
 
 
-def _seats(ring: Ring, ids: Sequence[str]) -> tuple[Owners | None, int]:
-    """The holders, and k. An entry that names no member counts as a vacant seat."""
+def _parse_seats(ring: Ring, ids: Sequence[str]) -> tuple[Owners | None, int]:
+    """Return the holders of fragments and the code's k; (None, 0) without a valid code. Invalid entries are skipped."""
     rows, k = ring.get("holders", ()), ring.get("code", "").partition("+")[0]
     if not rows or len(rows) != len(ring["owners"]) or not k.isdecimal():
         return None, 0
     held = [array("I") for _ in ids]
     for partition, row in enumerate(rows):
-        for index in {one for one in _row(row) if isinstance(one, int) and 0 <= one < len(ids)}:
+        for index in {entry for entry in _as_list(row) if isinstance(entry, int) and 0 <= entry < len(ids)}:
             held[index].append(partition)
-    return Owners(rows, len(_row(rows[0])), dict(zip(ids, held, strict=True)), ()), int(k)
+    return Owners(rows, len(_as_list(rows[0])), dict(zip(ids, held, strict=True)), ()), int(k)
 
 
-def _differ(one: object, other: object) -> bool:
-    """Whether two rows have different owners. Their order does not count."""
-    return one != other and sorted(map(str, _row(one))) != sorted(map(str, _row(other)))
+def _owners_differ(row: object, other_row: object) -> bool:
+    """Whether two rows have different owners, ignoring their order."""
+    return row != other_row and sorted(map(str, _as_list(row))) != sorted(map(str, _as_list(other_row)))
 
 
-def _owners(rows: Sequence[object], ids: Sequence[str]) -> Owners:
-    """Parse a table of owners, which has a row of indices into `ids` for each partition.
+def _parse_owners(rows: Sequence[object], ids: Sequence[str]) -> Owners:
+    """Parse a table that has a row of indices into `ids` for each partition.
 
-    The first row's length is the table's `width`. A row is `bad` unless it has `width` distinct, valid indices. All
-    rows are `bad` if `width` is 0 or above WIDTH_MOST.
+    The length of the first row is the table's width. A row is bad unless it has that many distinct, valid indices.
+    All rows are bad if the width is 0 or above WIDTH_MOST.
     """
-    width = len(_row(rows[0])) if rows else 0
+    width = len(_as_list(rows[0])) if rows else 0
     held = [array("I") for _ in ids]
     bad = []
-    known = frozenset(range(len(ids)))
+    valid_indices = frozenset(range(len(ids)))
     for partition, row in enumerate(rows):
         try:
-            owners = known.intersection(row)  # type: ignore[arg-type]
+            owners = valid_indices.intersection(row)  # type: ignore[arg-type]
         except TypeError:
             owners = frozenset()
-        if not 0 < len(owners) == len(_row(row)) == width <= WIDTH_MOST:
+        if not 0 < len(owners) == len(_as_list(row)) == width <= WIDTH_MOST:
             bad.append(partition)
             continue
         for index in owners:
@@ -149,15 +161,15 @@ def _owners(rows: Sequence[object], ids: Sequence[str]) -> Owners:
     return Owners(rows, width, dict(zip(ids, held, strict=True)), bad)
 
 
-def _row(value: object) -> Sequence[object]:
+def _as_list(value: object) -> Sequence[object]:
     return value if isinstance(value, list) else ()
 
 
 def pending_in(ring: Ring, partitions: int) -> list[int]:
-    """The partitions of which a new owner has still to fetch its copy. `partitions` is the number of all partitions.
+    """The partitions that a new owner has yet to fetch. `partitions` is the number of all partitions.
 
-    The ring's field `pending` is a bitmap in base64: partition p is bit p & 7 of byte p >> 3. The result is [] if that
-    field is missing or invalid.
+    The ring's field `pending` is a bitmap in base64, in which partition p is bit p & 7 of byte p >> 3. The result is
+    empty if that field is missing or invalid.
     """
     try:
         bits = b64decode(ring.get("pending", ""), validate=True)
@@ -174,10 +186,12 @@ def pending_in(ring: Ring, partitions: int) -> list[int]:
 
 @dataclass(frozen=True, slots=True)
 class Standing:
-    """What the ranks depend on: the members that can vote, and those of them that count as a copy."""
+    """The state of the members, as far as the ranks depend on it."""
 
     voting: frozenset[str] = frozenset()
+    """The ids of the members that are up."""
     whole: frozenset[str] = frozenset()
+    """Those of them that have all their data, and so count as a replica."""
 
 
 def standing_of(nodes: Iterable[Node]) -> Standing:
@@ -189,66 +203,78 @@ def standing_of(nodes: Iterable[Node]) -> Standing:
 
 
 class Ranking:
-    """The ranks of the newest ring. The table is read once an epoch, and ranked again when a peer's standing changes."""
+    """Keeps `ranks` up to date. It parses the ring once per epoch, and ranks again when a member's state changes."""
 
     def __init__(self) -> None:
         self.table: Ownership | None = None
         self.pending: frozenset[int] = frozenset()
-        self.ranks = self._settled = b""
+        self.ranks = self._ranks_without_pending = b""
         self._standing = Standing()
 
     def update(self, ring: Ring, nodes: Iterable[Node]) -> None:
         table, standing = table_of(ring, self.table), standing_of(nodes)
         if table is not self.table or standing != self._standing:
-            self.table, self._standing, self._settled = table, standing, ranks_of(table, standing)
+            self.table, self._standing, self._ranks_without_pending = (
+                table,
+                standing,
+                ranks_of(table, standing),
+            )
         self.pending = frozenset(pending_in(ring, table.partitions))
-        self.ranks = with_pending(self._settled, self.pending)
+        self.ranks = with_pending(self._ranks_without_pending, self.pending)
 
 
 def ranks_of(table: Ownership, standing: Standing) -> bytes:
-    """The rank of each partition, one byte each; greater is worse. The upper three bits are the class, the lower five
-    grow as fewer replicas live. A partition whose owners change gets the worse rank of its two sets of owners, and at
-    least MOVED. `with_pending` adds MOVING."""
-    ranks = _ranks(table.now, standing)
+    """The rank of each partition, one byte each, without the class MOVING, which `with_pending` adds.
+
+    A partition whose owners are changing gets the worse rank of its two sets of owners, and at least MOVED.
+    """
+    ranks = _ranks_by_table(table.now, standing)
     if table.before is not None:
-        former = _ranks(table.before, standing)
+        former = _ranks_by_table(table.before, standing)
         for partition in table.changed:
             ranks[partition] = _at_least(MOVED, max(ranks[partition], former[partition]))
     if table.seats is not None:
-        counts = zip(_count(table.seats, standing.voting), _count(table.seats, standing.whole), strict=True)
-        for partition, (living, whole) in enumerate(counts):
-            if whole < table.seats.width:
+        counts = zip(
+            _count_per_partition(table.seats, standing.voting),
+            _count_per_partition(table.seats, standing.whole),
+            strict=True,
+        )
+        for partition, (living, intact) in enumerate(counts):
+            if intact < table.seats.width:
                 ranks[partition] = _at_least(UNAVAILABLE if living < table.k else DEGRADED, ranks[partition])
     return bytes(ranks)
 
 
 def with_pending(ranks: bytes, pending: Collection[int]) -> bytes:
-    """The ranks, with these partitions at least MOVING."""
-    found = bytearray(ranks)
+    """The ranks, with the `pending` partitions raised to at least MOVING."""
+    raised = bytearray(ranks)
     moving = bytes(_at_least(MOVING, rank) for rank in range(256))
     for partition in pending:
-        found[partition] = moving[ranks[partition]]
-    return bytes(found)
+        raised[partition] = moving[ranks[partition]]
+    return bytes(raised)
 
 
-def _at_least(found: int, rank: int) -> int:
-    """The rank with its class raised to `found`, unless it is worse already."""
-    return max(rank, _rank(found, live_of(rank)))
+def _at_least(health_class: int, rank: int) -> int:
+    """The rank with its class raised to `health_class`, unless it is worse already."""
+    return max(rank, _rank(health_class, live_of(rank)))
 
 
-def _rank(found: int, live: int) -> int:
-    """The rank of a partition of the class `found` with `live` live replicas."""
-    return found << 5 | WIDTH_MOST - live
+def _rank(health_class: int, live: int) -> int:
+    return health_class << 5 | WIDTH_MOST - live
 
 
-def _ranks(owners: Owners, standing: Standing) -> bytearray:
-    """The rank of each partition by one table of owners: UNKNOWN if its row is invalid, UNAVAILABLE if no majority of
-    its owners votes, FULL if all count as a copy, else DEGRADED."""
-    live, half = _count(owners, standing.whole), owners.width // 2
-    votes = live if standing.voting == standing.whole else _count(owners, standing.voting)
-    full, most = owners.width, WIDTH_MOST
+def _ranks_by_table(owners: Owners, standing: Standing) -> bytearray:
+    """Rank each partition by one table of owners.
+
+    A partition is UNKNOWN if its row is invalid, UNAVAILABLE if no majority of its owners is up, FULL if all owners
+    count as a replica, and otherwise DEGRADED.
+    """
+    live, half = _count_per_partition(owners, standing.whole), owners.width // 2
+    votes = live if standing.voting == standing.whole else _count_per_partition(owners, standing.voting)
+    width, max_live = owners.width, WIDTH_MOST
+    # `translate` maps every count to its rank at once, which is much faster than a loop over the partitions.
     ranks = live.translate(
-        bytes(_rank(FULL if count == full else DEGRADED, min(count, most)) for count in range(256))
+        bytes(_rank(FULL if count == width else DEGRADED, min(count, max_live)) for count in range(256))
     )
     for partition, count in enumerate(votes):
         if count <= half:
@@ -258,7 +284,7 @@ def _ranks(owners: Owners, standing: Standing) -> bytearray:
     return ranks
 
 
-def _count(owners: Owners, members: Collection[str]) -> bytearray:
+def _count_per_partition(owners: Owners, members: Collection[str]) -> bytearray:
     """For each partition, how many of these members own it; 0 if its row is invalid."""
     counts = bytearray(len(owners.rows))
     for member in members:
@@ -274,9 +300,11 @@ def counts_of(ranks: bytes) -> Counts:
 
 
 def agreed(counts: Counts, reported: Partitions) -> tuple[Counts, int]:
-    """Correct the map's `counts` where the cluster reports worse ones: the peer knows of faults that it does not report
-    by partition. Returns the corrected counts, and how many fewer partitions are full in them. Returns (`counts`, 0) if
-    the cluster reports another total, or none."""
+    """Correct the map's `counts` where the cluster's own totals, `reported`, are worse.
+
+    The peer knows of faults that it does not report by partition. Returns the corrected counts, and the number of
+    partitions that no longer count as full. Nothing is corrected unless both have the same total.
+    """
     total = sum(counts.values())
     if reported.get("total") != total:
         return counts, 0

@@ -1,6 +1,10 @@
-"""Plans and makes the changes of the ring that operators ask for: drain, remove, another capacity, replicas or code.
+"""Plans and makes the ring changes that operators ask for, such as to drain a peer or to set the replicas.
 
-A plan says how many partitions would get new owners or holders, and how many bytes would move. It changes nothing.
+Every command builds a function from the present epoch (version of the ring), `base`, to the `wanted` one, and passes
+it to `_run`. That computes the plan: how many partitions and bytes would move, and an outlook with warnings. Unless
+only the plan was asked for, it then proposes the change.
+
+An epoch is *joint* while a change is under way, and then has both the old and the new owners.
 """
 
 from __future__ import annotations
@@ -41,17 +45,20 @@ from ring.wishes import AUTO, understood, with_wish
 Change = Callable[[Epoch], Epoch]
 
 SUSPECT_S = 30.0
-"""How long a removal waits until gossip decides whether a suspect is alive. Among ten peers, a suspect has less time than
-this to refute the suspicion (`gossip.config`)."""
+"""How long a removal waits for gossip to decide whether a suspect is alive.
+
+In a cluster of ten peers, a suspect has less time than this to refute the suspicion (`gossip.config`).
+"""
 LOOK_S = 0.1
-_LOSSES: Final = ("survives_disks", "survives_machines")
+"""How often the suspect's state is checked during that wait."""
+_SURVIVAL_FIELDS: Final = ("survives_disks", "survives_machines")
 
 
 class RingAdmin:
-    """Plans changes of the ring, and makes them.
+    """The operator's commands for the ring. None of them waits until the data has moved.
 
-    No method waits until the data has moved. With `plan`, the change is only planned. `name` is a member's name or id, or
-    "self"; to drain, undrain or remove, also a machine's name (`ClusterView.find_all`).
+    With `plan`, a command changes nothing. `name` is a member's name or id, or "self". `drain`, `undrain` and
+    `remove` also accept the name of a machine.
     """
 
     def __init__(self, replica: Replica, view: ClusterView) -> None:
@@ -59,34 +66,39 @@ class RingAdmin:
         self._view = view
 
     async def drain(self, name: str, *, plan: bool) -> RingChange:
-        """Begin to move all data off a peer or machine, whose peers stay members."""
+        """Begin to move all data off a peer or machine. The drained peers stay members."""
         nodes = await self._find_all(name)
         ids = [node.id for node in nodes]
         return await self._run(
-            f"drain {self._named(name, nodes)}", lambda base: drained(base, *ids), plan, leaving=ids
+            f"drain {self._describe_target(name, nodes)}", lambda base: drained(base, *ids), plan, leaving=ids
         )
 
     async def undrain(self, name: str, *, plan: bool) -> RingChange:
-        """Give draining or leaving peers their share of the data again. Of a machine that lives, the dead ones get none:
-        the change would wait for them."""
+        """Give draining or leaving peers their share of the data again.
+
+        If only some peers of a machine are alive, the dead ones are left out, because the change would wait for
+        them.
+        """
         nodes = await self._find_all(name)
         nodes = tuple(node for node in nodes if self._view.is_living(node.id)) or nodes
         ids = [node.id for node in nodes]
         return await self._run(
-            f"undrain {self._named(name, nodes)}", lambda base: undrained(base, *ids), plan
+            f"undrain {self._describe_target(name, nodes)}", lambda base: undrained(base, *ids), plan
         )
 
     async def remove(self, name: str, *, plan: bool) -> RingChange:
-        """Remove a peer, or those of a machine, from the ring in one change.
+        """Remove a peer, or all peers of a machine, from the ring in one change.
 
         A living peer hands over its data first. A dead one is removed at once, and its data is copied from the other
-        replicas. That is refused if no majority is left to copy from. If all are dead, a change under way that would
-        wait for them is begun again without them, or given up if too few peers would be left, unless that undoes a
-        removal. If a peer is a suspect, this method first waits up to SUSPECT_S for gossip to decide, even with `plan`.
+        replicas; this is refused if no majority is left to copy from. For a suspect, the method first waits up to
+        SUSPECT_S, even with `plan`.
+
+        If all the peers are dead and a change under way would wait for them, that change is restarted without them.
+        It is aborted if too few peers would be left, unless that would undo an earlier removal.
         """
         nodes = await self._find_all(name)
-        ids, word = [node.id for node in nodes], f"remove {self._named(name, nodes)}"
-        living = await self._living(ids)
+        ids, title = [node.id for node in nodes], f"remove {self._describe_target(name, nodes)}"
+        living = await self._living_members(ids)
         dead = [node for node in nodes if node.id not in living]
 
         def change(base: Epoch) -> Epoch:
@@ -96,24 +108,26 @@ class RingAdmin:
             return wanted
 
         return await self._run(
-            word, change, plan, None if living else partial(self._remove_dead, dead), leaving=ids
+            title, change, plan, None if living else partial(self._remove_dead, dead), leaving=ids
         )
 
     async def change_member(
         self, name: str, capacity: int | None, zone: str | None, *, plan: bool
     ) -> RingChange:
-        """Give a peer another capacity, another zone or both."""
         node = self._view.find(name)
         return await self._run(
             f"set {node.name}", lambda base: revised(base, node.id, capacity=capacity, zone=zone), plan
         )
 
     async def set_replicas(self, replicas: int, *, plan: bool) -> RingChange:
-        """An increase beyond the number of living active peers is refused, because the change would wait for a dead peer."""
+        """An increase beyond the number of living active peers is refused, because it would wait for a dead peer."""
         return await self._run(f"{replicas} replicas", lambda base: self._with_replicas(base, replicas), plan)
 
     async def set_code(self, code: str, *, plan: bool) -> RingChange:
-        """`code` is what the operator has typed. Refused if it does not suit the ring, or if the data would not fit."""
+        """Set the erasure code. `code` is what the operator typed, such as "4+2", "auto" or "off".
+
+        It is refused if it does not suit the ring, or if the data would not fit.
+        """
         try:
             wish = understood(code)
         except ValueError as error:
@@ -122,30 +136,34 @@ class RingAdmin:
         def change(base: Epoch) -> Epoch:
             wanted = with_wish(base, wish)
             if wanted is not base:
-                forecast.refuse_overfull(base, wanted, self._stored(base))
+                forecast.refuse_overfull(base, wanted, self._estimate_stored(base))
             return wanted
 
         answer = await self._run(f"code {wish}", change, plan, about_code=True)
         if wish == AUTO and (outlook := answer["outlook"])["after"]["code"] is None:
-            why = "No code that `auto` takes gains a tenth of space on these disks."
-            outlook["afterwards"] = f"{why} {outlook['afterwards']}".strip()
+            explanation = "No code that `auto` takes gains a tenth of space on these disks."
+            outlook["afterwards"] = f"{explanation} {outlook['afterwards']}".strip()
         return answer
 
     async def upgrade(self, *, plan: bool) -> RingChange:
-        """Raise the ring's format level to the highest that this peer reads, if it is lower. That is refused unless
-        every member, including dead ones, has announced by gossip that it reads the level. Afterwards no member can go
-        back to a version that cannot read it."""
-        return await self._run(f"format level {READS}", self._upgraded, plan)
+        """Raise the ring's format level to READS, the highest that this peer can read.
+
+        This is refused unless every member, even a dead one, has announced by gossip that it reads that level.
+        Afterwards no member can go back to a version that cannot read it.
+        """
+        return await self._run(f"format level {READS}", self._with_newest_format, plan)
 
     async def abort(self) -> RingChange:
-        """Give up the change of the ring that is under way, so that the ring stays as it was before. Raises RingRefused if
-        there is none, or if it completes first. It is no error if another peer gives it up first. A later change is never
-        given up."""
+        """Abort the change under way, so that the ring stays as it was before.
+
+        Raises RingRefused if there is none, or if it completes first. It is no error if another peer aborts it
+        first. A later change is never aborted.
+        """
         if self._replica.epoch.kind != "joint":
             raise RingRefused("no change of the ring is under way", code="NoChangeUnderWay")
         return await self._run("abort", aborted, False, self._abort)
 
-    # --- inside
+    # --- helpers
 
     async def _find_all(self, name: str) -> tuple[Member, ...]:
         await self._view.poll_snapshot()  # a disk may have moved to another machine
@@ -153,18 +171,18 @@ class RingAdmin:
 
     async def _run(
         self,
-        word: str,
+        title: str,
         change: Change,
         plan: bool,
         make: Callable[[Epoch], Awaitable[Epoch]] | None = None,
         leaving: Sequence[str] = (),
         about_code: bool = False,
     ) -> RingChange:
-        """Plan the change from the present epoch to `change(epoch)`, make it unless `plan`, and return the JSON answer.
+        """Plan the change from the present epoch to `change(epoch)`, make it unless `plan`, and describe it.
 
-        `word` names the change in the answer. `make(epoch)`, if given, makes the change instead of
-        `Replica.change_ring`. Unless `plan`, `applied` is true even if nothing had to change. A ChangeRefused from
-        planning is raised as RingRefused, or as NotFound for an unknown peer.
+        `applied` in the answer is true even if nothing had to change. `title` names the change. `make`, if given, is
+        called instead of `Replica.change_ring`. `leaving` has the ids of the members that hand over their data.
+        `about_code` is true if the command sets the erasure code.
         """
         base = self._replica.epoch
         nodes = await self._view.nodes()
@@ -174,44 +192,48 @@ class RingAdmin:
             if error.code == "NoSuchNode":
                 raise NotFound(str(error), code=error.code) from error
             raise RingRefused(str(error), code=error.code) from error
-        before = _before(base)
-        data = self._stored(before)
-        planned = _plan(word, base, wanted, data)
+        before = _ring_before_change(base)
+        data = self._estimate_stored(before)
+        planned = _plan(title, base, wanted, data)
         if about_code or base.has_fragments:
-            planned = self._with_outlook(planned, nodes, before, wanted, data, about_code)
+            planned = self._with_coded_outlook(planned, nodes, before, wanted, data, about_code)
         else:
             differs = (wanted.members, wanted.replicas) != (base.members, base.replicas)
             afterwards = self._view.describe_tolerance_after(wanted) if differs else ""
             planned = plans.judged(planned, nodes, wanted.replicas, leaving, afterwards=afterwards)
         outlook = planned["outlook"]
-        outlook["afterwards"] = " ".join([outlook["afterwards"], *self._orphans(base, wanted)]).strip()
+        outlook["afterwards"] = " ".join(
+            [outlook["afterwards"], *self._backup_warnings(base, wanted)]
+        ).strip()
         if plan:
             return planned
-        stands = await (make(base) if make is not None else self._replica.change_ring(change))
-        return planned | {"applied": True, "epoch": epoch_of(stands)}
+        new_epoch = await (make(base) if make is not None else self._replica.change_ring(change))
+        return planned | {"applied": True, "epoch": epoch_of(new_epoch)}
 
-    def _orphans(self, base: Epoch, wanted: Epoch) -> Iterator[str]:
+    def _backup_warnings(self, base: Epoch, wanted: Epoch) -> Iterator[str]:
         """A warning for each backup whose folder is on a machine that the change takes out of the ring."""
-        had, has = ({one.zone for one in ring.members if one.state != LEAVING} for ring in (base, wanted))
+        machines_before, machines_after = (
+            {member.zone for member in ring.members if member.state != LEAVING} for ring in (base, wanted)
+        )
         for backup in self._view.snapshot().backups:
-            if (machine := backup.report["machine"]) in had - has:
+            if (machine := backup.report["machine"]) in machines_before - machines_after:
                 yield (
                     f"The backup {backup.name} will stop, because only {machine} writes its folder:"
                     " add a backup on another machine first."
                 )
 
-    def _named(self, name: str, nodes: Sequence[Member]) -> str:
-        """What `name` was taken for, in words."""
+    def _describe_target(self, name: str, nodes: Sequence[Member]) -> str:
+        """Name the peer or machine that the operator's `name` was understood to mean."""
         first = nodes[0]
         if len(nodes) > 1 or name not in (first.id, first.name, "self"):
             return f"machine {first.zone} ({', '.join(node.name for node in nodes)})"
-        if any(one.zone == name and one.id != first.id for one in self._replica.epoch.members):
+        if any(member.zone == name and member.id != first.id for member in self._replica.epoch.members):
             return f"peer {name} (not the machine of that name, which is machine:{name})"
         return first.name
 
     def _refuse_lost_majority(self, base: Epoch, nodes: Sequence[Member]) -> None:
-        """Raise ChangeRefused if the removal of these dead peers could never end, as no majority is left to copy from."""
-        dead = {one.id for one in base.everybody if not self._view.is_living(one.id)}
+        """Refuse to remove these dead peers if the change could never end, because no majority is left to copy from."""
+        dead = {member.id for member in base.everybody if not self._view.is_living(member.id)}
         for node in nodes:
             if lost := lost_majorities(base, dead, node.id):
                 raise ChangeRefused(
@@ -221,32 +243,34 @@ class RingAdmin:
                 )
 
     async def _remove_dead(self, nodes: Sequence[Member], base: Epoch) -> Epoch:
-        """Remove dead peers, and return the epoch without them. Raises RingRefused if another change has overtaken this
-        one."""
-        stands = await remove_dead(self._replica.change_ring, base, *(node.id for node in nodes))
-        if still := [node.name for node in nodes if stands.member(node.id) is not None]:
+        """Remove dead peers, and return the new epoch. Raises RingRefused if another change got there first."""
+        new_epoch = await remove_dead(self._replica.change_ring, base, *(node.id for node in nodes))
+        if remaining := [node.name for node in nodes if new_epoch.member(node.id) is not None]:
             raise RingRefused(
-                f"the ring was changed meanwhile, and {still[0]} is still in it; try again",
+                f"the ring was changed meanwhile, and {remaining[0]} is still in it; try again",
                 code="ChangeUnderWay",
             )
-        return stands
+        return new_epoch
 
     async def _abort(self, joint: Epoch) -> Epoch:
-        """Give up the change of the epoch `joint`, and return the epoch that is then in force. Raises RingRefused
-        unless the partitions have their former owners again. If a later change is under way, the owners before that
-        change are compared."""
-        stands = await self._replica.change_ring(lambda base: aborted(base) if base == joint else base)
-        if not same_owners(_before(stands).table, _before(joint).table):
+        """Abort the change of the epoch `joint`, and return the epoch that is then in force.
+
+        Raises RingRefused unless the partitions have their former owners again, ignoring any later change under way.
+        """
+        new_epoch = await self._replica.change_ring(lambda base: aborted(base) if base == joint else base)
+        if not same_owners(_ring_before_change(new_epoch).table, _ring_before_change(joint).table):
             raise RingRefused(
                 "the change of the ring has ended meanwhile, and the ring is not as it was before; see `atoll status`",
-                code="ChangeUnderWay" if stands.kind == "joint" else "NoChangeUnderWay",
+                code="ChangeUnderWay" if new_epoch.kind == "joint" else "NoChangeUnderWay",
             )
-        return stands
+        return new_epoch
 
-    async def _living(self, ids: Sequence[str]) -> list[str]:
-        """Which of these peers are alive. For suspects, wait up to SUSPECT_S for gossip to decide, so that a peer that
-        was just killed can be removed at once. A peer that is still a suspect then counts as alive. One that gossip
-        does not know counts as dead."""
+    async def _living_members(self, ids: Sequence[str]) -> list[str]:
+        """Which of these peers are alive. A peer that gossip does not know counts as dead.
+
+        This waits up to SUSPECT_S for gossip to decide about suspects, so that a peer that was just killed can be
+        removed at once. A peer that is still a suspect then counts as alive.
+        """
         env = self._replica.env
         until_s = env.now() + SUSPECT_S
         while "suspect" in map(self._view.state, ids) and env.now() < until_s:
@@ -254,11 +278,13 @@ class RingAdmin:
         return list(filter(self._view.is_living, ids))
 
     def _with_replicas(self, base: Epoch, replicas: int) -> Epoch:
-        """Return the ring with another number of replicas. Raises ChangeRefused if the ring does not allow it, or for
-        an increase beyond the number of living active peers."""
         wanted = with_replicas(base, replicas)
-        dead = [one.name for one in base.members if one.state == ACTIVE and not self._view.is_living(one.id)]
-        living = sum(one.state == ACTIVE for one in base.members) - len(dead)
+        dead = [
+            member.name
+            for member in base.members
+            if member.state == ACTIVE and not self._view.is_living(member.id)
+        ]
+        living = sum(member.state == ACTIVE for member in base.members) - len(dead)
         if replicas > max(living, base.replicas):
             raise ChangeRefused(
                 "TooFewPeers",
@@ -267,9 +293,7 @@ class RingAdmin:
             )
         return wanted
 
-    def _upgraded(self, base: Epoch) -> Epoch:
-        """Return the ring with the format level READS; `base` if it has at least that level. Otherwise raises
-        ChangeRefused during another change, or if a member has not announced that it reads this level."""
+    def _with_newest_format(self, base: Epoch) -> Epoch:
         wanted = upgraded(base, READS)
         if wanted is not base and (behind := self._view.members_below(READS)):
             raise ChangeRefused(
@@ -279,12 +303,12 @@ class RingAdmin:
             )
         return wanted
 
-    def _stored(self, base: Epoch) -> Stored:
-        """From the last poll, which `_run` has just made."""
+    def _estimate_stored(self, base: Epoch) -> Stored:
+        """Uses the reports of the poll that `_run` has just made."""
         snapshot = self._view.snapshot()
-        return forecast.stored(base, {one.id: snapshot.info(one.id) for one in snapshot.answering})
+        return forecast.stored(base, {member.id: snapshot.info(member.id) for member in snapshot.answering})
 
-    def _with_outlook(
+    def _with_coded_outlook(
         self,
         change: RingChange,
         nodes: Sequence[Node],
@@ -293,90 +317,97 @@ class RingAdmin:
         data: Stored,
         about_code: bool,
     ) -> RingChange:
-        """The plan with the outlook of a ring that has a code, or had one, or was asked for one."""
+        """Add the outlook for a ring that has, had or is to get an erasure code: space and safety before and after."""
         served = self._view.snapshot().disks.served
         before, after = forecast.terms(base, data, served), forecast.terms(wanted, data, served)
         differs = (wanted.members, wanted.replicas, wanted.code) != (base.members, base.replicas, base.code)
-        words = [self._view.describe_tolerance_after(wanted)] if differs else []
-        if any(after[lost] < before[lost] for lost in _LOSSES):
-            words.append(f"The data then survives fewer losses than now: {after['survives']}.")
-        elif (left := recoverable(wanted).peers) < (had := recoverable(base).peers):
-            words.append(
-                f"The loss of {left + 1} disks can then destroy stored objects; now that takes {had + 1}."
+        sentences = [self._view.describe_tolerance_after(wanted)] if differs else []
+        if any(after[field] < before[field] for field in _SURVIVAL_FIELDS):
+            sentences.append(f"The data then survives fewer losses than now: {after['survives']}.")
+        elif (losses_after := recoverable(wanted).peers) < (losses_before := recoverable(base).peers):
+            sentences.append(
+                f"The loss of {losses_after + 1} disks can then destroy stored objects; now that takes {losses_before + 1}."
             )
-        if wanted.code != base.code and (less := before["usable_bytes"] - after["usable_bytes"]) > 0:
-            words.append(f"Usable space shrinks by {percent(less / before['usable_bytes']).lower()}.")
-        words += self._warnings(base, wanted)
+        if wanted.code != base.code and (lost_bytes := before["usable_bytes"] - after["usable_bytes"]) > 0:
+            sentences.append(
+                f"Usable space shrinks by {percent(lost_bytes / before['usable_bytes']).lower()}."
+            )
+        sentences += self._dead_member_warnings(base, wanted)
         if about_code:
-            words += self._sharing() if wanted.code else ()
-            words.append(forecast.offer(wanted))
+            sentences += self._shared_disk_warnings() if wanted.code else ()
+            sentences.append(forecast.offer(wanted))
         elif wanted.code is not None and wanted.replicas > base.replicas:
-            words.append(forecast.costs(wanted, wanted.replicas))
-        now, gaining = forecast.fills(base, data), {one["id"] for one in change["nodes"]}
+            sentences.append(forecast.costs(wanted, wanted.replicas))
+        fills_now, gaining = forecast.fills(base, data), {gain["id"] for gain in change["nodes"]}
         fills = {
-            one: part
-            for one, part in forecast.fills(wanted, data).items()
-            if one in gaining or part > now.get(one, 0)
+            member_id: fill
+            for member_id, fill in forecast.fills(wanted, data).items()
+            if member_id in gaining or fill > fills_now.get(member_id, 0)
         }
-        change = plans.judged(change, nodes, None, afterwards=" ".join(filter(None, words)), fills=fills)
+        change = plans.judged(change, nodes, None, afterwards=" ".join(filter(None, sentences)), fills=fills)
         size = round(data.total * base.table.partitions)
         change["outlook"].update({"before": before, "after": after, "stored_bytes": size})
         return change
 
-    def _sharing(self) -> Iterator[str]:
+    def _shared_disk_warnings(self) -> Iterator[str]:
         """A warning for each file system that counts as several disks."""
-        peers: dict[str, list[str]] = {}
+        peers_by_file_system: dict[str, list[str]] = {}
         for name, report, _ in self._view.snapshot().reports:
-            peers.setdefault(report.get("file_system") or name, []).append(name)
-        for sharers in peers.values():
+            peers_by_file_system.setdefault(report.get("file_system") or name, []).append(name)
+        for sharers in peers_by_file_system.values():
             if len(sharers) > 1:
                 yield f"{', '.join(sorted(sharers))} share one file system: losing it loses {len(sharers)} disks at once."
 
-    def _warnings(self, base: Epoch, wanted: Epoch) -> Iterator[str]:
-        """What the dead members mean for the fragments."""
-        dead = {one.id: one for one in base.members if not self._view.is_living(one.id)}
-        gone = [one.name for one in dead.values() if wanted.member(one.id) is None]
+    def _dead_member_warnings(self, base: Epoch, wanted: Epoch) -> Iterator[str]:
+        """Warn if dead members put erasure-coded data at risk, or would block recoding."""
+        dead = {member.id: member for member in base.members if not self._view.is_living(member.id)}
+        removed = [member.name for member in dead.values() if wanted.member(member.id) is None]
         risk = lost_fragments(base, dead)
         if not risk and base.unsettled and len(dead) > 1:
             risk = "Several peers are down while fragments are being moved or recoded"
         snapshot = self._view.snapshot()
         if not risk and any(
-            snapshot.info(one.id).get("healing", {}).get("missing") for one in snapshot.answering
+            snapshot.info(member.id).get("healing", {}).get("missing") for member in snapshot.answering
         ):
             risk = "Chunks are missing"
-        if gone and risk:
-            yield f"{risk}: without {names(gone)}, large objects may be lost for good. Start what is down first, if you can."
-        if base.code != wanted.code and (down := [one.name for one in dead.values() if one.state == ACTIVE]):
+        if removed and risk:
+            yield (
+                f"{risk}: without {names(removed)}, large objects may be lost for good."
+                " Start what is down first, if you can."
+            )
+        if base.code != wanted.code and (
+            down := [member.name for member in dead.values() if member.state == ACTIVE]
+        ):
             yield f"Recoding cannot end without {names(down)}: start or remove what is down."
 
 
-def _plan(word: str, present: Epoch, wanted: Epoch, data: Stored) -> RingChange:
-    """What has to be written to get to `wanted`, in total and for each peer."""
-    partitions, gains = forecast.writes(_before(present), wanted, data)
+def _plan(title: str, present: Epoch, wanted: Epoch, data: Stored) -> RingChange:
+    """Sum up what must be written to get to `wanted`, in total and for each peer."""
+    partitions, gains = forecast.writes(_ring_before_change(present), wanted, data)
     change: RingChange = {
-        "change": word,
+        "change": title,
         "applied": False,
         "epoch": epoch_of(present),
         "partitions": partitions,
-        "copies": sum(one["copies"] for one in gains),
-        "bytes": sum(one["bytes"] for one in gains),
+        "copies": sum(gain["copies"] for gain in gains),
+        "bytes": sum(gain["bytes"] for gain in gains),
         "nodes": gains,
     }
     if wanted.seats is not None:
-        change["fragments"] = sum(one["fragments"] for one in gains)
+        change["fragments"] = sum(gain["fragments"] for gain in gains)
     return change
 
 
 def _refuse_undoing(base: Epoch, wanted: Epoch) -> None:
     """Raise ChangeRefused if `wanted` brings back members that the change under way removes."""
-    if back := sorted(one.name for one in wanted.members if base.member(one.id) is None):
+    if revived := sorted(member.name for member in wanted.members if base.member(member.id) is None):
         raise ChangeRefused(
             "TooFewPeers",
-            f"this would undo the removal of {', '.join(back)}, since too few peers or machines would be left without both;"
-            " run `atoll ring abort`, add a peer for each that is lost, and then remove them",
+            f"this would undo the removal of {', '.join(revived)}, since too few peers or machines would be left"
+            " without both; run `atoll ring abort`, add a peer for each that is lost, and then remove them",
         )
 
 
-def _before(base: Epoch) -> Epoch:
-    """The ring from which moves are counted: `base`, or for a joint epoch the ring before the change under way."""
+def _ring_before_change(base: Epoch) -> Epoch:
+    """The ring without the change under way, if there is one. Moves are counted from this ring."""
     return aborted(base) if base.kind == "joint" else base

@@ -1,10 +1,10 @@
-"""Events, journals, and figures over time.
+"""Records what happens in the cluster over time: live events, a journal, and statistics. Start at `journal`.
 
-events          changes as they happen, for clients that follow
-journal         past events for operators: the entries of this peer, and those of all peers merged
-reporter        writes a peer's own journal
-health_journal  writes the entries about the cluster's health
-rates           requests a second
-history         requests and latencies of the last hour
-growth          the stored data of the last 30 days, and when the cluster is full
+events          streams changes to clients as they happen
+journal         keeps each peer's recent events for operators, and merges those of all peers
+reporter        writes the journal entries about what one peer observes
+health_journal  writes the journal entries about the cluster's health
+rates           computes the requests per second of each peer
+history         samples request rates and latencies for the last hour
+growth          tracks the stored data of the last 30 days, and predicts when the cluster will be full
 """

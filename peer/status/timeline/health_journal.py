@@ -1,7 +1,10 @@
-"""Writes into the journal when the health of the cluster changes, and when a disk, a clock or a backup is wrong.
+"""Writes changes of the cluster's health into the journal, the list of recent events that operators see.
 
-Only the living member with the lowest id does so: each check asks all peers, and all members would write the same entries.
-If the network is partitioned, each side has one such member. With a code it also writes when recoding begins and ends.
+It covers the verdict (healthy, degraded or unavailable), faulty disks, wrong clocks, backups with warnings, and the
+beginning and end of recoding.
+
+Only the living member with the lowest id does this, because each check polls all peers, and all members would write
+the same entries. If the network is partitioned, each side has one such member.
 """
 
 from __future__ import annotations
@@ -21,112 +24,129 @@ from peer.status.verdict.health import skew_of
 
 EVERY_S = 5.0
 REASONS_MOST = 3
+"""An entry about the verdict names at most this many reasons."""
 LEVELS: dict[str, Level] = {"healthy": INFO, "degraded": WARNING, "unavailable": ERROR}
 
 
 class HealthJournal:
-    """Writes changes of the verdict and of clock skew into this peer's journal. `watch` runs for as long as the peer
-    does."""
+    """Remembers what it last wrote, so that only changes get an entry. `watch` runs for the life of the peer."""
 
     def __init__(self, replica: Replica, cluster: ClusterView, journal: Journal) -> None:
         self._replica = replica
         self._cluster = cluster
         self._journal = journal
-        self._word = ""
-        self._skewed: dict[str, str] = {}  # member -> its name
-        self._ailing: dict[tuple[str, str], str] = {}  # machine and path of a disk -> the code last written
-        self._troubled: dict[str, list[str]] = {}  # backup -> the codes of its warnings
-        self._recoding = False
-        self._recoded: tuple[int, int] | None = None  # the epoch in which all data last had its form
+        self._last_verdict = ""
+        self._skewed: dict[str, str] = {}
+        """The names of the members whose clocks are wrong, by id."""
+        self._faulty_disks: dict[tuple[str, str], str] = {}
+        """The code of the last entry about each faulty disk, by (machine, path)."""
+        self._backup_warnings: dict[str, list[str]] = {}
+        """The codes of each backup's warnings, by its name."""
+        self._is_recoding = False
+        self._recoded_epoch: tuple[int, int] | None = None
+        """The last version of the ring in which no data needed recoding."""
 
     async def watch(self) -> NoReturn:
-        """Run `check` every EVERY_S, until cancelled."""
         await every(self._replica.env, self._pause_s, self.check, "a look at the verdict", at_once=False)
 
     def _pause_s(self) -> float:
         return self._replica.env.until_tick_s(max(EVERY_S, self._cluster.min_pause_s))
 
     async def check(self) -> None:
-        """If this peer is the living member with the lowest id, poll the peers and write what has changed since the
-        last check. Otherwise forget that state, so that it is written anew when this peer takes over."""
+        """Poll the peers and write what has changed, if this peer is the living member with the lowest id.
+
+        Any other peer forgets what it wrote, so that it writes the full state if it takes over.
+        """
         if self._cluster.living()[:1] != [self._replica.me]:
-            self._word, self._skewed, self._ailing, self._troubled = "", {}, {}, {}
-            self._recoding = False
+            self._last_verdict, self._skewed, self._faulty_disks, self._backup_warnings = "", {}, {}, {}
+            self._is_recoding = False
             return
         await self._cluster.refresh()
         snapshot = self._cluster.snapshot()
-        self._disks(snapshot)
-        told = self._cluster.verdict(snapshot)
-        self._verdict(told)
-        self._coding(told.get("coding"), snapshot.epoch.order)
-        self._clocks(snapshot)
-        self._backups(snapshot)
+        self._note_disks(snapshot)
+        health = self._cluster.verdict(snapshot)
+        self._note_verdict(health)
+        self._note_recoding(health.get("coding"), snapshot.epoch.order)
+        self._note_clocks(snapshot)
+        self._note_backups(snapshot)
 
-    def _verdict(self, told: Health) -> None:
-        """Write an entry if the verdict's word, such as "degraded", is not the one last written. The entry names the
-        first REASONS_MOST reasons. A change of the reasons alone makes no entry."""
-        before, self._word = self._word, told["verdict"]
-        if self._word == before:
+    def _note_verdict(self, health: Health) -> None:
+        """Write an entry if the verdict has changed. A change of its reasons alone gets none."""
+        before, self._last_verdict = self._last_verdict, health["verdict"]
+        if self._last_verdict == before:
             return
-        why = [reason["message"] for reason in told["reasons"]]
-        left = len(why) - REASONS_MOST
-        more = f"; and {counted(left, 'more reason')}" if left > 0 else ""
+        reasons = [reason["message"] for reason in health["reasons"]]
+        omitted = len(reasons) - REASONS_MOST
+        suffix = f"; and {counted(omitted, 'more reason')}" if omitted > 0 else ""
         message = (
-            f"the cluster is {self._word}" + (": " if why else "") + "; ".join(why[:REASONS_MOST]) + more
+            f"the cluster is {self._last_verdict}"
+            + (": " if reasons else "")
+            + "; ".join(reasons[:REASONS_MOST])
+            + suffix
         )
-        self._journal.note(LEVELS[self._word], RING, f"verdict_{self._word}", message)
+        self._journal.note(LEVELS[self._last_verdict], RING, f"verdict_{self._last_verdict}", message)
 
-    def _coding(self, told: Coding | None, epoch: tuple[int, int]) -> None:
-        """Write one entry when data is found that lacks the form that the ring asks for, and one when all has it.
-        That is once for an epoch: the copies that single puts leave make no entries."""
-        if told is not None and told["part"] is not None and not self._recoding and epoch != self._recoded:
-            self._recoding = True
-            message = f"data is being stored anew as {told['code'] or 'copies'}"
+    def _note_recoding(self, coding: Coding | None, epoch: tuple[int, int]) -> None:
+        """Write one entry when data must be converted to the ring's erasure code or to copies, and one at the end.
+
+        This happens once for each version of the ring, so a single put that fell back to copies gets no entries.
+        """
+        if (
+            coding is not None
+            and coding["part"] is not None
+            and not self._is_recoding
+            and epoch != self._recoded_epoch
+        ):
+            self._is_recoding = True
+            message = f"data is being stored anew as {coding['code'] or 'copies'}"
             self._journal.note(INFO, REPAIR, "recoding", message)
-        elif told is None or told["done"]:
-            if self._recoding:
-                message = f"all large chunks are stored as {(told and told['code']) or 'copies'}"
+        elif coding is None or coding["done"]:
+            if self._is_recoding:
+                message = f"all large chunks are stored as {(coding and coding['code']) or 'copies'}"
                 self._journal.note(INFO, REPAIR, "recoding_over", message)
-            self._recoding, self._recoded = False, epoch
+            self._is_recoding, self._recoded_epoch = False, epoch
 
-    def _disks(self, snapshot: Snapshot) -> None:
-        """Write one entry when a disk needs an operator, with the remedy, and one when a member answers on it again."""
+    def _note_disks(self, snapshot: Snapshot) -> None:
+        """Write one entry when a disk needs an operator, with the remedy, and one when it is in use again."""
         members = {member.id: member for member in snapshot.epoch.members}
-        disks = {(members[one].zone, disk["path"]): disk for one, disk in snapshot.disks.of_member.items()}
-        used = {
-            (one.zone, snapshot.disks.of_member[one.id]["path"])
-            for one in snapshot.answering
-            if one.id in snapshot.disks.of_member
+        disks = {
+            (members[member_id].zone, disk["path"]): disk
+            for member_id, disk in snapshot.disks.of_member.items()
+        }
+        in_use = {
+            (member.zone, snapshot.disks.of_member[member.id]["path"])
+            for member in snapshot.answering
+            if member.id in snapshot.disks.of_member
         }
         disks |= snapshot.disks.others
         for place, disk in disks.items():
             where, code = f"{place[1]} on {place[0]}", DISK_CODES.get(disk["state"])
-            if code and self._ailing.get(place) != code:
-                self._ailing[place] = code
+            if code and self._faulty_disks.get(place) != code:
+                self._faulty_disks[place] = code
                 level: Level = ERROR if disk["state"] == "failed" else WARNING
                 self._journal.note(level, DISK, code, f"{where}: {trouble(disk)}. {disk['remedy']}".rstrip())
-            elif not code and place in used and place in self._ailing:
-                del self._ailing[place]
+            elif not code and place in in_use and place in self._faulty_disks:
+                del self._faulty_disks[place]
                 self._journal.note(INFO, DISK, "disk_in_use", f"{where} is in use again")
-        self._ailing = {place: code for place, code in self._ailing.items() if place in disks}
+        self._faulty_disks = {place: code for place, code in self._faulty_disks.items() if place in disks}
 
-    def _backups(self, snapshot: Snapshot) -> None:
-        """Write one entry when a warning about a backup begins, and one when the backup has none left."""
-        before, self._troubled = self._troubled, {}
+    def _note_backups(self, snapshot: Snapshot) -> None:
+        """Write one entry when a backup gets a new warning, and one when it has none left."""
+        before, self._backup_warnings = self._backup_warnings, {}
         for backup in snapshot.backups:
-            warnings, known = backup.alert_warnings(), before.get(backup.name, [])
-            self._troubled[backup.name] = [one["code"] for one in warnings]
-            for one in warnings:
-                if one["code"] not in known:
-                    self._journal.note(WARNING, REPAIR, one["code"], one["message"])
-            if known and not warnings:
-                news = (
+            warnings, known_codes = backup.alert_warnings(), before.get(backup.name, [])
+            self._backup_warnings[backup.name] = [warning["code"] for warning in warnings]
+            for warning in warnings:
+                if warning["code"] not in known_codes:
+                    self._journal.note(WARNING, REPAIR, warning["code"], warning["message"])
+            if known_codes and not warnings:
+                state = (
                     f"is away, and {backup.covered_by} is up to date" if backup.covered_by else "works again"
                 )
-                self._journal.note(INFO, REPAIR, "backup_works", f"the backup {backup.name} {news}")
+                self._journal.note(INFO, REPAIR, "backup_works", f"the backup {backup.name} {state}")
 
-    def _clocks(self, snapshot: Snapshot) -> None:
-        """Write one entry when a clock's skew begins to exceed SKEW_S, and one when it is measured within SKEW_S again."""
+    def _note_clocks(self, snapshot: Snapshot) -> None:
+        """Write one entry when a member's clock is too far off, and one when it is right again."""
         names = {member.id: member.name for member in snapshot.epoch.members}
         for member, skew_s in snapshot.skews.items():
             if is_skewed(skew_s) and member not in self._skewed and member in names:

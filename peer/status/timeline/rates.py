@@ -1,4 +1,8 @@
-"""Requests per second of each peer since its previous answer. The time comes from the peer's own clock."""
+"""Turns the counters that each peer reports into rates per second, for the event `requests`.
+
+The interval is the difference between the peer's own uptimes in two reports, so network delays do not distort a
+rate.
+"""
 
 from __future__ import annotations
 
@@ -8,13 +12,13 @@ from peer.reports.records import Node, NodeRates, RequestsEvent
 from peer.reports.report import Report
 
 NO_REQUESTS = ("status ", "clients_gone", "idle_bodies", "events")
-"""Counters whose names begin with one of these do not count requests of clients."""
+"""Counters whose names have one of these prefixes do not count requests of clients."""
 REPAIR = ("hints", "anti-entropy", "recovery", "transition", "adoption", "scrub", "coder")
-"""Workers that restore or move copies. The other workers remove garbage."""
+"""The background workers that restore or move copies. Their queues make up the backlog."""
 
 
 def requests_in(counts: Mapping[str, int]) -> dict[str, int]:
-    """The counters of requests, by kind of request, from all counters of a peer."""
+    """Those of a peer's counters that count requests, by kind of request."""
     return {kind: count for kind, count in counts.items() if not kind.startswith(NO_REQUESTS)}
 
 
@@ -24,12 +28,11 @@ def errors_in(counts: Mapping[str, int]) -> int:
 
 
 class Rates:
-    """Computes rates from the counters that each peer reports, and keeps the last ones of each. The first rates are 0."""
+    """Remembers each peer's last counters, and computes rates from the next ones. A peer's first rates are 0."""
 
     def __init__(self) -> None:
-        self._last_counters: dict[
-            str, tuple[float, dict[str, int]]
-        ] = {}  # member -> its uptime, its counters
+        self._last_counters: dict[str, tuple[float, dict[str, int]]] = {}
+        """For each member, its uptime and its counters at the previous call."""
 
     def clear(self) -> None:
         """Forget all counters, so that the next rates are 0."""
@@ -37,23 +40,23 @@ class Rates:
 
     def event(self, time: str, nodes: Iterable[Node], infos: Mapping[str, Report]) -> RequestsEvent:
         """The rates since the previous call. `infos` has the reports of the peers that answered just now."""
-        shown = [self._of(node, infos.get(node["id"])) for node in nodes]
-        for gone in self._last_counters.keys() - {node["id"] for node in shown}:
-            del self._last_counters[gone]
+        node_rates = [self._node_rates(node, infos.get(node["id"])) for node in nodes]
+        for former_member in self._last_counters.keys() - {node["id"] for node in node_rates}:
+            del self._last_counters[former_member]
         return {
             "time": time,
-            "nodes": shown,
-            "all": _sum(node["all"] for node in shown),
-            "errors": _sum(node["errors"] for node in shown),
-            "bytes_in": _sum(node["bytes_in"] for node in shown),
-            "bytes_out": _sum(node["bytes_out"] for node in shown),
+            "nodes": node_rates,
+            "all": _sum(node["all"] for node in node_rates),
+            "errors": _sum(node["errors"] for node in node_rates),
+            "bytes_in": _sum(node["bytes_in"] for node in node_rates),
+            "bytes_out": _sum(node["bytes_out"] for node in node_rates),
             "backlog": sum(map(_backlog, infos.values())),
         }
 
-    def _of(self, node: Node, info: Report | None) -> NodeRates:
+    def _node_rates(self, node: Node, info: Report | None) -> NodeRates:
         if info is None:
             self._last_counters.pop(node["id"], None)
-        rates = self._rates(node["id"], info) if info is not None else {}
+        rates = self._advance(node["id"], info) if info is not None else {}
         kinds = (
             {kind: rates[kind] for kind in requests_in(info["requests"]) if rates[kind] > 0} if info else {}
         )
@@ -69,8 +72,8 @@ class Rates:
             "bytes_out": rates.get("bytes_out"),
         }
 
-    def _rates(self, member: str, info: Report) -> dict[str, float]:
-        """The rates of a peer's counters since the previous call, or since its restart; 0 at the first call."""
+    def _advance(self, member: str, info: Report) -> dict[str, float]:
+        """Store a peer's counters, and return their rates since the previous call, or since the peer's restart."""
         uptime_s = info["process"]["uptime_s"]
         requests = requests_in(info["requests"])
         counts = requests | {"errors": errors_in(info["requests"])} | dict(info.get("traffic", {}))
@@ -78,8 +81,8 @@ class Rates:
         if uptime_s < before_s:  # it was restarted
             before_s, before = 0.0, {}
         self._last_counters[member] = uptime_s, counts
-        passed_s = max(uptime_s - before_s, 0.001)
-        return {k: round((count - before.get(k, 0)) / passed_s, 1) for k, count in counts.items()}
+        elapsed_s = max(uptime_s - before_s, 0.001)
+        return {name: round((count - before.get(name, 0)) / elapsed_s, 1) for name, count in counts.items()}
 
 
 def _backlog(info: Report) -> int:
@@ -89,5 +92,4 @@ def _backlog(info: Report) -> int:
 
 
 def _sum(rates: Iterable[float | None]) -> float:
-    """The sum of the rates that are not None, rounded to one decimal."""
     return round(sum(rate for rate in rates if rate is not None), 1)

@@ -1,10 +1,10 @@
-"""Which disks, machines and links may fail.
+"""Computes for status how many more disks, machines and network links may fail. Start at `spread`.
 
-spread       how the table spreads copies over machines, and which machines may fail
-zones        the machines on which members really run
-seatmap      the same for the seats of a code, once for each epoch
-coding       with a code: what may fail by the seats, usable space, and the progress of recoding
-reach        who reaches whom, and what may fail for the peers that would remain
-links        the words for links that are cut or lose packets
-shared_rows  disks that hold the databases of several members
+spread       how copies are spread over machines, and how many members or machines may fail
+zones        finds members whose zone in the ring is not the machine on which they run
+seatmap      where the fragments of an erasure code are placed, computed once for each epoch
+coding       the status of erasure coding: tolerated failures, usable space, and the progress of recoding
+reach        which peers can reach each other, and how cut links lower the tolerance
+links        the health reasons and warnings about links that are cut or lose packets
+shared_rows  finds physical disks on which several members depend
 """

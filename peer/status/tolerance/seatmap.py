@@ -1,4 +1,12 @@
-"""The holders of all partitions, grouped so that `coding` judges a snapshot without reading every row. Pure."""
+"""Summarizes where one epoch (a version of the ring) places copies and erasure-coded fragments.
+
+Each partition has *owners*, which keep its metadata and small chunks as copies. With an erasure code it also has
+`width` *seats*, one for each fragment of its large chunks; the member in a seat is its *holder*. Any `k` fragments
+are enough to read a chunk.
+
+Status asks about failures far more often than the ring changes. So partitions with the same members are grouped once
+for each epoch, and `coding` evaluates the groups instead of thousands of partitions. This module does no I/O.
+"""
 
 from __future__ import annotations
 
@@ -13,57 +21,79 @@ from ring.epoch import Epoch
 
 
 class SeatMap:
-    """What follows from the tables of one epoch. Without a code, nothing is short of holders."""
+    """The placement of one epoch. Each `Spread` in it computes the failures that one kind of data tolerates.
+
+    Without a code, `k` and `width` are 0, and no partition lacks a holder.
+    """
 
     def __init__(self, epoch: Epoch, owners_of: Callable[[int], Owners]) -> None:
         self._epoch = epoch
         self._zones = {member.id: member.zone for member in (*epoch.everybody, *epoch.members)}
         self.k, self.width = (epoch.code.k, epoch.code.width) if epoch.code else (0, 0)
-        self._holders: dict[tuple[tuple[str, ...], ...], Counter[frozenset[str]]] = {}
+        self._holders_by_owners: dict[tuple[tuple[str, ...], ...], Counter[frozenset[str]]] = {}
+        """For each combination of owners, how many of its partitions have each set of holders."""
         for partition, row in enumerate(epoch.seats.rows if epoch.seats else ()):
-            self._holders.setdefault(owners_of(partition).sets, Counter())[frozenset(filter(None, row))] += 1
-        self.spread = Spread((one for some in self._holders.values() for one in some), self._zones, self.k)
-        self.as_copies = lru_cache(maxsize=2)(partial(_as_copies, epoch))  # a method would form a cycle
+            self._holders_by_owners.setdefault(owners_of(partition).sets, Counter())[
+                frozenset(filter(None, row))
+            ] += 1
+        self.spread = Spread(
+            (holders for counts in self._holders_by_owners.values() for holders in counts),
+            self._zones,
+            self.k,
+        )
+        """The spread of the fragments."""
+        # A cached bound method would form a reference cycle.
+        self.as_copies = lru_cache(maxsize=2)(partial(_count_stored_as_copies, epoch))
 
     @cached_property
     def copies(self) -> Spread:
-        """Of short chunks, where one good copy is enough to read them."""
+        """The spread of the chunks that are stored as copies. One good copy is enough to read them."""
         return Spread((self._epoch.previous or self._epoch.table).all_owners, self._zones, 1)
 
     @cached_property
     def heads(self) -> Spread:
-        """Of rows, which need a majority: in a joint epoch of the old owners and of the new."""
-        tables = [one for one in (self._epoch.previous, self._epoch.table) if one is not None]
-        return Spread((owners for one in tables for owners in one.all_owners), self._zones)
+        """The spread of the metadata. It needs a majority: during a ring change, of both the old and the new owners."""
+        tables = [table for table in (self._epoch.previous, self._epoch.table) if table is not None]
+        return Spread((owners for table in tables for owners in table.all_owners), self._zones)
 
     @cached_property
     def voters(self) -> Spread:
+        """The spread of the members that decide on ring changes."""
         return Spread([self._epoch.voters()], self._zones)
 
     @cached_property
     def offer(self) -> str:
+        """The suggestion to raise the number of replicas to five; "" if that would not help."""
         return forecast.offer(self._epoch)
 
     def hit(self, owners: Owners, short: frozenset[str], absent: frozenset[str]) -> tuple[int, int]:
-        """Of the partitions with these owners: how many lack a holder, and how many have fewer than k living ones."""
-        lacking = unreadable = 0
-        for holders, so_many in self._holders.get(owners.sets, {}).items():
+        """Count the partitions of these `owners` that failures affect.
+
+        Returns how many have a vacant seat or a holder in `short` (members that may lack fragments), and how many of
+        those are unreadable, because fewer than k holders remain without the `absent` members.
+        """
+        degraded = unreadable = 0
+        for holders, partitions in self._holders_by_owners.get(owners.sets, {}).items():
             if len(holders) < self.width or not short.isdisjoint(holders):
-                lacking += so_many
-                unreadable += so_many * (len(holders - absent) < self.k)
-        return lacking, unreadable
+                degraded += partitions
+                unreadable += partitions * (len(holders - absent) < self.k)
+        return degraded, unreadable
 
     def unreadable(self, absent: frozenset[str]) -> int:
+        """How many partitions have fewer than k holders without the `absent` members."""
         seats = self._epoch.seats
         return 0 if seats is None or self.spread.spare(absent) >= 0 else seats.unreadable(absent)
 
 
-def _as_copies(epoch: Epoch, refusing: frozenset[str]) -> int:
-    """How many partitions cannot get enough fragments (FRAG-2) without these members."""
+def _count_stored_as_copies(epoch: Epoch, refusing: frozenset[str]) -> int:
+    """How many partitions store new data as copies, because too few holders accept fragments (FRAG-2)."""
     rows = epoch.seats.rows if epoch.seats else ()
-    somewhere = {row: partition for partition, row in enumerate(rows)}
-    fails = {
-        row: not epoch.enough(at, [i for i, one in enumerate(row) if one and one not in refusing])
-        for row, at in somewhere.items()
+    # A row lists the holders of one partition. Many rows are equal, so each distinct row is checked only once.
+    example_partition = {row: partition for partition, row in enumerate(rows)}
+    has_too_few = {
+        row: not epoch.enough(
+            partition, [index for index, holder in enumerate(row) if holder and holder not in refusing]
+        )
+        for row, partition in example_partition.items()
     }
-    return sum(map(fails.__getitem__, rows))
+    return sum(map(has_too_few.__getitem__, rows))

@@ -1,6 +1,9 @@
-"""How a table spreads the copies over machines, and which machines may fail. Pure. A machine is a zone.
+"""Computes how many members or machines may fail before some partition has too few copies.
 
-Counts of peers cannot tell this: two of three copies may lie on one machine, and a dead disk costs only its partitions.
+Each partition of the data is stored on a few members, its *owners*, and needs a majority of them. Counting the
+living peers is not enough: two of three copies may be on one machine, and a dead disk affects only its own
+partitions. So this module checks every distinct set of owners. A machine is what the ring calls a zone. The module
+does no I/O.
 """
 
 from __future__ import annotations
@@ -14,83 +17,88 @@ from ring.epoch import Epoch
 
 
 def for_good(epoch: Epoch, absent: Collection[str], may_fail: int, noun: str = "disk") -> str:
-    """Says so if fewer than `may_fail` members may be lost for good, because too few voters would be left to replace
-    them (LOSS-1); else ""."""
+    """A clause such as "only 1 disk may be lost for good"; "" if all `may_fail` members may be lost permanently.
+
+    To replace a lost member, the ring needs a majority of its voters, the members that decide on ring changes
+    (LOSS-1). So fewer members may be lost permanently than may be down for a while. `absent` are down already.
+    """
     voters = epoch.voters()
-    return fewer(max(0, sum(one not in absent for one in voters) - len(voters) // 2 - 1), may_fail, noun)
+    return fewer(max(0, sum(voter not in absent for voter in voters) - len(voters) // 2 - 1), may_fail, noun)
 
 
 def fewer(survived: int, may_fail: int, noun: str) -> str:
-    """Such as "only 1 disk may be lost for good"; "" unless that is fewer than `may_fail`."""
-    some = f"only {counted(survived, noun)}" if survived else f"no further {noun}"
-    return f"{some} may be lost for good" if survived < may_fail else ""
+    """A clause such as "only 1 disk may be lost for good"; "" unless `survived` is less than `may_fail`."""
+    subject = f"only {counted(survived, noun)}" if survived else f"no further {noun}"
+    return f"{subject} may be lost for good" if survived < may_fail else ""
 
 
 class Margin(NamedTuple):
-    """What may fail while every partition keeps a majority of usable owners."""
+    """Which machines may fail while every partition keeps enough usable owners."""
 
     machines: int
-    """Any so many machines; -1 if a partition lacks that majority already."""
+    """This many machines may fail, whichever they are; -1 if a partition has too few owners already."""
     needed: frozenset[str]
-    """The machines without which some partition lacks it."""
+    """The machines that must not fail: without any one of them, some partition has too few owners."""
 
 
 class Spread:
-    """The distinct sets of owners in the tables of an epoch, and the machine of each owner.
+    """The distinct sets of owners in a ring, and the machine of each owner.
 
-    With `least`, so many of each set are needed, not a majority: k of the holders of fragments.
+    Each set needs a majority of its members, or `least` of them if that is given. For example, an erasure code needs
+    k of the members that hold a partition's fragments.
     """
 
     def __init__(self, sets: Iterable[Iterable[str]], machine_of: Mapping[str, str], least: int = 0) -> None:
-        self._least = least
+        self._fixed_quorum = least
         self._sets = {frozenset(owners) for owners in sets}
         self._machine_of = machine_of
-        self._margins: dict[frozenset[str], tuple[Margin, int]] = {}
+        self._cache: dict[frozenset[str], tuple[Margin, int]] = {}
         self.owners = frozenset().union(*self._sets)
         self.machines = frozenset(machine_of[owner] for owner in self.owners)
-        """Those that own something."""
+        """The machines that own at least one partition."""
         self.max_copies: dict[str, int] = {}
-        """By machine, the most copies of one partition that it holds."""
+        """For each machine, the largest number of copies that it holds of any one partition."""
         for owners in self._sets:
             for machine, copies in Counter(machine_of[owner] for owner in owners).items():
                 self.max_copies[machine] = max(copies, self.max_copies.get(machine, 0))
 
     @classmethod
     def after(cls, epoch: Epoch) -> Spread:
-        """That of the epoch's own table, without the former owners of a joint epoch."""
+        """The spread once a ring change under way is complete: the former owners are ignored."""
         return cls(epoch.table.all_owners, {member.id: member.zone for member in epoch.members})
 
     def margin(self, unusable: Collection[str] = ()) -> Margin:
-        """The margin if these members do not count."""
-        return self._judged(unusable)[0]
+        """Which machines may fail, given that the `unusable` members have failed already."""
+        return self._margin_and_spare(unusable)[0]
 
     def spare(self, unusable: Collection[str] = ()) -> int:
-        """How many more members may fail, whichever they are; below 0 if a set has too few already."""
-        return self._judged(unusable)[1]
+        """How many members may fail in addition to `unusable`; negative if a set has too few already."""
+        return self._margin_and_spare(unusable)[1]
 
-    def _judged(self, unusable: Collection[str]) -> tuple[Margin, int]:
-        key = self.owners.intersection(unusable)
-        if key not in self._margins:
-            if len(self._margins) >= 32:
-                self._margins.clear()
-            spare = min((len(owners - key) - self._needs(owners) for owners in self._sets), default=0)
-            self._margins[key] = self._margin(key), spare
-        return self._margins[key]
+    def _margin_and_spare(self, unusable: Collection[str]) -> tuple[Margin, int]:
+        failed = self.owners.intersection(unusable)
+        if failed not in self._cache:
+            if len(self._cache) >= 32:
+                self._cache.clear()
+            spare = min((len(owners - failed) - self._quorum(owners) for owners in self._sets), default=0)
+            self._cache[failed] = self._compute_margin(failed), spare
+        return self._cache[failed]
 
-    def _needs(self, owners: Collection[str]) -> int:
-        return self._least or len(owners) // 2 + 1
+    def _quorum(self, owners: Collection[str]) -> int:
+        return self._fixed_quorum or len(owners) // 2 + 1
 
-    def _margin(self, unusable: frozenset[str]) -> Margin:
-        least, needed = len(self.machines), set[str]()
+    def _compute_margin(self, unusable: frozenset[str]) -> Margin:
+        may_fail, needed = len(self.machines), set[str]()
         for owners in self._sets:
-            held = Counter(self._machine_of[owner] for owner in owners - unusable)
-            spare = held.total() - self._needs(owners)
+            copies_by_machine = Counter(self._machine_of[owner] for owner in owners - unusable)
+            spare = copies_by_machine.total() - self._quorum(owners)
             if spare < 0:
                 return Margin(-1, frozenset(self._machine_of.values()))
-            needed.update(machine for machine, copies in held.items() if copies > spare)
-            for failed, (_, copies) in enumerate(held.most_common()):
+            needed.update(machine for machine, copies in copies_by_machine.items() if copies > spare)
+            # The worst case is that the machines with the most copies fail first.
+            for failed, (_, copies) in enumerate(copies_by_machine.most_common()):
                 spare -= copies
                 if spare < 0:
-                    least = min(least, failed)
+                    may_fail = min(may_fail, failed)
                     break
-        return Margin(least, frozenset(needed))
+        return Margin(may_fail, frozenset(needed))

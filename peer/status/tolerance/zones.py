@@ -1,7 +1,13 @@
-"""The machines on which members really run, where their zones in the ring say otherwise. Pure.
+"""Finds members whose zone in the ring is not the machine on which they really run.
 
-ZONE-1  The disks of one `atoll serve` are on one machine. A member whose zone is not that machine's name is a *stray*.
-ZONE-2  Two `atoll serve` with one name are two machines, unless they share an address, or the operator chose the name.
+The ring spreads copies over zones, and normally each machine is one zone. That stops being true if a disk is moved
+to another machine, or if two machines have the same host name. Status must count real machines, or it would promise
+that a machine may fail when it may not. This module does no I/O.
+
+ZONE-1  All disks of one `atoll serve` are on one machine. A member whose zone is not the name of that machine is a
+    *stray*.
+ZONE-2  Two `atoll serve` processes with the same name are two machines, unless they share an address or the operator
+    chose the name.
 """
 
 from __future__ import annotations
@@ -18,23 +24,27 @@ from ring.members import Member
 
 @dataclass(frozen=True, kw_only=True)
 class RealZonesEpoch(Epoch):
-    """`ring` with the real machines as zones, for status only."""
+    """A copy of the epoch `ring` in which each member's zone is its real machine. Only status uses it."""
 
     ring: Epoch
     strays: Mapping[str, str]
+    """The real machine of each stray, by member id."""
 
     @classmethod
     def from_ring(cls, ring: Epoch, strays: Mapping[str, str]) -> RealZonesEpoch:
         values = {field.name: getattr(ring, field.name) for field in fields(Epoch) if field.init}
-        values["members"] = [replace(one, zone=strays.get(one.id, one.zone)) for one in ring.members]
+        values["members"] = [
+            replace(member, zone=strays.get(member.id, member.zone)) for member in ring.members
+        ]
         return cls(**values, ring=ring, strays=strays)
 
     def voters(self) -> tuple[str, ...]:
+        """The voters depend on the zones, so they must come from the unchanged ring."""
         return self.ring.voters()
 
     @cached_property
     def rezoned(self) -> Epoch:
-        """The ring after `atoll node set --zone` for all strays."""
+        """The next epoch if all strays were given their real zones, as by `atoll node set --zone`."""
         return replace(rebalanced(replace(self.ring, members=self.members)), number=self.number + 1)
 
 
