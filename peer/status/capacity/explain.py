@@ -59,20 +59,16 @@ ext4 reserves 5 % for root by default. It also keeps up to 2 % for itself, which
 
 def describe_space(snapshot: Snapshot) -> tuple[Space, list[Reason]]:
     """Return the table, and a note about unfinished uploads older than a week if there are any."""
-    breakdown = break_down(
-        snapshot.epoch, {member.id: snapshot.info(member.id) for member in snapshot.answering}
-    )
+    reports = {member.id: snapshot.info(member.id) for member in snapshot.answering}
+    breakdown = break_down(snapshot.epoch, reports)
     if isinstance(breakdown, WhyUnknown):
         return {"total_bytes": 0, "rows": [], "caveat": UNKNOWN[breakdown]}, []
     extra_hints, rows = _extra_hints(breakdown, snapshot.epoch), list[SpaceRow]()
     for code, size in breakdown.rows._asdict().items():
         title, hint = ROWS[code]
         rows.append({"code": code, "title": title, "bytes": size, "hint": hint + extra_hints.get(code, "")})
-    return {
-        "total_bytes": sum(breakdown.rows),
-        "rows": rows,
-        "caveat": _caveat(breakdown, snapshot),
-    }, _stale_upload_notes(breakdown)
+    table: Space = {"total_bytes": sum(breakdown.rows), "rows": rows, "caveat": _caveat(breakdown, snapshot)}
+    return table, _stale_upload_notes(breakdown)
 
 
 def _extra_hints(breakdown: Breakdown, epoch: Epoch) -> dict[str, str]:
@@ -100,12 +96,8 @@ def _caveat(breakdown: Breakdown, snapshot: Snapshot) -> str:
     is_recoding = any(
         coding["copy_bytes"] or coding["misplaced"] for coding in map(snapshot.coding, answering) if coding
     )
-    if (
-        snapshot.lacking_copies
-        or moves(snapshot)
-        or is_recoding
-        or not all(map(snapshot.has_counted_misplaced, answering))
-    ):
+    is_counting = not all(map(snapshot.has_counted_misplaced, answering))
+    if snapshot.lacking_copies or moves(snapshot) or is_recoding or is_counting:
         return "Approximate while data is repaired, moved or recoded."
     return "" if breakdown.counted else "Approximate: some deleted data may not be counted as such yet."
 

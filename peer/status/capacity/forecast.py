@@ -106,18 +106,15 @@ def writes(base: Epoch, wanted: Epoch, data: Stored) -> Writes:
     moved = list(moves(base.table, wanted.table))
     touched, copies = {move.partition for move in moved}, Counter(move.target for move in moved)
     fragments, large = Counter[str](), data.copies + data.coded
-    if wanted.seats is not None:
+    if wanted.seats is not None:  # new owners get small chunks, and members with new seats get fragments
         k = wanted.seats.code.k
         for partition, row in enumerate(wanted.seats.rows):
             for index, holder in enumerate(row):
                 if holder is not None and not base.is_seat(holder, partition, k, index):
                     touched.add(partition)
                     fragments[holder] += 1
-        sizes = {
-            member.id: copies[member.id] * data.small + fragments[member.id] * large / k
-            for member in wanted.members
-        }
-    elif base.seats is not None:
+        sizes = {peer: copies[peer] * data.small + fragments[peer] * large / k for peer in copies | fragments}
+    elif base.seats is not None:  # the code is turned off, so all owners get copies of the coded chunks
         touched = set(range(wanted.table.partitions))
         copies = Counter({owner: wanted.table.partitions_of(owner) for owner in wanted.table.member_ids})
         sizes = {owner: count * data.coded for owner, count in copies.items()}
@@ -126,14 +123,8 @@ def writes(base: Epoch, wanted: Epoch, data: Stored) -> Writes:
     gains: list[Gain] = []
     for member in sorted(wanted.members, key=lambda member: member.name):
         if copies[member.id] or fragments[member.id]:
-            gains.append(
-                {
-                    "id": member.id,
-                    "name": member.name,
-                    "copies": copies[member.id],
-                    "bytes": round(sizes[member.id]),
-                }
-            )
+            size = round(sizes[member.id])
+            gains.append({"id": member.id, "name": member.name, "copies": copies[member.id], "bytes": size})
             if wanted.seats is not None:
                 gains[-1]["fragments"] = fragments[member.id]
     return Writes(len(touched), gains)

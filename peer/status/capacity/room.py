@@ -43,9 +43,8 @@ def spare_bytes(reports: Mapping[str, Report]) -> dict[str, int]:
             spare = max(0, storage["room_bytes"] - report.get("used_bytes", 0))
             # Space that this member is about to release, or has preallocated, is not shared with the others.
             exclusive = min(spare, storage.get("dying_bytes", 0) + storage.get("preallocated_bytes", 0))
-            spare_by_member[member] = exclusive + (spare - exclusive) // (
-                members_on[system] if (system := report.get("file_system")) else 1
-            )
+            sharers = members_on[system] if (system := report.get("file_system")) else 1
+            spare_by_member[member] = exclusive + (spare - exclusive) // sharers
     return spare_by_member
 
 
@@ -61,10 +60,9 @@ def free_bytes(epoch: Epoch, reports: Mapping[str, Report]) -> dict[str, int]:
     spare, free = spare_bytes({member.id: reports.get(member.id, {}) for member in epoch.members}), {}
     for member in epoch.members:
         if member.id in spare:
-            capacity = reports[member.id]["storage"].get("capacity_bytes", member.weight)
-            below_capacity = (
-                0 if reports[member.id].get("full") else capacity - reports[member.id].get("used_bytes", 0)
-            )
+            report = reports[member.id]
+            capacity = report["storage"].get("capacity_bytes", member.weight)
+            below_capacity = 0 if report.get("full") else capacity - report.get("used_bytes", 0)
             free[member.id] = coarse(max(0, min(spare[member.id], below_capacity)))
     return free
 
@@ -76,9 +74,8 @@ def of_cluster(epoch: Epoch, free: Mapping[str, int], out: Collection[str] = ())
     """
     if not free:
         return None
-    size = coarse(
-        _bytes_that_fit(replace(epoch, seats=None) if _cannot_code(epoch, out) else epoch, free, out)
-    )
+    placement = replace(epoch, seats=None) if _cannot_code(epoch, out) else epoch
+    size = coarse(_bytes_that_fit(placement, free, out))
     machines = _limiting_machines(epoch, free)
     cause = machines and f" with {epoch.table.width} copies, limited by {machines}"
     if size < 1 << 20:

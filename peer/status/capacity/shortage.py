@@ -33,7 +33,7 @@ def _estimate_load(snapshot: Snapshot) -> Load:
     epoch = snapshot.epoch
     data = forecast.stored(epoch, {member.id: snapshot.info(member.id) for member in snapshot.answering})
     scales = {
-        member.id: snapshot.info(member.id).get("used_bytes", 0) / expected
+        member.id: _used_bytes(snapshot, member.id) / expected
         for member in snapshot.answering
         if (expected := data.of(member.id, epoch))
     }
@@ -60,13 +60,10 @@ def free_after_moves(snapshot: Snapshot) -> dict[str, int]:
     """Each member's free bytes once it has fetched the data that it still lacks, by id."""
     epoch, free = snapshot.epoch, room.free_bytes(snapshot.epoch, snapshot.infos)
     if fetching := free.keys() & (snapshot.lacking_fragments | epoch.joining):
-        expected = _estimate_load(snapshot).spread(
-            [member for member in epoch.members if member.state == ACTIVE]
-        )
+        active = [member for member in epoch.members if member.state == ACTIVE]
+        expected = _estimate_load(snapshot).spread(active)
         for member_id in fetching:
-            to_fetch = max(
-                0, round(expected.get(member_id, 0)) - snapshot.info(member_id).get("used_bytes", 0)
-            )
+            to_fetch = max(0, round(expected.get(member_id, 0)) - _used_bytes(snapshot, member_id))
             free[member_id] = max(0, free[member_id] - to_fetch)
     return free
 
@@ -92,31 +89,53 @@ def steps_for_room(snapshot: Snapshot) -> list[Step]:
     epoch, free = snapshot.epoch, room.free_bytes(snapshot.epoch, snapshot.infos)
     if not (free and snapshot.disks.of_member):
         return []
-    rooms = {one: one.weight for one in epoch.members if one.state == ACTIVE}
-    used = {one: snapshot.info(one.id).get("used_bytes", 0) for one in rooms if one.id in free}
-    for one, size in used.items():
-        info = snapshot.info(one.id)
-        rooms[one] = min(
-            size + free[one.id] + _bytes_being_freed(snapshot, one), info["storage"]["room_bytes"]
-        )
+    rooms = {member: _room_of(snapshot, member, free) for member in epoch.members if member.state == ACTIVE}
     load = _estimate_load(snapshot)._replace(replicas=max(epoch.replicas, epoch.wanted_replicas))
-    due = load.spread(list(rooms))
-    tight = [one for one, size in used.items() if max(size, due[one.id]) >= TARGET_FILL * rooms[one]]
-    regained, steps = dict(rooms), list[Step]()
-    for one in in_order([one for one in used if one in tight or _bytes_being_freed(snapshot, one)]):
-        if unused := _step_to_reclaim(snapshot, one, rooms[one]):
-            first, regained[one] = unused
-            steps += [first] * (first not in steps)
-    disks = _new_disk_steps(snapshot, load, rooms)
-    if steps:
-        return either(steps + _new_disk_steps(snapshot, load, regained), "you cannot spare that space", disks)
-    frees = any(_bytes_being_freed(snapshot, one) for one in used if one not in tight)
-    if _is_data_moving(snapshot) or (
-        not disks and (frees or any(_is_shedding(snapshot, one.id) for one in tight))
-    ):
+    expected = load.spread(list(rooms))
+    reporting = [member for member in rooms if member.id in free]
+    tight = [
+        member
+        for member in reporting
+        if max(_used_bytes(snapshot, member.id), expected[member.id]) >= TARGET_FILL * rooms[member]
+    ]
+    # These members are full only until their file systems have got deleted space back.
+    freeing = [member for member in reporting if member not in tight and _bytes_being_freed(snapshot, member)]
+
+    reclaim, larger_rooms = _steps_to_reclaim(snapshot, tight + freeing, rooms)
+    add_disks = _new_disk_steps(snapshot, load, rooms)
+    if reclaim:
+        reclaim += _new_disk_steps(snapshot, load, larger_rooms)
+        return either(reclaim, "you cannot spare that space", add_disks)
+    is_space_returning = freeing or any(_is_shedding(snapshot, member.id) for member in tight)
+    if _is_data_moving(snapshot) or (is_space_returning and not add_disks):
         return [WAIT]
-    disks = _offer_fewer_copies(snapshot, load, rooms, disks)
-    return disks and either(disks, "you would rather store less", [step("delete")])
+    add_disks = _offer_fewer_copies(snapshot, load, rooms, add_disks)
+    return add_disks and either(add_disks, "you would rather store less", [step("delete")])
+
+
+def _room_of(snapshot: Snapshot, member: Member, free: Mapping[str, int]) -> int:
+    """The member's room. If it has not reported its free space, that is its weight: its capacity in the ring."""
+    if member.id not in free:
+        return member.weight
+    available = _used_bytes(snapshot, member.id) + free[member.id] + _bytes_being_freed(snapshot, member)
+    return min(available, snapshot.info(member.id)["storage"]["room_bytes"])
+
+
+def _used_bytes(snapshot: Snapshot, member: str) -> int:
+    return snapshot.info(member).get("used_bytes", 0)
+
+
+def _steps_to_reclaim(
+    snapshot: Snapshot, members: list[Member], rooms: Mapping[Member, int]
+) -> tuple[list[Step], dict[Member, int]]:
+    """The steps that give these members more of their own disks, and the rooms of all members afterwards."""
+    steps, larger_rooms = list[Step](), dict(rooms)
+    for member in in_order(members):
+        if reclaimable := _step_to_reclaim(snapshot, member, rooms[member]):
+            next_step, larger_rooms[member] = reclaimable
+            if next_step not in steps:
+                steps.append(next_step)
+    return steps, larger_rooms
 
 
 def _offer_fewer_copies(
@@ -182,9 +201,8 @@ def _step_to_reclaim(snapshot: Snapshot, member: Member, present_room: int) -> t
     possible_room = _room_on_disk(int(MIN_USABLE_FRACTION * size)) // sharers
     # What is full may be a separate disk for the member's database, reported as (file system, path).
     if (database_disk := info.get("rows_apart")) and not info.get("takes_rows"):
-        return step(
-            "free", machine=member.zone, path=database_disk[1], purpose=MOVE_OTHER_FILES
-        ), possible_room
+        _, path = database_disk
+        return step("free", machine=member.zone, path=path, purpose=MOVE_OTHER_FILES), possible_room
     if present_room >= TARGET_FILL * possible_room:
         return None
     if 0 < room.capacity_of(info) < storage["room_bytes"]:
@@ -208,9 +226,8 @@ def _new_disk_steps(snapshot: Snapshot, load: Load, rooms: Mapping[Member, int])
         # The --capacity of a machine also limits its new disks.
         limit = room.capacity_of(snapshot.info(model.id))
         size = max(MIN_DISK_BYTES, limit + 2 * floor_bytes(limit) if limit else model.weight)
-        if (
-            added := disks_needed(load, rounded_rooms, limit or size, limit or _room_on_disk(size))
-        ) is not None:
-            plans.append((added.total(), size, sorted(added.items())))
+        disks_by_zone = disks_needed(load, rounded_rooms, limit or size, limit or _room_on_disk(size))
+        if disks_by_zone is not None:
+            plans.append((disks_by_zone.total(), size, sorted(disks_by_zone.items())))
     _, size, zones = min(plans, default=(0, 0, []))
     return [step("add_disks", machine=zone, count=count, bytes=size) for zone, count in zones]

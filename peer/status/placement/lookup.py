@@ -28,6 +28,7 @@ from peer.replication.replica import Replica
 from peer.reports import records
 from peer.status.members import Snapshot
 from peer.status.node_status import ACT, FINE, MIND
+from ring.epoch import Epoch
 from ring.hashing import partition_of
 
 CHUNKS_MOST = 100
@@ -220,45 +221,64 @@ class Lookup:
 
 
 def with_fragments(chunk: records.Chunk, snapshot: Snapshot, located: Located) -> records.Chunk:
-    """The chunk with its `fragments` and `standing`, if it has or should have any."""
+    """Add the chunk's `fragments` and its status, `standing`, unless it neither has nor should have fragments."""
     epoch, partition = snapshot.epoch, chunk["partition"]
-    there = sorted((k, index, member) for member, some in located.items() for k, index in some)
-    fragments: list[records.Fragment] = [
+    existing = sorted((k, index, member) for member, held in located.items() for k, index in held)
+    misplaced: list[records.Fragment] = [
         {"k": k, "index": index, "node": _copy_record(snapshot, member, True), "misplaced": True}
-        for k, index, member in there
+        for k, index, member in existing
         if not epoch.is_seat(member, partition, k, index)
     ]
-    seated: list[records.Fragment] = []
-    if epoch.seats is not None and (epoch.coded(chunk["size"]) or len(fragments) < len(there)):
-        k = epoch.seats.code.k
-        for index, holder in enumerate(epoch.seats.holders(partition)):
-            holds = (k, index) in located[holder] if holder and holder in located else None
-            node = None if holder is None else _copy_record(snapshot, holder, holds)
-            seated.append({"k": k, "index": index, "node": node, "misplaced": False})
-    if not (seated or fragments):
+    filled_seats = len(existing) - len(misplaced)
+    seats = _seat_records(snapshot, partition, located) if epoch.coded(chunk["size"]) or filled_seats else []
+    if not (seats or misplaced):
         return chunk
-    copies = sum(bool(one["holds"]) for one in chunk["copies"])
-    in_seats = len(there) - len(fragments)
-    needs = {k: k - len({index for other, index, _ in there if other == k}) for k, _, _ in there}
-    readable = any(lacking <= 0 for lacking in needs.values())
+    has_copies = any(copy["holds"] for copy in chunk["copies"])
     standing: records.ChunkStanding
-    if seated and in_seats == len(seated):
+    if seats and filled_seats == len(seats):
         standing = {"word": str(epoch.code), "look": FINE}
-    elif copies:
-        word = counted(copies, "copy", "copies") + (", to be coded" if seated else "")
-        word += _fallback_remark(chunk, epoch.table.owners(partition))
-        standing = {"word": word, "look": FINE if copies >= epoch.table.width else MIND}
-    elif not readable:
-        standing = {"word": f"unreadable: {counted(len(there), 'fragment')} found", "look": ACT}
-    elif fragments:
-        standing = {
-            "word": "to be moved" if seated and seated[0]["k"] in needs else "to be recoded",
-            "look": MIND,
-        }
+    elif has_copies:
+        standing = _status_as_copies(chunk, epoch, is_to_be_coded=bool(seats))
     else:
-        standing = {"word": f"{in_seats} of {len(seated)} fragments", "look": MIND}
-    shown = chunk["copies"] if copies or not there else []
-    return chunk | {"copies": shown, "fragments": seated + fragments, "standing": standing}
+        standing = _status_as_fragments(existing, seats, filled_seats)
+    # The owners of a chunk that exists only as fragments are not expected to have copies.
+    copies = chunk["copies"] if has_copies or not existing else []
+    return chunk | {"copies": copies, "fragments": seats + misplaced, "standing": standing}
+
+
+def _seat_records(snapshot: Snapshot, partition: int, located: Located) -> list[records.Fragment]:
+    """One record for each seat of the partition, which shows whether its member holds the fragment."""
+    if (seats := snapshot.epoch.seats) is None:
+        return []
+    k, fragments = seats.code.k, list[records.Fragment]()
+    for index, holder in enumerate(seats.holders(partition)):
+        holds = (k, index) in located[holder] if holder and holder in located else None
+        node = None if holder is None else _copy_record(snapshot, holder, holds)
+        fragments.append({"k": k, "index": index, "node": node, "misplaced": False})
+    return fragments
+
+
+def _status_as_copies(chunk: records.Chunk, epoch: Epoch, *, is_to_be_coded: bool) -> records.ChunkStanding:
+    copies = sum(bool(copy["holds"]) for copy in chunk["copies"])
+    text = counted(copies, "copy", "copies") + (", to be coded" if is_to_be_coded else "")
+    text += _fallback_remark(chunk, epoch.table.owners(chunk["partition"]))
+    return {"word": text, "look": FINE if copies >= epoch.table.width else MIND}
+
+
+def _status_as_fragments(
+    existing: Sequence[tuple[int, int, str]], seats: Sequence[records.Fragment], filled_seats: int
+) -> records.ChunkStanding:
+    """The status of a chunk without copies whose seats are not all filled. `existing` has (k, index, member)."""
+    # During recoding there are fragments of several codes. Reading needs k different ones of the same code.
+    indices_by_k: dict[int, set[int]] = {}
+    for k, index, _ in existing:
+        indices_by_k.setdefault(k, set()).add(index)
+    if all(len(indices) < k for k, indices in indices_by_k.items()):
+        return {"word": f"unreadable: {counted(len(existing), 'fragment')} found", "look": ACT}
+    if filled_seats == len(existing):
+        return {"word": f"{filled_seats} of {len(seats)} fragments", "look": MIND}
+    has_present_code = seats and seats[0]["k"] in indices_by_k
+    return {"word": "to be moved" if has_present_code else "to be recoded", "look": MIND}
 
 
 def _fallback_remark(chunk: records.Chunk, owners: Collection[str]) -> str:

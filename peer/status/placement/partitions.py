@@ -214,11 +214,8 @@ class Ranking:
     def update(self, ring: Ring, nodes: Iterable[Node]) -> None:
         table, standing = table_of(ring, self.table), standing_of(nodes)
         if table is not self.table or standing != self._standing:
-            self.table, self._standing, self._ranks_without_pending = (
-                table,
-                standing,
-                ranks_of(table, standing),
-            )
+            self._ranks_without_pending = ranks_of(table, standing)
+            self.table, self._standing = table, standing
         self.pending = frozenset(pending_in(ring, table.partitions))
         self.ranks = with_pending(self._ranks_without_pending, self.pending)
 
@@ -234,12 +231,9 @@ def ranks_of(table: Ownership, standing: Standing) -> bytes:
         for partition in table.changed:
             ranks[partition] = _at_least(MOVED, max(ranks[partition], former[partition]))
     if table.seats is not None:
-        counts = zip(
-            _count_per_partition(table.seats, standing.voting),
-            _count_per_partition(table.seats, standing.whole),
-            strict=True,
-        )
-        for partition, (living, intact) in enumerate(counts):
+        living_holders = _count_per_partition(table.seats, standing.voting)
+        intact_holders = _count_per_partition(table.seats, standing.whole)
+        for partition, (living, intact) in enumerate(zip(living_holders, intact_holders, strict=True)):
             if intact < table.seats.width:
                 ranks[partition] = _at_least(UNAVAILABLE if living < table.k else DEGRADED, ranks[partition])
     return bytes(ranks)
@@ -271,10 +265,10 @@ def _ranks_by_table(owners: Owners, standing: Standing) -> bytearray:
     """
     live, half = _count_per_partition(owners, standing.whole), owners.width // 2
     votes = live if standing.voting == standing.whole else _count_per_partition(owners, standing.voting)
-    width, max_live = owners.width, WIDTH_MOST
+    width = owners.width
     # `translate` maps every count to its rank at once, which is much faster than a loop over the partitions.
     ranks = live.translate(
-        bytes(_rank(FULL if count == width else DEGRADED, min(count, max_live)) for count in range(256))
+        bytes(_rank(FULL if count == width else DEGRADED, min(count, WIDTH_MOST)) for count in range(256))
     )
     for partition, count in enumerate(votes):
         if count <= half:

@@ -45,10 +45,8 @@ async def watch(replica: Replica, view: View, board: Board, zone: str) -> None:
     last_seen: object = None
     due_s = pause_s = 0.0
     while (zones := {member.id: member.zone for member in replica.epoch.everybody}).get(replica.me) == zone:
-        # Living members that are in this zone, but do not run on this machine.
-        elsewhere = {
-            member_id for member_id in zones if zones[member_id] == zone and view.is_living(member_id)
-        } - set(board.members())
+        in_zone = {member for member in zones if zones[member] == zone and view.is_living(member)}
+        elsewhere = in_zone - set(board.members())  # in this zone, but on another machine
         is_stray = replica.me in replica.strays or board.notice().machine[0] != zone
         if is_stray or (zones, elsewhere) != last_seen:
             last_seen, due_s, pause_s = (zones, elsewhere), replica.env.now(), POLL_INTERVAL_S
@@ -62,11 +60,9 @@ async def watch(replica: Replica, view: View, board: Board, zone: str) -> None:
 async def rezone(replica: Replica, snapshot: Snapshot) -> None:
     """Propose the real zones for all strays, if this peer is one of them and ZONE-3 allows it."""
     epoch = snapshot.epoch
-    if (
-        not isinstance(epoch, RealZonesEpoch)
-        or replica.me not in epoch.strays
-        or _is_unsafe_to_change(snapshot)
-    ):
+    if not isinstance(epoch, RealZonesEpoch) or replica.me not in epoch.strays:
+        return
+    if _is_unsafe_to_change(snapshot):
         return
     strays = (member for member in epoch.ring.members if member.id in epoch.strays)
     unchanged_since_start = all(

@@ -201,10 +201,8 @@ class RingAdmin:
             differs = (wanted.members, wanted.replicas) != (base.members, base.replicas)
             afterwards = self._view.describe_tolerance_after(wanted) if differs else ""
             planned = plans.judged(planned, nodes, wanted.replicas, leaving, afterwards=afterwards)
-        outlook = planned["outlook"]
-        outlook["afterwards"] = " ".join(
-            [outlook["afterwards"], *self._backup_warnings(base, wanted)]
-        ).strip()
+        outlook, warnings = planned["outlook"], self._backup_warnings(base, wanted)
+        outlook["afterwards"] = " ".join([outlook["afterwards"], *warnings]).strip()
         if plan:
             return planned
         new_epoch = await (make(base) if make is not None else self._replica.change_ring(change))
@@ -366,18 +364,16 @@ class RingAdmin:
         if not risk and base.unsettled and len(dead) > 1:
             risk = "Several peers are down while fragments are being moved or recoded"
         snapshot = self._view.snapshot()
-        if not risk and any(
-            snapshot.info(member.id).get("healing", {}).get("missing") for member in snapshot.answering
-        ):
+        reports = (snapshot.info(member.id) for member in snapshot.answering)
+        if not risk and any(report.get("healing", {}).get("missing") for report in reports):
             risk = "Chunks are missing"
         if removed and risk:
             yield (
                 f"{risk}: without {names(removed)}, large objects may be lost for good."
                 " Start what is down first, if you can."
             )
-        if base.code != wanted.code and (
-            down := [member.name for member in dead.values() if member.state == ACTIVE]
-        ):
+        down = [member.name for member in dead.values() if member.state == ACTIVE]
+        if down and base.code != wanted.code:
             yield f"Recoding cannot end without {names(down)}: start or remove what is down."
 
 

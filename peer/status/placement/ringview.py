@@ -74,14 +74,8 @@ def _static_part(epoch: Epoch) -> records.Ring:
     """The part of the answer that is constant within an epoch: all but `upgrade_to` and `pending`."""
     table, before = epoch.table, epoch.previous
     names = {member.id: member.name for member in epoch.everybody}
-    ids = sorted(
-        {
-            member_id
-            for placement in (table, before, epoch.seats)
-            if placement is not None
-            for member_id in placement.member_ids
-        }
-    )
+    placements = [placement for placement in (table, before, epoch.seats) if placement is not None]
+    ids = sorted({member for placement in placements for member in placement.member_ids})
     ring: records.Ring = {
         "epoch": epoch_of(epoch),
         "format_level": epoch.format_level,

@@ -93,11 +93,7 @@ def measured(snapshot: Snapshot) -> forecast.Stored | None:
     """Estimate the stored data from the members that have all their copies; None while that is unreliable (GROW-1)."""
     epoch = snapshot.epoch
     complete = [member.id for member in snapshot.answering if member.id not in snapshot.lacking_copies]
-    reports = {
-        member_id: snapshot.info(member_id)
-        for member_id in complete
-        if "used_bytes" in snapshot.info(member_id)
-    }
+    reports = {member: snapshot.info(member) for member in complete if "used_bytes" in snapshot.info(member)}
     if epoch.unsettled or moves(snapshot) or not all(map(snapshot.has_counted_misplaced, reports)):
         return None
     if not any(map(epoch.table.partitions_of, reports)):
@@ -152,9 +148,7 @@ class Sampler:
         self._notes = notes
         self._sequence = sequence
         self._polled = polled
-        self._last_sequence = (
-            -1
-        )  # the peer's start has written to the disk, so the first check takes a sample
+        self._last_sequence = -1  # starting has written to the disk, so the first check takes a sample
         self._started_s = env.now()
         self.samples: list[Sample] = [(at_s, size) for at_s, size in notes.load(KEY, ())]
 

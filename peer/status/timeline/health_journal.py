@@ -72,19 +72,16 @@ class HealthJournal:
 
     def _note_verdict(self, health: Health) -> None:
         """Write an entry if the verdict has changed. A change of its reasons alone gets none."""
-        before, self._last_verdict = self._last_verdict, health["verdict"]
-        if self._last_verdict == before:
+        verdict = health["verdict"]
+        if verdict == self._last_verdict:
             return
-        reasons = [reason["message"] for reason in health["reasons"]]
-        omitted = len(reasons) - REASONS_MOST
-        suffix = f"; and {counted(omitted, 'more reason')}" if omitted > 0 else ""
-        message = (
-            f"the cluster is {self._last_verdict}"
-            + (": " if reasons else "")
-            + "; ".join(reasons[:REASONS_MOST])
-            + suffix
-        )
-        self._journal.note(LEVELS[self._last_verdict], RING, f"verdict_{self._last_verdict}", message)
+        self._last_verdict = verdict
+        message = f"the cluster is {verdict}"
+        if reasons := [reason["message"] for reason in health["reasons"]]:
+            message += ": " + "; ".join(reasons[:REASONS_MOST])
+        if len(reasons) > REASONS_MOST:
+            message += f"; and {counted(len(reasons) - REASONS_MOST, 'more reason')}"
+        self._journal.note(LEVELS[verdict], RING, f"verdict_{verdict}", message)
 
     def _note_recoding(self, coding: Coding | None, epoch: tuple[int, int]) -> None:
         """Write one entry when data must be converted to the ring's erasure code or to copies, and one at the end.

@@ -92,10 +92,8 @@ class Hour:
         restarted, is left out, unless it started at most two slots ago and so can be counted from its start. If all
         peers are left out, no sample is added.
         """
-        before, self._last_counters = (
-            self._last_counters,
-            {member: counters_of(info) for member, info in infos.items()},
-        )
+        before = self._last_counters
+        self._last_counters = {member: counters_of(info) for member, info in infos.items()}
         rates, durations, peers = [0.0] * 4, [0] * (2 * CLASSES), 0
         for member, now in self._last_counters.items():
             earlier = before.get(member)

@@ -279,11 +279,9 @@ def entries_in(told: object) -> list[Entry] | None:
     """
     if not isinstance(told, list):
         return None
-    entries = []
+    entries, required_fields = [], len(Entry._fields) - len(Entry._field_defaults)
     for entry in told:
-        if not isinstance(entry, list | tuple) or len(entry) < len(Entry._fields) - len(
-            Entry._field_defaults
-        ):
+        if not isinstance(entry, list | tuple) or len(entry) < required_fields:
             return None
         boot, number, time_us, *texts, about = parsed = Entry(*entry[: len(Entry._fields)])
         if (

@@ -78,11 +78,10 @@ class Reporter:
         if len(self._states) >= KNOWN_MOST:
             self._states.clear()
         self._states[view.id] = view.state, view.boot
-        if view.state != "alive":
-            code, happened = (
-                f"peer_{view.state}",
-                "has stopped" if view.state == "left" else f"is {view.state}",
-            )
+        if view.state == "left":
+            code, happened = "peer_left", "has stopped"
+        elif view.state != "alive":
+            code, happened = f"peer_{view.state}", f"is {view.state}"
         elif before == "alive":
             code, happened = "peer_restarted", "was restarted"
         elif before:
@@ -121,7 +120,7 @@ class Reporter:
             if flag == "slow":
                 level, slow = WARNING, condition["slow"]
                 message += f": one {slow['operation']} took {slow['took_s']:g} s" if slow else ""
-            elif cause := info["full"] if flag == "full" else condition["read_only"]:
+            elif cause := (info["full"] if flag == "full" else condition["read_only"]):
                 message += f": {cause}"
             self._journal.note(level, DISK, _flag_code(flag), message)
         for flag in sorted(cleared & ENDED.keys()):

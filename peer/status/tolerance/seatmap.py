@@ -33,14 +33,10 @@ class SeatMap:
         self._holders_by_owners: dict[tuple[tuple[str, ...], ...], Counter[frozenset[str]]] = {}
         """For each combination of owners, how many of its partitions have each set of holders."""
         for partition, row in enumerate(epoch.seats.rows if epoch.seats else ()):
-            self._holders_by_owners.setdefault(owners_of(partition).sets, Counter())[
-                frozenset(filter(None, row))
-            ] += 1
-        self.spread = Spread(
-            (holders for counts in self._holders_by_owners.values() for holders in counts),
-            self._zones,
-            self.k,
-        )
+            counts = self._holders_by_owners.setdefault(owners_of(partition).sets, Counter())
+            counts[frozenset(filter(None, row))] += 1
+        holder_sets = (holders for counts in self._holders_by_owners.values() for holders in counts)
+        self.spread = Spread(holder_sets, self._zones, self.k)
         """The spread of the fragments."""
         # A cached bound method would form a reference cycle.
         self.as_copies = lru_cache(maxsize=2)(partial(_count_stored_as_copies, epoch))

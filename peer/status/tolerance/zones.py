@@ -16,7 +16,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, fields, replace
 from functools import cached_property
 
-from peer.reports.report import Report
+from peer.reports.report import MachineReport, Report
 from ring.changes import rebalanced
 from ring.epoch import Epoch
 from ring.members import Member
@@ -49,30 +49,43 @@ class RealZonesEpoch(Epoch):
 
 
 def find_strays(ring: Epoch, reports: Mapping[str, Report], hosts: Mapping[str, str]) -> dict[str, str]:
-    """The machine of each stray, by id. `hosts` has the addresses of the members whose reports are current."""
-    homes = {member: home for member, report in reports.items() if (home := report.get("machine"))}
+    """The real machine of each stray, by id. `hosts` has the addresses of the members whose reports are current."""
+    machines = {member: machine for member, report in reports.items() if (machine := report.get("machine"))}
+    chosen_names = {machine["host_name"] for machine in machines.values() if machine["given"]}
+    address_of_name: dict[str, str] = {}
+    strays: dict[str, str] = {}
+    for members in _group_by_machine(ring, machines):
+        machine = machines[members[0].id]
+        # If every member has another zone than at its start, the operator has renamed the machine.
+        was_renamed = all(member.zone != machines[member.id]["zone"] for member in members)
+        name, host_name = members[0].zone if was_renamed else machine["name"], machine["host_name"]
+        if address := next((hosts[member.id] for member in members if member.id in hosts), ""):
+            # A name belongs to the first machine that has it as its host name. Another one needs a new name (ZONE-2).
+            if name == host_name:
+                address_of_name.setdefault(name, address)
+            is_shared_on_purpose = name == host_name and name in chosen_names
+            if address_of_name.get(name, address) != address and not is_shared_on_purpose:
+                name = _unused_name(ring, members, host_name)
+        strays |= {member.id: name for member in members if member.zone != name}
+    return strays
+
+
+def _group_by_machine(ring: Epoch, machines: Mapping[str, MachineReport]) -> list[list[Member]]:
+    """The members of each `atoll serve` (ZONE-1). A machine with a better right to its name comes earlier."""
     groups: dict[str, list[Member]] = {}
     for member in ring.members:
-        if member.id in homes:
-            groups.setdefault(homes[member.id]["supervisor"], []).append(member)
-    strays: dict[str, str] = {}
-    host_of_name: dict[str, str] = {}
-    chosen = {home["host_name"] for home in homes.values() if home["given"]}
+        if member.id in machines:
+            groups.setdefault(machines[member.id]["supervisor"], []).append(member)
 
-    def seniority(group: list[Member]) -> tuple[bool, int]:
-        """Of two machines with one host name, the later has a disk whose name got a suffix."""
-        home = homes[group[0].id]
-        return home["host_name"] != home["name"], max(len(one.name) for one in group)
+    def precedence(members: list[Member]) -> tuple[bool, int]:
+        # Of two machines with one host name, the later has a disk whose name got a suffix, and so is longer.
+        machine = machines[members[0].id]
+        return machine["host_name"] != machine["name"], max(len(member.name) for member in members)
 
-    for group in sorted(groups.values(), key=seniority):
-        home = homes[group[0].id]
-        renamed = all(one.zone != homes[one.id]["zone"] for one in group)
-        name, own = group[0].zone if renamed else home["name"], home["host_name"]
-        if host := next((hosts[one.id] for one in group if one.id in hosts), ""):
-            if name == own:
-                host_of_name.setdefault(name, host)
-            if host_of_name.get(name, host) != host and not (name == own and name in chosen):  # ZONE-2
-                taken = any(one.zone == own and one not in group for one in ring.members)
-                name = f"{own[:64]}-{group[0].id[:4]}" if taken else own
-        strays |= {one.id: name for one in group if one.zone != name}
-    return strays
+    return sorted(groups.values(), key=precedence)
+
+
+def _unused_name(ring: Epoch, members: list[Member], host_name: str) -> str:
+    """The host name of the machine with these members, with a suffix if other members have it as their zone."""
+    is_taken = any(other.zone == host_name and other not in members for other in ring.members)
+    return f"{host_name[:64]}-{members[0].id[:4]}" if is_taken else host_name
